@@ -50,6 +50,12 @@ export type { ClusterBackupPlan } from "./backup/cluster/save-groups.js";
 export type { EtcdSnapshotDetails } from "./backup/etcd/etcd-survey.js";
 export type { BackupProgress, OnProgress } from "./backup/state-format.js";
 export type { StoreContents } from "./backup/store-format.js";
+export {
+  ConnectDialer,
+  type ConnectDialerOptions,
+  type DialledRpcView,
+} from "./client/connections/peer-dialer.js";
+export { parseAddress } from "./client/endpoints.js";
 export type { HttpGateway } from "./embed/embed-options.js";
 export type {
   EmbedContext,
@@ -85,11 +91,6 @@ export type { AdapterOptions, MountOptions } from "./embed/mount/adapter-options
 export type { ServerRequest } from "./embed/mount/context-values.js";
 export type { HostOptions } from "./embed/process/host-options.js";
 export type { AddressOption, IdOption, MembersOption } from "./embed/process/node-options.js";
-export {
-  ConnectDialer,
-  type ConnectDialerOptions,
-  type DialledRpcView,
-} from "./embed/process/peers/peer-dialer.js";
 export type { StoreRules } from "./embed/security/access.js";
 export type { CertificateExpiry } from "./embed/security/expiry.js";
 export {
@@ -201,7 +202,7 @@ export type { CompactionOptions } from "./node/snapshots/snapshotting.js";
 export type { NodeRole, NodeState } from "./node/status.js";
 export type { StopOptions } from "./node/stopping.js";
 export type { ProposalTrace, TracePropagation, TraceProposal } from "./node/tracing.js";
-export { type PlacementConfig, type PlacementLimits, parseAddress } from "./placement/config.js";
+export type { PlacementConfig, PlacementLimits } from "./placement/config.js";
 export type { AutoCompaction } from "./placement/kv/history/kv-auto-compaction.js";
 export type { KvHistoryLimits } from "./placement/kv/history/kv-history.js";
 export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";

@@ -25,6 +25,8 @@ export {
 export { clusterTransport } from "./client/cluster/node.js";
 export type { ClusterTransport, ClusterTransportOptions } from "./client/cluster/options.js";
 export { resumeStream } from "./client/cluster/resume-stream.js";
+export { type ClientTls, TlsConfigInvalid } from "./client/connections/tls.js";
+export { PlacementConfigInvalid } from "./client/endpoints.js";
 export { PlacementError, type WriteOutcome } from "./client/error.js";
 export type {
   DeletedRange,
@@ -44,13 +46,11 @@ export type { SnapshotPart } from "./client/snapshot.js";
 export type { ValueInput } from "./client/values.js";
 export type { WatchClientOptions, WatchedChange, WatchUpdate } from "./client/watch.js";
 export type { NodeId } from "./core/types.js";
-export { type ClientTls, TlsConfigInvalid } from "./embed/security/tls.js";
 export {
   ErrorDetail_Outcome,
   type MetricsResponse,
   type SnapshotInfo,
   SnapshotInfoSchema,
 } from "./gen/service_pb.js";
-export { PlacementConfigInvalid } from "./placement/config.js";
 export { errorDetail } from "./services/connect-errors.js";
 export { rejectionOf } from "./services/rejections.js";

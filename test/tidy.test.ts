@@ -21,8 +21,8 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   transport: ["rpc", "node", "core", "gen", "util"],
   services: ["node", "core", "gen", "util", "machine"],
   machine: ["storage", "node", "core", "gen", "util"],
-  embed: ["machine", "storage", "transport", "rpc", "services", "node", "core", "gen", "util"],
-  admin: ["embed", "storage", "services", "node", "core", "gen", "util"],
+  embed: ["client", "machine", "storage", "transport", "rpc", "services", "node", "core", "gen", "util"],
+  admin: ["client", "embed", "storage", "services", "node", "core", "gen", "util"],
   backup: ["client", "placement", "admin", "embed", "storage", "services", "node", "core", "gen", "util"],
   placement: [
     "client",
@@ -57,19 +57,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   testing: ["backup", "embed", "placement", "machine", "storage", "node", "core", "gen", "util"],
   console: ["admin", "gen", "util"],
   playground: ["console", "core", "gen", "util"],
-  client: [
-    "placement",
-    "embed",
-    "machine",
-    "storage",
-    "transport",
-    "rpc",
-    "services",
-    "node",
-    "core",
-    "gen",
-    "util",
-  ],
+  client: ["transport", "rpc", "services", "node", "core", "gen", "util"],
   deprecated: ["advanced", "client", "storage", "services", "node", "core"],
   index: [
     "deprecated",
@@ -84,6 +72,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "core",
   ],
   advanced: [
+    "client",
     "backup",
     "admin",
     "placement",
@@ -120,7 +109,7 @@ const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
     "backup",
     "cli",
   ],
-  "@connectrpc/connect-node": ["transport", "rpc", "services", "embed", "placement", "cli"],
+  "@connectrpc/connect-node": ["transport", "rpc", "services", "client", "embed", "placement", "cli"],
   lmdb: ["storage", "machine", "placement", "backup"],
   "p-queue": ["transport", "rpc", "placement", "client"],
   commander: ["cli"],
@@ -185,6 +174,14 @@ describe("imports", () => {
           ),
       );
     expect(wrong, `only \`import type\` of ${list([...PORTS])} is allowed`).toEqual([]);
+  });
+
+  test("the client reaches nothing of a node's process or storage, even indirectly", () => {
+    const client = src.map(({ path }) => path).filter((path) => partOf(path) === "client");
+    const wrong = [...reachableFrom(client, src)].filter((path) =>
+      ["embed", "storage"].includes(partOf(path)),
+    );
+    expect(wrong, "move what the client needs into src/client or src/util").toEqual([]);
   });
 
   test("imports name existing files by their runtime extension", () => {

@@ -1,7 +1,8 @@
 // Parses command-line arguments. Each error message says what is expected. Commander prints it and exits with status 2.
 
 import { type Command, InvalidArgumentError, Option } from "commander";
-import { parseAddress, parseEtcdAddress, parsePeers } from "../placement/config.js";
+import { parseAddress } from "../client/endpoints.js";
+import { parseEtcdAddress, parsePeers } from "../placement/config.js";
 import { formatAddress } from "../services/address.js";
 import { messageOf } from "../util/thrown.js";
 

@@ -2,8 +2,8 @@
 
 import { X509Certificate } from "node:crypto";
 import { statSync } from "node:fs";
+import { type ClientTls, clientTls, TlsConfigInvalid } from "../client/connections/tls.js";
 import { readPemSync, readTextFileSync } from "../embed/files/text-file.js";
-import { type ClientTls, clientTls, TlsConfigInvalid } from "../embed/security/tls.js";
 import { AccessConfigInvalid, parseTokenFile } from "../services/access/access-tokens.js";
 import { messageOf } from "../util/thrown.js";
 import { type ClientOptions, TOKEN_VARIABLE } from "./arguments.js";

@@ -1,10 +1,10 @@
 // Runs a command with a client, and turns each failure into a message and an exit status.
 
 import { PlacementClient } from "../client/client.js";
+import { ConnectDialer } from "../client/connections/peer-dialer.js";
 import { authorizationHeader } from "../client/credentials.js";
+import { PlacementConfigInvalid } from "../client/endpoints.js";
 import { PlacementError } from "../client/error.js";
-import { ConnectDialer } from "../embed/process/peers/peer-dialer.js";
-import { PlacementConfigInvalid } from "../placement/config.js";
 import { isTlsMismatch } from "../rpc/transport-errors.js";
 import { adviceOf, type Remedy, remedy } from "../util/remedies/remedy.js";
 import type { ClientOptions } from "./arguments.js";

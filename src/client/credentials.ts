@@ -1,7 +1,7 @@
 // The token and the certificate of a client.
 
-import { clientTls } from "../embed/security/tls.js";
 import { bearer } from "../services/access/access-tokens.js";
+import { clientTls } from "./connections/tls.js";
 import type { PlacementClientOptions } from "./options.js";
 
 /** Returns a function that gives the current value of the `authorization` header. */

@@ -1,8 +1,8 @@
 // Options of PlacementClient, and what it returns about leases and members.
 
 import type { GroupId, NodeId } from "../core/types.js";
-import type { ClientTls } from "../embed/security/tls.js";
 import type { PeerDialer } from "../services/leader/forwarding.js";
+import type { ClientTls } from "./connections/tls.js";
 
 /** A dialer for a `PlacementClient`. Closing the client also closes the dialer. */
 export interface ClientDialer extends PeerDialer {

@@ -2,7 +2,7 @@
 
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import { type DownloadSnapshotResponse, RaftAdminService, type SnapshotInfo } from "../gen/service_pb.js";
-import { crc32 } from "../storage/checksum.js";
+import { crc32 } from "../util/checksum.js";
 
 /** The download is cancelled if the node sends nothing for this long. Taking a snapshot of a large state can be slow. */
 const IDLE_TIMEOUT_MS = 10 * 60_000;

@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import { type WriteId, WriteIdSchema } from "../gen/service_pb.js";
-import { WriteSequence } from "../machine/ledger/write-sequence.js";
+import { WriteSequence } from "../util/write-sequence.js";
 
 const CLIENT_ID_BYTES = 16;
 

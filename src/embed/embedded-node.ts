@@ -2,6 +2,7 @@
 
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
+import type { DialledRpcView } from "../client/connections/peer-dialer.js";
 import type { GroupId } from "../core/types.js";
 import type { NodeMetricsView } from "../node/metrics.js";
 import type { Logger, StateMachine } from "../node/ports.js";
@@ -18,7 +19,6 @@ import type { HistogramView } from "../util/histogram.js";
 import type { GroupWriteOptions, StateReadOptions, WriteResult } from "./group/state-calls.js";
 import type { OpenFilesView } from "./monitoring/open-files.js";
 import type { AdapterOptions, MountOptions } from "./mount/adapter-options.js";
-import type { DialledRpcView } from "./process/peers/peer-dialer.js";
 import type { CertificateExpiry } from "./security/expiry.js";
 
 /** Metrics of the process as a whole, independent of its groups. */

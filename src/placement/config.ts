@@ -1,5 +1,6 @@
 // The typed configuration of a placement center node. All user-supplied text is parsed here.
 
+import { invalidConfig, PlacementConfigInvalid } from "../client/endpoints.js";
 import { defined } from "../core/defined.js";
 import type { NodeId } from "../core/types.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../embed/http/console-files.js";
@@ -9,10 +10,8 @@ import {
   type IdOption,
   type MembersOption,
   needsMembers,
-  readAddress,
   readId,
   readMembers,
-  requireDialable,
   requireDistinct,
 } from "../embed/process/node-options.js";
 import type { AccessOptions } from "../embed/security/access.js";
@@ -20,18 +19,13 @@ import type { TlsOptions } from "../embed/security/tls.js";
 import type { ComparisonOptions } from "../node/comparison/options.js";
 import type { Logger } from "../node/ports.js";
 import type { CompactionOptions } from "../node/snapshots/snapshotting.js";
-import { formatAddress, type HostAndPort } from "../services/address.js";
+import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../services/address.js";
 import type { LogLevelControl } from "../services/admin-service.js";
 import type { Forwarding } from "../services/leader/forwarding.js";
 import type { SpaceLimits } from "../storage/space-guard.js";
 import type { AutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { DEFAULT_HISTORY_LIMITS } from "./kv/history/kv-history.js";
 import { DEFAULT_MAX_VALUE_BYTES, MAX_VALUE_BYTES } from "./kv/kv-limits.js";
-
-/** Thrown for an invalid placement center or client configuration. The message names the wrong value and what is allowed. */
-export class PlacementConfigInvalid extends Error {
-  override readonly name = "PlacementConfigInvalid";
-}
 
 /** Limits on a placement center's values, call deadlines and history. */
 export interface PlacementLimits {
@@ -174,15 +168,6 @@ export const MEMBER_NAME_RULE = '1 to 253 ASCII characters, without spaces, "," 
 const MAX_NODE_ID = (1n << 64n) - 1n;
 
 /**
- * Parses a `host:port` address. Port 0 means any free port.
- * @param name the name of the setting, for the error message.
- * @throws PlacementConfigInvalid
- */
-export function parseAddress(text: string, name = "address"): HostAndPort {
-  return readAddress(text, name, invalid);
-}
-
-/**
  * Parses a member list such as `1=127.0.0.1:7001,2=127.0.0.1:7002` into addresses by node id.
  * @throws PlacementConfigInvalid
  */
@@ -197,34 +182,17 @@ export function parsePeers(text: string, name = "peers"): ReadonlyMap<NodeId, st
       );
     }
     if (peers.has(id)) throw new PlacementConfigInvalid(`${name} lists node ${id} twice`);
-    requireDialable(address, `${name}: address of node ${id}`, invalid);
-    peers.set(id, formatAddress(readAddress(address, name, invalid)));
+    requireDialable(address, `${name}: address of node ${id}`, invalidConfig);
+    peers.set(id, formatAddress(readAddress(address, name, invalidConfig)));
   }
-  requireDistinct(peers, name, invalid);
+  requireDistinct(peers, name, invalidConfig);
   return peers;
-}
-
-/**
- * Parses a client's initial endpoints: one `host:port`, a comma-separated string, or an array.
- * @throws PlacementConfigInvalid
- */
-export function parseEndpoints(given: unknown): readonly string[] {
-  const endpoints = typeof given === "string" ? given.split(",").map((part) => part.trim()) : given;
-  if (!Array.isArray(endpoints) || endpoints.length === 0) {
-    throw invalid("endpoints is empty: name at least one node, as in 127.0.0.1:7001");
-  }
-  return endpoints.map((endpoint: unknown) => {
-    requireDialable(endpoint, "endpoint", invalid);
-    return typeof endpoint === "string"
-      ? endpoint
-      : formatAddress(readAddress(endpoint, "endpoint", invalid));
-  });
 }
 
 /** Fills in the defaults of a configuration and validates it. @throws PlacementConfigInvalid */
 export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementConfig {
-  const id = readId(config.id, "id", invalid);
-  const members = readMembers(config.members, invalid);
+  const id = readId(config.id, "id", invalidConfig);
+  const members = readMembers(config.members, invalidConfig);
   if (!CLUSTER_ID.test(config.clusterId)) {
     throw new PlacementConfigInvalid(
       `cluster id ${JSON.stringify(config.clusterId)} must be 1 to 64 letters, digits, ".", "_" or "-"`,
@@ -232,26 +200,27 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
   }
   if (typeof config.dataDir !== "string" || config.dataDir === "")
     throw new PlacementConfigInvalid("data folder is empty: name a folder, as in ./data/1");
-  if (config.advertise !== undefined) requireDialable(config.advertise, "advertise", invalid);
-  if (config.advertiseEtcd !== undefined) requireDialable(config.advertiseEtcd, "advertiseEtcd", invalid);
+  if (config.advertise !== undefined) requireDialable(config.advertise, "advertise", invalidConfig);
+  if (config.advertiseEtcd !== undefined)
+    requireDialable(config.advertiseEtcd, "advertiseEtcd", invalidConfig);
   if (config.name !== undefined && !MEMBER_NAME.test(config.name)) {
-    throw invalid(`name ${JSON.stringify(config.name)} must be ${MEMBER_NAME_RULE}`);
+    throw invalidConfig(`name ${JSON.stringify(config.name)} must be ${MEMBER_NAME_RULE}`);
   }
-  if (needsMembers(config)) checkMembers(id, members, invalid);
+  if (needsMembers(config)) checkMembers(id, members, invalidConfig);
   if (config.autoCompaction !== undefined) checkAutoCompaction(config.autoCompaction);
   const { console = "on", watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = config;
   requireInteger("watchProgressIntervalMs", watchProgressIntervalMs, OPTION_RANGES.watchProgressIntervalMs);
   if (!CONSOLE_MODES.includes(console)) {
-    throw invalid(`console is ${JSON.stringify(console)}: give ${CONSOLE_MODES.join(", ")}`);
+    throw invalidConfig(`console is ${JSON.stringify(console)}: give ${CONSOLE_MODES.join(", ")}`);
   }
   return {
     ...config,
     id,
     members,
-    listen: readAddress(config.listen, "listen", invalid),
-    http: config.http === undefined ? undefined : readAddress(config.http, "http", invalid),
+    listen: readAddress(config.listen, "listen", invalidConfig),
+    http: config.http === undefined ? undefined : readAddress(config.http, "http", invalidConfig),
     etcd: config.etcd === undefined ? undefined : readEtcdAddress(config.etcd),
-    probes: config.probes === undefined ? undefined : readAddress(config.probes, "probes", invalid),
+    probes: config.probes === undefined ? undefined : readAddress(config.probes, "probes", invalidConfig),
     console,
     limits: checkLimits({
       ...DEFAULT_PLACEMENT_LIMITS,
@@ -262,17 +231,13 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
 }
 
 function readEtcdAddress(given: AddressOption): HostAndPort {
-  return typeof given === "string" ? parseEtcdAddress(given) : readAddress(given, "etcd", invalid);
+  return typeof given === "string" ? parseEtcdAddress(given) : readAddress(given, "etcd", invalidConfig);
 }
 
 /** Parses `host:port`, or a host alone with etcd's default port. @throws PlacementConfigInvalid */
 export function parseEtcdAddress(text: string, name = "etcd"): HostAndPort {
   const isHost = !text.includes(":") || text.endsWith("]");
-  return readAddress(isHost ? `${text}:${ETCD_PORT}` : text, name, invalid);
-}
-
-function invalid(message: string): PlacementConfigInvalid {
-  return new PlacementConfigInvalid(message);
+  return readAddress(isHost ? `${text}:${ETCD_PORT}` : text, name, invalidConfig);
 }
 
 function checkLimits(limits: PlacementLimits): PlacementLimits {

@@ -16,7 +16,7 @@ import type {
   SnapshotStore,
 } from "../node/ports.js";
 import { descriptorOf } from "../node/snapshots/snapshot-bodies.js";
-import { crc32 } from "../storage/checksum.js";
+import { crc32 } from "../util/checksum.js";
 
 /** A snapshot store in memory, for tests. It passes `snapshotStoreContract`. Reuse it to restart a node. */
 export class MemorySnapshots implements SnapshotStore {

@@ -7,7 +7,7 @@ import type { RestoreOptions } from "../../src/backup/backups.js";
 import { BackupWriter } from "../../src/backup/file/backup-file.js";
 import { type SnapshotInfo, SnapshotInfoSchema } from "../../src/gen/service_pb.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { crc32 } from "../../src/storage/checksum.js";
+import { crc32 } from "../../src/util/checksum.js";
 import { allowCommand, applyAll, setCommand, snapshotBytes } from "../placement/kv/support.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 

@@ -20,9 +20,9 @@ import { NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-format
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
 import { formatAddress } from "../../src/services/address.js";
-import { crc32 } from "../../src/storage/checksum.js";
 import { READ_BYTES } from "../../src/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
+import { crc32 } from "../../src/util/checksum.js";
 import { callInMemory } from "../cli/called-nodes.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { replace, systemError } from "../cli/surroundings.js";

@@ -9,7 +9,7 @@ import { restoreIntoCluster } from "../../src/backup/cluster/restore-into-cluste
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
 import { RaftHostService } from "../../src/gen/service_pb.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { crc32 } from "../../src/storage/checksum.js";
+import { crc32 } from "../../src/util/checksum.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { type Process, start, wordsOf } from "../embed/running/shards.js";
 import { addressesFor, transportTo } from "../services/nodes.js";

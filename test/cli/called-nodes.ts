@@ -3,7 +3,7 @@
 import { clone, create, type JsonValue, toJson } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { vi } from "vitest";
-import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { GROUP_HEADER } from "../../src/transport/headers.js";
 
 export interface Question {

@@ -4,8 +4,8 @@ import { describe, expect, test } from "vitest";
 import { toCommandError } from "../../src/cli/client-session.js";
 import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "../../src/cli/exit-status.js";
 import { formatTable, toJsonLine } from "../../src/cli/output.js";
+import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
 import { PlacementError, type WriteOutcome } from "../../src/client/error.js";
-import { PlacementConfigInvalid } from "../../src/placement/config.js";
 import { ERROR_TABLE, toConnectError } from "../../src/services/connect-errors.js";
 import { words } from "../support/words.js";
 

@@ -12,7 +12,7 @@ import { allCommands, commandTree } from "../../src/cli/completion/command-tree.
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { STOP_SIGNALS } from "../../src/cli/processes/stop-signals.js";
 import { createProgram } from "../../src/cli/program.js";
-import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import {
   KvService,
   RaftAdminService,

@@ -3,8 +3,8 @@
 import { Code, ConnectError, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
+import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
 import { ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
-import { PlacementConfigInvalid } from "../../src/placement/config.js";
 import { ERROR_TABLE, ServiceError, toConnectError } from "../../src/services/connect-errors.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";

@@ -2,8 +2,8 @@
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { IdleConnections } from "../../src/client/idle-connections.js";
-import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
+import { IdleConnections } from "../../src/client/connections/idle-connections.js";
+import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { systemClock } from "../../src/node/loop/system-clock.js";
 import { RpcMetrics } from "../../src/transport/transport-metrics.js";

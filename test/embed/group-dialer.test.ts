@@ -2,7 +2,7 @@
 
 import { createClient, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { groupDialer } from "../../src/embed/group/group-dialer.js";
+import { groupDialer } from "../../src/client/connections/group-dialer.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { GROUP_HEADER } from "../../src/transport/headers.js";
 

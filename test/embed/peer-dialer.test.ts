@@ -4,7 +4,7 @@
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { type FailureClass, TransportError } from "../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";

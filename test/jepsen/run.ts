@@ -5,7 +5,7 @@ import { setMaxListeners } from "node:events";
 import { mkdirSync, readFileSync } from "node:fs";
 import { createClient } from "@connectrpc/connect";
 import { PlacementClient } from "../../src/client/client.js";
-import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { Random } from "../../src/testing/time/random.js";
 import { type CheckResult, checkRecord, type FinalState } from "./checker.js";

@@ -15,8 +15,8 @@ import {
 } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/client/client.js";
+import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { WatchedFile } from "../../src/embed/files/watched-file.js";
-import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
 import { ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
 import {
   ExistsRequestSchema,

@@ -5,15 +5,13 @@ import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "../../src/client/endpoints.js";
 import { NodeAccess } from "../../src/embed/security/access.js";
 import { KvService, RaftAdminService } from "../../src/gen/service_pb.js";
 import { RaftNode } from "../../src/node/raft-node.js";
 import {
   checkPlacementConfig,
   type PlacementConfig,
-  PlacementConfigInvalid,
-  parseAddress,
-  parseEndpoints,
   parseEtcdAddress,
   parsePeers,
 } from "../../src/placement/config.js";

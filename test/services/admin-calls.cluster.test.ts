@@ -20,8 +20,8 @@ import type { PeerDialer } from "../../src/services/leader/forwarding.js";
 import { LeaderCalls, type RoutedNode } from "../../src/services/leader/leader-calls.js";
 import { membershipCalls } from "../../src/services/membership/membership-calls.js";
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
-import { crc32 } from "../../src/storage/checksum.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { crc32 } from "../../src/util/checksum.js";
 import { contextOf } from "./fakes.js";
 import { refusalOf } from "./nodes.js";
 

@@ -12,7 +12,7 @@ import {
   type Transport,
 } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { Health } from "../../src/gen/grpc/health/v1/health_pb.js";
 import { ServerReflection } from "../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as Alpha } from "../../src/gen/grpc/reflection/v1alpha/reflection_pb.js";

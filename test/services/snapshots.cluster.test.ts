@@ -9,9 +9,9 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { adminRoutes } from "../../src/services/admin-service.js";
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
-import { crc32 } from "../../src/storage/checksum.js";
 import { noDiskSpace } from "../../src/storage/snapshots/snapshot-file.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { crc32 } from "../../src/util/checksum.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { FAKE_DIALER } from "./fakes.js";
 import {

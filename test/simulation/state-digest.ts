@@ -2,7 +2,7 @@
 
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { finish } from "../../src/placement/kv/kv-work.js";
-import { crc32 } from "../../src/storage/checksum.js";
+import { crc32 } from "../../src/util/checksum.js";
 
 const CHECKPOINT = "a checkpoint of lease";
 

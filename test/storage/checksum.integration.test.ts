@@ -1,7 +1,7 @@
 // The native CRC-32 matches the table-based one, including for empty chunks.
 
 import { expect, test } from "vitest";
-import { crc32 } from "../../src/storage/checksum.js";
+import { crc32 } from "../../src/util/checksum.js";
 import { crc32ByTable } from "../../src/util/crc32.js";
 
 test("an empty chunk leaves the checksum unchanged, however it was created", () => {

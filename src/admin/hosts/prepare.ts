@@ -3,17 +3,13 @@
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import { firstEntry } from "../../embed/host/directory/directory.js";
-import {
-  type IdOption,
-  readGroupId,
-  readId,
-  requireDialable,
-  shown,
-} from "../../embed/process/node-options.js";
+import { type IdOption, readGroupId, readId } from "../../embed/process/node-options.js";
 import { type DirectoryEntry, ProcessState, RaftHostService } from "../../gen/service_pb.js";
+import { requireDialable } from "../../services/address.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { shown } from "../../util/shown.js";
 import { type HostSurvey, isInProgress } from "../diagnosis/check-placement.js";
 import { type ClusterProcess, type ClusterState, clusterStateOf } from "./cluster-state.js";
 import {

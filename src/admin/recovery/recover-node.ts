@@ -13,11 +13,11 @@ import {
   readGroupId,
   readId,
   readMembers,
-  requireDialable,
   requireDistinct,
 } from "../../embed/process/node-options.js";
 import { SurvivorReportSchema } from "../../gen/records_pb.js";
 import { fromRecord, type Membership } from "../../node/membership/membership.js";
+import { requireDialable } from "../../services/address.js";
 import { FolderLock } from "../../storage/folder-lock.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { findLogFile } from "../../storage/tools/inspect-log.js";

@@ -3,8 +3,8 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
+import { ConnectDialer } from "../../client/connections/peer-dialer.js";
 import type { GroupId, NodeId } from "../../core/types.js";
-import { ConnectDialer } from "../../embed/process/peers/peer-dialer.js";
 import { GroupState, RaftHostService, RaftMetricsService } from "../../gen/service_pb.js";
 import type { Membership } from "../../node/membership/membership.js";
 import { splitAddress } from "../../services/address.js";

@@ -3,11 +3,11 @@
 import { createClient } from "@connectrpc/connect";
 import { problemOf } from "../../admin/hosts/survey.js";
 import { PlacementClient } from "../../client/client.js";
+import { parseEndpoints } from "../../client/endpoints.js";
 import type { NodeId } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
 import { RaftHostService } from "../../gen/service_pb.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import { parseEndpoints } from "../../placement/config.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { delay } from "../../util/delay.js";
 import { isSameAddress } from "../../util/same-address.js";

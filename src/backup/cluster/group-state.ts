@@ -2,7 +2,7 @@
 
 import { statSync } from "node:fs";
 import type { GroupId } from "../../core/types.js";
-import { crc32 } from "../../storage/checksum.js";
+import { crc32 } from "../../util/checksum.js";
 import { BackupError } from "../backup-error.js";
 import type { RestoreOptions } from "../backups.js";
 import { isEtcdSnapshot } from "../etcd/etcd-import.js";

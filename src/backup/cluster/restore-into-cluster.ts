@@ -7,6 +7,7 @@ import { type ClusterState, clusterStateOf } from "../../admin/hosts/cluster-sta
 import { DEFAULT_WAIT_MS } from "../../admin/hosts/executor.js";
 import { runTask } from "../../admin/hosts/group-task.js";
 import { ProcessCalls } from "../../admin/hosts/process-calls.js";
+import { parseEndpoints } from "../../client/endpoints.js";
 import { withJson } from "../../core/json-view.js";
 import { type GroupId, maxOf, type NodeId, type Term } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
@@ -19,7 +20,6 @@ import {
   type UpdateDirectoryResponse,
 } from "../../gen/service_pb.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import { parseEndpoints } from "../../placement/config.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { delay } from "../../util/delay.js";
 import { remedy } from "../../util/remedies/remedy.js";

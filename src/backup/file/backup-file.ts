@@ -6,7 +6,6 @@ import { BACKUP_FOOTER_BYTES, decodeBackupFooter, encodeBackupTrailer } from "..
 import { type SnapshotInfo, SnapshotInfoSchema } from "../../gen/service_pb.js";
 import { fromRecord } from "../../node/membership/membership.js";
 import { membershipMessage } from "../../services/membership/membership-message.js";
-import { crc32 } from "../../storage/checksum.js";
 import {
   descriptorOf,
   MAX_DESCRIPTION_BYTES,
@@ -16,6 +15,7 @@ import {
   writeFully,
 } from "../../storage/snapshots/snapshot-file.js";
 import { StorageFault } from "../../storage/storage-fault.js";
+import { crc32 } from "../../util/checksum.js";
 import { messageOf } from "../../util/thrown.js";
 import { damagedBackup, unreadableBackup } from "../backup-error.js";
 

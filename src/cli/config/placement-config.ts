@@ -1,10 +1,7 @@
 // Turns the settings into a node's configuration, and checks the rules that involve several of them.
 
-import {
-  checkPlacementConfig,
-  type PlacementConfig,
-  PlacementConfigInvalid,
-} from "../../placement/config.js";
+import { PlacementConfigInvalid } from "../../client/endpoints.js";
+import { checkPlacementConfig, type PlacementConfig } from "../../placement/config.js";
 import { readAutoCompaction } from "./auto-compaction.js";
 import {
   type ConfiguredSettings,

@@ -2,9 +2,9 @@
 
 import { createClient } from "@connectrpc/connect";
 import { hasResponded, type NodeResult } from "../../admin/diagnosis/node-result.js";
+import { groupDialer } from "../../client/connections/group-dialer.js";
 import { failureOf } from "../../client/error.js";
 import type { GroupId } from "../../core/types.js";
-import { groupDialer } from "../../embed/group/group-dialer.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import type { ClientOptions } from "../arguments.js";

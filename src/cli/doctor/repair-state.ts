@@ -3,9 +3,9 @@
 import { ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import { hasResponded, leadersAmong, type NodeResponse } from "../../admin/diagnosis/node-result.js";
 import { diffStates, type StateDiff } from "../../admin/diff-states.js";
+import { groupDialer } from "../../client/connections/group-dialer.js";
 import { failureOf, PlacementError } from "../../client/error.js";
 import type { NodeId } from "../../core/types.js";
-import { groupDialer } from "../../embed/group/group-dialer.js";
 import { RaftAdminService } from "../../gen/service_pb.js";
 import { nodesNamed } from "../../util/nodes-named.js";
 import { remedy } from "../../util/remedies/remedy.js";

@@ -1,9 +1,9 @@
 // Turns a node's startup and fatal errors into actionable messages. An unrecognized startup error is a bug, and keeps its stack
 // trace.
 
-import { TlsConfigInvalid } from "../../embed/security/tls.js";
+import { TlsConfigInvalid } from "../../client/connections/tls.js";
+import { PlacementConfigInvalid } from "../../client/endpoints.js";
 import { DataLossDetected, NodeRemoved } from "../../node/errors.js";
-import { PlacementConfigInvalid } from "../../placement/config.js";
 import { ListenError } from "../../rpc/listeners/listen.js";
 import { AccessConfigInvalid } from "../../services/access/access-tokens.js";
 import { StorageFault } from "../../storage/storage-fault.js";

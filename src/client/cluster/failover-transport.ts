@@ -25,7 +25,6 @@ import {
   runStreamingCall,
   runUnaryCall,
 } from "@connectrpc/connect/protocol";
-import { groupDialer } from "../../embed/group/group-dialer.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import { MAX_DELAY_MS, systemClock } from "../../node/loop/system-clock.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
@@ -36,6 +35,7 @@ import { GROUP_HEADER, parseGroupId } from "../../transport/headers.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { abortedWith } from "../abort.js";
 import { type CallPlan, ClientCalls, clientError, memberAddresses } from "../calls.js";
+import { groupDialer } from "../connections/group-dialer.js";
 import { type Failure, PlacementError } from "../error.js";
 import type { ClientDialer } from "../options.js";
 import { attemptFailure, callError, NotSent } from "./failures.js";

@@ -1,7 +1,7 @@
 // `clusterTransport` for Node.js, over HTTP/2.
 
-import { parseEndpoints } from "../../placement/config.js";
 import { newConnections } from "../channel.js";
+import { parseEndpoints } from "../endpoints.js";
 import { FailoverTransport } from "./failover-transport.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 

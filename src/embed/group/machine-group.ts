@@ -10,8 +10,8 @@ import { invalid } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import type { Logger } from "../../node/ports.js";
 import { DEFAULT_CALL_BUDGET } from "../../services/leader/call-budget.js";
+import { shown } from "../../util/shown.js";
 import type { RaftGroup } from "../embedded-node.js";
-import { shown } from "../process/node-options.js";
 import type { GroupOptions } from "./group-options.js";
 
 /** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */

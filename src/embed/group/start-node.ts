@@ -1,5 +1,6 @@
 // The second step of opening a group: starts its node and sets up forwarding to the leader.
 
+import { groupDialer } from "../../client/connections/group-dialer.js";
 import type { LogIndex } from "../../core/types.js";
 import { DataLossDetected } from "../../node/errors.js";
 import { fromRecord } from "../../node/membership/membership.js";
@@ -9,7 +10,6 @@ import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { LeaderCalls } from "../../services/leader/leader-calls.js";
 import { groupFolder } from "../process/host-folder.js";
 import { openDivergenceFile } from "./divergence-file.js";
-import { groupDialer } from "./group-dialer.js";
 import type { GroupStartup } from "./group-startup.js";
 import type { GroupStorage } from "./open-storage.js";
 import { followLeader } from "./poison/follow-leader.js";

@@ -7,8 +7,10 @@ import { NO_MEMBERSHIP } from "../../node/membership/membership.js";
 import { readInvitation } from "../../node/membership/readmission.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../rpc/calls/routing.js";
+import { requireDialable } from "../../services/address.js";
 import { isRunningAt } from "../../util/operation-lease.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { shown } from "../../util/shown.js";
 import type { RaftGroup } from "../embedded-node.js";
 import type { GroupSettings } from "../group/group-options.js";
 import type { GroupBootstrap } from "../group/group-startup.js";
@@ -26,8 +28,6 @@ import {
   memberList,
   readGroupId,
   readMembers,
-  requireDialable,
-  shown,
 } from "../process/node-options.js";
 import { Directory } from "./directory/directory.js";
 import { MAX_ZONE_LENGTH } from "./directory/entries.js";

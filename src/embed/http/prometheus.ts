@@ -1,6 +1,7 @@
 // Renders the metrics of an embedded node for Prometheus. Metrics that etcd also has use etcd's names with a different prefix.
 // docs/metrics.md lists them all.
 
+import type { DialledRpcView } from "../../client/connections/peer-dialer.js";
 import { differs } from "../../node/comparison/standing.js";
 import type { NodeMetricsView } from "../../node/metrics.js";
 import type { SpaceState } from "../../node/ports.js";
@@ -11,7 +12,6 @@ import type { LogFileStats } from "../../storage/log/log-file.js";
 import type { PeerMetricsView, ReceivedMetricsView } from "../../transport/transport-metrics.js";
 import type { EmbedMetricsView } from "../embedded-node.js";
 import type { OpenFilesView } from "../monitoring/open-files.js";
-import type { DialledRpcView } from "../process/peers/peer-dialer.js";
 import type { CertificateExpiry } from "../security/expiry.js";
 
 export const METRICS_PREFIX = "raftnode_";

@@ -2,6 +2,7 @@
 // other processes.
 
 import { randomBytes } from "node:crypto";
+import { ConnectDialer } from "../../client/connections/peer-dialer.js";
 import { DataLossDetected } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { SILENT } from "../../node/options.js";
@@ -34,7 +35,6 @@ import { readDataLoss, recordDataLoss } from "./data-loss.js";
 import { logFolder, requireOwnFolder } from "./host-folder.js";
 import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
 import { type HostNetwork, openNetwork } from "./peers/host-network.js";
-import { ConnectDialer } from "./peers/peer-dialer.js";
 import { type RefusedSplits, refusedSplitsIn } from "./refused-splits.js";
 import { withSharedIntervals } from "./shared-intervals.js";
 

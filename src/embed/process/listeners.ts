@@ -8,6 +8,7 @@ import type { Http1Listener } from "../../rpc/listeners/http1-server.js";
 import type { Http2Listener } from "../../rpc/listeners/http2-server.js";
 import type { GatewayPaths } from "../../rpc/protocols/json-gateway.js";
 import type { HostAndPort } from "../../services/address.js";
+import { readAddress } from "../../services/address.js";
 import type { RoutesOfGroup } from "../../transport/group-routing.js";
 import { maxRequestBytes, transportLimits } from "../../transport/limits.js";
 import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../transport/listeners.js";
@@ -21,7 +22,6 @@ import { peerTls } from "../security/node-certificates.js";
 import type { Certificates, ServerTls } from "../security/tls.js";
 import { advertisedAddress } from "./addresses.js";
 import type { HostProcess } from "./host-process.js";
-import { readAddress } from "./node-options.js";
 
 const DEFAULT_SHUTDOWN_GRACE_MS = 2_000;
 

@@ -17,11 +17,18 @@ import {
   raftConfig,
 } from "../../node/options.js";
 import type { CompactionOptions } from "../../node/snapshots/snapshotting.js";
-import { addressProblem, formatAddress, type HostAndPort, splitAddress } from "../../services/address.js";
+import {
+  type CreateError,
+  formatAddress,
+  type HostAndPort,
+  readAddress,
+  requireDialable,
+} from "../../services/address.js";
 import { FORWARDING } from "../../services/leader/forwarding.js";
 import { completeSpaceLimits, type SpaceLimits } from "../../storage/space-guard.js";
 import { type TransportLimits, transportLimits } from "../../transport/limits.js";
 import { canonicalAddress } from "../../util/same-address.js";
+import { shown } from "../../util/shown.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../http/console-files.js";
 import { originPolicy } from "../security/allowed-origins.js";
 
@@ -35,9 +42,6 @@ export type AddressOption = string | HostAndPort;
 export type MembersOption =
   | ReadonlyMap<IdOption, string>
   | readonly { readonly id: IdOption; readonly address: string }[];
-
-/** Creates the error that is thrown for an invalid value. */
-export type CreateError = (message: string) => Error;
 
 /** Folder names that the node uses itself, so the state machine cannot. */
 const OWN_FOLDERS: readonly unknown[] = ["log", "snapshots"];
@@ -60,23 +64,6 @@ function readUint64(value: unknown, name: string, least: bigint, createError: Cr
 /** Unlike node ids, group ids start at 0. */
 export function readGroupId(value: unknown, createError: CreateError): GroupId {
   return readUint64(value, "id", 0n, createError);
-}
-
-export function readAddress(value: unknown, name: string, createError: CreateError): HostAndPort {
-  const text = isHostAndPort(value) ? formatAddress(value) : value;
-  if (typeof text !== "string") {
-    throw createError(`${name} must be host:port, as in 127.0.0.1:7001, got ${shown(value)}`);
-  }
-  const parts = splitAddress(text);
-  if ("problem" in parts) throw createError(`${name} ${parts.problem}`);
-  return parts;
-}
-
-/** Throws unless the value is an address that other nodes can dial. */
-export function requireDialable(value: unknown, name: string, createError: CreateError): void {
-  const address = readAddress(value, name, createError);
-  const problem = addressProblem(formatAddress(address));
-  if (problem !== undefined) throw createError(`${name} ${problem}`);
 }
 
 export function readMembers(value: unknown, createError: CreateError): ReadonlyMap<NodeId, string> {
@@ -271,11 +258,6 @@ function requireText(value: unknown, name: string, wanted: string): void {
   throw invalid(`${name} must be ${wanted}, got ${shown(value)}`);
 }
 
-function isHostAndPort(value: unknown): value is HostAndPort {
-  if (typeof value !== "object" || value === null || !("host" in value && "port" in value)) return false;
-  return typeof value.host === "string" && typeof value.port === "number";
-}
-
 function listed(
   value: unknown,
   createError: CreateError,
@@ -287,9 +269,4 @@ function listed(
   throw createError(
     `members must be a list of { id, address }, or a Map from id to address, got ${shown(value)}`,
   );
-}
-
-export function shown(value: unknown): string {
-  if (typeof value === "bigint") return `${value}n`;
-  return typeof value === "string" ? JSON.stringify(value) : String(value);
 }

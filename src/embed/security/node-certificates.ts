@@ -1,10 +1,11 @@
 // The certificates of a node: one set for everything, or one for peers and one for clients.
 
 import type { X509Certificate } from "node:crypto";
+import { TlsConfigInvalid } from "../../client/connections/tls.js";
 import type { Logger } from "../../node/ports.js";
+import { parseCertificates } from "../../util/pem.js";
 import type { CertificateExpiry } from "./expiry.js";
-import { parseCertificates } from "./pem.js";
-import { Certificates, type CertificatesOptions, TlsConfigInvalid, type TlsOptions } from "./tls.js";
+import { Certificates, type CertificatesOptions, type TlsOptions } from "./tls.js";
 
 const USERS_SETTING = "certificates as users (certificateUsers, --tls-cert-users)";
 

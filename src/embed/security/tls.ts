@@ -1,25 +1,24 @@
 // Loads and validates a node's certificates, and reloads them while it runs. Also enforces that no traffic leaves the machine
 // unencrypted unless that is configured.
 
-import { createPrivateKey, X509Certificate } from "node:crypto";
+import { X509Certificate } from "node:crypto";
 import { isIPv6 } from "node:net";
-import { createSecureContext } from "node:tls";
+import {
+  type ConnectionTls,
+  requireCertificate,
+  requireUsable,
+  TlsConfigInvalid,
+  type TlsMaterial,
+  trustOf,
+} from "../../client/connections/tls.js";
 import type { Cancel, Clock, Logger } from "../../node/ports.js";
 import { formatAddress, type HostAndPort } from "../../services/address.js";
+import { rootlessAuthorities, withTrustAnchors } from "../../util/pem.js";
 import { messageOf } from "../../util/thrown.js";
 import { Reloader } from "../files/reloader.js";
 import { readPem } from "../files/text-file.js";
 import { type CertificateExpiry, ExpiryWarnings, expiryOf } from "./expiry.js";
-import { parseCertificates, rootlessAuthorities, withTrustAnchors } from "./pem.js";
 import { tryHandshake } from "./trial-handshake.js";
-
-/**
- * Thrown when the TLS configuration is invalid. The message is written for operators. If a file is the problem, `cause` is set
- * and the file may be fixed later. Without a `cause`, a setting is wrong.
- */
-export class TlsConfigInvalid extends Error {
-  override readonly name = "TlsConfigInvalid";
-}
 
 /**
  * The PEM files and settings for a node's TLS. The files are reloaded while the node runs, so replacing them renews the
@@ -58,31 +57,10 @@ export interface TlsOptions {
   readonly reloadIntervalMs?: number | undefined;
 }
 
-/** PEM strings, as Node.js accepts them for servers and clients. */
-export interface TlsMaterial {
-  readonly cert: string;
-  readonly key: string;
-  readonly ca?: string;
-}
-
 /** The options of a TLS listener. */
 export interface ServerTls extends TlsMaterial {
   readonly requestCert?: boolean;
   readonly rejectUnauthorized?: boolean;
-}
-
-/** The TLS settings of a client, as the contents of PEM files. */
-export interface ClientTls {
-  /** The CA certificates to trust. Default: those that Node.js trusts. */
-  readonly ca?: string | Buffer | undefined;
-  /** The client certificate for a cluster with mutual TLS. Requires `key`. */
-  readonly cert?: string | Buffer | undefined;
-  readonly key?: string | Buffer | undefined;
-}
-
-/** The TLS options of an outgoing connection. */
-export interface ConnectionTls extends Partial<TlsMaterial> {
-  readonly allowPartialTrustChain?: boolean;
 }
 
 export interface CertificatesOptions {
@@ -271,22 +249,6 @@ async function readPart(path: string, what: string): Promise<string> {
   }
 }
 
-/** @throws TlsConfigInvalid naming `where` if the certificate or key is invalid, or if they do not match */
-function requireUsable({ cert, key }: TlsMaterial, where: string): void {
-  requireCertificate(cert, where);
-  try {
-    createSecureContext({ cert, key });
-    // OpenSSL keeps one key for each algorithm, and compares a key only with a certificate of the same algorithm.
-    if (!new X509Certificate(cert).checkPrivateKey(createPrivateKey(key)))
-      throw new Error("the key types differ");
-  } catch (error) {
-    throw new TlsConfigInvalid(
-      `${where} are not a certificate and its private key, as PEM without a passphrase: ${messageOf(error)}`,
-      { cause: error },
-    );
-  }
-}
-
 /** @throws TlsConfigInvalid if no connection is possible with these files */
 async function requireHandshake(
   material: TlsMaterial,
@@ -314,14 +276,6 @@ function dateProblem(cert: string, nowMs: number): string | undefined {
   return Date.parse(validFrom) > nowMs
     ? `is not valid before ${validFrom}, and will be used from then on`
     : undefined;
-}
-
-function requireCertificate(pem: string, where: string): void {
-  try {
-    parseCertificates(pem);
-  } catch (error) {
-    throw new TlsConfigInvalid(`${where}: ${messageOf(error)}`, { cause: error });
-  }
 }
 
 /** All nodes usually share one list of peer names, so a node that is missing from its own list will be rejected by the others. */
@@ -374,27 +328,8 @@ function serverTls(
       };
 }
 
-/** Returns the TLS options of a client. @throws TlsConfigInvalid if the certificate and key do not match, or one is missing */
-export function clientTls(tls: ClientTls): ConnectionTls {
-  const [ca, cert, key] = [tls.ca, tls.cert, tls.key].map((pem) => pem?.toString());
-  if (ca !== undefined) requireCertificate(ca, "the cluster's CA certificates");
-  if (cert === undefined && key === undefined) return trustOf(ca);
-  if (cert === undefined || key === undefined) {
-    throw new TlsConfigInvalid(
-      `a client's ${cert === undefined ? "key requires a certificate" : "certificate requires a key"}`,
-    );
-  }
-  requireUsable({ cert, key }, "the client's certificate and key");
-  return { ...trustOf(ca), cert, key };
-}
-
 function connectionTls({ cert, key, ca }: TlsMaterial): ConnectionTls {
   return { ...trustOf(ca), cert, key };
-}
-
-/** An intermediate CA is trusted without its root. */
-function trustOf(ca: string | undefined): ConnectionTls {
-  return ca === undefined ? {} : { ca, allowPartialTrustChain: true };
 }
 
 /**

@@ -5,6 +5,7 @@ import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { onAbortOf } from "../../util/shared-signal.js";
+import { WriteSequence } from "../../util/write-sequence.js";
 import {
   EXACT_FORMAT,
   encodeCommand,
@@ -16,7 +17,6 @@ import {
 import { CommandFailed, CommandRejected } from "../errors.js";
 import { fingerprintOfInput } from "../fingerprint.js";
 import type { Payload } from "../input.js";
-import { WriteSequence } from "../ledger/write-sequence.js";
 import type { CompiledCommand } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";

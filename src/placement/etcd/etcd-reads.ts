@@ -14,7 +14,7 @@ import {
 } from "../../gen/etcd/rpc_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { ByteChain } from "../../rpc/wire/byte-chain.js";
-import { crc32 } from "../../storage/checksum.js";
+import { crc32 } from "../../util/checksum.js";
 import { encodeMessage } from "../../util/protobuf/codec.js";
 import {
   ETCD_ENTRY_BYTES,

@@ -15,7 +15,7 @@ import {
 } from "../../gen/records_pb.js";
 import type { SnapshotReader, SnapshotReceiver, SnapshotSink, SnapshotStore } from "../../node/ports.js";
 import { isBytes } from "../../util/bytes.js";
-import { crc32 } from "../checksum.js";
+import { crc32 } from "../../util/checksum.js";
 import { StorageFault } from "../storage-fault.js";
 import { makeFolderDurable, syncFolder } from "../storage-files.js";
 import {

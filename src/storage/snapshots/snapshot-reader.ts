@@ -3,7 +3,7 @@
 import { type FileHandle, open } from "node:fs/promises";
 import type { SnapshotDescriptor } from "../../gen/records_pb.js";
 import type { SnapshotReader } from "../../node/ports.js";
-import { crc32 } from "../checksum.js";
+import { crc32 } from "../../util/checksum.js";
 import { StorageFault } from "../storage-fault.js";
 import { damaged } from "./snapshot-file.js";
 

@@ -4,7 +4,7 @@ import { constants, type FileHandle, open, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { SnapshotDescriptor } from "../../gen/records_pb.js";
 import type { SnapshotReceiver } from "../../node/ports.js";
-import { crc32 } from "../checksum.js";
+import { crc32 } from "../../util/checksum.js";
 import { StorageFault } from "../storage-fault.js";
 import { syncFolder } from "../storage-files.js";
 import {

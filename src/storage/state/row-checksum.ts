@@ -1,8 +1,8 @@
 // Every row of a state machine's file has a CRC-32 of its key and body, so a row under the wrong key is detected too.
 
+import { crc32 } from "../../util/checksum.js";
 import { crc32OfBinaryString } from "../../util/crc32.js";
 import { binaryString, bytesOf, type RowKey } from "../../util/rows.js";
-import { crc32 } from "../checksum.js";
 import { damagedRecord } from "../storage-fault.js";
 
 export const CHECKSUM_BYTES = 4;

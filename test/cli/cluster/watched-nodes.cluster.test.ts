@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { LocalCluster, watchCluster } from "../../../src/cli/cluster/local-cluster.js";
-import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
 import { soon } from "../../placement/memory-node.js";
 import { inTime } from "../../support/simulated-time.js";

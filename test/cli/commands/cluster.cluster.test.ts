@@ -7,7 +7,7 @@ import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
-import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
 import { freePorts } from "../../support/ports.js";
 import { inTime } from "../../support/simulated-time.js";

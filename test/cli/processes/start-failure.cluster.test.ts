@@ -3,11 +3,11 @@
 import { expect, test } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { describeFatalFailure, describeStartFailure } from "../../../src/cli/processes/start-failure.js";
+import { PlacementConfigInvalid } from "../../../src/client/endpoints.js";
 import { NodeAccess } from "../../../src/embed/security/access.js";
 import { Certificates } from "../../../src/embed/security/tls.js";
 import { DataLossDetected, NodeRemoved } from "../../../src/node/errors.js";
 import { SILENT } from "../../../src/node/options.js";
-import { PlacementConfigInvalid } from "../../../src/placement/config.js";
 import { ListenError } from "../../../src/rpc/listeners/listen.js";
 import { AccessConfigInvalid } from "../../../src/services/access/access-tokens.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";

@@ -6,7 +6,7 @@ import { type AddressInfo, connect, createServer as createProxy, type Socket } f
 import { createClient, type HandlerContext, type Transport } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/node/options.js";
 import { callUnary } from "../../../src/services/unary.js";

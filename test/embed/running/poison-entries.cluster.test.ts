@@ -4,9 +4,9 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { groupDialer } from "../../../src/embed/group/group-dialer.js";
+import { groupDialer } from "../../../src/client/connections/group-dialer.js";
+import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import type { RaftHost } from "../../../src/embed/host/raft-host.js";
-import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
 import { RaftAdminService, SkipEntryStepRequest_Step as Step } from "../../../src/gen/service_pb.js";
 import type { RaftNodeError } from "../../../src/node/errors.js";
 import type { Command } from "../../../src/node/ports.js";

@@ -10,15 +10,10 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../../src/client/client.js";
+import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
+import { type ClientTls, TlsConfigInvalid } from "../../../src/client/connections/tls.js";
 import { clientsAddressAt } from "../../../src/embed/process/addresses.js";
-import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
-import {
-  Certificates,
-  type ClientTls,
-  requireLoopback,
-  TlsConfigInvalid,
-  type TlsOptions,
-} from "../../../src/embed/security/tls.js";
+import { Certificates, requireLoopback, type TlsOptions } from "../../../src/embed/security/tls.js";
 import {
   PlacementCenterService,
   RaftMetricsService,

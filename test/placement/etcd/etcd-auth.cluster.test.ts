@@ -9,7 +9,7 @@ import { Etcd3 } from "etcd3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { restoreBackup } from "../../../src/backup/backups.js";
 import { PlacementClient } from "../../../src/client/client.js";
-import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import type { AccessOptions } from "../../../src/embed/security/access.js";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Auth, KV, Maintenance, Watch, WatchRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";

@@ -27,7 +27,7 @@ import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-for
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
 import { joined } from "../../../src/rpc/wire/byte-chain.js";
-import { crc32 } from "../../../src/storage/checksum.js";
+import { crc32 } from "../../../src/util/checksum.js";
 import { startMemoryNode } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));

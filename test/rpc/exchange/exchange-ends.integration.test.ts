@@ -6,8 +6,8 @@ import { createServer, type ServerHttp2Session, type ServerHttp2Stream } from "n
 import { type AddressInfo, createServer as createTcpServer, type Socket } from "node:net";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { expect, onTestFinished, test } from "vitest";
+import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { failureOf } from "../../../src/client/error.js";
-import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/node/ports.js";
 import { EXCHANGE_PATH, encodeResponse, readRequest } from "../../../src/rpc/exchange/exchange-codec.js";

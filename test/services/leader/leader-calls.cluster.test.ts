@@ -3,7 +3,7 @@
 
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../../src/node/errors.js";
 import { systemClock } from "../../../src/node/loop/system-clock.js";

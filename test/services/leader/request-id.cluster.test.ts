@@ -2,7 +2,7 @@
 
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { systemClock } from "../../../src/node/loop/system-clock.js";

@@ -12,7 +12,7 @@ import type {
   SnapshotSink,
   SnapshotStore,
 } from "../../../src/node/ports.js";
-import { crc32 } from "../../../src/storage/checksum.js";
+import { crc32 } from "../../../src/util/checksum.js";
 import { type Disk, diskOf } from "./disk.js";
 
 export class SimulatedSnapshots implements SnapshotStore {

@@ -1,7 +1,7 @@
 // Entries with the same index and term are identical, and so are all preceding entries (paper §5.3). By induction, it is enough
 // to check that each entry has the same predecessor on every node.
 
-import { crc32 } from "../../../src/storage/checksum.js";
+import { crc32 } from "../../../src/util/checksum.js";
 import type { Invariant } from "../observation.js";
 
 export const logMatching: Invariant = () => {

@@ -1,7 +1,7 @@
 // No two nodes commit or apply different entries at the same index, and states that have applied the same entries are equal
 // (paper §5.4.3).
 
-import { crc32 } from "../../../src/storage/checksum.js";
+import { crc32 } from "../../../src/util/checksum.js";
 import type { Invariant } from "../observation.js";
 import { afterRestore, differencesOf } from "../state-digest.js";
 

@@ -3,7 +3,6 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { newHardState, newNormalEntry } from "../../../src/core/messages.js";
-import { crc32 } from "../../../src/storage/checksum.js";
 import { groupEntryKey, groupRecordKey, readGroupKey } from "../../../src/storage/log/records/group-keys.js";
 import { entryKey, entryKeyIndex, GROUP_RECORD_KEYS } from "../../../src/storage/log/records/keys.js";
 import {
@@ -17,6 +16,7 @@ import {
   sealRecord,
   unsealRecord,
 } from "../../../src/storage/log/records/record-codec.js";
+import { crc32 } from "../../../src/util/checksum.js";
 import { propertyRuns } from "../../support/property.js";
 import { recordOf } from "../stored-records.js";
 

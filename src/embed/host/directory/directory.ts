@@ -13,11 +13,12 @@ import {
 } from "../../../gen/service_pb.js";
 import { invalid } from "../../../node/errors.js";
 import type { Logger } from "../../../node/ports.js";
+import { requireDialable } from "../../../services/address.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import { advertisedAddress } from "../../process/addresses.js";
 import { directoryFile } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
-import { type MemberList, readId, requireDialable } from "../../process/node-options.js";
+import { type MemberList, readId } from "../../process/node-options.js";
 import { deletedGroups, MAX_ZONE_LENGTH, mergeDeletions, mergeEntries, newerOperation } from "./entries.js";
 
 export interface DirectoryOptions {

@@ -7,11 +7,11 @@ import { restoredStateId } from "../../../node/membership/bootstrap-id.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../../node/membership/membership.js";
 import { refused } from "../../../node/membership/membership-change.js";
 import type { StateMachine } from "../../../node/ports.js";
-import { crc32 } from "../../../storage/checksum.js";
+import { requireDialable } from "../../../services/address.js";
+import { crc32 } from "../../../util/checksum.js";
 import { messageOf } from "../../../util/thrown.js";
 import { untilAborted } from "../../../util/until-aborted.js";
 import type { HostProcess } from "../../process/host-process.js";
-import { requireDialable } from "../../process/node-options.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
 type Parts = AsyncIterable<RestoreReplicaRequest>;

@@ -17,7 +17,7 @@ import {
   type KvStoreState,
 } from "../../../gen/records_pb.js";
 import type { SnapshotSink } from "../../../node/ports.js";
-import { crc32 } from "../../../storage/checksum.js";
+import { crc32 } from "../../../util/checksum.js";
 import { binaryString } from "../../../util/rows.js";
 import { withoutLogins } from "../../users/auth.js";
 import { commandFormatProblem, hasFeature } from "../commands/kv-formats.js";

@@ -4,7 +4,7 @@
 import { NO_BYTES, newHardState } from "../../../core/messages.js";
 import type { GroupId, LogIndex } from "../../../core/types.js";
 import type { Entry, HardState } from "../../../gen/eraftpb_pb.js";
-import { crc32 } from "../../checksum.js";
+import { crc32 } from "../../../util/checksum.js";
 import { type GroupRecordKey, RECORD_KEYS, type RecordKey, recordKeyBytes } from "./keys.js";
 import type { RecordMemory } from "./record-memory.js";
 

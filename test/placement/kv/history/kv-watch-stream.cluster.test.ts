@@ -3,7 +3,7 @@
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../../../src/embed/process/peers/peer-dialer.js";
+import { ConnectDialer } from "../../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../../src/gen/service_pb.js";
 import { systemClock } from "../../../../src/node/loop/system-clock.js";
 import { SILENT } from "../../../../src/node/options.js";

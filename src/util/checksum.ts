@@ -1,7 +1,7 @@
 // CRC-32 (IEEE 802.3): the checksum of every record and of every snapshot body.
 
 import * as zlib from "node:zlib";
-import { crc32ByTable } from "../util/crc32.js";
+import { crc32ByTable } from "./crc32.js";
 
 type Crc32 = (data: Uint8Array, previous?: number) => number;
 

@@ -1,7 +1,7 @@
 // Reads the certificates of a PEM file, and prepares a CA file for OpenSSL.
 
 import { X509Certificate } from "node:crypto";
-import { messageOf } from "../../util/thrown.js";
+import { messageOf } from "./thrown.js";
 
 const BEGIN = /^[ \t\uFEFF]*-----BEGIN [A-Z0-9 ]*CERTIFICATE-----/m;
 const BEFORE_BEGIN = new RegExp(`(?=${BEGIN.source})`, "m");

@@ -2,9 +2,9 @@
 // calls share, so a server that closes idle connections to free capacity would consider it busy.
 
 import type { Transport } from "@connectrpc/connect";
-import type { ConnectDialer } from "../embed/process/peers/peer-dialer.js";
-import { onAbortOf } from "../util/shared-signal.js";
-import type { ClientDialer } from "./options.js";
+import { onAbortOf } from "../../util/shared-signal.js";
+import type { ClientDialer } from "../options.js";
+import type { ConnectDialer } from "./peer-dialer.js";
 
 /** The interval between idle checks. The connections close if no call was made between two checks. */
 const IDLE_MS = 300_000;

@@ -5,28 +5,28 @@ import type { OutgoingHttpHeaders, SecureClientSessionOptions } from "node:http2
 import type { Transport } from "@connectrpc/connect";
 import { ConnectError } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { backgroundClock, systemClock } from "../../../node/loop/system-clock.js";
-import type { Clock } from "../../../node/ports.js";
-import { isBuiltIn } from "../../../rpc/calls/built-in.js";
-import { ExchangeBySize } from "../../../rpc/exchange/exchange-by-size.js";
-import { ExchangeClient } from "../../../rpc/exchange/exchange-client.js";
-import { MAX_SHARED_BYTES } from "../../../rpc/exchange/exchange-codec.js";
-import { callByExchange } from "../../../rpc/exchange/exchange-transport.js";
-import { Http2Session } from "../../../rpc/sessions/http2-session.js";
-import { SessionPool } from "../../../rpc/sessions/session-pool.js";
-import type { StreamSource } from "../../../rpc/sessions/stream-source.js";
+import { backgroundClock, systemClock } from "../../node/loop/system-clock.js";
+import type { Clock } from "../../node/ports.js";
+import { isBuiltIn } from "../../rpc/calls/built-in.js";
+import { ExchangeBySize } from "../../rpc/exchange/exchange-by-size.js";
+import { ExchangeClient } from "../../rpc/exchange/exchange-client.js";
+import { MAX_SHARED_BYTES } from "../../rpc/exchange/exchange-codec.js";
+import { callByExchange } from "../../rpc/exchange/exchange-transport.js";
+import { Http2Session } from "../../rpc/sessions/http2-session.js";
+import { SessionPool } from "../../rpc/sessions/session-pool.js";
+import type { StreamSource } from "../../rpc/sessions/stream-source.js";
 import {
   classifyFailure,
   DeadlineBeforeSending,
   describeError,
   type FailureClass,
   TransportError,
-} from "../../../rpc/transport-errors.js";
-import { encodeInput } from "../../../rpc/wire/encode-input.js";
-import { errorDetail } from "../../../services/connect-errors.js";
-import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../../../services/leader/forwarding.js";
-import { maxRequestBytes, type TransportLimits, transportLimits } from "../../../transport/limits.js";
-import { RpcMetrics, type RpcMetricsView } from "../../../transport/transport-metrics.js";
+} from "../../rpc/transport-errors.js";
+import { encodeInput } from "../../rpc/wire/encode-input.js";
+import { errorDetail } from "../../services/connect-errors.js";
+import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../../services/leader/forwarding.js";
+import { maxRequestBytes, type TransportLimits, transportLimits } from "../../transport/limits.js";
+import { RpcMetrics, type RpcMetricsView } from "../../transport/transport-metrics.js";
 
 /** The options of `ConnectDialer`. */
 export interface ConnectDialerOptions {

@@ -1,0 +1,38 @@
+// Parses the addresses that users give to a client.
+
+import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../services/address.js";
+
+/** Thrown for an invalid placement center or client configuration. The message names the wrong value and what is allowed. */
+export class PlacementConfigInvalid extends Error {
+  override readonly name = "PlacementConfigInvalid";
+}
+
+/**
+ * Parses a `host:port` address. Port 0 means any free port.
+ * @param name the name of the setting, for the error message.
+ * @throws PlacementConfigInvalid
+ */
+export function parseAddress(text: string, name = "address"): HostAndPort {
+  return readAddress(text, name, invalidConfig);
+}
+
+/**
+ * Parses a client's initial endpoints: one `host:port`, a comma-separated string, or an array.
+ * @throws PlacementConfigInvalid
+ */
+export function parseEndpoints(given: unknown): readonly string[] {
+  const endpoints = typeof given === "string" ? given.split(",").map((part) => part.trim()) : given;
+  if (!Array.isArray(endpoints) || endpoints.length === 0) {
+    throw invalidConfig("endpoints is empty: name at least one node, as in 127.0.0.1:7001");
+  }
+  return endpoints.map((endpoint: unknown) => {
+    requireDialable(endpoint, "endpoint", invalidConfig);
+    return typeof endpoint === "string"
+      ? endpoint
+      : formatAddress(readAddress(endpoint, "endpoint", invalidConfig));
+  });
+}
+
+export function invalidConfig(message: string): PlacementConfigInvalid {
+  return new PlacementConfigInvalid(message);
+}

@@ -1,0 +1,6 @@
+// Formats a value that a caller passed, for an error message.
+
+export function shown(value: unknown): string {
+  if (typeof value === "bigint") return `${value}n`;
+  return typeof value === "string" ? JSON.stringify(value) : String(value);
+}
