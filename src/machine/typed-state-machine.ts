@@ -135,7 +135,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return this.#migrator.progress;
   }
 
-  /** A read-only view of the live state on this node. */
+  /** The live state on this node. Do not change it: only this replica would have the change. */
   get state(): Types["state"] {
     return this.#backend.state;
   }

@@ -30,6 +30,14 @@ test("commands in flight during a leader crash are applied exactly once", async 
   expect([cluster.nodes.length, await caller.queries.total()]).toEqual([2, 6]);
 });
 
+test("a test cluster fails a reader that changes the state", async () => {
+  await using cluster = await testCluster({ machine });
+  const node = await cluster.leader();
+  expect(await node.read(({ state }) => structuredClone(state))).toEqual({ total: 0 });
+  const change = node.read(({ state }) => Object.assign(state, { total: 1 }));
+  await expect(change).rejects.toThrow("only inside a command handler");
+});
+
 test("a first command that fails while the initial state is recorded is known not to be applied", async () => {
   await using cluster = await testCluster({ machine });
   const leader = await cluster.leader();

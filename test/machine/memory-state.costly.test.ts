@@ -1,8 +1,9 @@
+import { isDeepStrictEqual } from "node:util";
+import { deserialize, serialize } from "node:v8";
 import fc from "fast-check";
 import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import { defineMachine } from "../../src/machine/index.js";
-import { detached } from "../../src/machine/memory/read-only-views.js";
 import { encodeValue } from "../../src/machine/plain-data.js";
 import type { StateMachine } from "../../src/node/ports.js";
 import { propertyRuns } from "../support/property.js";
@@ -10,7 +11,7 @@ import { EDITS, edit, editor, initial } from "./edits.js";
 import { copyState, inChunks, snapshotOf, standalone } from "./support.js";
 
 /** The encoding shows what `toEqual` ignores: the order of keys, and which objects are shared. */
-const textOf = (state: unknown): string => encodeValue(detached(state));
+const textOf = (state: unknown): string => encodeValue(state);
 
 const anySteps = fc.array(fc.tuple(fc.nat(EDITS.length - 1), fc.integer({ min: -3, max: 4 })), {
   maxLength: 12,
@@ -72,39 +73,71 @@ test("a scan lists the state at which it began, while commands continue", async 
   );
 });
 
-test("no edit changes the state outside a handler", async () => {
-  const { stateMachine } = await standalone(editor);
+test("no edit changes the state through an object that has outlived its handler", async () => {
+  let leaked = initial();
+  const leak = (state: typeof leaked): void => {
+    leaked = state;
+  };
+  const { commands, stateMachine } = await standalone(
+    defineMachine({ initial, commands: { leak: { apply: leak } } }),
+  );
+  await commands.leak();
   for (const kind of EDITS.keys()) {
-    const model = initial();
-    const [view, results] = [stateMachine.state as typeof model, edit(model, [[kind, 1]])];
     try {
-      expect(encodeValue(edit(view, [[kind, 1]]))).toBe(encodeValue(results));
+      edit(leaked, [[kind, 1]]);
     } catch (error) {
       expect(String(error)).toContain("only inside a command handler");
     }
-    expect(textOf(stateMachine.state)).toBe(encodeValue(initial()));
+    expect(textOf(stateMachine.state)).toBe(textOf(initial()));
   }
 });
 
-test("a query may sort or clone the state without changing it, and a handler that has returned cannot change it", async () => {
-  let leaked: number[] = [];
+test.each<[string, (value: unknown, expected: unknown) => boolean]>([
+  ["structuredClone", (value, expected) => textOf(structuredClone(value)) === textOf(expected)],
+  ["v8.serialize", (value, expected) => isDeepStrictEqual(deserialize(serialize(value)), expected)],
+  ["isDeepStrictEqual", (value, expected) => isDeepStrictEqual(value, expected)],
+  ["isDeepStrictEqual with swapped arguments", (value, expected) => isDeepStrictEqual(expected, value)],
+])(
+  "%s takes any part of the state, in a reader and in a query that goes on to change it",
+  async (_, isSame) => {
+    type Field = keyof ReturnType<typeof initial>;
+    const machine = defineMachine({
+      initial,
+      commands: {},
+      queries: {
+        check(state, field: Field) {
+          const result = isSame(state[field], initial()[field]);
+          (state.list as unknown[]).reverse();
+          return result;
+        },
+      },
+    });
+    const { queries, stateMachine } = await standalone(machine);
+    for (const field of Object.keys(initial()) as Field[]) {
+      const inQuery = await queries.check(field);
+      const inReader = isSame(stateMachine.state[field], initial()[field]);
+      expect({ field, inQuery, inReader }).toEqual({ field, inQuery: true, inReader: true });
+    }
+    expect(textOf(stateMachine.state)).toBe(textOf(initial()));
+  },
+);
+
+test("a query may sort the state without changing it, and returns a copy", async () => {
   const machine = defineMachine({
     initial: { queue: [3, 1] },
-    commands: { leak: { apply: (state) => (leaked = state.queue) } },
+    commands: {},
     queries: {
       smallest: (state) => {
         expectTypeOf(state).toEqualTypeOf<{ readonly queue: readonly number[] }>();
         return (state.queue as number[]).sort()[0];
       },
       all: (state) => state.queue,
-      clone: (state) => structuredClone(state),
     },
   });
-  const { commands, queries } = await standalone(machine);
-  expect([await queries.smallest(), await queries.clone()]).toEqual([1, { queue: [3, 1] }]);
-  await commands.leak();
-  expect(() => leaked.push(2)).toThrow("only inside a command handler");
+  const { queries } = await standalone(machine);
+  expect(await queries.smallest()).toBe(1);
   expectTypeOf(await queries.all()).toEqualTypeOf<number[]>();
+  (await queries.all()).pop();
   expect(await queries.all()).toEqual([3, 1]);
 });
 
@@ -194,7 +227,10 @@ test("any plain value survives as input, result and snapshot", async () => {
     fc.asyncProperty(value, async (given) => {
       const result = await leader.commands.set(given);
       await copyState(leader.stateMachine, follower.stateMachine);
-      expect([result, detached(follower.stateMachine.state).value]).toEqual([given, given]);
+      expect({ result, restored: follower.stateMachine.state.value }).toEqual({
+        result: given,
+        restored: given,
+      });
     }),
     propertyRuns(200),
   );
@@ -260,7 +296,7 @@ test.each<[string, (list: unknown[]) => unknown]>([
   });
   const { commands, stateMachine } = await standalone(machine);
   await expect(commands.change()).rejects.toThrow("an array with gaps");
-  expect(detached(stateMachine.state)).toStrictEqual({ list: [1, 2] });
+  expect(stateMachine.state).toStrictEqual({ list: [1, 2] });
 });
 
 const release = (fields: Record<string, number>) =>
@@ -324,7 +360,7 @@ test("snapshot and restore can omit and rebuild derived data", async () => {
   });
   const { stateMachine } = await standalone(machine);
   await copyState(stateMachine, stateMachine);
-  expect(detached(stateMachine.state)).toEqual({ names: ["a"], index: new Set(["a"]) });
+  expect(stateMachine.state).toEqual({ names: ["a"], index: new Set(["a"]) });
 });
 
 test("a snapshot may be split at any byte", async () => {

@@ -2,8 +2,6 @@
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { invalid } from "../../node/errors.js";
-import { unwrap } from "../memory/read-only-views.js";
-import { isObject } from "../object-kinds.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Child, containerOf, typeOf } from "./containers.js";
 import { valueText } from "./value-text.js";
@@ -68,7 +66,7 @@ export async function readState(
 }
 
 function valueAt(state: unknown, path: readonly string[]): unknown {
-  let value = isObject(state) ? unwrap(state) : state;
+  let value = state;
   for (const [depth, key] of path.entries()) {
     const child = containerOf(value)?.find(key);
     if (child === undefined) {

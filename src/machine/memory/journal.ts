@@ -30,8 +30,10 @@ const MAX_HASHED_CHARS = 1_024;
 export class Journal implements Scope, Writer {
   /** Covers the primitives that the command has stored, and the number of its changes. */
   checksum = 0;
+  wasTypeChecked = false;
   /** What the handler sees for each object of the state that it has reached or added. */
   readonly #exposed = new Map<object, object>();
+  #exposedAfterEnd: WeakMap<object, object> | undefined;
   /** The object in the state for each one that the handler holds without a proxy: those it added, and copies of bytes and dates. */
   #stored: Map<object, object> | undefined;
   #borrowed: Borrowed | undefined;
@@ -41,14 +43,10 @@ export class Journal implements Scope, Writer {
   #isWritable = true;
   #hasEnded = false;
 
-  /**
-   * @param afterwards serves the proxies that outlive the handler
-   * @param pins the scans in progress, which must not see the changes
-   */
+  /** @param pins the scans in progress, which must not see the changes */
   constructor(
     readonly isExact: boolean,
     private readonly budget: Budget,
-    private readonly afterwards: Scope,
     private readonly pins: readonly PinnedValues[] = [],
   ) {}
 
@@ -58,7 +56,7 @@ export class Journal implements Scope, Writer {
 
   expose(stored: unknown): unknown {
     if (!isObject(stored)) return stored;
-    if (this.#hasEnded) return this.afterwards.expose(stored);
+    if (this.#hasEnded) return this.#exposeAfterEnd(stored);
     let exposed = this.#exposed.get(stored);
     if (exposed === undefined) {
       const kind = kindOf(stored);
@@ -133,6 +131,16 @@ export class Journal implements Scope, Writer {
 
   #isInState(value: object): boolean {
     return originOf(value) !== undefined || this.#stored?.has(value) === true;
+  }
+
+  /** A proxy that outlives its handler leads only to other proxies, so it cannot change the state on one replica. */
+  #exposeAfterEnd(stored: object): object {
+    const kind = kindOf(stored);
+    if (isLeaf(kind)) return shellOf(stored, kind);
+    this.#exposedAfterEnd ??= new WeakMap();
+    const proxy = this.#exposedAfterEnd.get(stored) ?? proxyOf(stored, kind, this);
+    this.#exposedAfterEnd.set(stored, proxy);
+    return proxy;
   }
 
   #exposeLeaf(stored: object, kind: ObjectKind): object {

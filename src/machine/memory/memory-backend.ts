@@ -20,7 +20,7 @@ import {
 } from "./initial-fields.js";
 import { Journal } from "./journal.js";
 import { PinnedValues } from "./pinned-values.js";
-import { ReadOnlyViews, unwrap } from "./read-only-views.js";
+import { runQuery } from "./query.js";
 
 /** The options of `defineMachine` that describe the state and its snapshots. */
 export interface MemoryStateOptions<State, Saved> {
@@ -50,7 +50,6 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   /** False while the state began with this program's `initial`, rather than with the log or a snapshot. */
   #isSaved = false;
   readonly #fields: InitialFields;
-  readonly #views = new ReadOnlyViews();
   #journal: Journal | undefined;
   #pins: readonly PinnedValues[] = [];
 
@@ -77,28 +76,15 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   }
 
   get state(): ReadonlyState<State> {
-    this.#views.discardCopies();
-    return this.#views.expose(this.#state) as ReadonlyState<State>;
+    return this.#state as ReadonlyState<State>;
   }
 
-  /** A query that sorts an array in place gets its result, and is rolled back like a rejected command. */
   runQuery<Result>(query: (state: unknown) => Result): Result {
-    const journal = new Journal(true, Budget.UNLIMITED, this.#views);
-    try {
-      const result = query(journal.expose(this.#state));
-      return copyValue(result, journal.hasChanges ? undefined : unwrap);
-    } catch (error) {
-      if ((error as Error | undefined)?.name !== "DataCloneError") throw error;
-    } finally {
-      journal.rollback();
-      journal.end();
-    }
-    // `structuredClone` does not accept proxies.
-    return copyValue(query(copyValue(this.#state)));
+    return runQuery(this.#state, query);
   }
 
   begin(budget: Budget = Budget.UNLIMITED): unknown {
-    this.#journal = new Journal(this.ledger.isExact, budget, this.#views, this.#pins);
+    this.#journal = new Journal(this.ledger.isExact, budget, this.#pins);
     return this.#journal.expose(this.#state);
   }
 
@@ -114,7 +100,6 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   end(): void {
     this.#journal?.end();
     this.#journal = undefined;
-    this.#views.discardCopies();
   }
 
   whenWritable(): undefined {

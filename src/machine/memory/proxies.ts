@@ -250,6 +250,7 @@ class CollectionHandler extends Handler<Set<unknown> | Map<unknown, unknown>> {
     if (key === "size") return target.size + this.entries.growth;
     const methods: Fields = this.isSet ? SET_METHODS : MAP_METHODS;
     if (Object.hasOwn(methods, key)) return methods[key];
+    if (key === "constructor" || key === Symbol.toStringTag) this.scope.wasTypeChecked = true;
     const value: unknown = Reflect.get(target, key);
     // Methods such as `union` need a real Set, and do not change it.
     const isSetOperation = this.isSet && typeof value === "function" && key !== "constructor";

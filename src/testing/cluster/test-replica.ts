@@ -1,8 +1,10 @@
 // A node of a test cluster that runs a typed machine.
 
 import type { Copied } from "../../machine/definition.js";
+import { detached } from "../../machine/detached.js";
 import type { Machine } from "../../machine/machine.js";
-import { detached } from "../../machine/memory/read-only-views.js";
+import { readOnlyError } from "../../machine/memory/scope.js";
+import { encodeValue } from "../../machine/plain-data.js";
 import { createReplica, type Replica } from "../../machine/replica/replica.js";
 import type { ReplicaPort } from "../../machine/replica/replica-port.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
@@ -10,6 +12,7 @@ import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
 import { DEFAULT_LIMITS, SILENT } from "../../node/options.js";
 import type { RaftNode } from "../../node/raft-node.js";
+import type { CallOptions } from "../../node/requests/calls.js";
 import { quarantined } from "../../node/requests/request-errors.js";
 import { messageOf } from "../../util/thrown.js";
 import { proposeAtLeader } from "./forwarding.js";
@@ -48,6 +51,20 @@ export class TestReplica<M extends Machine = Machine>
   /** The state on this node, which may lag behind the leader's. A state in memory is copied, so that assertions can compare it. */
   get state(): Copied<M["types"]["state"]> {
     return detached(this.machine.state);
+  }
+
+  /** @throws TypeError if `reader` changes a state in memory, which a real node would not notice before the next comparison */
+  override read<T>(
+    reader: (machine: TypedStateMachine<M["types"]>) => T,
+    options?: CallOptions,
+  ): Promise<Awaited<T>> {
+    return super.read((machine) => {
+      if (machine.definition.storage.openMemory === undefined) return reader(machine);
+      const before = encodeValue(machine.state);
+      const result = reader(machine);
+      if (encodeValue(machine.state) !== before) throw readOnlyError();
+      return result;
+    }, options);
   }
 }
 

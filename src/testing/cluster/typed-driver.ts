@@ -1,11 +1,11 @@
 // Creates and inspects the replicas of a typed machine.
 
 import { inspect } from "node:util";
+import { detached } from "../../machine/detached.js";
 import { RecordTable } from "../../machine/durable/table.js";
 import { decodeEntry, Outcome } from "../../machine/entry-format.js";
 import { CommandRejected } from "../../machine/errors.js";
 import type { Machine } from "../../machine/machine.js";
-import { detached } from "../../machine/memory/read-only-views.js";
 import { decodeValue } from "../../machine/plain-data.js";
 import { openMachine } from "../../machine/typed-state-machine.js";
 import type { Logger } from "../../node/ports.js";
