@@ -1,8 +1,5 @@
 // Typed machines on real nodes and hosts: their types, restarts, failover, and the folders of released formats.
 
-import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
-import { gunzipSync } from "node:zlib";
 import * as v from "valibot";
 import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
@@ -11,15 +8,18 @@ import {
   defineDurableMachine,
   defineMachine,
   embedRaftNode,
+  type Machine,
   runUntilSignal,
   startRaftHost,
   table,
 } from "../../../src/index.js";
 import { replay } from "../../../src/testing.js";
 import { runInProcess } from "../../cli/recorded-output.js";
+import { durableFromTheStart, first, inCents, inTables } from "../../machine/releases.js";
 import { addressesFor } from "../../services/nodes.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { releasedFolder } from "./released-folders.js";
 
 const machine = defineMachine({
   initial: () => ({ total: 0, addresses: new Map<bigint, string>() }),
@@ -206,19 +206,6 @@ test("a durable machine applies each command once across a failover and a snapsh
   expect(restarted.node.metrics.counters.snapshotsInstalled).toBe(1);
 });
 
-/** Returns a copy of the folders `memory` and `durable`, which the last version with only format 1 wrote with a clock in 2200. */
-function foldersOfFormat1(): string {
-  const folder = temporaryFolder();
-  const files = JSON.parse(
-    String(gunzipSync(readFileSync(new URL("typed-format-1.json.gz", import.meta.url)))),
-  );
-  for (const [name, content] of Object.entries<string>(files)) {
-    mkdirSync(dirname(join(folder, name)), { recursive: true });
-    writeFileSync(join(folder, name), content, "base64");
-  }
-  return folder;
-}
-
 const named = z.object({ name: z.string(), bytes: z.instanceof(Uint8Array).optional() });
 
 test("entries of format 1 replay by its rules, their keys still match, and later ones follow format 2", async () => {
@@ -235,7 +222,7 @@ test("entries of format 1 replay by its rules, their keys still match, and later
     },
     queries: { all: ({ names, list }) => [...names, ...list] },
   });
-  const options = { ...hostOptions(join(foldersOfFormat1(), "memory")), machine, tickIntervalMs: 10 };
+  const options = { ...hostOptions(releasedFolder(1, "memory")), machine, tickIntervalMs: 10 };
   for (let start = 0; start < 2; start += 1) {
     await using replica = await embedRaftNode(options);
     const { commands, queries } = replica;
@@ -254,7 +241,7 @@ test("entries of format 1 replay by its rules, their keys still match, and later
     },
     commands: {},
   });
-  await replay(join(foldersOfFormat1(), "memory"), {
+  await replay(releasedFolder(1, "memory"), {
     machine: next,
     upgradeFrom: machine,
     invariant: (state) => !("list" in state) && state.names.has("b"),
@@ -274,7 +261,7 @@ test("a durable state of format 1 opens with its tables and keys", async () => {
       },
     },
   });
-  const options = { ...hostOptions(join(foldersOfFormat1(), "durable")), machine, tickIntervalMs: 10 };
+  const options = { ...hostOptions(releasedFolder(1, "durable")), machine, tickIntervalMs: 10 };
   for (let start = 0; start < 2; start += 1) {
     await using replica = await embedRaftNode(options);
     expect(await replica.commands.add({ name: "c" })).toBe(3);
@@ -291,12 +278,34 @@ test("a folder of format 1 can be migrated by the first program that opens it", 
     commands: { add: { input: named, apply: () => 0 }, ping: { apply() {} } },
   });
   await using replica = await embedRaftNode({
-    ...hostOptions(join(foldersOfFormat1(), "durable")),
+    ...hostOptions(releasedFolder(1, "durable")),
     machine,
     tickIntervalMs: 10,
   });
   await replica.commands.ping(undefined, { deadlineMs: 60_000 });
   expect(await replica.commands.add({ name: "b" }, { idempotencyKey: "second" })).toBe(2);
+});
+
+// Each has the deposits 1, 2 and 4. A snapshot follows the first one, and a migration the second.
+test.each<[string, Machine]>([
+  ["memory", first],
+  ["durable", durableFromTheStart()],
+  ["migrated-in-memory", inCents()],
+  ["migrated-to-tables", inTables()],
+])("the folder %s of format 2 opens with its state, keys and changes", async (name, machine) => {
+  const options = { ...hostOptions(releasedFolder(2, name)), machine, tickIntervalMs: 10 };
+  for (const balance of [7, 15]) {
+    await using replica = await embedRaftNode(options);
+    const { deposit = expect.fail() } = replica.commands;
+    const keyed = (amount: number, idempotencyKey: string) =>
+      deposit({ name: "ada", amount }, { idempotencyKey });
+    expect(await Reflect.get(replica.queries, "balance")("ada")).toBe(balance);
+    await Promise.all([keyed(1, "first"), keyed(4, "last"), keyed(8, "new")]);
+    const changes = replica.changes({ after: 1n });
+    for (const amount of [1, 2, 4, 8])
+      expect((await changes.next()).value?.input).toEqual({ name: "ada", amount });
+    expect(await Reflect.get(replica.queries, "balance")("ada")).toBe(15);
+  }
 });
 
 test("machine must be a defined machine, and excludes stateMachine", async () => {
