@@ -1,9 +1,11 @@
-// Tests rolling upgrades with real nodes of an earlier version. OLDER_CHECKOUT is the path of a built checkout of that version;
-// without it the tests are skipped. The first test needs a version with command format 1, which cannot delete ranges.
+// Tests rolling upgrades with real nodes of an earlier version. OLDER_CHECKOUT is the path of a built checkout of any release;
+// without it the tests are skipped.
 
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
+import { formatWith } from "../../src/placement/kv/commands/kv-formats.js";
+import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -13,7 +15,15 @@ import { MAIN, run, runOk, start } from "./support.js";
 const { OLDER_CHECKOUT } = process.env;
 const OLDER_MAIN = join(OLDER_CHECKOUT ?? "", "dist", "cli", "main.js");
 
+const LONG_KEY = "k".repeat(2_000);
+/** Writes that the first release cannot read, with the command format that each needs. */
+const NEWER_WRITES = [
+  { name: "a range deletion", format: formatWith("rangeDeletions"), args: ["delete", "--prefix", "jobs/"] },
+  { name: "a long key", format: formatWith("multiVersion"), args: ["put", LONG_KEY, "long"] },
+] as const;
+
 interface Group {
+  readonly addresses: readonly string[];
   readonly env: NodeJS.ProcessEnv;
   startNode(main: string, id: number): Promise<TestProcess>;
 }
@@ -23,6 +33,7 @@ async function groupOfThree(): Promise<Group> {
   const addresses = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
   const members = addresses.map((address, at) => `${at + 1}=${address}`).join(",");
   return {
+    addresses,
     env: { PLACEMENT_ENDPOINTS: addresses.join(",") },
     startNode: async (main, id) => {
       const place = ["--data", join(folder, String(id)), "--listen", addresses[id - 1] ?? ""];
@@ -35,26 +46,32 @@ async function groupOfThree(): Promise<Group> {
 }
 
 test.skipIf(OLDER_CHECKOUT === undefined)(
-  "range deletion is rejected until every node is upgraded",
+  "only the writes that an older node cannot read are rejected, until it is upgraded",
   async () => {
-    const { env, startNode } = await groupOfThree();
+    const { addresses, env, startNode } = await groupOfThree();
     const nodes = await Promise.all([MAIN, MAIN, OLDER_MAIN].map((main, at) => startNode(main, at + 1)));
     const ok = (...args: readonly string[]) => runOk([...args, "--deadline-ms", "30000"], env);
+    await ok("doctor", "--wait-ms", "30000");
     await ok("put", "jobs/1", "one");
     await ok("leader", "transfer", "1");
-    const refused = await run(["delete", "--prefix", "jobs/"], env);
-    expect([refused.status, refused.stderr]).toEqual([
-      1,
-      expect.stringMatching(/node 3 runs an older version.*upgrade every node/),
-    ]);
-    const old = nodes[2];
-    old?.signal("SIGTERM");
-    await old?.finished;
+    const [upgraded = "", , older = ""] = addresses;
+    const { commandFormat } = await clientOf(addresses).metrics(older);
+    for (const { name, format, args } of NEWER_WRITES) {
+      expect(await run([...args, "--deadline-ms", "30000", "-e", upgraded]), name).toMatchObject(
+        format <= commandFormat
+          ? { status: 0 }
+          : { status: 1, stderr: expect.stringMatching(/node 3 runs an older version.*upgrade every node/) },
+      );
+    }
+
+    await nodes[2]?.stop();
     await startNode(MAIN, 3);
     await ok("doctor", "--wait-ms", "30000");
-    expect(await ok("delete", "--prefix", "jobs/")).toMatch(/^1 key deleted/);
-    for (const endpoint of env["PLACEMENT_ENDPOINTS"]?.split(",") ?? []) {
-      expect(await ok("range", "-e", endpoint)).toBe("");
+    await ok("put", "jobs/2", "two");
+    for (const { args } of NEWER_WRITES) await ok(...args);
+    for (const endpoint of addresses) {
+      const { entries } = await clientOf([endpoint]).range({});
+      expect({ endpoint, keys: entries.map(({ key }) => key) }).toEqual({ endpoint, keys: [LONG_KEY] });
     }
   },
 );
@@ -62,7 +79,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
 test.skipIf(OLDER_CHECKOUT === undefined)(
   "a node can be downgraded until all are upgraded, then history survives restarts",
   async () => {
-    const { env, startNode } = await groupOfThree();
+    const { addresses, env, startNode } = await groupOfThree();
     const nodes = new Map<number, TestProcess>();
     const restart = async (id: number, main: string) => {
       nodes.get(id)?.signal("SIGTERM");
@@ -82,12 +99,13 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
       await restart(id, main);
       await put(`${id}`);
     }
+    await run(["leader", "transfer", "3"], env);
+    // Not every release compares states, but none may be found to differ.
+    const mixed = await run(["state", "diff"], env);
+    expect(mixed.stdout).toMatch(/^equal at index \d+: nodes (1, 2, 3\n$|2, 3\nnot compared: node 1 )/);
     // The older version must be able to read a backup from this version.
     const backup = join(temporaryFolder(), "backup");
-    await run(["leader", "transfer", "3"], env);
     expect(await run(["snapshot", "save", backup], env)).toMatchObject({ status: 0 });
-    const mixed = await run(["state", "diff"], env);
-    expect(mixed.stdout).toMatch(/^equal at index \d+: nodes 2, 3\nnot compared: node 1 /);
     const verified = await new TestProcess(process.execPath, [OLDER_MAIN, "snapshot", "verify", backup])
       .finished;
     expect(verified.status, verified.stderr).toBe(0);
@@ -98,7 +116,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
     await put("last");
     expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
     for (const id of [1, 2, 3]) await restart(id, MAIN);
-    for (const endpoint of env["PLACEMENT_ENDPOINTS"]?.split(",") ?? []) {
+    for (const endpoint of addresses) {
       const watch = start(["watch", "--key", "k", "--from-revision", "6", "--count", "1", "-e", endpoint]);
       expect((await watch.finished).stdout).toContain("last");
     }
