@@ -11,7 +11,6 @@ import { Standing } from "./comparison/standing.js";
 import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
 import { Failover } from "./failover.js";
-import { DiskLag } from "./health/disk-lag.js";
 import { Health } from "./health/health.js";
 import type { Impairment } from "./health/impairment.js";
 import { Leadership } from "./leadership.js";
@@ -19,7 +18,6 @@ import { Applier } from "./loop/applier.js";
 import { ApplyHandler } from "./loop/apply-handler.js";
 import { CoreFeed } from "./loop/core-feed.js";
 import { coreStorage } from "./loop/core-storage.js";
-import { Delays } from "./loop/delays.js";
 import { Inbox } from "./loop/inbox.js";
 import { MessageGate } from "./loop/message-gate.js";
 import { NodeInbox } from "./loop/peer-inbox.js";
@@ -70,7 +68,6 @@ export class Runtime implements NodeContext {
   readonly #applied = new ApplyHandler(this, () => this.#loop.run());
   readonly #transport: PeerTransport;
   readonly #readmission: Readmission;
-  readonly #delays: Delays;
   readonly #health: Health;
   readonly #applier: Applier;
   readonly #ticker: Ticker;
@@ -118,25 +115,19 @@ export class Runtime implements NodeContext {
     });
     this.requests = this.#makeRequests();
     const automaticTransfer = new AutomaticTransfer(this, this.requests.transfers);
-    this.#delays = new Delays(this);
+    this.#health = new Health(this, {
+      log: this.#node.raft.log,
+      automaticTransfer,
+      writes: () => this.#loop.inFlight,
+      applyStartedMs: () => this.#applier.applyStartedMs,
+      operations: () => [
+        options.applyGuard?.hold?.operation ?? this.#applier.operation,
+        this.snapshotting.operation,
+      ],
+    });
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
     this.comparison = this.#makeComparison();
-    this.#health = new Health(this, {
-      node: this.#node,
-      automaticTransfer,
-      operations: [
-        () => options.applyGuard?.hold?.operation ?? this.#applier.operation,
-        () => this.#delays.logWrite,
-        () => this.snapshotting.operation,
-      ],
-      diskLag: new DiskLag(clock, this.settings, this.#node.raft.log),
-      stateProblem: () => {
-        if (this.isStateLost) return "stateLost";
-        return this.isQuarantined ? "diverged" : undefined;
-      },
-      hangTimeoutMs: limits.hangTimeoutMs,
-    });
     this.#ticker = this.#makeTicker();
     // Create the transport before subscribing to anything: if it throws, the caller owns the log again.
     this.#transport = options.transport(this.#makePeerInbox());
@@ -170,6 +161,7 @@ export class Runtime implements NodeContext {
     this.peers.connect(this.#transport);
     this.bootstrapGuard.start();
     this.#ticker.start();
+    this.#checkHealth();
     this.wake();
   }
 
@@ -212,7 +204,7 @@ export class Runtime implements NodeContext {
   }
 
   get slowWriteMs(): number | undefined {
-    return this.#delays.appends.slowDurationMs;
+    return this.#health.slowWriteMs;
   }
 
   get isQuarantined(): boolean {
@@ -220,7 +212,7 @@ export class Runtime implements NodeContext {
   }
 
   get readysInFlight(): number {
-    return this.#loop.inFlight;
+    return this.#loop.inFlight.length;
   }
 
   coreStatus(): Status {
@@ -322,7 +314,7 @@ export class Runtime implements NodeContext {
   wake(): void {
     if (this.#scheduled || this.#ended) return;
     this.#scheduled = true;
-    this.clock.soon(() => this.#turn());
+    this.clock.soon(this.#turn);
   }
 
   fail(cause: unknown): void {
@@ -419,7 +411,7 @@ export class Runtime implements NodeContext {
       tickIntervalMs,
       maxTicksAtOnce: maxTicksAtOnce(config),
       wake: () => this.wake(),
-      stalled: (stalledMs, skippedTicks) => this.#delays.stalled(stalledMs, skippedTicks),
+      stalled: (stalledMs, skippedTicks) => this.#health.stalled(stalledMs, skippedTicks),
     });
   }
 
@@ -445,7 +437,7 @@ export class Runtime implements NodeContext {
       restore: (snapshot, body) => restoreFrom(snapshot, body, stateMachine),
       observer: this.#applied,
       maxBatchEntries: this.settings.limits.maxApplyBatchEntries,
-      applyMonitor: this.#delays.applies,
+      applyMonitor: this.#health.applies,
       guard: this.options.applyGuard,
     });
   }
@@ -507,7 +499,7 @@ export class Runtime implements NodeContext {
       reads: this.requests.reads,
       maxInFlight: this.settings.limits.maxReadysInFlight,
       tickIntervalMs: this.settings.tickIntervalMs,
-      appendMonitor: this.#delays.appends,
+      appendMonitor: this.#health.appends,
       isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving,
       isAwaited: () => this.options.isAwaited?.() ?? true,
       mark: (messages) => {
@@ -571,19 +563,23 @@ export class Runtime implements NodeContext {
     });
   }
 
-  #turn(): void {
+  readonly #turn = (): void => {
     this.#scheduled = false;
     if (this.#ended) return;
-    this.#delays.check();
-    this.#health.check();
     try {
+      // A sleeping node has no ticks.
+      if (this.#ticker.isDue || this.isAsleep) this.#checkHealth();
+      this.#node.deferElections(!this.#health.isFitToLead);
       this.#loop.beginTurn();
       if (this.#loop.hasCapacity) this.#feed.feed();
       this.#loop.endTurn();
-      const isBehind = this.#health.checkDisk();
-      if (isBehind && !this.isLeader) this.requests.proposals.giveUpAfter(this.#node.raft.log.persisted);
     } catch (error) {
       this.fail(error);
     }
+  };
+
+  #checkHealth(): void {
+    const isBehind = this.#health.check();
+    if (isBehind && !this.isLeader) this.requests.proposals.giveUpAfter(this.#node.raft.log.persisted);
   }
 }

@@ -3,7 +3,6 @@
 
 import type { RaftLog } from "../../core/log/raft-log.js";
 import type { LogIndex } from "../../core/types.js";
-import type { Clock } from "../ports.js";
 import type { NodeSettings } from "../settings.js";
 
 /** With equal disks, a write takes at most twice as long as the commit, because it may have to wait for the flush in flight. */
@@ -13,71 +12,43 @@ const REMEMBER_MS = 60_000;
 /** A longer gap between two checks means that the process was paused, so a completed write may not have been noticed yet. */
 const PAUSE_TICKS = 3;
 
-/** Entries that are not durable here yet. */
-interface PendingWrite {
-  readonly lastIndex: LogIndex;
+/** A write to the log that is not durable yet. */
+export interface PendingWrite {
   readonly startedMs: number;
-  /** How long the write may take. It is unlimited until the entries are committed. */
-  limitMs: number;
-  isOverdue: boolean;
+  /** When its entries were found to be committed. Undefined until then, and if it has none. */
+  readonly committedMs: number | undefined;
 }
 
 export class DiskLag {
-  /** Oldest first. */
-  readonly #pending: PendingWrite[] = [];
-  #lastIndex: LogIndex;
-  #checkedMs: number;
+  #checkedMs = Number.NEGATIVE_INFINITY;
   #resumedMs = Number.NEGATIVE_INFINITY;
-  #laggedMs = Number.NEGATIVE_INFINITY;
-  #isBehind = false;
+  /** The last time at which the disk was behind, and the end of the log at that time. */
+  #behindMs = Number.NEGATIVE_INFINITY;
+  #behindIndex: LogIndex = 0n;
 
   constructor(
-    private readonly clock: Pick<Clock, "nowMs">,
     private readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "limits" | "tickIntervalMs">,
-    private readonly log: Pick<RaftLog, "committed" | "lastIndex" | "persisted">,
-  ) {
-    this.#lastIndex = log.lastIndex();
-    this.#checkedMs = clock.nowMs();
-  }
+    private readonly log: Pick<RaftLog, "lastIndex" | "persisted">,
+  ) {}
 
-  /** Whether a write is in flight that a majority completed much sooner. */
-  get isBehind(): boolean {
-    return this.#isBehind;
-  }
-
-  /** Whether that is also true of the latest write. */
+  /** Whether the disk was behind recently, and no later write has completed in time. */
   get isLagging(): boolean {
-    return this.#isBehind || this.#checkedMs - this.#laggedMs < REMEMBER_MS;
+    return this.#checkedMs - this.#behindMs < REMEMBER_MS && this.log.persisted <= this.#behindIndex;
   }
 
-  /** Must be called at the end of every turn. */
-  check(): void {
-    const { committed, persisted } = this.log;
-    const lastIndex = this.log.lastIndex();
-    const nowMs = this.clock.nowMs();
-    const pending = this.#pending;
+  /** Must be called on every tick. Returns whether a write is in flight that a majority completed much sooner. */
+  check(writes: readonly PendingWrite[], nowMs: number): boolean {
     if (nowMs - this.#checkedMs > PAUSE_TICKS * this.settings.tickIntervalMs) this.#resumedMs = nowMs;
     this.#checkedMs = nowMs;
-    // Most turns write nothing.
-    if (lastIndex === this.#lastIndex && pending.length === 0) return;
-    // A new leader has replaced these entries.
-    if (lastIndex < this.#lastIndex) pending.length = 0;
-    if (lastIndex > this.#lastIndex)
-      pending.push({ lastIndex, startedMs: nowMs, limitMs: Number.POSITIVE_INFINITY, isOverdue: false });
-    this.#lastIndex = lastIndex;
-    for (let first = pending[0]; first !== undefined && first.lastIndex <= persisted; first = pending[0]) {
-      this.#laggedMs = first.isOverdue ? nowMs : Number.NEGATIVE_INFINITY;
-      pending.shift();
-    }
-    this.#isBehind = false;
-    for (const write of pending) {
-      if (write.lastIndex > committed) break;
-      write.limitMs = Math.min(write.limitMs, this.#limitMs(nowMs - write.startedMs));
-      // A later write cannot complete before an overdue one.
-      write.isOverdue ||=
-        this.#isBehind || nowMs - Math.max(write.startedMs, this.#resumedMs) >= write.limitMs;
-      this.#isBehind = write.isOverdue;
-    }
+    const isBehind = writes.some(
+      ({ startedMs, committedMs }) =>
+        committedMs !== undefined &&
+        nowMs - Math.max(startedMs, this.#resumedMs) >= this.#limitMs(committedMs - startedMs),
+    );
+    if (!isBehind) return false;
+    this.#behindMs = nowMs;
+    this.#behindIndex = this.log.lastIndex();
+    return true;
   }
 
   /** An election takes two flushes. If the other disks are too slow for that to succeed reliably, only a hang is worth the risk. */

@@ -1,10 +1,14 @@
-// Decides whether this node can serve. A node that cannot still sends heartbeats, so Raft alone would never replace it.
+// Decides whether this node can serve. A node that cannot still sends heartbeats, so Raft alone would never replace it. The other
+// parts only note when their operations start, and the tick compares those times with the limits.
 
-import type { RawNode } from "../../core/raw-node.js";
+import type { RaftLog } from "../../core/log/raft-log.js";
+import type { EventHub } from "../events.js";
 import type { NodeContext } from "../node-context.js";
 import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
-import type { DiskLag } from "./disk-lag.js";
+import type { NodeSettings } from "../settings.js";
+import { DiskLag, type PendingWrite } from "./disk-lag.js";
 import { type Impairment, type ImpairmentKind, impairmentOf, type Operation } from "./impairment.js";
+import { SlownessMonitor } from "./slowness-monitor.js";
 
 /** A bulk operation may pause for this many hang timeouts. */
 const BULK_TIMEOUTS = 6;
@@ -14,18 +18,28 @@ const BULK_TIMEOUTS = 6;
  */
 const DECLINE_SHARE = 0.5;
 
+export interface HealthContext extends Pick<NodeContext, "clock" | "logger" | "metrics" | "space"> {
+  readonly events: Pick<EventHub, "emit">;
+  readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "limits" | "tickIntervalMs">;
+  readonly isStateLost: boolean;
+  readonly isQuarantined: boolean;
+}
+
 export interface HealthParts {
-  readonly node: Pick<RawNode, "deferElections">;
+  readonly log: Pick<RaftLog, "lastIndex" | "persisted">;
   readonly automaticTransfer: Pick<AutomaticTransfer, "consider">;
-  /** Each returns the operation that a part of the node has in flight, if any. */
-  readonly operations: readonly (() => Operation | undefined)[];
-  readonly diskLag: DiskLag;
-  /** Why the state must not be used, if so. */
-  readonly stateProblem: () => ImpairmentKind | undefined;
-  readonly hangTimeoutMs: number;
+  /** The writes to the log that are in flight, oldest first. */
+  readonly writes: () => readonly PendingWrite[];
+  /** When the `apply` call in flight started. */
+  readonly applyStartedMs: () => number | undefined;
+  /** What the state machine and the snapshots have in flight. */
+  readonly operations: () => readonly (Operation | undefined)[];
 }
 
 export class Health {
+  readonly appends: SlownessMonitor;
+  readonly applies: SlownessMonitor;
+  readonly #diskLag: DiskLag;
   #impairment: Impairment | undefined;
   #isSlow = false;
   #checkedMs: number;
@@ -33,11 +47,23 @@ export class Health {
   #resumedMs = Number.NEGATIVE_INFINITY;
 
   constructor(
-    private readonly context: Pick<NodeContext, "clock" | "logger" | "space">,
+    private readonly context: HealthContext,
     private readonly parts: HealthParts,
   ) {
-    this.#checkedMs = context.clock.nowMs();
-    const problem = parts.stateProblem();
+    const { clock, settings } = context;
+    this.appends = new SlownessMonitor(context, {
+      counter: "slowAppends",
+      slowMs: settings.limits.slowAppendMs,
+      describe: () => "slow disk: a write to the log",
+    });
+    this.applies = new SlownessMonitor(context, {
+      counter: "slowApplies",
+      slowMs: settings.limits.slowApplyMs,
+      describe: () => "slow state machine: a call of apply",
+    });
+    this.#diskLag = new DiskLag(settings, parts.log);
+    this.#checkedMs = clock.nowMs();
+    const problem = this.#stateProblem;
     this.#impairment = problem && impairmentOf(problem);
   }
 
@@ -47,35 +73,61 @@ export class Health {
 
   /** Whether this node could serve writes as the leader. */
   get isFitToLead(): boolean {
-    const isSlow = this.#isSlow || this.parts.diskLag.isLagging;
+    const isSlow = this.#isSlow || this.#diskLag.isLagging;
     return this.context.space === "ok" && !isSlow && this.#impairment === undefined;
   }
 
-  /** Must be called at the start of every turn, and therefore at least once per tick. */
-  check(): void {
-    const { node, automaticTransfer } = this.parts;
-    this.#update(this.#findHang() ?? this.parts.stateProblem());
-    node.deferElections(!this.isFitToLead);
-    if (this.#impairment !== undefined) automaticTransfer.consider(this.#impairment.kind);
+  /** See `NodeStatus.slowWriteMs`. */
+  get slowWriteMs(): number | undefined {
+    return this.appends.slowDurationMs(this.parts.writes()[0]?.startedMs);
   }
 
-  /** Must be called at the end of every turn. Returns whether a write is in flight that a majority completed much sooner. */
-  checkDisk(): boolean {
-    const { diskLag, automaticTransfer } = this.parts;
-    diskLag.check();
-    if (diskLag.isBehind) automaticTransfer.consider("diskLags");
-    return diskLag.isBehind;
-  }
-
-  #findHang(): ImpairmentKind | undefined {
-    const { operations, hangTimeoutMs } = this.parts;
+  /** Must be called on every tick. Returns whether a write is in flight that a majority completed much sooner. */
+  check(): boolean {
+    const { automaticTransfer } = this.parts;
     const nowMs = this.context.clock.nowMs();
-    const wasPaused = nowMs - this.#checkedMs >= DECLINE_SHARE * hangTimeoutMs;
+    const writes = this.parts.writes();
+    const [write] = writes;
+    const applyStartedMs = this.parts.applyStartedMs();
+    if (write !== undefined) this.appends.running(write.startedMs, nowMs);
+    if (applyStartedMs !== undefined) this.applies.running(applyStartedMs, nowMs);
+    const logWrite: Operation | undefined = write && {
+      hangsAs: "logWriteHangs",
+      progressMs: write.startedMs,
+      isBulk: false,
+    };
+    this.#update(this.#findHang([...this.parts.operations(), logWrite], nowMs) ?? this.#stateProblem);
+    const isBehind = this.#diskLag.check(writes, nowMs);
+    if (this.#impairment !== undefined) automaticTransfer.consider(this.#impairment.kind);
+    if (isBehind) automaticTransfer.consider("diskLags");
+    return isBehind;
+  }
+
+  /** Reports that the event loop was blocked. */
+  stalled(stalledMs: number, skippedTicks: number): void {
+    const { events, logger, metrics } = this.context;
+    metrics.count("stalls");
+    metrics.count("skippedTicks", skippedTicks);
+    // Short stalls are not worth a warning.
+    if (skippedTicks > 0)
+      logger.warn({ stalledMs, skippedTicks }, "the event loop was blocked, and ticks were skipped");
+    events.emit("stall", { stalledMs, skippedTicks });
+  }
+
+  /** Why the state must not be used, if so. */
+  get #stateProblem(): ImpairmentKind | undefined {
+    if (this.context.isStateLost) return "stateLost";
+    return this.context.isQuarantined ? "diverged" : undefined;
+  }
+
+  #findHang(operations: readonly (Operation | undefined)[], nowMs: number): ImpairmentKind | undefined {
+    const { limits, tickIntervalMs } = this.context.settings;
+    const { hangTimeoutMs } = limits;
+    const wasPaused = nowMs - this.#checkedMs >= Math.max(DECLINE_SHARE * hangTimeoutMs, 2 * tickIntervalMs);
     if (wasPaused && this.#impairment === undefined) this.#resumedMs = nowMs;
     this.#checkedMs = nowMs;
     this.#isSlow = false;
-    for (const current of operations) {
-      const operation = current();
+    for (const operation of operations) {
       if (operation === undefined) continue;
       const timeoutMs = operation.isBulk ? BULK_TIMEOUTS * hangTimeoutMs : hangTimeoutMs;
       const waitedMs = nowMs - Math.max(operation.progressMs, this.#resumedMs);

@@ -1,17 +1,18 @@
 // Applies committed entries to the state machine in order, one call at a time, concurrently with disk and network I/O. A
-// membership change is a barrier: no later entry is applied until the new membership is durable and in effect.
+// membership change is a barrier: no later entry is applied until the new membership is durable and in effect. The applier works in
+// steps, and waits only for a step that returns a promise. A synchronous state machine therefore responds within the same turn.
 
 import { decodeConfChange } from "../../core/confchange/conf-change.js";
-import { assertNever, ConfChangeError, InvariantViolation, invariant } from "../../core/errors.js";
+import { ConfChangeError, InvariantViolation } from "../../core/errors.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { type LogIndex, maxOf } from "../../core/types.js";
 import { type ConfState, type Entry, EntryType, type Snapshot } from "../../gen/eraftpb_pb.js";
 import type { Operation } from "../health/impairment.js";
+import type { SlownessMonitor } from "../health/slowness-monitor.js";
 import { type Membership, membershipAfter, toRecord } from "../membership/membership.js";
 import type { NodeContext } from "../node-context.js";
 import type { Command, DurableLog, SnapshotReader, StateMachine } from "../ports.js";
 import type { ApplyGuard } from "./apply-guard.js";
-import type { SlownessMonitor } from "./slowness-monitor.js";
 
 export type ConfChangeOutcome =
   | { readonly kind: "changed"; readonly membership: Membership }
@@ -42,7 +43,7 @@ export interface ApplierParts {
   readonly restore: (snapshot: Snapshot, body: SnapshotReader) => Promise<Membership>;
   readonly observer: ApplyObserver;
   readonly maxBatchEntries: number;
-  readonly applyMonitor: SlownessMonitor;
+  readonly applyMonitor: Pick<SlownessMonitor, "ended">;
   readonly guard?: ApplyGuard | undefined;
 }
 
@@ -55,6 +56,9 @@ const FIRST_BATCH_ENTRIES = 16;
 /** The results of one call are in memory together, also on nodes where nobody waits for them. */
 const MAX_RESULT_BYTES = 8 * 1024 * 1024;
 
+type Results = readonly Uint8Array[];
+
+/** Entries stay in their task until they are applied. */
 type Task =
   | { readonly kind: "entries"; readonly entries: Entry[] }
   | { readonly kind: "snapshot"; readonly snapshot: Snapshot; readonly durable: Promise<void> }
@@ -70,7 +74,8 @@ interface Stop {
 export class Applier {
   readonly #tasks: Task[] = [];
   #busy = false;
-  #working: Promise<void> = Promise.resolve();
+  #whenIdle: (() => void) | undefined;
+  #halting: Promise<void> | undefined;
   #halted = false;
   /** When the event loop was last known to have run. */
   #yieldedAtMs = 0;
@@ -83,6 +88,7 @@ export class Applier {
   #commandMs = 0;
   #batchEntries: number;
   #operation: Operation | undefined;
+  #applyStartedMs: number | undefined;
   /** The state machine's `applyProgress` when `operation` was last read. */
   #applyProgress: number | undefined;
   /** Tasks that the `apply` call in flight must wait for. */
@@ -110,6 +116,11 @@ export class Applier {
     return this.#commandMs;
   }
 
+  /** When the `apply` call in flight started. */
+  get applyStartedMs(): number | undefined {
+    return this.#applyStartedMs;
+  }
+
   /** The call of the state machine that is in flight. */
   get operation(): Operation | undefined {
     const { applyProgress } = this.parts.stateMachine;
@@ -128,7 +139,7 @@ export class Applier {
 
   /** Starts `task` and makes the `apply` call in flight wait for it. Returns undefined if there is no such call. */
   extend(task: () => Promise<void>): Promise<void> | undefined {
-    if (this.#operation?.hangsAs !== "applyHangs") return undefined;
+    if (this.#applyStartedMs === undefined) return undefined;
     const extension = task();
     // It may fail before it is awaited.
     extension.catch(() => {});
@@ -148,52 +159,80 @@ export class Applier {
    */
   stopAt(index: LogIndex, run: Stop["run"]): void {
     this.#stop = { index, run };
-    this.#take({ kind: "entries", entries: [] });
+    // The caller may be in the middle of a turn.
+    queueMicrotask(() => this.#start());
   }
 
   /**
    * Stops starting and acknowledging work, and resolves when the call in flight has ended. A snapshot restore in progress is
    * cancelled.
    */
-  async halt(): Promise<void> {
+  halt(): Promise<void> {
     this.#halted = true;
     this.parts.guard?.wake();
     for (const task of this.#tasks.splice(0)) if (task.kind === "between") task.abandon();
-    await this.#working;
+    this.#halting ??= new Promise((resolve) => {
+      if (this.#busy) this.#whenIdle = resolve;
+      else resolve();
+    });
+    return this.#halting;
   }
 
   #take(task: Task): void {
     if (this.#halted) return;
     this.#tasks.push(task);
-    if (!this.#busy) this.#working = this.#work();
+    this.#start();
   }
 
-  async #work(): Promise<void> {
+  #start(): void {
+    if (this.#busy) return;
     this.#busy = true;
     this.#yieldedAtMs = this.context.clock.nowMs();
-    try {
-      for (let task = this.#tasks.shift(); task !== undefined; task = this.#tasks.shift()) {
-        await this.#perform(task);
-        if (this.#stop !== undefined) await this.#visitStop();
-      }
-    } catch (error) {
-      this.context.fail(error);
-    } finally {
-      this.#busy = false;
-    }
+    this.#work();
   }
 
-  #perform(task: Task): Promise<void> {
-    switch (task.kind) {
-      case "entries":
-        return this.#applyEntries(task.entries);
-      case "snapshot":
-        return this.#applySnapshot(task.snapshot, task.durable);
-      case "between":
-        return this.#runBetween(task.run);
-      default:
-        return assertNever(task);
+  readonly #work = (): void => {
+    try {
+      while (!this.#halted && (this.#tasks.length > 0 || this.#dueStop !== undefined)) {
+        const step = this.#step();
+        if (step instanceof Promise) {
+          step.then(this.#work, this.#fail);
+          return;
+        }
+      }
+      this.#rest();
+    } catch (error) {
+      this.#fail(error);
     }
+  };
+
+  readonly #fail = (error: unknown): void => {
+    this.context.fail(error);
+    this.#rest();
+  };
+
+  #rest(): void {
+    this.#busy = false;
+    this.#whenIdle?.();
+  }
+
+  get #dueStop(): Stop | undefined {
+    const stop = this.#stop;
+    return stop !== undefined && this.parts.stateMachine.appliedIndex >= stop.index ? stop : undefined;
+  }
+
+  /** Returns a promise if the step has not ended yet. */
+  #step(): unknown {
+    const stop = this.#dueStop;
+    if (stop !== undefined) {
+      this.#stop = undefined;
+      return this.#runBetween(stop.run);
+    }
+    const task = this.#tasks[0];
+    if (task?.kind === "entries") return this.#applyNext(task.entries);
+    this.#tasks.shift();
+    if (task?.kind === "snapshot") return this.#applySnapshot(task.snapshot, task.durable);
+    return task && this.#runBetween(task.run);
   }
 
   async #runBetween(run: Stop["run"]): Promise<void> {
@@ -205,44 +244,20 @@ export class Applier {
     this.#operation = undefined;
   }
 
-  async #visitStop(): Promise<void> {
-    const stop = this.#stop;
-    if (stop === undefined || this.#halted || this.parts.stateMachine.appliedIndex < stop.index) return;
-    this.#stop = undefined;
-    await this.#runBetween(stop.run);
-  }
-
-  /** The number of entries from `next` on that one call may apply. */
-  #batchLimit(next: Entry | undefined): number {
-    const beforeStop =
-      this.#stop === undefined || next === undefined ? 0n : this.#stop.index - next.index + 1n;
-    return beforeStop > 0n ? Math.min(this.#batchEntries, Number(beforeStop)) : this.#batchEntries;
-  }
-
-  async #applyEntries(entries: readonly Entry[]): Promise<void> {
-    let at = 0;
-    while (at < entries.length && !this.#halted) {
-      await this.#yieldToEventLoop();
-      if (this.#stop !== undefined) await this.#visitStop();
-      const next = entries[at];
-      if (next !== undefined && next.index <= this.#abandonedIndex) return;
-      const batch = leadingCommands(entries, at, this.#batchLimit(next));
-      if (batch.length === 0 && next !== undefined) await this.#applyConfChange(next);
-      at += batch.length === 0 ? 1 : await this.#applyAdmitted(batch);
-    }
-  }
-
-  /** A synchronous state machine must not starve network I/O, especially during a long replay. */
-  async #yieldToEventLoop(): Promise<void> {
+  /** Applies the next batch or membership change, and removes it from `queue`. */
+  #applyNext(queue: Entry[]): unknown {
     const { clock } = this.context;
-    if (clock.nowMs() - this.#yieldedAtMs < MAX_MS_WITHOUT_YIELD) return;
-    await new Promise<void>((resolve) => clock.soon(resolve));
-    this.#yieldedAtMs = clock.nowMs();
-  }
-
-  #applyAdmitted(batch: readonly Entry[]): Promise<number> {
     const { guard } = this.parts;
-    if (guard === undefined || guard.admits(batch)) return this.#applyCommands(batch);
+    const next = queue[0];
+    if (next === undefined || next.index <= this.#abandonedIndex) return this.#tasks.shift();
+    // A synchronous state machine must not starve network I/O, especially during a long replay.
+    if (clock.nowMs() - this.#yieldedAtMs >= MAX_MS_WITHOUT_YIELD) return this.#yieldToEventLoop();
+    const batch = leadingCommands(queue, this.#batchLimit(next));
+    if (batch.length === 0) {
+      queue.shift();
+      return this.#applyConfChange(next);
+    }
+    if (guard === undefined || guard.admits(batch)) return this.#applyCommands(batch, queue);
     const isSuperseded = (): boolean => {
       if (this.#snapshotIndex < lastOf(batch).index) return this.#halted;
       this.#abandonedIndex = this.#snapshotIndex;
@@ -250,22 +265,41 @@ export class Applier {
     };
     return guard.apply(
       batch,
-      async (entries) => (this.#halted ? 0 : this.#applyCommands(entries)),
+      async (admitted) => (this.#halted ? 0 : this.#applyCommands(admitted, queue)),
       isSuperseded,
     );
   }
 
+  async #yieldToEventLoop(): Promise<void> {
+    const { clock } = this.context;
+    await new Promise<void>((resolve) => clock.soon(resolve));
+    this.#yieldedAtMs = clock.nowMs();
+  }
+
+  /** The number of entries from `next` on that one call may apply. */
+  #batchLimit(next: Entry): number {
+    const beforeStop = this.#stop === undefined ? 0n : this.#stop.index - next.index + 1n;
+    return beforeStop > 0n ? Math.min(this.#batchEntries, Number(beforeStop)) : this.#batchEntries;
+  }
+
   /** Returns the number of entries that were applied, because the state machine may return early. */
-  async #applyCommands(batch: readonly Entry[]): Promise<number> {
-    const { observer } = this.parts;
+  #applyCommands(batch: readonly Entry[], queue: Entry[]): number | Promise<number> {
     // After a restart, the core may deliver entries that the state already contains.
     const contained = this.parts.stateMachine.appliedIndex;
-    const commands = batch.filter((entry) => entry.data.length > 0 && entry.index > contained);
-    const results = await this.#callStateMachine(commands, lastOf(batch).index);
+    const isCommand = (entry: Entry): boolean => entry.data.length > 0 && entry.index > contained;
+    const commands = batch.every(isCommand) ? batch : batch.filter(isCommand);
+    const results = this.#callStateMachine(commands, lastOf(batch).index);
+    if (!(results instanceof Promise)) return this.#respond(batch, commands, results, queue);
+    return results.then((later) => this.#respond(batch, commands, later, queue));
+  }
+
+  #respond(batch: readonly Entry[], commands: readonly Entry[], results: Results, queue: Entry[]): number {
     if (this.#halted) return 0;
-    const reached = this.parts.stateMachine.appliedIndex;
+    const { observer, stateMachine } = this.parts;
+    const reached = stateMachine.appliedIndex;
     const applied =
       results.length === commands.length ? batch : batch.filter(({ index }) => index <= reached);
+    queue.splice(0, applied.length);
     let commandIndex = 0;
     for (const entry of applied) {
       const isCommand = entry === commands[commandIndex];
@@ -276,34 +310,47 @@ export class Applier {
     return applied.length;
   }
 
-  async #callStateMachine(commands: readonly Command[], upTo: LogIndex): Promise<readonly Uint8Array[]> {
-    const { stateMachine, applyMonitor } = this.parts;
-    const { metrics } = this.context;
+  #callStateMachine(commands: readonly Command[], upTo: LogIndex): Results | Promise<Results> {
+    const { stateMachine } = this.parts;
+    const { clock } = this.context;
     if (upTo <= stateMachine.appliedIndex) return [];
     const isFull = commands.length >= this.#batchEntries;
-    const measurement = applyMonitor.begin();
-    this.#operation = { hangsAs: "applyHangs", progressMs: measurement.startedMs, isBulk: false };
+    const startedMs = clock.nowMs();
+    this.#applyStartedMs = startedMs;
+    this.#operation = { hangsAs: "applyHangs", progressMs: startedMs, isBulk: false };
     const applying = stateMachine.apply(commands, upTo, MAX_RESULT_BYTES);
-    if (commands.length > 0)
-      this.#limitBatch(commands.length, this.context.clock.nowMs() - measurement.startedMs);
+    if (commands.length > 0) this.#limitBatch(commands.length, clock.nowMs() - startedMs);
+    const ended = (results: Results): Results => {
+      this.#callEnded(startedMs, commands.length, isFull);
+      const expectedIndex = results.length === commands.length ? upTo : commands[results.length - 1]?.index;
+      if (stateMachine.appliedIndex === expectedIndex) return results;
+      throw new InvariantViolation(
+        `the state machine returned ${results.length} results for ${commands.length} commands and is at index ` +
+          `${stateMachine.appliedIndex} instead of ${upTo}`,
+      );
+    };
+    if (Array.isArray(applying) && this.#extensions === undefined) return ended(applying);
+    return this.#withExtensions(applying).then(ended);
+  }
+
+  async #withExtensions(applying: Results | Promise<Results>): Promise<Results> {
     const results = await applying;
     for (const extension of this.#extensions ?? []) await extension;
     this.#extensions = undefined;
+    return results;
+  }
+
+  #callEnded(startedMs: number, commands: number, isFull: boolean): void {
+    const { clock, metrics } = this.context;
+    const nowMs = clock.nowMs();
+    const durationMs = nowMs - startedMs;
+    this.#applyStartedMs = undefined;
     this.#operation = undefined;
+    this.parts.applyMonitor.ended(startedMs, nowMs);
     metrics.count("applyCalls");
-    const durationMs = applyMonitor.end(measurement);
     metrics.applyDuration.record(durationMs);
     // A small batch mostly measures the overhead of a call, so it only gives an upper bound for the time per command.
-    if (isFull || durationMs < this.#commandMs * commands.length)
-      this.#recordCommandMs(commands.length, durationMs);
-    const expectedIndex = results.length === commands.length ? upTo : commands[results.length - 1]?.index;
-    invariant(
-      stateMachine.appliedIndex === expectedIndex,
-      () =>
-        `the state machine returned ${results.length} results for ${commands.length} commands and is at index ` +
-        `${stateMachine.appliedIndex} instead of ${upTo}`,
-    );
-    return results;
+    if (isFull || durationMs < this.#commandMs * commands) this.#recordCommandMs(commands, durationMs);
   }
 
   /** Sizes batches to fit `MAX_MS_WITHOUT_YIELD`, because the process is blocked while the state machine computes. */
@@ -423,12 +470,11 @@ export class Applier {
   }
 }
 
-/** Returns the entries starting at `from` that fit in one call: at most `limit`, and none from the next membership change on. */
-function leadingCommands(entries: readonly Entry[], from: number, limit: number): readonly Entry[] {
-  let to = from;
-  while (to < entries.length && to - from < limit && entries[to]?.entryType === EntryType.EntryNormal)
-    to += 1;
-  return entries.slice(from, to);
+/** Returns the first entries that fit in one call: at most `limit`, and none from the next membership change on. */
+function leadingCommands(entries: readonly Entry[], limit: number): readonly Entry[] {
+  let count = 0;
+  while (count < limit && entries[count]?.entryType === EntryType.EntryNormal) count += 1;
+  return entries.slice(0, count);
 }
 
 function lastOf(batch: readonly Entry[]): Entry {

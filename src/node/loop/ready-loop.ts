@@ -4,7 +4,9 @@
 import { hasPendingConfChange } from "../../core/raft/membership/proposed-changes.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { Ready } from "../../core/ready.js";
-import type { NodeId, SoftState, Term } from "../../core/types.js";
+import type { LogIndex, NodeId, SoftState, Term } from "../../core/types.js";
+import type { PendingWrite } from "../health/disk-lag.js";
+import type { SlownessMonitor } from "../health/slowness-monitor.js";
 import type { NodeContext } from "../node-context.js";
 import type { DurableLog, HardState, Message, PeerTransport, Snapshot } from "../ports.js";
 import type { Reads } from "../requests/reads.js";
@@ -12,7 +14,6 @@ import { markDeclinesLeadership, markDeferrable, markRestoring } from "../signal
 import { Acknowledgements } from "./acknowledgements.js";
 import type { Applier } from "./applier.js";
 import { CommitNotices } from "./commit-notices.js";
-import type { SlownessMonitor } from "./slowness-monitor.js";
 import { SpareHeartbeats } from "./spare-heartbeats.js";
 
 export interface ReadyLoopParts {
@@ -28,7 +29,7 @@ export interface ReadyLoopParts {
   readonly tickIntervalMs: number;
   /** Whether leaders may transfer leadership to this node. */
   readonly isEligibleAsLeader: () => boolean;
-  readonly appendMonitor: SlownessMonitor;
+  readonly appendMonitor: Pick<SlownessMonitor, "ended">;
   /** Whether callers are waiting for entries to be applied on this node. */
   readonly isAwaited: () => boolean;
   /** Adds the signals that the group's runtimes exchange to outgoing messages. */
@@ -38,9 +39,12 @@ export interface ReadyLoopParts {
 }
 
 /** The remaining work of a Ready. The Ready itself is not kept, because its messages may hold thousands of entries. */
-interface InFlight extends Pick<Ready, "number" | "persistedMessages"> {
+interface InFlight extends Pick<Ready, "number" | "persistedMessages" | "mustSync">, PendingWrite {
+  /** Readys that are written in one batch share this promise. So does a Ready whose messages only wait for earlier ones. */
+  readonly written: Promise<void>;
   readonly term: Term | undefined;
-  durable: boolean;
+  readonly lastIndex: LogIndex | undefined;
+  committedMs: number | undefined;
 }
 
 /** Proposals do not wait for a slower write, so that they still reach the followers if this disk hangs. */
@@ -53,8 +57,8 @@ export class ReadyLoop {
   #notices: CommitNotices | undefined;
   #spareHeartbeats: SpareHeartbeats | undefined;
   #durableTerm: Term;
-  #running = false;
-  #again = false;
+  /** The log's latest promise. Its failure is handled already. */
+  #written: Promise<void> | undefined;
   #halted = false;
   #wakesAfterWrite = false;
   /** The snapshot whose body is being installed, or was installed last. */
@@ -73,8 +77,9 @@ export class ReadyLoop {
     return this.#durableTerm;
   }
 
-  get inFlight(): number {
-    return this.#inFlight.length;
+  /** The Readys that wait for the disk, oldest first. */
+  get inFlight(): readonly PendingWrite[] {
+    return this.#inFlight;
   }
 
   /** Whether the disk has capacity for more entries. */
@@ -92,7 +97,7 @@ export class ReadyLoop {
 
   /** Schedules a turn for the end of the write in flight. Returns false if there is no such write, or if it is slow. */
   wakeAfterWrite(): boolean {
-    const write = this.parts.appendMonitor.oldest;
+    const write = this.#inFlight[0];
     this.#wakesAfterWrite =
       write !== undefined && this.context.clock.nowMs() - write.startedMs < QUICK_WRITE_MS;
     return this.#wakesAfterWrite;
@@ -120,22 +125,14 @@ export class ReadyLoop {
     if (this.#notices !== undefined) this.#send(this.#notices.endTurn());
   }
 
-  /** Processes all pending Readys. A reentrant call, such as from a synchronous applier, makes the outer call loop again. */
+  /** Processes all pending Readys. A synchronous applier calls this again from the last step of a Ready. */
   run(): void {
-    this.#again = true;
-    if (this.#running) return;
-    this.#running = true;
     try {
-      while (this.#again && !this.#halted) {
-        this.#again = false;
-        while (!this.#halted && this.hasCapacity && this.parts.node.hasReady() && this.#bodyIsInstalled()) {
-          this.#take();
-        }
+      while (!this.#halted && this.hasCapacity && this.parts.node.hasReady() && this.#bodyIsInstalled()) {
+        this.#take();
       }
     } catch (error) {
       this.context.fail(error);
-    } finally {
-      this.#running = false;
     }
   }
 
@@ -145,73 +142,102 @@ export class ReadyLoop {
   #take(): void {
     const { node, applier, reads, stateChanged } = this.parts;
     const ready = node.ready();
-    const { number, persistedMessages, hardState } = ready;
-    const flight: InFlight = { number, persistedMessages, term: hardState?.term, durable: false };
-    const needsDisk = ready.mustSync || persistedMessages.length > 0;
-    if (needsDisk) this.#inFlight.push(flight);
+    const { snapshot, hardState } = ready;
+    this.context.metrics.count("readys");
 
     // 1. Send the messages that do not depend on durability, before the write starts.
     if (node.raft.role.kind === "leader") this.#sendAsLeader(ready.messages);
     else this.#send(ready.messages);
     // 2. Write the snapshot, entries and hard state together. The log serves them from now on.
-    const durable = this.#write(ready);
+    const written = this.#write(ready);
     node.advanceAppendAsync(ready);
     // 3. Send votes and acknowledgements once this Ready and all earlier ones are durable.
-    if (durable !== undefined) durable.then(() => this.#persistedLater(flight), this.#fail);
-    else if (needsDisk) this.#persisted(flight);
-    // 4. Apply committed entries concurrently with the write. The applier calls advanceApplyTo.
-    if (ready.snapshot !== undefined) applier.restore(ready.snapshot, durable ?? Promise.resolve());
-    applier.apply(ready.committedEntries);
+    if (written !== undefined) this.#awaitWrite(ready, written);
+    else if (ready.persistedMessages.length > 0) this.#awaitEarlier(ready);
+    this.#noteCommitted();
 
     stateChanged(ready.softState, hardState);
     reads.confirmed(ready.readStates);
-    this.context.metrics.count("readys");
+    // 4. Apply committed entries concurrently with the write. The applier calls advanceApplyTo.
+    if (snapshot !== undefined) applier.restore(snapshot, written ?? Promise.resolve());
+    applier.apply(ready.committedEntries);
   }
 
-  /** Returns undefined if there is nothing to wait for. A write that needs no sync becomes durable with the next one. */
-  #write(ready: Ready): Promise<void> | undefined {
-    const { snapshot, entries, hardState, mustSync } = ready;
-    if (snapshot === undefined && entries.length === 0 && hardState === undefined) return undefined;
-    const { log, appendMonitor } = this.parts;
-    const { metrics } = this.context;
-    metrics.count("appends");
-    const written = log.append({ snapshot, entries, hardState, mustSync });
-    if (!mustSync) {
-      written.catch(this.#fail);
-      return undefined;
+  /** Returns undefined if there is nothing to wait for. A commit index alone becomes durable with the next write. */
+  #write({ snapshot, entries, hardState, mustSync }: Ready): Promise<void> | undefined {
+    if (!mustSync && hardState === undefined) return undefined;
+    this.context.metrics.count("appends");
+    const written = this.parts.log.append({ snapshot, entries, hardState, mustSync });
+    if (!mustSync && written !== this.#written) written.catch(this.#fail);
+    this.#written = written;
+    return mustSync ? written : undefined;
+  }
+
+  #awaitWrite(
+    { number, persistedMessages, mustSync, hardState, entries }: Ready,
+    written: Promise<void>,
+  ): void {
+    if (written !== this.#inFlight.at(-1)?.written) written.then(() => this.#batchEnded(written), this.#fail);
+    this.#inFlight.push({
+      number,
+      persistedMessages,
+      mustSync,
+      written,
+      term: hardState?.term,
+      lastIndex: entries.at(-1)?.index,
+      startedMs: this.context.clock.nowMs(),
+      committedMs: undefined,
+    });
+  }
+
+  #awaitEarlier(ready: Ready): void {
+    const last = this.#inFlight.at(-1);
+    if (last === undefined) this.#persisted(ready);
+    else this.#awaitWrite(ready, last.written);
+  }
+
+  /** Notes which writes a majority has completed before this disk. */
+  #noteCommitted(): void {
+    const { committed, persisted } = this.parts.node.raft.log;
+    if (committed <= persisted) return;
+    for (const flight of this.#inFlight) {
+      if (flight.lastIndex !== undefined && flight.lastIndex <= committed)
+        flight.committedMs ??= this.context.clock.nowMs();
     }
-    const measurement = appendMonitor.begin();
-    return written.then(() => metrics.appendDuration.record(appendMonitor.end(measurement)));
   }
 
-  #persistedLater(flight: InFlight): void {
+  #batchEnded(written: Promise<void>): void {
     if (this.#halted) return;
-    const hasQueuedInput = this.#wakesAfterWrite || !this.acceptsEntries || !this.hasCapacity;
+    const { clock, metrics } = this.context;
+    const nowMs = clock.nowMs();
+    if (this.#wakesAfterWrite || !this.acceptsEntries || !this.hasCapacity) this.context.wake();
     this.#wakesAfterWrite = false;
+    // The log's promise covers all earlier writes.
+    const count = this.#inFlight.findLastIndex((flight) => flight.written === written) + 1;
     try {
-      this.#persisted(flight);
+      for (const flight of this.#inFlight.splice(0, count)) {
+        if (flight.mustSync) {
+          metrics.appendDuration.record(nowMs - flight.startedMs);
+          this.parts.appendMonitor.ended(flight.startedMs, nowMs);
+        }
+        this.#durableTerm = flight.term ?? this.#durableTerm;
+        this.#persisted(flight);
+      }
     } catch (error) {
       this.context.fail(error);
-      return;
     }
-    if (hasQueuedInput) this.context.wake();
     this.run();
   }
 
-  #persisted(flight: InFlight): void {
-    flight.durable = true;
-    for (let first = this.#inFlight[0]; first?.durable === true; first = this.#inFlight[0]) {
-      this.#inFlight.shift();
-      this.#durableTerm = first.term ?? this.#durableTerm;
-      this.parts.node.onPersistReady(first.number);
-      if (first.persistedMessages.length > 0 && !this.parts.isAwaited())
-        markDeferrable(first.persistedMessages);
-      this.#send(first.persistedMessages);
-    }
+  #persisted({ number, persistedMessages }: Pick<Ready, "number" | "persistedMessages">): void {
+    this.parts.node.onPersistReady(number);
+    if (persistedMessages.length > 0 && !this.parts.isAwaited()) markDeferrable(persistedMessages);
+    this.#send(persistedMessages);
   }
 
   /** Holds back the messages that later ones may make redundant, and sends the others. */
   #sendAsLeader(messages: readonly Message[]): void {
+    if (messages.length === 0) return;
     this.#notices ??= this.#makeNotices();
     this.#spareHeartbeats ??= this.#makeSpareHeartbeats();
     this.#send(this.#spareHeartbeats.hold(this.#notices.deferNotices(messages)));

@@ -7,7 +7,6 @@ import { MemoryStorage } from "../../../src/core/log/memory-storage.js";
 import { newConfState, newEntry, newNormalEntry, newSnapshot } from "../../../src/core/messages.js";
 import { RawNode } from "../../../src/core/raw-node.js";
 import { Applier, type ApplierParts } from "../../../src/node/loop/applier.js";
-import { SlownessMonitor } from "../../../src/node/loop/slowness-monitor.js";
 import { fromRecord } from "../../../src/node/membership/membership.js";
 import { NodeMetrics } from "../../../src/node/metrics.js";
 import type { Entry, SnapshotReader } from "../../../src/node/ports.js";
@@ -63,7 +62,7 @@ function applierOf(held?: string, given: Partial<ApplierParts> = {}) {
       membership: () => membership,
       openBody: ({ metadata }) => step(`open body ${metadata?.index}`).then(() => body),
       restore: ({ metadata }) => step(`restore ${metadata?.index}`).then(() => membership),
-      applyMonitor: new SlownessMonitor({ clock, slowMs: 1_000, count: () => {}, report: () => {} }),
+      applyMonitor: { ended: () => {} },
       observer: {
         entryApplied: ({ index }, result) => steps.push(`result ${index}: ${result && textOf(result)}`),
         membershipApplied: ({ index }) => steps.push(`adopt membership ${index}`),

@@ -104,7 +104,8 @@ test.each([
   ["is truncated", (file: string, size: number) => truncateSync(file, size - 1)],
   ["is missing", (file: string) => rmSync(file)],
 ])("a follower catches up from a new snapshot when the leader's file %s", async (_, damage) => {
-  const group = await Group.led(IDS, SMALL_LOG);
+  // Simulated time races ahead of real file I/O, which must not count as a hang.
+  const group = await Group.led(IDS, { ...SMALL_LOG, limits: { hangTimeoutMs: 10_000_000 } });
   const [leader, follower] = [group.at(1n), group.at(2n)];
   const dir = temporaryFolder();
   const files = await SnapshotFiles.open(dir);
