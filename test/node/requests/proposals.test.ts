@@ -61,6 +61,24 @@ test.each([
   await group.stop();
 });
 
+test("a command that waits for the write in flight is proposed as soon as that ends", async () => {
+  // Without peers and ticks, only the end of the write can start the next turn.
+  const group = await Group.led([1n]);
+  const { node, log, machine } = group.at(1n);
+  const release = holdDisk({ log });
+  const calls = Array.from({ length: 50 }, () => node.propose(bytesOf("written")));
+  await group.clock.settle();
+  const { lastIndex } = node.status();
+  calls.push(node.propose(bytesOf("held")));
+  await group.clock.settle();
+  expect(node.status().lastIndex, "the last index during the write").toBe(lastIndex);
+  release();
+  await group.clock.settle();
+  expect(machine.commands.at(-1)).toBe("held");
+  await Promise.all(calls);
+  await group.stop();
+});
+
 test("an oversized command gets its own batch, and order is preserved", async () => {
   const group = await Group.led([1n], { limits: { proposalBatchBytes: 4 } });
   const { node, machine } = group.at(1n);
