@@ -41,6 +41,9 @@ const SIMULATED = [
   ["src/transport/peers/", "src/rpc/exchange/exchange-client.ts", "network/exchange-client.ts"],
 ];
 
+/** A simulated client has its own dialer, so the real one is left as it is. */
+const CONNECTIONS = "src/client/connections/";
+
 function simulatedModules() {
   // Without this check, a moved file would silently stop being replaced.
   const missing = SIMULATED.flat().filter((path) => path.startsWith("src/") && !existsSync(join(root, path)));
@@ -52,6 +55,7 @@ function simulatedModules() {
         // tsconfig.json maps lmdb to its types.
         if (path === "lmdb") return { path, external: true };
         const from = inProject(importer);
+        if (from.startsWith(CONNECTIONS)) return undefined;
         const imported = path.startsWith(".")
           ? inProject(join(dirname(importer), path)).replace(/\.js$/, ".ts")
           : path;
