@@ -3,6 +3,7 @@
 
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
+import { COMPACT } from "./library.mjs";
 import { licenses } from "./licenses.mjs";
 
 /** These packages stay external, because they have their own binaries or worker threads, or are not ES modules. */
@@ -16,6 +17,7 @@ export async function bundleCommand(root) {
   const { build } = await import("esbuild");
   const folder = join(root, "dist", "cli");
   const { metafile, outputFiles } = await build({
+    ...COMPACT,
     absWorkingDir: root,
     entryPoints: ENTRY_POINTS.map((file) => join(folder, file)),
     outdir: folder,

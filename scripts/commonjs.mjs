@@ -4,6 +4,7 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
+import { COMPACT } from "./library.mjs";
 import { licenses } from "./licenses.mjs";
 
 const BUNDLE = "dist/commonjs.cjs";
@@ -28,6 +29,7 @@ export async function writeCommonJs(root) {
   );
   const getters = entries.map(({ own, module }) => `get "${own}"() { return require("${module}"); }`);
   const { metafile, outputFiles } = await build({
+    ...COMPACT,
     absWorkingDir: root,
     stdin: { contents: `module.exports = { ${getters.join(", ")} };`, resolveDir: root },
     bundle: true,
@@ -40,7 +42,7 @@ export async function writeCommonJs(root) {
     logLevel: "error",
     plugins: [{ name: "dependencies", setup: leaveDependenciesOut }],
   });
-  const code = outputFiles[0].text.replaceAll(/ instanceof Error\b/g, " instanceof AnyError");
+  const code = outputFiles[0].text.replaceAll(/\binstanceof\s+Error\b/g, "instanceof AnyError");
   writeFileSync(
     join(root, BUNDLE),
     `/*!\n${licenses(root, Object.keys(metafile.inputs))}*/\n${HEAD}\n${code}`,

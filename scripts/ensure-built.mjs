@@ -9,6 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { bundleCommand } from "./command.mjs";
 import { writeCommonJs } from "./commonjs.mjs";
+import { pruneDeclarations } from "./declarations.mjs";
 import { bundleLibrary } from "./library.mjs";
 import { buildPages } from "./pages.mjs";
 
@@ -55,6 +56,7 @@ async function build() {
   await buildPages(root);
   await bundleCommand(root);
   await bundleLibrary(root);
+  pruneDeclarations(root);
   writeFileSync(stampFile, fingerprint);
   const seconds = ((performance.now() - startedAt) / 1000).toFixed(1);
   return { built: true, message: `built dist/ in ${seconds} s` };
@@ -75,6 +77,7 @@ function sourceFingerprint() {
     "package.json",
     "scripts/command.mjs",
     "scripts/commonjs.mjs",
+    "scripts/declarations.mjs",
     "scripts/library.mjs",
     "scripts/licenses.mjs",
     "scripts/pages.mjs",

@@ -1,16 +1,24 @@
 // Replaces the entry points in dist/ with bundles, because Node.js takes longer to resolve and link 600 modules than to run them.
 // The bundles share their chunks, so each class exists once, and an entry point loads only the code that it imports.
 
-import { readFileSync } from "node:fs";
-import { join } from "node:path";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+
+/** For the further copies of the library, in the command and for CommonJS. Names stay, so that stack traces remain readable. */
+export const COMPACT = { minifyWhitespace: true, minifySyntax: true, lineLimit: 200 };
+
+/** Returns the ES modules that package.json exports, relative to `root`. */
+export function entryPoints(root) {
+  const { exports } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+  return Object.values(exports).flatMap((entry) => [entry.default ?? [], entry.browser?.import ?? []].flat());
+}
 
 /** @param {string} root the project root, with the compiler's output in dist/ */
 export async function bundleLibrary(root) {
   const { build } = await import("esbuild");
-  const { exports } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
-  await build({
+  const { outputFiles } = await build({
     absWorkingDir: root,
-    entryPoints: Object.values(exports).flatMap((entry) => entry.default ?? []),
+    entryPoints: entryPoints(root),
     outdir: "dist",
     // The module that finds the package's files must stay one folder below dist/.
     chunkNames: "chunks/[hash]",
@@ -25,6 +33,21 @@ export async function bundleLibrary(root) {
     target: "node20",
     sourcemap: true,
     sourcesContent: false,
+    write: false,
     logLevel: "error",
   });
+  for (const { path, text } of outputFiles) {
+    mkdirSync(dirname(path), { recursive: true });
+    writeFileSync(path, path.endsWith(".map") ? await withoutColumns(text) : text);
+  }
+}
+
+/** Keeps the first position of each line. That tells a stack trace the source file and line, in a quarter of the size. */
+async function withoutColumns(sourceMap) {
+  const { decode, encode } = await import("@jridgewell/sourcemap-codec");
+  const map = JSON.parse(sourceMap);
+  const lines = decode(map.mappings).map((positions) =>
+    positions.slice(0, 1).map(([, source, line]) => [0, source, line, 0]),
+  );
+  return JSON.stringify({ ...map, names: [], mappings: encode(lines) });
 }

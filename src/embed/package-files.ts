@@ -1,11 +1,21 @@
-// Finds the package's own files. This module must stay one folder below src/, because the CommonJS bundle relies on that.
+// Finds the package's own files. This module must stay one folder below src/, because the bundles rely on that.
 
 import { readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { fileURLToPath } from "node:url";
 
-/** Returns undefined if this code was bundled into a CommonJS program, which has no `import.meta.url`. */
-export function packageFile(path: string): URL | undefined {
+export interface OwnPackage {
+  readonly folder: string;
+  readonly version: string;
+}
+
+/** Returns undefined if this code was bundled into another program. */
+export function ownPackage(): OwnPackage | undefined {
   try {
-    return new URL(`../../${path}`, import.meta.url);
+    // Bundlers would take `new URL(path, import.meta.url)` for a reference to assets, and copy them.
+    const folder = join(dirname(fileURLToPath(import.meta.url)), "..", "..");
+    const manifest: Record<string, unknown> = JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
+    return manifest["name"] === "raft-node" ? { folder, version: String(manifest["version"]) } : undefined;
   } catch {
     return undefined;
   }
@@ -13,12 +23,5 @@ export function packageFile(path: string): URL | undefined {
 
 /** Returns "unknown" if this code was bundled into another program. */
 export function packageVersion(): string {
-  try {
-    const file = packageFile("package.json");
-    const manifest: unknown = file && JSON.parse(readFileSync(file, "utf8"));
-    const isNamed = typeof manifest === "object" && manifest !== null && "version" in manifest;
-    return isNamed ? String(manifest.version) : "unknown";
-  } catch {
-    return "unknown";
-  }
+  return ownPackage()?.version ?? "unknown";
 }

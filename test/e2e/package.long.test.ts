@@ -8,18 +8,22 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { NpmProject, npm } from "../support/npm-project.js";
 import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { words } from "../support/words.js";
 
 const INSTALLED_WITHIN_MS = 600_000;
 
 const releases = mkdtempSync(join(tmpdir(), "raft-node-release-"));
 const project = new NpmProject("module");
 let packed: readonly string[] = [];
+let packedBytes = 0;
 
 beforeAll(() => {
   // dist/ was built before the tests.
   const output = npm(PROJECT_ROOT, "pack", "--json", "--ignore-scripts", "--pack-destination", releases);
-  const [tarball]: { filename: string; files: { path: string }[] }[] = JSON.parse(output);
+  const [tarball]: { filename: string; unpackedSize: number; files: { path: string }[] }[] =
+    JSON.parse(output);
   packed = tarball?.files.map(({ path }) => path) ?? [];
+  packedBytes = tarball?.unpackedSize ?? 0;
   project.install(join(releases, tarball?.filename ?? ""));
   mkdirSync(join(project.folder, "node_modules", "@types"), { recursive: true });
   for (const name of ["@types/node", "undici-types"]) {
@@ -35,16 +39,45 @@ afterAll(() => {
 /** The example in `docs/installing.md`, which uses a node, a client and the command. */
 const MAIN_JOB = codeOf("docs/installing.md", "js");
 
-test("the package has all files that docs and source maps link to, and no build files", () => {
+test("the package has the pages that its docs link to, and no build files", () => {
   const missing = packed.flatMap((path) =>
     linksOf(path)
+      // The pages for maintainers also link to the repository's sources and API reports.
+      .filter((target) => !/^(src|api)\b/.test(target))
       .filter((target) => !packed.some((file) => file === target || file.startsWith(`${target}/`)))
       .map((target) => `${path} → ${target}`),
   );
   expect(missing).toEqual([]);
   const known =
-    /^(dist\/.+\.(js|js\.map|d\.c?ts|cjs)|dist\/(cli|console|playground)\/.+\.(html|css|svg|txt)|(src|api|docs|deploy|proto|examples)\/.+|[A-Z]+(\.md)?|package\.json)$/;
+    /^(dist\/.+\.(js|js\.map|d\.c?ts|cjs)|dist\/(cli|console|playground)\/.+\.(html|css|svg|txt)|(docs|deploy|proto|examples)\/.+|[A-Z]+(\.md)?|package\.json)$/;
   expect(packed.filter((path) => !known.test(path))).toEqual([]);
+});
+
+test("the package is smaller than 10 MB", () => {
+  expect(packedBytes).toBeLessThan(10_000_000);
+});
+
+test("a stack trace names the function, and with source maps its file and line", () => {
+  project.write("trace.cjs", TRACE);
+  const [, file = "", line] =
+    /at .+ \(.*raft-node\/(src\/.+\.ts):(\d+)/.exec(project.node("--enable-source-maps", "trace.cjs")) ?? [];
+  expect(readText(file).split("\n")[Number(line) - 1]).toContain("throw new");
+  expect(project.node("--no-experimental-require-module", "trace.cjs")).toContain("at new RawNode (");
+});
+
+test("every entry point loads, and has types for ES modules and CommonJS", () => {
+  const entries = ["", "/core", "/client", "/advanced", "/testing"].map((path) => `raft-node${path}`);
+  const imports = entries.map((entry, at) => `export * as entry${at} from "${entry}";\n`).join("");
+  for (const ending of ["mts", "cts"]) project.write(`entries.${ending}`, imports);
+  expect(compile("entries.mts", "entries.cts")).toBe("");
+  project.node("entries.mjs");
+  project.node("--no-experimental-require-module", "entries.cjs");
+  const web = "node_modules/@connectrpc/connect-web";
+  cpSync(join(PROJECT_ROOT, web), join(project.folder, web), { recursive: true });
+  const browser = join(project.folder, "node_modules/raft-node/dist/client/cluster/browser.js");
+  expect(project.node("--print", `typeof require(${JSON.stringify(browser)}).clusterTransport`)).toBe(
+    "function\n",
+  );
 });
 
 test("the library and the command work when installed from a release archive", () => {
@@ -102,19 +135,7 @@ test("the documented examples compile with --strict and without skipLibCheck, an
   const names = programs.map((_, at) => `program-${at}`);
   for (const [at, name] of names.entries()) project.write(`${name}.ts`, programs[at] ?? "");
   symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(project.folder, "node_modules/zod"));
-  const compiler = join(PROJECT_ROOT, "node_modules/typescript/bin/tsc");
-  const settings = [
-    "--module",
-    "nodenext",
-    "--target",
-    "es2023",
-    "--strict",
-    "--declaration",
-    "--types",
-    "node",
-  ];
-  const sources = names.map((name) => `${name}.ts`);
-  expect(project.node(compiler, ...settings, "--skipLibCheck", "false", ...sources)).toBe("");
+  expect(compile(...names.map((name) => `${name}.ts`))).toBe("");
   for (const name of names) project.node(`${name}.js`);
 });
 
@@ -156,6 +177,13 @@ test("the package finds its own files without require(esm)", () => {
   expect(project.node("--no-experimental-require-module", sandbox, "own-files.cjs")).toBe(`200 ${version}\n`);
 });
 
+/** Returns the compiler's complaints. */
+function compile(...sources: readonly string[]): string {
+  const compiler = join(PROJECT_ROOT, "node_modules/typescript/bin/tsc");
+  const settings = words`--module nodenext --target es2023 --strict --declaration --types node`;
+  return project.node(compiler, ...settings, "--skipLibCheck", "false", ...sources);
+}
+
 function codeOf(path: string, language: string): string {
   const [, code] = new RegExp(`\`\`\`${language}\\n([\\s\\S]*?)\`\`\``).exec(readText(path)) ?? [];
   if (code === undefined) throw new Error(`${path} has no code in ${language}`);
@@ -163,10 +191,6 @@ function codeOf(path: string, language: string): string {
 }
 
 function linksOf(path: string): string[] {
-  if (path.endsWith(".js.map")) {
-    const { sources }: { sources: string[] } = JSON.parse(readText(path));
-    return sources.map((source) => posix.join(posix.dirname(path), source));
-  }
   if (!path.endsWith(".md")) return [];
   const links = [...readText(path).matchAll(/\]\(([^):#]+)(?:#[^)]*)?\)/g)];
   return links.map(([, link = ""]) => posix.join(posix.dirname(path), link));
@@ -248,6 +272,15 @@ startRaftHost({ ...options, group: () => ({}) }).then(async (host) => {
   console.log((await get("/")).status, version);
   await host.close();
 });
+`;
+
+const TRACE = `
+const { MemoryStorage, RawNode } = require("raft-node/core");
+try {
+  new RawNode({ id: 0n, randomInt: (min) => min }, new MemoryStorage());
+} catch (error) {
+  console.log(error.stack);
+}
 `;
 
 const BOTH_WAYS = `

@@ -2,7 +2,8 @@
 
 import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
-import { packageFile } from "../package-files.js";
+import { extname, join } from "node:path";
+import { ownPackage } from "../package-files.js";
 import type { WebFile, WebFiles } from "./web-files.js";
 
 /** The values of `ConsoleMode`. */
@@ -34,21 +35,21 @@ type NodeKind = "store" | "embedded" | "groups";
 
 /** Returns undefined if the console is off or was left out of a bundle. */
 export function consoleFiles(kind: NodeKind, mode: ConsoleMode = "on"): WebFiles | undefined {
-  const dist = mode === "off" ? undefined : packageFile("dist/");
-  if (dist === undefined) return undefined;
+  const own = mode === "off" ? undefined : ownPackage();
+  if (own === undefined) return undefined;
   return (path) => {
     // The page's relative URLs need the trailing slash.
     if (path === "/playground") return { location: "playground/" };
     const [, folder, name] = FILE.exec(path) ?? [];
     const file = PAGES[path] ?? (folder && `${folder}/${name}`);
-    const url = file === undefined ? undefined : new URL(file, dist);
-    return file === undefined || url === undefined || !existsSync(url) ? undefined : read(url, mode, kind);
+    const built = file === undefined ? undefined : join(own.folder, "dist", file);
+    return built !== undefined && existsSync(built) ? read(built, mode, kind) : undefined;
   };
 }
 
-async function read(url: URL, mode: ConsoleMode, kind: NodeKind): Promise<WebFile> {
-  const content = await readFile(url);
-  const ending = url.pathname.split(".").at(-1) ?? "";
+async function read(file: string, mode: ConsoleMode, kind: NodeKind): Promise<WebFile> {
+  const content = await readFile(file);
+  const ending = extname(file).slice(1);
   const contentType = TYPES[ending] ?? "application/octet-stream";
   if (ending !== "html") return { contentType, content };
   const marks = `${mode === "on" ? "" : `data-mode="${mode}" `}${kind === "store" ? "" : `data-${kind} `}`;

@@ -2,8 +2,9 @@
 // time, which would delay heartbeats, so each check runs in a worker thread.
 
 import { once } from "node:events";
+import { join } from "node:path";
 import { Worker } from "node:worker_threads";
-import { packageFile } from "../../embed/package-files.js";
+import { ownPackage } from "../../embed/package-files.js";
 
 const BCRYPT_HASH = /^\$2[aby]\$(0[4-9]|[12]\d|3[01])\$[./A-Za-z0-9]{53}$/;
 
@@ -21,7 +22,8 @@ export function bcryptCost(hash: string): number | undefined {
 }
 
 export async function matchesBcrypt(password: string, hash: string): Promise<boolean> {
-  const origin = packageFile("package.json")?.href ?? process.argv[1];
+  const own = ownPackage();
+  const origin = own === undefined ? process.argv[1] : join(own.folder, "package.json");
   const worker = new Worker(WORKER_SOURCE, {
     eval: true,
     execArgv: [],
