@@ -6,9 +6,11 @@ import { InvariantViolation, StorageError } from "../core/errors.js";
 import type { InitialState, Storage } from "../core/log/storage.js";
 import {
   canRestorePeer,
+  copyBytes,
   copyConfState,
   newConfState,
   newHardState,
+  newSnapshot,
   snapshotPosition,
 } from "../core/messages.js";
 import { type GroupId, type LogIndex, maxOf, type NodeId } from "../core/types.js";
@@ -33,8 +35,11 @@ import { descriptorOf } from "./snapshots/snapshot-file.js";
 import { StorageFault } from "./storage-fault.js";
 
 export interface GroupLogOptions {
-  /** The store that holds the bodies of the group's snapshots. */
-  readonly snapshots: SnapshotStore;
+  /**
+   * Where the state of a snapshot is kept. `RaftNode` needs a store, whose files `Snapshot.data` describes. With `"inline"`,
+   * `Snapshot.data` is the state itself, as in raft-rs, and the log keeps it. Default: the log has no snapshot to offer.
+   */
+  readonly snapshots?: SnapshotStore | "inline" | undefined;
   /** The membership that the group is bootstrapped with. Ignored unless its log is blank. */
   readonly bootstrap?: MembershipRecord | undefined;
   /** Called once if a write is invalid. The log accepts no more writes after that. */
@@ -87,8 +92,7 @@ export class GroupLog implements DurableLog {
     this.#hardState = loaded.hardState;
     this.#membership = loaded.membership;
     this.#snapshot = loaded.snapshot;
-    // JavaScript callers that never request a snapshot may omit the store.
-    this.#snapshotAtOpen = options.snapshots?.latest();
+    this.#snapshotAtOpen = this.#latestSnapshot();
     this.#view = new LogView(
       loaded.extent.boundary,
       loaded.extent.last,
@@ -186,6 +190,32 @@ export class GroupLog implements DurableLog {
     return this.#writer.enqueue({ membership: this.#membership });
   }
 
+  /** See `LmdbStorage.saveSnapshot`. */
+  async saveSnapshot(
+    index: LogIndex,
+    data: Uint8Array,
+    confState = confStateOf(this.#membership),
+  ): Promise<void> {
+    this.#requireOpen();
+    if (this.#options.snapshots !== "inline") {
+      throw new InvariantViolation('saveSnapshot needs a log that was opened with snapshots: "inline"');
+    }
+    // An older state would be paired with a newer membership, or with a log that does not continue it.
+    const oldest = maxOf(this.#membership.index, this.#view.boundary.index);
+    if (index < oldest || index > this.#view.lastIndex) {
+      throw new InvariantViolation(
+        `cannot save a snapshot at ${index}: pass the applied index, from ${oldest} to ${this.#view.lastIndex}`,
+      );
+    }
+    this.#snapshot = newSnapshot(index, this.#view.term(index), copyConfState(confState), copyBytes(data));
+    this.#membership = this.#membershipOf(this.#snapshot);
+    // The index may have been committed in a LightReady, which the log does not see.
+    const { term, vote, commit } = this.#hardState;
+    this.#hardState = newHardState(term, vote, maxOf(commit, index));
+    const snapshot = toBinary(SnapshotSchema, this.#snapshot);
+    return this.#writer.enqueue({ snapshot, membership: this.#membership, hardState: this.#hardState });
+  }
+
   async compact(index: LogIndex): Promise<void> {
     this.#requireOpen();
     if (index < this.#view.firstIndex) return;
@@ -249,6 +279,7 @@ export class GroupLog implements DurableLog {
 
   #applyToMemory(write: LogWrite): LogChange {
     let reset: LogChange["reset"];
+    let snapshot: Uint8Array | undefined;
     let membership: MembershipRecord | undefined;
     if (write.snapshot !== undefined) {
       const position = snapshotPosition(write.snapshot);
@@ -257,8 +288,9 @@ export class GroupLog implements DurableLog {
           `a snapshot at ${position.index} cannot replace a log that begins after ${this.#view.boundary.index}`,
         );
       }
-      reset = { position, snapshot: toBinary(SnapshotSchema, write.snapshot) };
-      membership = membershipOf(write.snapshot, this.#membership);
+      reset = position;
+      snapshot = toBinary(SnapshotSchema, write.snapshot);
+      membership = this.#membershipOf(write.snapshot);
       this.#view.reset(position.index, position.term);
       this.#snapshot = write.snapshot;
       this.#membership = membership;
@@ -270,7 +302,7 @@ export class GroupLog implements DurableLog {
     this.#view.append(write.entries);
     const hardState = this.#nextHardState(write);
     if (hardState !== undefined) this.#hardState = hardState;
-    return { reset, entries: write.entries, hardState, membership };
+    return { reset, snapshot, entries: write.entries, hardState, membership };
   }
 
   /** Returns a copy of the new hard state, or undefined if there is none. A snapshot always advances the commit index. */
@@ -299,12 +331,29 @@ export class GroupLog implements DurableLog {
   }
 
   #snapshotFor(requestIndex: LogIndex, to: NodeId): Snapshot {
-    const latest = this.#options.snapshots.latest();
+    const latest = this.#latestSnapshot();
     const firstIndex = this.#view.boundary.index + 1n;
     const fits = latest !== undefined && canRestorePeer(to, latest, { requestIndex, firstIndex });
     if (fits && !this.#mayPredateRewrite(latest)) return latest;
     this.onSnapshotWanted(requestIndex, to);
     throw new StorageError("snapshotTemporarilyUnavailable");
+  }
+
+  #latestSnapshot(): Snapshot | undefined {
+    const { snapshots } = this.#options;
+    return snapshots === "inline" ? this.#snapshot : snapshots?.latest();
+  }
+
+  /** Returns a snapshot's membership: the ids come from its metadata, the addresses from its descriptor, if it has one. */
+  #membershipOf(snapshot: Snapshot): MembershipRecord {
+    const described = this.#options.snapshots === "inline" ? undefined : descriptorOf(snapshot).membership;
+    return {
+      $typeName: "raftnode.records.v1.MembershipRecord",
+      confState: snapshot.metadata?.confState ?? newConfState(),
+      index: described?.index ?? snapshotPosition(snapshot).index,
+      addresses: described?.addresses ?? this.#membership.addresses,
+      ...(described?.bootstrapId !== undefined && { bootstrapId: described.bootstrapId }),
+    };
   }
 
   /**
@@ -314,7 +363,7 @@ export class GroupLog implements DurableLog {
   #mayPredateRewrite(snapshot: Snapshot): boolean {
     if (this.#snapshotAtOpen === undefined || !equals(SnapshotSchema, snapshot, this.#snapshotAtOpen))
       return false;
-    return !equals(MembershipRecordSchema, membershipOf(snapshot, this.#membership), this.#membership);
+    return !equals(MembershipRecordSchema, this.#membershipOf(snapshot), this.#membership);
   }
 
   #requireOpen(): void {
@@ -348,19 +397,6 @@ export class GroupLog implements DurableLog {
     this.#options.onFatal?.(error);
     return error;
   }
-}
-
-/** Returns a snapshot's membership: the ids come from its metadata, the addresses from its descriptor. */
-function membershipOf(snapshot: Snapshot, before: MembershipRecord): MembershipRecord {
-  const described = descriptorOf(snapshot).membership;
-  const { index } = snapshotPosition(snapshot);
-  return {
-    $typeName: "raftnode.records.v1.MembershipRecord",
-    confState: snapshot.metadata?.confState ?? newConfState(),
-    index: described?.index ?? index,
-    addresses: described?.addresses ?? before.addresses,
-    ...(described?.bootstrapId !== undefined && { bootstrapId: described.bootstrapId }),
-  };
 }
 
 /** Makes a deep copy, so that callers cannot change a record that is waiting to be written. */

@@ -260,5 +260,5 @@ function bootstrapped(membership: MembershipRecord): LoadedLog {
 }
 
 function startOf({ extent, hardState, membership }: LoadedLog): LogChange {
-  return { reset: { position: extent.boundary }, hardState, membership };
+  return { reset: extent.boundary, hardState, membership };
 }

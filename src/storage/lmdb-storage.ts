@@ -2,7 +2,7 @@
 
 import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId } from "../core/types.js";
-import type { Snapshot } from "../gen/eraftpb_pb.js";
+import type { ConfState, Snapshot } from "../gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../gen/records_pb.js";
 import type { DurableLog, LogWrite, SpaceWatch } from "../node/ports.js";
 import type { GroupLog, GroupLogOptions, GroupLogStats } from "./group-log.js";
@@ -63,7 +63,7 @@ export class LmdbStorage implements DurableLog {
     return this.log.isBlank;
   }
 
-  /** The snapshot that last replaced the log, if any. */
+  /** The snapshot that last replaced the log, or that `saveSnapshot` saved, if any. */
   get installedSnapshot(): Snapshot | undefined {
     return this.log.installedSnapshot;
   }
@@ -87,6 +87,16 @@ export class LmdbStorage implements DurableLog {
 
   saveMembership(record: MembershipRecord): Promise<void> {
     return this.log.saveMembership(record);
+  }
+
+  /**
+   * Saves the state at an applied index, together with the membership at that index, in one write. A restart begins from this
+   * snapshot, and followers that need compacted entries receive it. The log keeps its entries until you call `compact`.
+   * @param confState the result of `applyConfChange`, if the entry at `index` changed the membership
+   * @throws InvariantViolation unless the log was opened with `snapshots: "inline"`, or if `index` is before the last snapshot
+   */
+  saveSnapshot(index: LogIndex, data: Uint8Array, confState?: ConfState): Promise<void> {
+    return this.log.saveSnapshot(index, data, confState);
   }
 
   compact(index: LogIndex): Promise<void> {

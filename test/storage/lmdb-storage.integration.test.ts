@@ -338,3 +338,48 @@ function snapshotWrite(snapshot: Snapshot): LogWrite {
 function readToApply({ storage }: LmdbStorage, low: bigint, high: bigint): readonly Entry[] {
   return storage.entries(low, high, Number.POSITIVE_INFINITY, { canAsync: false, purpose: "ready" });
 }
+
+describe("an inline snapshot", () => {
+  const state = Uint8Array.of(0xff, 0xff, 0xff);
+  const confState = newConfState({ voters: [1n, 2n, 3n, 4n] });
+
+  async function logWithEntries(dir: string): Promise<LmdbStorage> {
+    const log = await openLog(dir, { bootstrap: MEMBERS, snapshots: "inline" });
+    await log.append(writeOf(entriesOf(2, 9, 1), 4));
+    return log;
+  }
+
+  test("survives a restart with its membership and commit index, and the log keeps its entries", async () => {
+    const dir = temporaryFolder();
+    const log = await logWithEntries(dir);
+    await log.saveSnapshot(6n, state, confState);
+    await log.close();
+    const again = await openLog(dir, { snapshots: "inline" });
+    expect(again.installedSnapshot).toEqual(newSnapshot(6n, 1n, confState, state));
+    expect(again.storage.initialState()).toEqual({ confState, hardState: newHardState(1n, 0n, 6n) });
+    expect(contents(again)).toEqual(numbered(2, 9, 1));
+  });
+
+  test("is offered to a peer, whose log accepts any bytes as the state", async () => {
+    const log = await logWithEntries(temporaryFolder());
+    await log.saveSnapshot(6n, state, confState);
+    const peer = await openLog(temporaryFolder(), { snapshots: "inline" });
+    await peer.append({ ...writeOf([], 6), snapshot: log.storage.snapshot(0n, 4n) });
+    expect(peer.installedSnapshot?.data).toEqual(state);
+    expect(peer.storage.initialState().confState).toEqual(confState);
+  });
+
+  test.each([5n, 10n])(
+    "is refused at index %i, outside the last snapshot and the last entry",
+    async (index) => {
+      const log = await logWithEntries(temporaryFolder());
+      await log.saveSnapshot(6n, state);
+      await expect(log.saveSnapshot(index, state)).rejects.toThrow("from 6 to 9");
+    },
+  );
+
+  test("is refused by a log whose snapshots are files", async () => {
+    const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS });
+    await expect(log.saveSnapshot(1n, state)).rejects.toThrow('snapshots: "inline"');
+  });
+});

@@ -12,8 +12,10 @@ import { encodeIndex, encodePosition, type LogExtent, type LogPosition } from ".
 
 /** The changes that one call makes durable. They are applied atomically, in the order of these fields. */
 export interface LogChange {
-  /** Restarts the log after `position`. `snapshot` is set if a snapshot replaces the log. */
-  readonly reset?: { readonly position: LogPosition; readonly snapshot?: Uint8Array | undefined } | undefined;
+  /** Restarts the log after this position. */
+  readonly reset?: LogPosition | undefined;
+  /** The encoded snapshot that becomes the latest one. */
+  readonly snapshot?: Uint8Array | undefined;
   /** These replace all existing entries from the first one's index on. */
   readonly entries?: readonly Entry[];
   readonly hardState?: HardState | undefined;
@@ -92,8 +94,8 @@ function mergeChanges(before: LogExtent, changes: readonly LogChange[]): MergedC
     only.reset === undefined &&
     only.compaction === undefined
   ) {
-    const { entries = [], hardState, membership, tombstone } = only;
-    return { entries, extent: extendedBy(before, entries), hardState, membership, tombstone };
+    const { entries = [], hardState, membership, snapshot, tombstone } = only;
+    return { entries, extent: extendedBy(before, entries), hardState, membership, snapshot, tombstone };
   }
   let extent = before;
   let planned: Entry[] = [];
@@ -101,10 +103,10 @@ function mergeChanges(before: LogExtent, changes: readonly LogChange[]): MergedC
   for (const change of changes) {
     const { reset, compaction, entries = [] } = change;
     if (reset !== undefined) {
-      extent = { boundary: reset.position, last: reset.position.index };
+      extent = { boundary: reset, last: reset.index };
       planned = [];
-      snapshot = reset.snapshot ?? snapshot;
     }
+    snapshot = change.snapshot ?? snapshot;
     const [first] = entries;
     if (first !== undefined) {
       keepBefore(planned, first.index);

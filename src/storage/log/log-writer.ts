@@ -277,7 +277,7 @@ export class LogWriter {
 }
 
 function changeBytes(change: LogChange): number {
-  let bytes = change.reset?.snapshot?.length ?? 0;
+  let bytes = change.snapshot?.length ?? 0;
   for (const entry of change.entries ?? []) bytes += entryRecordBytes(entry);
   return bytes;
 }

@@ -20,7 +20,8 @@ const vote: LogChange = { hardState: newHardState(2n, 3n, 12n) };
 const cut: LogChange = { compaction: { index: 12n, term: 1n } };
 const members = (index: bigint): LogChange => ({ membership: { ...MEMBERS, index } });
 const install = (index: bigint, term: bigint): LogChange => ({
-  reset: { position: { index, term }, snapshot: Uint8Array.of(Number(index)) },
+  reset: { index, term },
+  snapshot: Uint8Array.of(Number(index)),
 });
 
 function plan(groupId: bigint, ...changes: readonly LogChange[]) {

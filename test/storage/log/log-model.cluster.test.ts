@@ -216,8 +216,10 @@ class Harness {
     this.#term += 1n;
     this.model = { boundary: { index, term: this.#term }, entries: [] };
     this.#view.reset(index, this.#term);
-    const reset = { position: this.model.boundary, snapshot: new Uint8Array(0) };
-    this.#queue.push({ change: { reset }, after: this.model });
+    this.#queue.push({
+      change: { reset: this.model.boundary, snapshot: new Uint8Array(0) },
+      after: this.model,
+    });
   }
 
   #compact(keep: number): void {

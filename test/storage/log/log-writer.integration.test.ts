@@ -76,8 +76,7 @@ describe("writing", () => {
   test("reports a batch's bytes, including snapshots, after updating its groups", async () => {
     const disk = new Disk();
     const snapshot = new Uint8Array(600_000);
-    for (const index of [10n, 20n])
-      void disk.log.enqueue({ reset: { position: { index, term: 1n }, snapshot } });
+    for (const index of [10n, 20n]) void disk.log.enqueue({ reset: { index, term: 1n }, snapshot });
     void disk.log.enqueue({ entries: entriesOf(21, 22, 1, 100) });
     for (let batch = 0; batch < 3; batch += 1) {
       await disk.settle();
@@ -181,7 +180,7 @@ test("entries reported as durable are on disk, and the last hard state survives"
         last = boundary;
         term += 1;
         appended.clear();
-        void disk.log.enqueue({ reset: { position: { index: BigInt(boundary), term: BigInt(term) } } });
+        void disk.log.enqueue({ reset: { index: BigInt(boundary), term: BigInt(term) } });
       } else {
         const first = Math.max(boundary + 1, last + 1 - step.back);
         if (first <= last) term += 1;
