@@ -8,7 +8,7 @@ import { ensureBuilt } from "./ensure-built.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 /** The generated tables, by the name in their markers. Each can be on any page. */
-const TABLES = { settings: settingsTable, remedies: remediesTable };
+const TABLES = { settings: settingsTable, remedies: remediesTable, "examples/ready-loop.ts": listing };
 
 function read(path) {
   return readFileSync(join(root, path), "utf8");
@@ -47,6 +47,10 @@ async function namesToExplain() {
     ...Object.keys(errors.ERROR_TABLE),
     ...faults.STORAGE_FAULT_CODES,
   ];
+}
+
+function listing(path) {
+  return `\`\`\`ts\n${read(path)}\`\`\``;
 }
 
 async function settingsTable() {
@@ -118,7 +122,7 @@ export async function checkDocs({ write = false } = {}) {
   for (const name of await namesToExplain())
     if (!all.includes(`\`${name}\``)) problems.push(`no page under docs/ explains \`${name}\``);
   for (const [name, generate] of Object.entries(TABLES)) {
-    const table = await generate();
+    const table = await generate(name);
     const tables = [...pages].flatMap(([path, text]) => {
       const wanted = withTable(text, name, table);
       return wanted === undefined ? [] : [{ path, text, wanted }];

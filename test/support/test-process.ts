@@ -19,6 +19,8 @@ interface LaunchOptions extends Pick<SpawnOptions, "cwd" | "env" | "detached" | 
   readonly logFile?: string;
   /** Opens the IPC channel on which a node reports that it listens. */
   readonly ipc?: boolean;
+  /** Opens `child.stdin`. */
+  readonly stdin?: boolean;
 }
 
 export class TestProcess {
@@ -34,14 +36,14 @@ export class TestProcess {
   constructor(
     program: string,
     args: readonly string[],
-    { logFile, ipc, env, ...options }: LaunchOptions = {},
+    { logFile, ipc, stdin, env, ...options }: LaunchOptions = {},
   ) {
     const output = logFile === undefined ? "pipe" : openSync(logFile, "a");
     this.#isGroup = options.detached === true;
     this.child = spawn(program, args, {
       ...options,
       env: { ...process.env, ...env },
-      stdio: ["ignore", output, output, ipc === true ? "ipc" : "ignore"],
+      stdio: [stdin === true ? "pipe" : "ignore", output, output, ipc === true ? "ipc" : "ignore"],
       killSignal: "SIGKILL",
     });
     if (output !== "pipe") closeSync(output);

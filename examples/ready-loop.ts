@@ -1,0 +1,168 @@
+// A replicated map on a bare RawNode, with LmdbStorage as its disk and SendRaftMessage as its network. docs/ready-loop.md explains it.
+// Start nodes 1, 2 and 3 with `npx tsx ready-loop.ts ID`, and type `set KEY VALUE` or `add ID` into any of them.
+
+import { randomInt } from "node:crypto";
+import { createServer } from "node:http2";
+import { createInterface } from "node:readline";
+import { create } from "@bufbuild/protobuf";
+import { type Client, type ConnectRouter, createClient } from "@connectrpc/connect";
+import { connectNodeAdapter, createGrpcTransport } from "@connectrpc/connect-node";
+import PQueue from "p-queue";
+import { LmdbStorage, PlacementCenterService } from "raft-node/advanced";
+import {
+  ConfChangeType,
+  ConfChangeV2Schema,
+  type ConfState,
+  decodeConfChange,
+  decodeMessage,
+  type Entry,
+  EntryType,
+  encodeMessage,
+  type Message,
+  MessageType,
+  newConfState,
+  newSnapshot,
+  RawNode,
+  type Snapshot,
+  type StepOutcome,
+} from "raft-node/core";
+
+const FIRST_VOTERS = [1n, 2n, 3n];
+const SNAPSHOT_EVERY = 10n;
+const KEEP_ENTRIES = 2n;
+const NO_CONTEXT = new Uint8Array();
+
+const id = BigInt(process.argv[2] ?? 1);
+const portOf = (node: bigint): number => Number(process.env["BASE_PORT"] ?? 7100) + Number(node);
+const encode = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value));
+const decode = <T>(data: Uint8Array): T => JSON.parse(Buffer.from(data).toString());
+
+// The state machine. It lives in memory: a restart restores the last snapshot, and Raft hands out the entries after it again.
+let state = new Map<string, string>();
+let applied = 0n;
+
+function restore({ data, metadata }: Snapshot): void {
+  state = new Map(decode<[string, string][]>(data));
+  applied = metadata?.index ?? 0n;
+  console.log(`restored ${applied}: ${state.size} keys`);
+}
+
+/** Returns the new membership if the entry changes it. */
+function apply({ index, entryType, data }: Entry): ConfState | undefined {
+  applied = index;
+  if (entryType !== EntryType.EntryNormal) return raft.applyConfChange(decodeConfChange(entryType, data));
+  // Each new leader appends an empty entry.
+  if (data.length === 0) return undefined;
+  const [key, value] = decode<[string, string]>(data);
+  state.set(key, value);
+  console.log(`applied ${index}: ${key}=${value}, ${state.size} keys`);
+  return undefined;
+}
+
+// The log and the core.
+const log = await LmdbStorage.open({ dir: `data/${id}`, clusterId: "map", nodeId: id, snapshots: "inline" });
+if (log.installedSnapshot !== undefined) restore(log.installedSnapshot);
+const raft = new RawNode({ id, applied, randomInt }, log.storage);
+// The first voters begin from equal snapshots. A later member stays blank until the leader sends it one.
+if (log.isBlank && FIRST_VOTERS.includes(id)) {
+  raft.restore(newSnapshot(1n, 1n, newConfState({ voters: FIRST_VOTERS }), encode([])));
+}
+
+// The Ready loop. One Ready is handled at a time, and whatever arrives meanwhile shares the next one, and its flush.
+const queue = new PQueue({ concurrency: 1 });
+
+function wake(): void {
+  // A failed write is an unhandled rejection, which ends the process: a node must not continue without its log.
+  if (queue.size === 0 && raft.hasReady()) void queue.add(handleReady);
+}
+
+async function handleReady(): Promise<void> {
+  const ready = raft.ready();
+  if (ready.softState !== undefined)
+    console.log(`${ready.softState.raftState}, led by ${ready.softState.leaderId}`);
+  send(ready.messages);
+  const writes = [log.append(ready)];
+  raft.advanceAppendAsync(ready);
+
+  if (ready.snapshot !== undefined) restore(ready.snapshot);
+  for (const entry of ready.committedEntries) {
+    const confState = apply(entry);
+    if (confState !== undefined) console.log(`voters: ${confState.voters.join(" ")}`);
+    // A snapshot also saves the membership, and a new member needs one that names it.
+    if (confState !== undefined || applied % SNAPSHOT_EVERY === 0n) {
+      writes.push(
+        log.saveSnapshot(applied, encode([...state]), confState),
+        log.compact(applied - KEEP_ENTRIES),
+      );
+    }
+  }
+
+  await Promise.all(writes);
+  raft.onPersistReady(ready.number);
+  send(ready.persistedMessages); // Votes and acknowledgements promise what is now on the disk.
+  raft.advanceApply();
+  wake();
+}
+
+// The network: each message travels as encoded bytes in the envelope of one RPC.
+const peers = new Map<bigint, Client<typeof PlacementCenterService>>();
+
+function send(messages: readonly Message[]): void {
+  for (const to of new Set(messages.map((message) => message.to))) {
+    void deliver(
+      to,
+      messages.filter((message) => message.to === to),
+    );
+  }
+}
+
+async function deliver(to: bigint, messages: readonly Message[]): Promise<void> {
+  const baseUrl = `http://127.0.0.1:${portOf(to)}`;
+  const peer = peers.get(to) ?? createClient(PlacementCenterService, createGrpcTransport({ baseUrl }));
+  peers.set(to, peer);
+  let outcome: "finish" | "failure" = "finish";
+  try {
+    await peer.sendRaftMessage(
+      { message: messages.map((message) => encodeMessage(message)) },
+      { timeoutMs: 1_000 },
+    );
+  } catch {
+    // Raft retries by itself.
+    outcome = "failure";
+    raft.reportUnreachable(to);
+  }
+  if (messages.some(({ msgType }) => msgType === MessageType.MsgSnapshot)) raft.reportSnapshot(to, outcome);
+  wake();
+}
+
+function routes(router: ConnectRouter): void {
+  router.rpc(PlacementCenterService.method.sendRaftMessage, ({ message }) => {
+    for (const bytes of message) raft.step(decodeMessage(bytes));
+    wake();
+    return {};
+  });
+}
+
+createServer(connectNodeAdapter({ routes })).listen(portOf(id), "127.0.0.1");
+
+// Time and commands. A follower forwards proposals to its leader.
+setInterval(() => {
+  raft.tick();
+  wake();
+}, 100);
+
+function propose(line: string): StepOutcome | undefined {
+  const [, key, value] = /^set (\S+) (.+)$/.exec(line) ?? [];
+  if (key !== undefined) return raft.propose(NO_CONTEXT, encode([key, value]));
+  const [, newId] = /^add ([1-9]\d?)$/.exec(line) ?? [];
+  if (newId === undefined) return undefined;
+  const changes = [{ type: ConfChangeType.AddNode, nodeId: BigInt(newId) }];
+  return raft.proposeConfChange(NO_CONTEXT, create(ConfChangeV2Schema, { changes }));
+}
+
+for await (const line of createInterface(process.stdin)) {
+  const outcome = propose(line);
+  if (outcome === undefined) console.log("type `set KEY VALUE` or `add ID`");
+  else if (!outcome.accepted) console.log(`refused: ${outcome.reason}`);
+  wake();
+}
