@@ -58,6 +58,7 @@ test("a repeated request is verified like the first one", async () => {
       self: SELF,
       membership: members(1n, IDS),
       durableTerm: () => term,
+      clock: new ManualClock(),
       logger: SILENT,
     });
   const first = await open();
@@ -264,6 +265,7 @@ test("an intact folder is accepted, and a lost or stale one is detected by its p
       dir,
       self: member.id,
       membership: member.membership,
+      clock: new ManualClock(),
       logger: SILENT,
       durableTerm: () => member.term,
     });
@@ -297,7 +299,10 @@ test("an intact folder is accepted, and a lost or stale one is detected by its p
       const successor = await begin(member.id);
       for (const [other, seenInTerm] of member.seenBy) {
         if (!other.counts(member)) continue;
-        expect([successor.ask(other), other.ask(successor)]).toEqual(["unknownPeer", "dataLoss"]);
+        expect({ sent: successor.ask(other), received: other.ask(successor) }).toEqual({
+          sent: "unknownPeer",
+          received: "suspended",
+        });
         const header = member.identities?.identityHeader() ?? "";
         const copy = new TestMember(member.id, member.membership, (own) => open(own, copyOf(header)));
         copy.term = seenInTerm - 1n;

@@ -380,11 +380,12 @@ export class Host implements Tenant {
       self: this.id,
       membership: fromRecord(log.membership),
       durableTerm: () => running?.durableTerm ?? hardState.term,
+      clock,
       logger,
     });
     const verifyPeer = (from: NodeId, identityHeader: string): string | undefined => {
       const rejection = stores.verifyPeer(from, identityHeader);
-      if (rejection?.kind === "dataLoss") running?.fail(new DataLossDetected(this.id, rejection.problem));
+      if (rejection?.kind.endsWith("Loss")) running?.fail(new DataLossDetected(this.id, rejection.problem));
       return rejection?.problem;
     };
     const machine = await KvStateMachine.open({
@@ -439,9 +440,8 @@ export class Host implements Tenant {
     if (!process.alive) return;
     running = node;
     stores.adopt(node.membership);
-    if (this.damaged) {
+    if (this.damaged)
       this.world.violated("corrupted data is rejected", `node ${this.id} started on a damaged log`);
-    }
     this.#up = { run, process, clock, node, log, machine, writer: new KvWriter({ node, machine, clock }) };
     this.state = "up";
     this.#checkedCommit = 0n;

@@ -42,6 +42,11 @@ export function checkDuplicates(results: readonly NodeResult[]): Finding[] {
   return [...found].map(([id, says]) => problem("identity", `node ${id}`, says, remedy("duplicateNode")));
 }
 
+export function suspendedNode(subject: string, id: bigint, by: bigint): Finding {
+  const says = `node ${id} is suspended, because node ${by} knows it with another data folder`;
+  return problem("identity", subject, says, remedy("suspended", id));
+}
+
 /** Finds members that were restored from different backups, or with different numbers of earlier restores. */
 export function checkOrigins(responses: readonly NodeResponse[]): Finding[] {
   const restored = responses.filter(({ metrics }) => metrics.stateOrigin !== 0n);

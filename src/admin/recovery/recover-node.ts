@@ -5,7 +5,7 @@ import { toJsonString } from "@bufbuild/protobuf";
 import { withJson } from "../../core/json-view.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../core/types.js";
 import { isMarkedDiverged } from "../../embed/group/divergence-file.js";
-import { forgetDataLoss, readDataLoss } from "../../embed/process/data-loss.js";
+import { forgetDataLoss, mayHaveLostData } from "../../embed/process/data-loss.js";
 import { groupFolder } from "../../embed/process/host-folder.js";
 import {
   type IdOption,
@@ -105,7 +105,7 @@ type PlannedChanges = Omit<RecoveryPlan, "contacted">;
  */
 export function reportSurvivor(dataDir: string): Promise<string> {
   return withFolder(dataDir, async (folder) => {
-    if (readDataLoss(dataDir) !== undefined) throw outdatedFolder(folder);
+    if (mayHaveLostData(dataDir)) throw outdatedFolder(folder);
     return toJsonString(SurvivorReportSchema, reportOf(folder));
   });
 }
@@ -123,7 +123,7 @@ export async function recoverNode(
   const request = readRequest(options);
   return withFolder(dataDir, async (folder) => {
     const target = await planFolder(folder, request);
-    const isOutdated = readDataLoss(dataDir) !== undefined;
+    const isOutdated = mayHaveLostData(dataDir);
     if (isOutdated && !leavesOnlyVoter(folder, target)) throw outdatedFolder(folder);
     const directory =
       target.single === undefined
@@ -170,7 +170,7 @@ function leavesOnlyVoter({ identity, loaded }: MembershipRewrite, { memberships 
 }
 
 function outdatedFolder({ identity: { nodeId } }: MembershipRewrite): RecoveryError {
-  const problem = `the folder of node ${nodeId} is an old copy, so it cannot vote beside other nodes`;
+  const problem = `the folder of node ${nodeId} was emptied or is an old copy, so it cannot vote beside other nodes`;
   return refusal("inconsistent", problem, remedy("outdatedSurvivor", nodeId));
 }
 

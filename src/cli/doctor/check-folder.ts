@@ -3,6 +3,7 @@
 import { constants } from "node:fs";
 import { access, open, readdir, stat, statfs } from "node:fs/promises";
 import { join, resolve } from "node:path";
+import { suspendedNode } from "../../admin/diagnosis/check-identity.js";
 import { countOf, type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { recoveryAudits } from "../../embed/group/state-owner.js";
@@ -10,6 +11,7 @@ import { readDataLoss } from "../../embed/process/data-loss.js";
 import { groupFolder, groupsWithFolder, logFolder } from "../../embed/process/host-folder.js";
 import { FolderEpoch } from "../../embed/process/peers/folder-epoch.js";
 import { readIdentities } from "../../embed/process/peers/member-identities.js";
+import { Suspension } from "../../embed/process/peers/suspension.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { SILENT } from "../../node/options.js";
 import { FolderLock, findHolder } from "../../storage/folder-lock.js";
@@ -213,8 +215,10 @@ async function checkOwnFiles(folder: string, self: NodeId): Promise<Finding[]> {
       return [problem("identity", folder, says, remedy("outdatedFolder", self))];
     }
     await readIdentities(dir, self);
-    await FolderEpoch.open({ dir, terms: () => [], clock: systemClock, logger: SILENT });
-    return [];
+    const parts = { dir, self, clock: systemClock, logger: SILENT };
+    await FolderEpoch.open({ ...parts, terms: () => [] });
+    const { by } = await Suspension.open(parts);
+    return by === undefined ? [] : [suspendedNode(folder, self, by)];
   } catch (error) {
     return [faultFinding("identity", folder, error)];
   }

@@ -52,7 +52,7 @@ export function memberRoutes<M extends StateMachine>(
 
 /** @param isForGroup0 whether the calls concern group 0 alone. A process that has left it may still be a member of other groups. */
 function senderChecks(
-  { options, network, fail, clock }: HostProcess,
+  { options, network, fail, condemn, clock }: HostProcess,
   isForGroup0: boolean,
 ): SenderChecksOptions {
   const { id, clusterId, tls, insecurePeers } = options;
@@ -64,7 +64,8 @@ function senderChecks(
     requireTlsOffLoopback: insecurePeers !== true,
     verifyPeer: (from, identityHeader) => {
       const rejection = identities.verifyPeer(from, identityHeader);
-      if (rejection?.kind === "dataLoss") fail(new DataLossDetected(id, rejection.problem));
+      if (rejection?.kind === "dataLoss") condemn(new DataLossDetected(id, rejection.problem));
+      if (rejection?.kind === "suspectedLoss") fail(new DataLossDetected(id, rejection.problem));
       if (rejection?.kind !== "removed") return rejection?.problem;
       return isForGroup0 ? removedSender(from, clusterId) : undefined;
     },

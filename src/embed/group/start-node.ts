@@ -81,7 +81,7 @@ export async function startNode<M extends StateMachine>(
   // From here on the node closes its storage.
   release();
   // If one group finds that the folder is an old copy, the others may have forgotten votes and entries too.
-  void node.fatal.then((error) => error instanceof DataLossDetected && host.fail(error));
+  void node.fatal.then((error) => error instanceof DataLossDetected && host.condemn(error));
   host.groupTotals.add(node);
   cleanup.add(async () => host.groupTotals.close(node));
   // Leadership has already been transferred if that was possible, so do not wait again.

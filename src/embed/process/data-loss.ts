@@ -1,13 +1,14 @@
-// Records that a data folder has lost data that its groups rely on. Only some peers can tell, and they may be down at the next
-// start, so the folder itself must remember.
+// Records the proof that a data folder has lost data that its groups rely on. Only some peers can tell, and they may be down at
+// the next start, so the folder itself must remember.
 
-import { readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, statSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { DataLossDetected } from "../../node/errors.js";
 import type { Logger } from "../../node/ports.js";
 import { isMissing, syncFolder } from "../../storage/storage-files.js";
 import { logFolder } from "./host-folder.js";
+import { SUSPENSION_FILE } from "./peers/suspension.js";
 
 function fileOf(dataDir: string): string {
   return join(logFolder(dataDir), "data-loss");
@@ -17,6 +18,12 @@ function fileOf(dataDir: string): string {
 export function readDataLoss(dataDir: string): string | undefined {
   const file = fileOf(dataDir);
   return isMissing(file) ? undefined : readFileSync(file, "utf8").trim() || "an earlier run has detected it";
+}
+
+/** Whether a loss is proven, or a peer's report of one has not been overruled. */
+export function mayHaveLostData(dataDir: string): boolean {
+  const suspension = join(logFolder(dataDir), SUSPENSION_FILE);
+  return readDataLoss(dataDir) !== undefined || (!isMissing(suspension) && statSync(suspension).size > 0);
 }
 
 /** Writes synchronously, so that no group votes meanwhile, and a program that exits on the error finds it recorded. */
@@ -36,6 +43,7 @@ export function recordDataLoss(dataDir: string, { problem }: DataLossDetected, l
 }
 
 /** Call this only when no other node relies on the folder any more. */
-export function forgetDataLoss(dataDir: string): Promise<void> {
-  return rm(fileOf(dataDir), { force: true });
+export async function forgetDataLoss(dataDir: string): Promise<void> {
+  await rm(fileOf(dataDir), { force: true });
+  await rm(join(logFolder(dataDir), SUSPENSION_FILE), { force: true });
 }

@@ -76,6 +76,8 @@ export interface HostProcess {
   /** Resolves when all groups must stop: a log write has failed, or the folder has lost data that others rely on. */
   readonly fatal: Promise<Error>;
   readonly fail: (error: Error) => void;
+  /** Like `fail`, and marks the folder so that it never starts again. That needs proof. */
+  readonly condemn: (error: DataLossDetected) => void;
   /** Each startup step registers its cleanup here. */
   readonly cleanup: Cleanup;
 }
@@ -194,7 +196,9 @@ async function openFolder({
   clock,
   logger,
   cleanup,
-}: StartContext): Promise<Pick<HostProcess, "logs" | "snapshotSpace" | "diskProbe" | "fatal" | "fail">> {
+}: StartContext): Promise<
+  Pick<HostProcess, "logs" | "snapshotSpace" | "diskProbe" | "fatal" | "fail" | "condemn">
+> {
   const { dataDir, id, clusterId, log } = options;
   requireOwnFolder(dataDir);
   await makeFolderDurable(dataDir);
@@ -203,13 +207,19 @@ async function openFolder({
   cleanup.add(() => lock.release());
   const loss = readDataLoss(dataDir);
   if (loss !== undefined) throw new DataLossDetected(id, loss);
+  let failure: Error | undefined;
   let fail: (error: Error) => void = () => {};
   const fatal = new Promise<Error>((resolve) => {
     fail = (error) => {
-      if (error instanceof DataLossDetected) recordDataLoss(dataDir, error, logger);
+      failure ??= error;
       resolve(error);
     };
   });
+  const condemn = (error: DataLossDetected): void => {
+    // The groups report the error that has stopped them, which is no new evidence.
+    if (error !== failure) recordDataLoss(dataDir, error, logger);
+    fail(error);
+  };
   const logs = await GroupLogs.open({
     ...log,
     dir: logFolder(dataDir),
@@ -225,7 +235,7 @@ async function openFolder({
     minFreeBytes,
     freeBytes: log?.freeBytes,
   });
-  return { logs, snapshotSpace, diskProbe: new DiskProbe(dataDir, clock), fatal, fail };
+  return { logs, snapshotSpace, diskProbe: new DiskProbe(dataDir, clock), fatal, fail, condemn };
 }
 
 async function openConnections(

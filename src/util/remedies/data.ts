@@ -20,6 +20,15 @@ export const DATA_REMEDIES = {
       replacing("otherwise never start it with this one again: ", id),
     ],
   },
+  suspended: {
+    when: "a peer knows a node with another data folder",
+    see: "operations.md#replace-a-node",
+    options: (id: Id = "ID") => [
+      option`if the node has lost its folder and the right one still exists, start the node with that`,
+      option`if the node is new and that peer is out of date or belongs to another cluster, let the node run: its leader ends the suspension`,
+      replacing("otherwise replace it: ", id),
+    ],
+  },
   ownFolder: {
     when: "a node was given a folder that is not its own",
     options: () => [

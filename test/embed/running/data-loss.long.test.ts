@@ -154,6 +154,27 @@ test("a voter with a stale folder stops if the leader relies on entries that it 
   expect(failure.message).toMatch(/node 1 sent commit index \d+, but this node's log ends at \d+/);
 });
 
+test("a node that one peer has stopped can start again, and stays out until it is replaced", async () => {
+  const group = await Group.of(3);
+  const [first, second] = await Promise.all([group.start(1n), group.start(2n)]);
+  await first.node.leaderKnown(PATIENCE);
+  await first.node.transferLeadership(1n, PATIENCE);
+  await append(first, "a");
+  await second.close();
+  rmSync(group.folder(2n), { recursive: true });
+  const blank = await group.start(2n);
+  expect(await blank.node.fatal).toBeInstanceOf(DataLossDetected);
+  await Promise.all([blank.close(), first.close()]);
+
+  // Node 3 never knew the old folder, and the two would be a majority without the write.
+  const [, late] = await Promise.all([group.start(2n), group.start(3n)]);
+  await expect(late.node.leaderKnown({ deadlineMs: 1_500 })).rejects.toThrow();
+  const back = await group.start(1n);
+  await back.node.leaderKnown(PATIENCE);
+  await back.node.transferLeadership(1n, PATIENCE);
+  expect(await append(back, "b")).toBe("ab");
+});
+
 test("accepts a late initial member and a node that reuses a removed id", async () => {
   const group = await Group.of(3);
   const [first, second] = await Promise.all([group.start(1n), group.start(2n)]);

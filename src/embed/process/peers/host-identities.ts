@@ -4,8 +4,14 @@
 import { create } from "@bufbuild/protobuf";
 import type { GroupId, NodeId, Term } from "../../../core/types.js";
 import { ConfStateSchema } from "../../../gen/eraftpb_pb.js";
-import { type Membership, memberIds, membershipOf } from "../../../node/membership/membership.js";
+import {
+  BOOTSTRAP_TERM,
+  type Membership,
+  memberIds,
+  membershipOf,
+} from "../../../node/membership/membership.js";
 import type { Clock, Logger } from "../../../node/ports.js";
+import type { Folders } from "../../../util/folder-records.js";
 import { FolderEpoch } from "./folder-epoch.js";
 import { MemberIdentities, type Rejection } from "./member-identities.js";
 
@@ -46,7 +52,11 @@ export class HostIdentities {
   /** @throws StorageFault if a file is invalid, or a file system error */
   static async open(options: HostIdentitiesOptions): Promise<HostIdentities> {
     const groups = new Map<GroupId, KnownGroup>();
-    const terms = () => [...groups].flatMap(([id, { durableTerm }]) => (id === 0n ? [] : durableTerm()));
+    // The epoch stays 0 until a group has held an election.
+    const terms = () =>
+      [...groups]
+        .flatMap(([id, { durableTerm }]) => (id === 0n ? [] : durableTerm()))
+        .filter((term) => term > BOOTSTRAP_TERM);
     const epoch = await FolderEpoch.open({ ...options, terms });
     /** The last known term of group 0. Undefined until the group has been opened. */
     let term = options.hasGroup0 ? undefined : 0n;
@@ -60,6 +70,16 @@ export class HostIdentities {
 
   isMember(id: NodeId): boolean {
     return this.#groupsOf.has(id);
+  }
+
+  /** The folders that this process knows, including its own. */
+  get folders(): Folders {
+    return this.#identities.folders;
+  }
+
+  /** The peer whose report has suspended this process, if any. */
+  get suspendedBy(): NodeId | undefined {
+    return this.#identities.suspendedBy;
   }
 
   /** Call this once all groups found on disk are open. */

@@ -1,61 +1,52 @@
-// Remembers each member's data folder id and the highest term seen from it. A node that comes back with a different folder, or an
-// older copy of its own, lacks votes and entries that the others rely on. Every request between nodes carries the sender's
-// records in a header, so that such a node learns from any peer that it has lost data.
+// Remembers each member's data folder id and the highest term seen from it. Every request between nodes carries the sender's
+// records in a header. They reveal a node of another cluster, and one that has come back with a different folder or an older copy
+// of its own, and so lacks votes and entries that the others rely on. See docs/decisions/0016.
 
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import { type LogIndex, maxOf, type NodeId, sortedIds, type Term } from "../../../core/types.js";
+import type { LogIndex, NodeId, Term } from "../../../core/types.js";
 import { type Membership, memberIds } from "../../../node/membership/membership.js";
 import { SILENT } from "../../../node/options.js";
-import type { Logger } from "../../../node/ports.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
+import {
+  areDifferentClusters,
+  disputedNodes,
+  type FolderRecord,
+  type Folders,
+  formatRecords,
+  parseRecords,
+} from "../../../util/folder-records.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
+import { hasSeenElection, overrules, type Report, Suspension, type SuspensionOptions } from "./suspension.js";
 
-interface StoreIdentity {
-  /** A random id, generated when the folder is created. */
-  readonly id: string;
-  /** The store has persisted at least this term. */
-  readonly term: Term;
+export interface Rejection {
+  /**
+   * - `unknownPeer`: the sender belongs to another cluster, or is not the node that joined under its id.
+   * - `removed`: the sender was removed, and does not know it.
+   * - `suspended`: a peer has reported that it knows this node with another folder.
+   * - `suspectedLoss`: peers keep reporting that. This node should stop, but its folder may start again.
+   * - `dataLoss`: the sender has proven that this node's folder is an old copy.
+   */
+  readonly kind: "unknownPeer" | "removed" | "suspended" | "suspectedLoss" | "dataLoss";
+  readonly problem: string;
 }
 
-interface IdentityClaims {
-  /** The index of the membership that the sender has applied. */
-  readonly asOf: LogIndex;
-  /** Includes the sender's own store. */
-  readonly stores: ReadonlyMap<NodeId, StoreIdentity>;
-}
-
-export type Rejection =
-  /** The sender is not the node that joined under its id, or is unknown to this node. */
-  | { readonly kind: "unknownPeer"; readonly problem: string }
-  /** The sender was removed, and does not know it. */
-  | { readonly kind: "removed"; readonly problem: string }
-  /** This node itself has lost data that its group relies on. */
-  | { readonly kind: "dataLoss"; readonly problem: string };
-
-export interface MemberIdentitiesOptions {
-  /** The log's folder. A node that loses it gets a new store identity. */
-  readonly dir: string;
-  readonly self: NodeId;
+export interface MemberIdentitiesOptions extends SuspensionOptions {
   /** The membership in the log. If absent, all known nodes count as members until `adopt` is called. */
   readonly membership?: Membership | undefined;
   /** Returns the term on this node's disk, or undefined if it is unknown, which skips the term check. */
   readonly durableTerm: () => Term | undefined;
-  readonly logger: Logger;
 }
 
 /** Holds the newest identity header of this node. */
 const FILE = "stores";
 
 /** Resolves with undefined if nothing is saved yet. @throws StorageFault if the file is invalid, or a file system error */
-export async function readIdentities(
-  dir: string,
-  self: NodeId,
-): Promise<ReadonlyMap<NodeId, StoreIdentity> | undefined> {
+export async function readIdentities(dir: string, self: NodeId): Promise<Folders | undefined> {
   const file = join(dir, FILE);
   const text = await new DurableTextFile(file, SILENT).read();
-  const stores = text === undefined ? undefined : parseClaims(text)?.stores;
-  if (text === undefined || stores?.has(self) === true) return stores;
+  const folders = text === undefined ? undefined : parseRecords(text)?.folders;
+  if (text === undefined || folders?.has(self) === true) return folders;
   throw new StorageFault("inconsistent", {
     file,
     problem: `it has no entry for node ${self}`,
@@ -67,58 +58,57 @@ export class MemberIdentities {
   readonly #options: MemberIdentitiesOptions;
   readonly #file: DurableTextFile;
   readonly #id: string;
-  readonly #known: Map<NodeId, StoreIdentity>;
+  readonly #known: Map<NodeId, FolderRecord>;
+  readonly #suspension: Suspension;
   #members: ReadonlySet<NodeId> = new Set();
   #asOf: LogIndex = 0n;
-  #ownHeader: { readonly term: Term; readonly header: string } | undefined;
+  #own: { readonly term: Term; readonly report: Report; readonly header: string } | undefined;
   /** The last header of each sender, once it is checked: the same header needs no second check. */
   readonly #lastHeaders = new Map<NodeId, string>();
 
-  private constructor(
-    options: MemberIdentitiesOptions,
-    file: DurableTextFile,
-    id: string,
-    known: Map<NodeId, StoreIdentity>,
-  ) {
+  private constructor(options: MemberIdentitiesOptions, saved: Folders | undefined, suspension: Suspension) {
+    const { dir, self, membership, logger } = options;
     this.#options = options;
-    this.#file = file;
-    this.#id = id;
-    this.#known = known;
+    this.#file = new DurableTextFile(join(dir, FILE), logger);
+    this.#id = saved?.get(self)?.id ?? randomBytes(8).toString("hex");
+    this.#known = new Map(saved);
+    this.#known.delete(self);
+    this.#suspension = suspension;
+    if (membership === undefined) this.#members = new Set(this.#known.keys());
+    else this.#setMembership(membership);
   }
 
-  /** @throws StorageFault if the file is invalid, or a file system error */
+  /** @throws StorageFault if a file is invalid, or a file system error */
   static async open(options: MemberIdentitiesOptions): Promise<MemberIdentities> {
-    const { dir, self, membership, logger } = options;
-    const file = new DurableTextFile(join(dir, FILE), logger);
-    const saved = await readIdentities(dir, self);
-    const known = new Map(saved);
-    const id = known.get(self)?.id ?? randomBytes(8).toString("hex");
-    known.delete(self);
-    const stores = new MemberIdentities(options, file, id, known);
-    if (membership === undefined) stores.#members = new Set(known.keys());
-    else stores.#setMembership(membership);
+    const saved = await readIdentities(options.dir, options.self);
+    const identities = new MemberIdentities(options, saved, await Suspension.open(options));
     // A new id must be durable before it is sent to peers.
-    if (saved === undefined) await file.write(stores.identityHeader());
-    return stores;
+    if (saved === undefined) await identities.#file.write(identities.identityHeader());
+    return identities;
   }
 
   get members(): ReadonlySet<NodeId> {
     return this.#members;
   }
 
+  /** The folders that this node knows, including its own. */
+  get folders(): Folders {
+    return this.#current().report.folders;
+  }
+
+  /** The peer whose report has suspended this node, if any. */
+  get suspendedBy(): NodeId | undefined {
+    return this.#suspension.by;
+  }
+
   /** Resolves when all pending writes are durable. */
-  close(): Promise<void> {
-    return this.#file.idle();
+  async close(): Promise<void> {
+    await Promise.all([this.#file.idle(), this.#suspension.idle()]);
   }
 
   /** Returns the header that is sent with every request to another node. */
   identityHeader(): string {
-    const term = this.#options.durableTerm() ?? 0n;
-    if (this.#ownHeader?.term !== term) {
-      const stores = new Map(this.#known).set(this.#options.self, { id: this.#id, term });
-      this.#ownHeader = { term, header: formatClaims({ asOf: this.#asOf, stores }) };
-    }
-    return this.#ownHeader.header;
+    return this.#current().header;
   }
 
   /** Forgets removed nodes, so that their ids can be used again. */
@@ -133,14 +123,30 @@ export class MemberIdentities {
    */
   verifyPeer(from: NodeId, text: string): Rejection | undefined {
     if (this.#lastHeaders.get(from) === text) return undefined;
-    const claims = parseClaims(text);
-    // Older versions do not send this header.
-    if (claims === undefined) return undefined;
-    const rejection = this.#rejectWrongFolder(from, claims) ?? this.#rejectRemoved(from, claims);
+    const records = parseRecords(text);
+    // Older versions and foreign members do not send this header.
+    if (records === undefined) return this.#rejectWhileSuspended();
+    const report = { ...records, from };
+    const rejection =
+      this.#rejectOldCopy(report) ??
+      this.#rejectDisputed(report) ??
+      this.#rejectWhileSuspended() ??
+      this.#rejectRemoved(report);
     if (rejection !== undefined) return rejection;
-    if (this.#learn(from, claims)) this.#changed();
+    if (this.#learn(report)) this.#changed();
     if (this.#members.has(from)) this.#lastHeaders.set(from, text);
     return undefined;
+  }
+
+  #current(): { readonly report: Report; readonly header: string } {
+    const { self, durableTerm } = this.#options;
+    const term = durableTerm() ?? 0n;
+    if (this.#own?.term !== term) {
+      const folders = new Map(this.#known).set(self, { id: this.#id, term });
+      const report = { from: self, asOf: this.#asOf, folders };
+      this.#own = { term, report, header: formatRecords(report) };
+    }
+    return this.#own;
   }
 
   #setMembership(membership: Membership): void {
@@ -149,30 +155,53 @@ export class MemberIdentities {
     for (const id of this.#known.keys()) if (!this.#members.has(id)) this.#known.delete(id);
   }
 
-  #rejectWrongFolder(from: NodeId, { asOf, stores }: IdentityClaims): Rejection | undefined {
+  /** Only a member's report can suspend or stop this node. A node with an empty log knows no members yet. */
+  #listensTo(from: NodeId): boolean {
+    return this.#members.size === 0 || this.#members.has(from);
+  }
+
+  /** This is proof however old the report is, because it names this very folder, and the term of a folder never decreases. */
+  #rejectOldCopy({ from, folders }: Report): Rejection | undefined {
     const { self, durableTerm } = this.#options;
-    const own = stores.get(self);
-    // Only a member's claims can stop this node. A node with an empty log knows no members yet.
-    const kind = this.#members.size === 0 || this.#members.has(from) ? "dataLoss" : "unknownPeer";
-    const term = durableTerm();
-    if (own?.id === this.#id && term !== undefined && own.term > term) {
-      const problem = `node ${from} has received term ${own.term} from node ${self}, but the data folder of node ${self} ends in term ${term}`;
-      return { kind, problem };
+    const [seen, term] = [folders.get(self), durableTerm()];
+    if (seen?.id !== this.#id || term === undefined || seen.term <= term) return undefined;
+    return {
+      kind: this.#listensTo(from) ? "dataLoss" : "unknownPeer",
+      problem: `node ${from} has received term ${seen.term} from node ${self}, but the data folder of node ${self} ends in term ${term}`,
+    };
+  }
+
+  /** Rejects a sender that disagrees about its own folder, about this node's, or about all that both know. */
+  #rejectDisputed(report: Report): Rejection | undefined {
+    const { self } = this.#options;
+    const { from, asOf, folders } = report;
+    const own = this.#current().report;
+    const disputed = disputedNodes(own.folders, folders);
+    const isStranger = areDifferentClusters(own.folders, folders);
+    // A newer membership of this cluster may have given the id of a removed node to the sender.
+    if (disputed.includes(from) && (isStranger || asOf <= own.asOf)) {
+      const problem = `node ${from} runs with another data folder than the one that it joined with, so it has forgotten its votes, or belongs to another cluster with the same id`;
+      return { kind: "unknownPeer", problem };
     }
-    // A sender with an older membership may mean a removed node, whose id was then given to this one.
-    if (own !== undefined && own.id !== this.#id && asOf >= this.#asOf) {
-      return { kind, problem: `node ${from} knows node ${self} with another data folder` };
+    const isDisputed = disputed.includes(self);
+    if (isDisputed && !overrules(own, report, self)) {
+      const problem = `node ${from} knows node ${self} with another data folder`;
+      if (!this.#listensTo(from)) return { kind: "unknownPeer", problem };
+      this.#suspension.begin(report);
+      this.#lastHeaders.clear();
+      return { kind: this.#suspension.isPersistent ? "suspectedLoss" : "suspended", problem };
     }
-    const shown = stores.get(from);
-    const known = this.#known.get(from);
-    if (shown === undefined || known === undefined || shown.id === known.id || asOf > this.#asOf)
-      return undefined;
-    const problem = `node ${from} runs with another data folder than the one that it joined with, so it may have forgotten its votes`;
-    return { kind: "unknownPeer", problem };
+    // A member that starts late may have met only a node that has lost its folder.
+    if (isStranger && (isDisputed || (hasSeenElection(own) && hasSeenElection(report)))) {
+      const problem = `this is node ${self} of another cluster with the same id: check the addresses of node ${from}`;
+      return { kind: "unknownPeer", problem };
+    }
+    if (!isDisputed) this.#suspension.reconsider(report);
+    return undefined;
   }
 
   /** A node that joins has applied no membership yet; one with an older membership than this node's was removed. */
-  #rejectRemoved(from: NodeId, { asOf }: IdentityClaims): Rejection | undefined {
+  #rejectRemoved({ from, asOf }: Report): Rejection | undefined {
     if (asOf === 0n || asOf >= this.#asOf || this.#members.has(from)) return undefined;
     return {
       kind: "removed",
@@ -180,47 +209,30 @@ export class MemberIdentities {
     };
   }
 
+  #rejectWhileSuspended(): Rejection | undefined {
+    const { by } = this.#suspension;
+    if (by === undefined) return undefined;
+    const problem = `node ${this.#options.self} is suspended, because node ${by} knows it with another data folder`;
+    return { kind: "suspended", problem };
+  }
+
   /** Returns whether any record has changed. */
-  #learn(from: NodeId, { asOf, stores }: IdentityClaims): boolean {
+  #learn({ from, asOf, folders }: Report): boolean {
     let isNew = false;
-    for (const [id, claimed] of stores) {
+    for (const [id, claimed] of folders) {
       if (id === this.#options.self || !this.#members.has(id)) continue;
       const known = this.#known.get(id);
-      const isSame = known?.id === claimed.id;
       const isBelieved = known === undefined ? id === from || asOf >= this.#asOf : asOf > this.#asOf;
-      if (isSame ? claimed.term <= known.term : !isBelieved) continue;
-      this.#known.set(id, isSame ? { id: claimed.id, term: maxOf(known.term, claimed.term) } : claimed);
+      if (known?.id === claimed.id ? claimed.term <= known.term : !isBelieved) continue;
+      this.#known.set(id, claimed);
       isNew = true;
     }
     return isNew;
   }
 
   #changed(): void {
-    this.#ownHeader = undefined;
+    this.#own = undefined;
     this.#lastHeaders.clear();
     this.#file.writeSoon(() => this.identityHeader());
   }
-}
-
-/** Formats the membership index and each member's store id and term, as in `57;1=0011223344556677.9,2=8899aabbccddeeff.9`. */
-function formatClaims({ asOf, stores }: IdentityClaims): string {
-  const each = sortedIds(stores.keys()).map((id) => {
-    const store = stores.get(id);
-    return `${id}=${store?.id}.${store?.term}`;
-  });
-  return `${asOf};${each.join(",")}`;
-}
-
-const STORE = /^([0-9]{1,20})=([0-9a-f]{16})\.([0-9]{1,20})$/;
-
-function parseClaims(text: string): IdentityClaims | undefined {
-  const [asOf = "", list = ""] = text.split(";");
-  if (!/^[0-9]{1,20}$/.test(asOf)) return undefined;
-  const stores = new Map<NodeId, StoreIdentity>();
-  for (const each of list.split(",")) {
-    const [, member = "", id = "", term = ""] = STORE.exec(each) ?? [];
-    if (id === "") return undefined;
-    stores.set(BigInt(member), { id, term: BigInt(term) });
-  }
-  return { asOf: BigInt(asOf), stores };
 }

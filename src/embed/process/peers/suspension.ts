@@ -1,0 +1,131 @@
+// Keeps a node out of its cluster after a peer has reported that it knows the node's id with another data folder. The node may have
+// lost its votes, but the peer may also be out of date, or belong to another cluster. So the report is kept until a peer that
+// knows better overrules it, also across restarts.
+
+import { join } from "node:path";
+import type { NodeId } from "../../../core/types.js";
+import { BOOTSTRAP_TERM } from "../../../node/membership/membership.js";
+import type { Clock, Logger } from "../../../node/ports.js";
+import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
+import {
+  disputedNodes,
+  type FolderRecords,
+  formatRecords,
+  parseRecords,
+  shareFolder,
+} from "../../../util/folder-records.js";
+import { DurableTextFile } from "../../files/durable-text-file.js";
+
+/** The records of one node. */
+export interface Report extends FolderRecords {
+  readonly from: NodeId;
+}
+
+export interface SuspensionOptions {
+  /** The log's folder. */
+  readonly dir: string;
+  readonly self: NodeId;
+  readonly clock: Pick<Clock, "nowMs">;
+  readonly logger: Logger;
+}
+
+/** Holds the peer's id and its records. It is empty once the suspension has ended. */
+export const SUSPENSION_FILE = "suspended";
+/** A peer that is merely behind catches up much sooner than this. */
+const PERSISTENT_MS = 5_000;
+
+export class Suspension {
+  /** When this run first received a report that still stands. */
+  #reportedMs: number | undefined;
+
+  private constructor(
+    private readonly options: SuspensionOptions,
+    private readonly file: DurableTextFile,
+    private report: Report | undefined,
+  ) {}
+
+  /** @throws StorageFault if the file is invalid, or a file system error */
+  static async open(options: SuspensionOptions): Promise<Suspension> {
+    const path = join(options.dir, SUSPENSION_FILE);
+    const file = new DurableTextFile(path, options.logger);
+    const text = (await file.read()) ?? "";
+    if (text === "") return new Suspension(options, file, undefined);
+    const [, from = "", header = ""] = /^([0-9]{1,20}) (.*)$/.exec(text) ?? [];
+    const records = parseRecords(header);
+    if (records === undefined) {
+      const problem = "the file does not contain the report of a peer";
+      throw new StorageFault("inconsistent", { file: path, problem, remedy: REBUILD_REMEDY });
+    }
+    const suspension = new Suspension(options, file, { ...records, from: BigInt(from) });
+    suspension.#logSuspended();
+    return suspension;
+  }
+
+  /** The peer whose report has suspended this node. Undefined if it is not suspended. */
+  get by(): NodeId | undefined {
+    return this.report?.from;
+  }
+
+  /** Whether peers have kept repeating the report, so that it is unlikely to be overruled. */
+  get isPersistent(): boolean {
+    return this.#reportedMs !== undefined && this.options.clock.nowMs() - this.#reportedMs >= PERSISTENT_MS;
+  }
+
+  /** Suspends this node, and keeps the report with the newest membership. */
+  begin(report: Report): void {
+    this.#reportedMs ??= this.options.clock.nowMs();
+    if (this.report !== undefined && this.report.asOf >= report.asOf) return;
+    this.#save(report);
+    this.#logSuspended();
+  }
+
+  /** Ends the suspension if a peer that accepts this node's folder has made the report itself, or overrules it. */
+  reconsider(witness: Report): void {
+    const { report } = this;
+    if (report === undefined) return;
+    const isRetracted = witness.folders.get(witness.from)?.id === report.folders.get(report.from)?.id;
+    if (!isRetracted && !overrules(witness, report, this.options.self)) return;
+    this.#reportedMs = undefined;
+    this.#save(undefined);
+    this.options.logger.info(
+      { peer: witness.from.toString() },
+      "this node is no longer suspended: a peer with better information accepts its data folder",
+    );
+  }
+
+  /** Resolves when all pending writes are durable. */
+  idle(): Promise<void> {
+    return this.file.idle();
+  }
+
+  #save(report: Report | undefined): void {
+    this.report = report;
+    this.file.writeSoon(() => (report === undefined ? "" : `${report.from} ${formatRecords(report)}`));
+  }
+
+  #logSuspended(): void {
+    this.options.logger.warn(
+      { peer: this.by?.toString() },
+      "this node is suspended, and rejects its peers: one of them knows it with another data folder. If it has lost its folder, " +
+        "replace it. If that peer is out of date or belongs to another cluster, the leader ends the suspension",
+    );
+  }
+}
+
+/**
+ * Whether a witness knows better than a report about `node`. A newer membership may have given the id to a new node. A cluster that
+ * has other folders than the report names is a different one, unless it has never held an election: several nodes may have lost
+ * their folders together.
+ */
+export function overrules(witness: Report, report: Report, node: NodeId): boolean {
+  if (witness.asOf > report.asOf) return true;
+  const isOtherCluster =
+    !shareFolder(witness.folders, report.folders) &&
+    disputedNodes(witness.folders, report.folders).some((id) => id !== node);
+  return isOtherCluster && hasSeenElection(witness);
+}
+
+export function hasSeenElection({ from, asOf, folders }: Report): boolean {
+  // A node without group 0 has no membership index, and its term counts only elections.
+  return (folders.get(from)?.term ?? 0n) > (asOf === 0n ? 0n : BOOTSTRAP_TERM);
+}
