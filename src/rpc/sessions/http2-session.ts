@@ -4,8 +4,8 @@
 // | state | meaning | a new call | next states |
 // | --- | --- | --- | --- |
 // | `idle` | no session | dials, then waits | connecting |
-// | `connecting` | the TCP, TLS and HTTP/2 handshakes are in progress, with a deadline | waits for the outcome | ready, backingOff, idle (reset) |
-// | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after a response, reset), backingOff |
+// | `connecting` | the name is looked up, then the TCP, TLS and HTTP/2 handshakes run, each part with a deadline | waits for the outcome | ready, backingOff, idle (reset) |
+// | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after a response, reset, moved), backingOff |
 // | `backingOff` | the last session failed; the wait doubles each time, with jitter | fails at once with that failure; dials when the wait is over | connecting, idle (reset) |
 // | `closed` | `close` was called | fails | – |
 //
@@ -19,11 +19,13 @@ import {
   type OutgoingHttpHeaders,
   type SecureClientSessionOptions,
 } from "node:http2";
-import type { Cancel, Clock } from "../../node/ports.js";
+import type { LookupFunction } from "node:net";
+import type { Cancel } from "../../node/ports.js";
 import { backoffMs } from "../../util/backoff.js";
 import type { RpcLimits } from "../limits.js";
 import { classifyFailure, describeError, EarlierFailure, TransportError } from "../transport-errors.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
+import { type Resolver, sharedResolver } from "./resolver.js";
 
 export type Http2SessionLimits = Pick<
   RpcLimits,
@@ -49,6 +51,13 @@ export interface Http2SessionOptions extends KeepAliveOptions {
   readonly onDisconnect?: (() => void) | undefined;
   /** The connection does not keep the process alive. Default false. */
   readonly unref?: boolean | undefined;
+  /**
+   * The owner notices a wrong peer by itself and calls `reject`, so the connection is kept when the name gets other addresses, which
+   * may be stale. Default false: new calls then use a new connection.
+   */
+  readonly verifiesPeer?: boolean | undefined;
+  /** Default: the resolver of the process. */
+  readonly resolver?: Resolver | undefined;
 }
 
 export type Http2SessionState = State["kind"];
@@ -71,6 +80,7 @@ interface Ready {
   readonly kind: "ready";
   readonly session: ClientHttp2Session;
   readonly keepAlive: KeepAlive;
+  readonly remoteAddress: string;
   hasResponded: boolean;
 }
 
@@ -99,11 +109,15 @@ export class Http2Session {
   #state: State = IDLE;
   #failuresInARow = 0;
   readonly #options: Http2SessionOptions;
+  readonly #resolver: Resolver;
+  /** The host name, once it has been looked up. An IP address never is. */
+  #name: string | undefined;
   readonly #openSessions = new Set<ClientHttp2Session>();
 
   constructor(options: Http2SessionOptions) {
     this.authority = new URL(options.authority).origin;
     this.#options = options;
+    this.#resolver = options.resolver ?? sharedResolver;
   }
 
   get state(): Http2SessionState {
@@ -149,6 +163,7 @@ export class Http2Session {
         this.#enter(this.#dial());
         dials += 1;
       } else if (state.session.closed || state.session.destroyed) this.#enter(IDLE);
+      else if (dials === 0 && this.#hasMoved(state)) this.#retire(state, IDLE);
       else return state.session;
     }
     throw new TransportError("closing", `${this.authority} closes every new session`);
@@ -166,7 +181,22 @@ export class Http2Session {
   /** Whether the stream's session is still the one for new calls. */
   isCurrent(stream: ClientHttp2Stream): boolean {
     const state = this.#state;
-    return state.kind === "ready" && stream.session === state.session && !state.session.closed;
+    if (state.kind !== "ready" || stream.session !== state.session) return false;
+    return !state.session.closed && !this.#hasMoved(state);
+  }
+
+  /** Looks the name up again, because a response suggests that it may lead elsewhere by now. */
+  recheckName(): void {
+    if (this.#name !== undefined) this.#resolver.recheck(this.#name);
+  }
+
+  /** Closes a connection that has reached the wrong party. After the longest backoff, the next call looks the name up again. */
+  reject(reason: TransportError): void {
+    const state = this.#state;
+    if (state.kind !== "ready") return;
+    if (this.#name !== undefined) this.#resolver.suspect(this.#name, state.remoteAddress);
+    this.#failuresInARow = Number.POSITIVE_INFINITY;
+    this.#retire(state, this.#backOff(reason));
   }
 
   /**
@@ -214,6 +244,17 @@ export class Http2Session {
     });
   }
 
+  #hasMoved({ remoteAddress }: Ready): boolean {
+    if (this.#name === undefined || this.#options.verifiesPeer === true) return false;
+    return this.#resolver.hasMoved(this.#name, remoteAddress);
+  }
+
+  /** Closes a session once its open streams have ended. */
+  #retire({ session }: Ready, next: Idle | BackingOff): void {
+    this.#enter(next);
+    session.close();
+  }
+
   #closedError(): TransportError {
     return new TransportError("stopped", `the session with ${this.authority} was closed`);
   }
@@ -231,7 +272,21 @@ export class Http2Session {
 
   #dial(): Connecting {
     const { limits, clock, tls } = this.#options;
+    let isResolving = false;
+    const lookup: LookupFunction = (name, { all }, done) => {
+      this.#name = name;
+      isResolving = true;
+      this.#resolver.resolve(name).then(
+        (addresses) => {
+          isResolving = false;
+          if (all === true) done(null, [...addresses]);
+          else done(null, addresses[0].address, addresses[0].family);
+        },
+        (error: Error) => done(error, []),
+      );
+    };
     const session = connect(this.authority, {
+      lookup,
       ...tls?.(),
       maxSessionMemory: MAX_SESSION_MEMORY_MB,
       settings: { initialWindowSize: limits.streamWindowBytes, enablePush: false },
@@ -239,14 +294,13 @@ export class Http2Session {
     if (this.#options.unref === true) session.unref();
     this.#forgetDestroyed();
     this.#openSessions.add(session);
-    const connecting = connectingState(session, clock, limits.connectTimeoutMs, () => {
-      this.#lost(
-        session,
-        new TransportError(
-          "frozen",
-          `${this.authority} did not complete an HTTP/2 connection within ${limits.connectTimeoutMs} ms`,
-        ),
-      );
+    // A busy process reads no socket, so a stall of any length counts as only one tick.
+    let ticks = 0;
+    const cancelTimeout = clock.every(limits.connectTimeoutMs / CONNECT_TIMEOUT_TICKS, () => {
+      if (!isResolving) ticks += 1;
+      if (ticks < CONNECT_TIMEOUT_TICKS) return;
+      const problem = `${this.authority} did not complete an HTTP/2 connection within ${limits.connectTimeoutMs} ms`;
+      this.#lost(session, new TransportError("frozen", problem));
     });
     let lastError: unknown;
     session.on("error", (error) => {
@@ -268,7 +322,7 @@ export class Http2Session {
     });
     // After a TLS alert Node destroys the session without another event.
     session.socket.on("error", (error) => this.#lost(session, error));
-    return connecting;
+    return connectingState(session, cancelTimeout);
   }
 
   #established(session: ClientHttp2Session): void {
@@ -278,7 +332,9 @@ export class Http2Session {
       const silence = `${this.authority} did not respond to a PING within ${timeoutMs} ms`;
       this.#lost(session, new TransportError("frozen", silence));
     });
-    this.#enter({ kind: "ready", session, keepAlive, hasResponded: false });
+    // Lookups omit the zone of an IPv6 address.
+    const [remoteAddress = ""] = (session.socket.remoteAddress ?? "").split("%");
+    this.#enter({ kind: "ready", session, keepAlive, remoteAddress, hasResponded: false });
     state.settle();
   }
 
@@ -340,23 +396,12 @@ function isOtherProtocol(cause: unknown): boolean {
   return cause instanceof Error && "code" in cause && cause.code === "ERR_HTTP2_ERROR";
 }
 
-function connectingState(
-  session: ClientHttp2Session,
-  clock: Clock,
-  timeoutMs: number,
-  onTimeout: () => void,
-): Connecting {
+function connectingState(session: ClientHttp2Session, cancelTimeout: Cancel): Connecting {
   let settle: (error?: TransportError) => void = () => {};
   const outcome = new Promise<void>((resolve, reject) => {
     settle = (error) => (error === undefined ? resolve() : reject(error));
   });
   // Calls that wait see the rejection; without any, it must not count as unhandled.
   outcome.catch(() => {});
-  // A busy process reads no socket, so a stall of any length counts as only one tick.
-  let ticks = 0;
-  const cancelTimeout = clock.every(timeoutMs / CONNECT_TIMEOUT_TICKS, () => {
-    ticks += 1;
-    if (ticks >= CONNECT_TIMEOUT_TICKS) onTimeout();
-  });
   return { kind: "connecting", session, outcome, settle, cancelTimeout };
 }

@@ -64,7 +64,7 @@ export class PeerConnector {
       known.record(new TransportError("refused", `${JSON.stringify(address)} is not host:port`));
       return undefined;
     }
-    const session = this.#openSession(address, { onDisconnect: () => liveness.disconnected(id) });
+    const session = this.#openSession(address, { verifiesPeer: true, onDisconnect: () => liveness.disconnected(id) });
     const contact = {
       sent: () => liveness.sent(id),
       responded: () => liveness.responded(id),
@@ -80,7 +80,7 @@ export class PeerConnector {
 
   #openSession(
     address: string,
-    options: Pick<Http2SessionOptions, "onDisconnect" | "carriesUploads">,
+    options: Pick<Http2SessionOptions, "onDisconnect" | "carriesUploads" | "verifiesPeer">,
   ): Http2Session {
     const { tls, clock, random = Math.random } = this.options;
     return new Http2Session({
