@@ -38,7 +38,6 @@ const SIMULATED = [
   ["src/embed/", "src/storage/storage-files.ts", "disk/files.ts"],
   ["src/embed/", "node:fs/promises", "disk/texts.ts"],
   ["src/embed/", "node:crypto", "disk/texts.ts"],
-  ["src/transport/peers/", "src/rpc/exchange/exchange-client.ts", "network/exchange-client.ts"],
 ];
 
 /** A simulated client has its own dialer, so the real one is left as it is. */

@@ -6,6 +6,8 @@ import type { GroupId, NodeId } from "../core/types.js";
 export const GROUP_HEADER = "raft-group";
 export const CLUSTER_HEADER = "raft-cluster-id";
 export const FROM_HEADER = "raft-from";
+/** The node that the sender expects at this address. Optional. */
+export const TO_HEADER = "raft-to";
 /** Changes with every start of a process. A new value means that the old sessions with it are dead. */
 export const INCARNATION_HEADER = "raft-incarnation";
 /** The address of the sender. It is used only while the membership does not name the sender. */

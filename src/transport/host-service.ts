@@ -1,23 +1,26 @@
 // The receiving side of the network for a process: PlacementCenterService. Each request is fully validated before a group sees it,
 // and a group accepts either all or none of its messages in an envelope.
 
-import { create } from "@bufbuild/protobuf";
-import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { Code, ConnectError, type ConnectRouter, type HandlerContext } from "@connectrpc/connect";
 import type { NodeId } from "../core/types.js";
 import { type Message, MessageType } from "../gen/eraftpb_pb.js";
 import {
   type GroupRejection,
+  GroupRejectionSchema,
   PlacementCenterService,
   type SendRaftMessageRequest,
   type SendRaftMessageResponse,
   SendRaftMessageResponseSchema,
+  type StreamRaftMessagesRequest,
+  type StreamRaftMessagesResponseSchema,
 } from "../gen/service_pb.js";
 import type { Clock, Logger } from "../node/ports.js";
-import { withEncoder } from "../rpc/protocols/shared-encoding.js";
+import type { MessageHandler } from "../rpc/calls/route-table.js";
+import { callErrorOf } from "../rpc/wire/call-error.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";
 import type { Sender } from "./peers/admission.js";
 import { requireMember } from "./peers/admission.js";
-import { groupRejection } from "./peers/group-rejections.js";
 import type { OpenGroups } from "./peers/open-groups.js";
 import { toPeerError } from "./peers/peer-errors.js";
 import { SenderChecks, type SenderChecksOptions } from "./peers/sender-checks.js";
@@ -39,14 +42,13 @@ export interface HostServiceOptions extends SenderChecksOptions {
   readonly onUnknownGroup?: OpenUnknownGroup | undefined;
 }
 
-/** Returns the routes that serve peers for all groups. Pass them to `listenHttp2`, which also serves the exchanges that peers use. */
+/** Returns the routes that serve peers for all groups. Pass them to `listenHttp2`, which also serves the streams that peers prefer. */
 export function hostRoutes(options: HostServiceOptions): (router: ConnectRouter) => void {
   const service = new HostService(options, transportLimits(options.limits));
   return (router) => service.mount(router);
 }
 
-const NO_BYTES = new Uint8Array();
-const ALL_ACCEPTED = withEncoder(create(SendRaftMessageResponseSchema), () => NO_BYTES);
+const ALL_ACCEPTED = create(SendRaftMessageResponseSchema);
 
 class HostService {
   readonly #options: HostServiceOptions;
@@ -70,10 +72,12 @@ class HostService {
   }
 
   mount(router: ConnectRouter): void {
-    const { sendRaftMessage, installSnapshot } = PlacementCenterService.method;
+    const { sendRaftMessage, streamRaftMessages, installSnapshot } = PlacementCenterService.method;
     const maxBytes = maxRequestBytes(this.#limits);
     const limits = { readMaxBytes: maxBytes, writeMaxBytes: maxBytes, isPeerTraffic: true };
     router.rpc(sendRaftMessage, (request, context) => this.#sendRaftMessage(request, context), limits);
+    const forStream = { ...limits, handleMessages: (context: HandlerContext) => this.#openStream(context) };
+    router.rpc(streamRaftMessages, refuseStream, forStream);
     router.rpc(
       installSnapshot,
       async (parts, context) => {
@@ -83,6 +87,29 @@ class HostService {
       },
       limits,
     );
+  }
+
+  #openStream(context: HandlerContext): MessageHandler {
+    let unconfirmed = 0;
+    return {
+      handle: ({ envelope, confirm }: StreamRaftMessagesRequest) => {
+        let rejection: MessageInitShape<typeof StreamRaftMessagesResponseSchema> | undefined;
+        if (envelope !== undefined) {
+          unconfirmed += 1;
+          try {
+            const { rejected } = this.#sendRaftMessage(envelope, context);
+            if (rejected.length > 0) rejection = { rejected };
+          } catch (error) {
+            if (!(error instanceof ConnectError)) throw error;
+            rejection = { error: callErrorOf(error) };
+          }
+        }
+        if (!confirm && rejection === undefined) return undefined;
+        const envelopes = unconfirmed;
+        unconfirmed = 0;
+        return { ...rejection, envelopes };
+      },
+    };
   }
 
   #sendRaftMessage(request: SendRaftMessageRequest, context: HandlerContext): SendRaftMessageResponse {
@@ -115,7 +142,9 @@ class HostService {
       } catch (error) {
         const peerError = toPeerError(error);
         counted.refuse(peerError);
-        rejected.push(groupRejection(groupId, peerError));
+        rejected.push(
+          create(GroupRejectionSchema, { groupId, error: callErrorOf(ConnectError.from(peerError)) }),
+        );
       }
     }
     counted.end();
@@ -157,4 +186,9 @@ class HostService {
       return message;
     });
   }
+}
+
+/** Servers other than our listeners run this instead. They would wait for the endless stream when they shut down. */
+function refuseStream(): never {
+  throw new ConnectError("this server takes envelopes only through SendRaftMessage", Code.Unimplemented);
 }

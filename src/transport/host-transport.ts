@@ -13,6 +13,7 @@ import { ProcessLiveness } from "./liveness/process-liveness.js";
 import { AddressBook, type Addresses } from "./peers/address-book.js";
 import { type GroupServices, GroupTransport, type OpenGroups } from "./peers/open-groups.js";
 import { type Peer, PeerConnector, type PeerConnectorOptions } from "./peers/peer-connector.js";
+import type { PeerSender } from "./peers/peer-sender.js";
 import { SnapshotSender } from "./snapshots/snapshot-sender.js";
 import { ReceivedMetrics, type TransportMetricsView } from "./transport-metrics.js";
 
@@ -28,9 +29,9 @@ export interface HostTransportOptions {
   readonly limits?: Partial<TransportLimits> | undefined;
   /** Enables TLS for connections to peers. It is called for each connection, so renewed certificates need no restart. */
   readonly tls?: (() => SecureClientSessionOptions) | undefined;
-  /** Returns the `authorization` header for calls to peers. It is called for each call. Default: none. */
+  /** Returns the `authorization` header for calls to peers. It is called for each envelope. Default: none. */
   readonly authorization?: (() => string | undefined) | undefined;
-  /** Returns the header that peers pass to `verifyPeer` of `raftRoutes`. It is called for each call. Default: none. */
+  /** Returns the header that peers pass to `verifyPeer` of `raftRoutes`. It is called for each envelope. Default: none. */
   readonly identityHeader?: (() => string) | undefined;
   /** The counters that `raftRoutes` updates, which `metrics()` then reports. */
   readonly received?: ReceivedMetrics | undefined;
@@ -152,13 +153,15 @@ class SharedTransport implements HostTransport, GroupServices {
 
   send(group: GroupTransport, messages: readonly Message[]): void {
     if (group.isClosed) return;
-    const byPeer = new Map<NodeId, Message[]>();
+    const senders: PeerSender[] = [];
     for (const message of messages) {
-      const queued = byPeer.get(message.to);
-      if (queued === undefined) byPeer.set(message.to, [message]);
-      else queued.push(message);
+      const peer = this.#recipientOf(group, message);
+      if (peer === undefined) continue;
+      if (message.msgType === MessageType.MsgSnapshot) this.#sendSnapshot(group, peer, message);
+      else peer.sender.push(group, message);
+      if (!senders.includes(peer.sender)) senders.push(peer.sender);
     }
-    for (const [to, forPeer] of byPeer) this.#sendTo(group, to, forPeer);
+    for (const sender of senders) sender.flush();
   }
 
   setMembers(group: GroupTransport, addresses: Addresses): void {
@@ -296,7 +299,6 @@ class SharedTransport implements HostTransport, GroupServices {
   #contactObserver(): PeerConnectorOptions["liveness"] {
     const { liveness } = this;
     return {
-      sent: (id) => liveness.sent(id),
       responded: (id) => liveness.responded(id),
       failed: (id, failure) => {
         if (failure === "refused") this.#crashes.refused(id);
@@ -333,31 +335,19 @@ class SharedTransport implements HostTransport, GroupServices {
     return [...this.#peers.values()].filter(({ id, address }) => this.#addresses.addressOf(id) !== address);
   }
 
-  #sendTo(group: GroupTransport, to: NodeId, messages: Message[]): void {
-    if (to === this.#options.id) {
-      this.#options.logger.error(
-        { messages: messages.length },
-        "dropped messages that this node addressed to itself",
-      );
-      return;
+  /** Returns undefined if the message cannot be sent, which is then reported. */
+  #recipientOf(group: GroupTransport, { to, msgType }: Message): Peer | undefined {
+    const { id, logger, clock } = this.#options;
+    if (to === id) {
+      logger.error({ type: MessageType[msgType] }, "dropped a message that this node addressed to itself");
+      return undefined;
     }
     const peer = this.#peerOf(to);
-    const withoutSnapshots = messages.filter((message) => message.msgType !== MessageType.MsgSnapshot);
-    if (peer === undefined) {
-      this.#options.logger.debug(
-        { peer: to.toString() },
-        "dropped messages to a peer without a known address",
-      );
-      if (withoutSnapshots.length > 0) this.reportUnreachable(group, to);
-      if (withoutSnapshots.length < messages.length) {
-        this.#options.clock.soon(() => group.reportSnapshot(to, false));
-      }
-      return;
-    }
-    for (const message of messages) {
-      if (message.msgType === MessageType.MsgSnapshot) this.#sendSnapshot(group, peer, message);
-    }
-    if (withoutSnapshots.length > 0) peer.sender.send(group, withoutSnapshots);
+    if (peer !== undefined) return peer;
+    logger.debug({ peer: to.toString() }, "dropped a message to a peer without a known address");
+    if (msgType === MessageType.MsgSnapshot) clock.soon(() => group.reportSnapshot(to, false));
+    else this.reportUnreachable(group, to);
+    return undefined;
   }
 
   #sendSnapshot(group: GroupTransport, peer: Peer, message: Message): void {
@@ -365,7 +355,7 @@ class SharedTransport implements HostTransport, GroupServices {
       {
         group,
         to: peer.id,
-        headers: this.#connector.headers,
+        headers: peer.headers,
         failures: peer.failures,
         metrics: peer.installSnapshot,
         session: peer.snapshotSession,

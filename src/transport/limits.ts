@@ -10,9 +10,9 @@ export interface TransportLimits extends RpcLimits {
   /** An envelope is sent when it reaches this size. A larger message is sent alone. */
   readonly maxEnvelopeBytes: number;
   readonly maxEnvelopeMessages: number;
-  /** Maximum unacknowledged envelopes to one peer. Appends and other messages each have this limit. */
+  /** Maximum unconfirmed envelopes to one peer. Appends and other messages each have this limit. */
   readonly maxEnvelopesInFlight: number;
-  /** How long messages wait for the response to an earlier envelope before they are sent anyway. */
+  /** How long messages wait for a confirmation, once half of `maxEnvelopesInFlight` is used, before they are sent anyway. */
   readonly envelopeSpacingMs: number;
   /**
    * Maximum size of one group's appends and forwarded proposals that are queued for a peer. More are dropped, and the peer is reported
@@ -23,7 +23,7 @@ export interface TransportLimits extends RpcLimits {
   readonly maxQueuedControlMessages: number;
   /** Maximum queued heartbeats of one group to a peer. A newer heartbeat supersedes an older one. */
   readonly maxQueuedHeartbeats: number;
-  /** The deadline for sending an envelope and receiving its response. */
+  /** The envelopes in flight to a peer fail if it confirms none of them for this long. */
   readonly envelopeDeadlineMs: number;
   /** The size of the chunks in which a snapshot is sent, at most `maxMessageBytes`. */
   readonly snapshotChunkBytes: number;

@@ -18,7 +18,7 @@ export interface RaftServiceOptions
   readonly objection?: ((id: NodeId, introduction: string) => string | ConnectError | undefined) | undefined;
 }
 
-/** Returns the routes that serve peers. Pass them to `listenHttp2`, which also serves the exchanges that peers use. */
+/** Returns the routes that serve peers. Pass them to `listenHttp2`, which also serves the streams that peers prefer. */
 export function raftRoutes(options: RaftServiceOptions): (router: ConnectRouter) => void {
   const { inbox, snapshots, verifyPeer = options.objection } = options;
   const group: OpenGroup = { id: 0n, inbox, snapshots, tasks: new Set() };

@@ -16,7 +16,7 @@ export const ROUND_TRIP_BOUNDS_MS: readonly number[] = Array.from(
 /** A histogram of durations. */
 export type DurationHistogramView = HistogramView;
 
-/** The metrics of one RPC on the caller's side. */
+/** The metrics of one RPC on the caller's side. An envelope on a stream counts as a call that lasts until it is confirmed. */
 export interface RpcMetricsView {
   /** Completed calls, successful or not. */
   readonly calls: number;
@@ -28,10 +28,7 @@ export interface RpcMetricsView {
   readonly messages: number;
   /** The size of delivered requests. For a snapshot, every chunk that was written to the connection counts. */
   readonly bytes: number;
-  /**
-   * The duration of successful calls whose response was not deferred, such as heartbeats. It includes the round trip and the
-   * peer's work.
-   */
+  /** The duration of successful calls, and of envelopes that are confirmed at once. It includes the round trip and the peer's work. */
   readonly duration: DurationHistogramView;
 }
 
@@ -130,21 +127,41 @@ export class RpcMetrics {
     private readonly classify: (error: unknown) => FailureClass = classifyFailure,
   ) {}
 
-  /** Measures a call, and settles like it. @param isPrompt false if the response may be deferred, so that its duration is not recorded */
-  async measure<T>(call: () => Promise<T>, isPrompt = true): Promise<T> {
+  /** Measures a call, and settles like it. */
+  measure<T>(call: () => Promise<T>, onError?: (error: unknown) => void): Promise<T> {
     const startedAtMs = this.clock.nowMs();
-    this.#inFlight += 1;
+    this.begin();
+    let response: Promise<T>;
     try {
-      const response = await call();
-      if (isPrompt) this.#duration.record(this.clock.nowMs() - startedAtMs);
-      return response;
+      response = call();
     } catch (error) {
-      addOne(this.#failures, this.classify(error));
-      throw error;
-    } finally {
-      this.#calls += 1;
-      this.#inFlight -= 1;
+      response = Promise.reject(error);
     }
+    response.then(
+      () => this.succeeded(this.clock.nowMs() - startedAtMs),
+      (error: unknown) => {
+        this.failed(error);
+        onError?.(error);
+      },
+    );
+    return response;
+  }
+
+  /** Must be followed by `succeeded` or `failed`. */
+  begin(): void {
+    this.#inFlight += 1;
+  }
+
+  succeeded(durationMs: number | undefined): void {
+    this.#calls += 1;
+    this.#inFlight -= 1;
+    if (durationMs !== undefined) this.#duration.record(durationMs);
+  }
+
+  failed(error: unknown): void {
+    this.#calls += 1;
+    this.#inFlight -= 1;
+    addOne(this.#failures, this.classify(error));
   }
 
   sent(messages: number, bytes: number): void {

@@ -4,6 +4,7 @@
 import { readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { DescMethod, DescMethodStreaming, DescMethodUnary, DescService } from "@bufbuild/protobuf";
+import { isMessage } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
@@ -14,7 +15,9 @@ import {
   PlacementCenterService,
   RaftClientService,
   RaftHostService,
+  StreamRaftMessagesResponseSchema,
 } from "../../src/gen/service_pb.js";
+import { connectErrorOf } from "../../src/rpc/wire/call-error.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../src/services/access/access-policy.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { CLUSTER_HEADER, FROM_HEADER } from "../../src/transport/headers.js";
@@ -60,10 +63,11 @@ async function* one(request: Record<string, unknown>) {
   yield request;
 }
 
-const { sendRaftMessage, installSnapshot } = PlacementCenterService.method;
+const { sendRaftMessage, streamRaftMessages, installSnapshot } = PlacementCenterService.method;
 /** These requests carry a message, because access to a group is checked only when one arrives. A process may have many groups. */
 const REQUESTS = new Map<DescMethod, Record<string, unknown>>([
   [sendRaftMessage, { message: [new Uint8Array(1)] }],
+  [streamRaftMessages, { envelope: { message: [new Uint8Array(1)] } }],
   [installSnapshot, { part: { case: "header", value: { message: new Uint8Array(1) } } }],
 ]);
 
@@ -74,7 +78,11 @@ async function outcome(transport: Transport, method: DescMethod, headers: Record
     if (isUnary(method)) await transport.unary(method, undefined, 10_000, headers, request);
     if (!isStreaming(method)) return "ok";
     const { message } = await transport.stream(method, undefined, 10_000, headers, one(request));
-    for await (const _ of message) break;
+    for await (const response of message) {
+      if (isMessage(response, StreamRaftMessagesResponseSchema) && response.error)
+        throw connectErrorOf(response.error);
+      break;
+    }
     return "ok";
   } catch (error) {
     return Code[ConnectError.from(error).code] ?? "unknown";

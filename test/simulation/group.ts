@@ -70,7 +70,7 @@ export class Group {
     private readonly lineage: ClusterLineage,
   ) {
     const { swarm, network } = world;
-    this.#wiring = new Wiring(network, swarm.inEnvelopes, number);
+    this.#wiring = new Wiring(network, swarm.inEnvelopes);
     lineage.clusters += 1;
     const ledger = new Ledger(lineage.issued);
     this.#observers = Object.entries(INVARIANTS).map(([name, invariant]) => [name, invariant(ledger)]);

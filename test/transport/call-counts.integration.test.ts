@@ -14,11 +14,11 @@ function tally(names: readonly string[]): Record<string, number> {
   return Object.fromEntries(names.map((name) => [name, names.filter((each) => each === name).length]));
 }
 
-test("counts every call once, and times only those with an immediate response", async () => {
+test("counts every call once, and times the successful ones", async () => {
   const clock = new ManualClock();
   const metrics = new RpcMetrics(clock);
   const times = [0, ...ROUND_TRIP_BOUNDS_MS.flatMap((bound) => [bound, bound * 1.5]), 1e6, 1];
-  const outcomes = ["responded", "responded late", "busy", "deadline"] as const;
+  const outcomes = ["responded", "busy", "deadline"] as const;
   const calls = times.flatMap((ms) => outcomes.map((outcome) => ({ ms, outcome })));
   const measured: number[] = [];
   for (const { ms, outcome } of calls) {
@@ -28,7 +28,7 @@ test("counts every call once, and times only those with an immediate response", 
       clock.jump(ms);
       if (outcome === "busy" || outcome === "deadline") throw new TransportError(outcome, "no");
       return outcome;
-    }, outcome !== "responded late");
+    });
     expect(await call.catch(({ failure }: TransportError) => failure)).toBe(outcome);
     if (outcome === "responded") measured.push(clock.nowMs() - startedAtMs);
   }

@@ -123,9 +123,12 @@ describe("delivery between two nodes", () => {
     const one = await start({ id: 1n, limits: { maxEnvelopesInFlight: 2, maxEnvelopeBytes: ONE_BYTES } });
     const two = await start({ id: 2n });
     introduce(one, two);
+    // The limit is 1 until the peer has confirmed that it takes a stream.
+    one.transport.send([append(1n, 2n, 0n)]);
+    await expect.poll(() => one.transport.metrics().peers[0]?.inFlight, { interval: 1 }).toBe(0);
     one.transport.send(Array.from({ length: 10 }, (_, index) => append(1n, 2n, BigInt(index))));
     expect(one.transport.metrics().peers).toMatchObject([{ inFlight: 2, queued: 8 }]);
-    await two.inbox.until(({ stepped }) => stepped.length === 10);
+    await two.inbox.until(({ stepped }) => stepped.length === 11);
   });
 
   it("a heartbeat overtakes queued appends", async () => {

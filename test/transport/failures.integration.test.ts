@@ -4,11 +4,11 @@
 import dns from "node:dns";
 import { createServer, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
+import { fromBinary } from "@bufbuild/protobuf";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
-import { encodeResponse, readRequest } from "../../src/rpc/exchange/exchange-codec.js";
-import { FrameReader } from "../../src/rpc/wire/message-frames.js";
-import { ManualClock } from "../../src/testing/manual-clock.js";
+import { StreamRaftMessagesRequestSchema } from "../../src/gen/service_pb.js";
+import { FrameReader, framed } from "../../src/rpc/wire/message-frames.js";
 import type { TransportLimits } from "../../src/transport/limits.js";
 import { freePorts } from "../support/ports.js";
 import { append, heartbeat } from "./support/doubles.js";
@@ -78,18 +78,17 @@ async function serverThat(treat: (stream: ServerHttp2Stream) => void): Promise<n
   return (server.address() as AddressInfo).port;
 }
 
-/** Acknowledges every call of an exchange. */
-function respondToCalls(stream: ServerHttp2Stream): void {
+/** Confirms every envelope of a stream. @param onEnvelope receives its number of groups */
+function respondToCalls(stream: ServerHttp2Stream, onEnvelope?: (groups: number) => void): void {
   const reader = new FrameReader(Number.POSITIVE_INFINITY);
   stream.respond({ ":status": 200 });
   stream.on("data", (piece: Buffer) => {
     for (const { body } of reader.push(piece)) {
-      const responses = [...readRequest(body)].map(({ id }) => ({
-        id,
-        failed: false,
-        body: new Uint8Array(),
-      }));
-      stream.write(encodeResponse(responses));
+      const { envelope } = fromBinary(StreamRaftMessagesRequestSchema, body);
+      if (envelope === undefined) continue;
+      onEnvelope?.(envelope.groups.length);
+      // The field `envelopes` is 1.
+      stream.write(framed(Uint8Array.of(8, 1)));
     }
   });
 }
@@ -129,18 +128,10 @@ describe("classification of failed envelopes", () => {
     expect(await classAfterSending(one)).toEqual(["reset"]);
   });
 
-  it("closing: the peer refuses the stream and its retry", async () => {
+  it("closing: the peer refuses the stream", async () => {
     const one = await start({ id: 1n });
-    let calls = 0;
-    pointAt(
-      one,
-      await serverThat((stream) => {
-        calls += 1;
-        stream.close(7);
-      }),
-    );
+    pointAt(one, await serverThat((stream) => stream.close(7)));
     expect(await classAfterSending(one)).toEqual(["closing"]);
-    expect(calls).toBe(2);
   });
 
   it("frozen: the peer stalls during a call, and delivery resumes when it recovers", async () => {
@@ -189,51 +180,6 @@ describe("classification of failed envelopes", () => {
       one.transport.send([append(1n, 2n, 2n)]);
       await new Promise((resolve) => setTimeout(resolve, 5));
     }
-  });
-
-  it("deadline: an envelope that the peer reads late is still intact", async () => {
-    const clock = new ManualClock();
-    const one = await start({ id: 1n, limits: { envelopeDeadlineMs: 100 }, sending: { clock } });
-    const arrived: Uint8Array[] = [];
-    let readOn = (): void => {};
-    const port = await serverThat((stream) => {
-      const reader = new FrameReader(Number.POSITIVE_INFINITY);
-      readOn = () => stream.resume();
-      stream.respond({ ":status": 200 });
-      stream.on("data", (piece: Buffer) => {
-        for (const { body } of reader.push(piece)) {
-          arrived.push(Buffer.from(body));
-          if (arrived.length > 1) continue;
-          stream.pause();
-          const responses = [...readRequest(body)].map(({ id }) => ({
-            id,
-            failed: false,
-            body: new Uint8Array(),
-          }));
-          stream.write(encodeResponse(responses));
-        }
-      });
-    });
-    const until = async (isSo: () => boolean): Promise<void> => {
-      while (!isSo()) await clock.settle();
-    };
-    const sendLarge = (fill: number): void => {
-      const message = append(1n, 2n, 2n, 1_000_000);
-      for (const { data } of message.entries) data.fill(fill);
-      one.transport.send([message]);
-    };
-    pointAt(one, port);
-    one.transport.send([append(1n, 2n, 1n)]);
-    sendLarge(0xaa);
-    await until(() => one.transport.metrics().peers[0]?.sendRaftMessage.messages === 1);
-    await clock.advance(100);
-    expect(one.inbox.unreachable).toEqual([2n]);
-    sendLarge(0xbb);
-    readOn();
-    await until(() => arrived.length > 1);
-    const bytes = (value: number) => arrived[1]?.reduce((count, byte) => count + (byte === value ? 1 : 0), 0);
-    expect(bytes(0xaa)).toBeGreaterThanOrEqual(1_000_000);
-    expect(bytes(0xbb)).toBeLessThan(100);
   });
 
   it("tooLarge: the message exceeds the peer's limit", async () => {
@@ -339,16 +285,11 @@ describe("an unresponsive peer", () => {
     const received: number[] = [];
     let isStuck = false;
     const port = await serverThat((stream) => {
-      const reader = new FrameReader(Number.POSITIVE_INFINITY);
-      stream.respond({ ":status": 200 });
+      respondToCalls(stream, (groups) => received.push(groups));
       stream.on("data", (piece: Buffer) => {
-        if (piece.length > 5_000) {
-          isStuck = true;
-          stream.pause();
-          return;
-        }
-        for (const { body } of reader.push(piece))
-          for (const call of readRequest(body)) if (call.kind === "call") received.push(call.body.length);
+        if (piece.length <= 5_000) return;
+        isStuck = true;
+        stream.pause();
       });
     });
     const { transport } = one.group(7n, new Map([[2n, `127.0.0.1:${port}`]]));

@@ -158,7 +158,7 @@ describe("undeliverable messages", () => {
     transport.setMembers(new Map([1n, 2n].map((id) => [id, address])));
     transport.send([heartbeat(1n, 1n), heartbeat(1n, 2n)]);
     expect(host.metrics().peers.map(({ id }) => id)).toEqual([2n]);
-    expect(logger.lines).toMatchObject([{ level: "error", fields: { messages: 1 } }]);
+    expect(logger.lines).toMatchObject([{ level: "error", fields: { type: "MsgHeartbeat" } }]);
   });
 });
 

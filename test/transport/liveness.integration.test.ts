@@ -73,20 +73,6 @@ describe("a peer process", () => {
     expect(peer.asked).toBe(asked + 1);
   });
 
-  it("gets no heartbeats while other messages are sent", async () => {
-    const { clock, peer, liveness, watch } = setUp();
-    watch();
-    await clock.advance(500);
-    const { asked } = peer;
-    clock.every(100, () => {
-      liveness.sent(2n);
-      liveness.responded(2n);
-    });
-    await clock.advance(5_000);
-    expect(peer.asked - asked).toBeLessThan(2);
-    expect(liveness.isAlive(2n)).toBe(true);
-  });
-
   it("is probed at most once per tick for repeated disconnects", async () => {
     const { clock, notifications, peer, liveness, watch } = setUp();
     watch();
@@ -360,7 +346,7 @@ describe("random events with two peers", () => {
     often(
       2,
       fc.record({
-        does: fc.constantFrom("sent" as const, "disconnected" as const, "restarted" as const),
+        does: fc.constantFrom("disconnected" as const, "restarted" as const),
         id,
       }),
     ),
@@ -379,12 +365,11 @@ describe("random events with two peers", () => {
     return isRecent("received") && isRecent("responded") && !isRefused;
   }
 
-  it("peers are alive while both directions work, and are probed when idle", async () => {
+  it("peers are alive while both directions work, and are probed on every tick", async () => {
     const property = fc.asyncProperty(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
       const clock = new ManualClock();
       const histories = new Map<NodeId, Observation[]>();
       const inFlight = new Set<NodeId>();
-      const sent = new Set<NodeId>();
       let members: readonly NodeId[] = [2n, 3n];
       const liveness = new ProcessLiveness({
         clock,
@@ -401,9 +386,8 @@ describe("random events with two peers", () => {
         for (const known of [...inFlight]) if (!members.includes(known)) inFlight.delete(known);
         for (const member of members) {
           histories.set(member, [...(histories.get(member) ?? []), "tick"]);
-          expect(inFlight.has(member) || sent.has(member), "the member is probed").toBe(true);
+          expect(inFlight.has(member), "the member is probed").toBe(true);
         }
-        sent.clear();
       };
       for (const action of steps) {
         if (action.does === "tick") {
@@ -418,7 +402,7 @@ describe("random events with two peers", () => {
           } else {
             stopWatching();
             stopWatching = undefined;
-            for (const all of [histories, inFlight, sent]) all.clear();
+            for (const all of [histories, inFlight]) all.clear();
             expect(clock.timerCount).toBe(0);
           }
         } else {
@@ -427,7 +411,6 @@ describe("random events with two peers", () => {
           const sign = action.does === "failed" ? outcomes[action.failure] : action.does;
           if (sign === "responded" || action.does === "failed") inFlight.delete(id);
           if (sign === "disconnected" && expectedAlive(history)) inFlight.delete(id);
-          if (sign === "sent" && history !== undefined) sent.add(id);
           if (sign === "received" || sign === "responded" || sign === "refused") history?.push(sign);
           if (action.does === "failed") liveness.failed(id, action.failure);
           else liveness[action.does](id);

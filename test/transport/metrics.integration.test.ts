@@ -42,11 +42,10 @@ describe("metrics", () => {
     expect(sendRaftMessage).toMatchObject({ calls: 2, messages: 3, inFlight: 0, failures: NONE });
     expect(sendRaftMessage.bytes).toBeGreaterThan(2_000);
     const { duration } = sendRaftMessage;
-    // The response to appends may be deferred, so it is not timed.
-    expect(duration.count).toBe(1);
+    expect(duration.count).toBe(2);
     expect(duration.boundsMs).toBe(ROUND_TRIP_BOUNDS_MS);
     expect(duration.counts.length).toBe(ROUND_TRIP_BOUNDS_MS.length + 1);
-    expect(duration.counts.reduce((sum, count) => sum + count, 0)).toBe(1);
+    expect(duration.counts.reduce((sum, count) => sum + count, 0)).toBe(2);
     expect(duration.maxMs).toBeLessThanOrEqual(duration.sumMs);
     const [received] = two.transport.metrics().received;
     expect(received?.from).toBe(1n);

@@ -145,10 +145,17 @@ export class ConnectDialer implements PeerDialer {
     const exchange = new ExchangeBySize(exchangeOn(session), exchangeOn(uploads));
     const plain = this.#plainTransport(baseUrl, streams);
     const plainUploads = this.#plainTransport(baseUrl, uploads);
+    const onError = (error: unknown): void => {
+      // The connection may lead to a former owner of the name's address.
+      session.recheckName();
+      if (errorDetail(error)?.reason !== "otherCluster") return;
+      for (const each of [session, uploads]) each.reject(new TransportError("refused", describeError(error)));
+      exchange.close();
+    };
     const measure = <T>(method: string, call: () => Promise<T>): Promise<T> => {
       const counts = rpcs.get(method) ?? new RpcMetrics(clock, failureReason);
       rpcs.set(method, counts);
-      return counts.measure(call);
+      return counts.measure(call, onError);
     };
     const transport: Transport = {
       unary: (method, signal, timeoutMs, headers, input, values) =>
@@ -161,7 +168,11 @@ export class ConnectDialer implements PeerDialer {
           const own = addHeaders(this.#authorization(), headers);
           return callByExchange(exchange, method, { signal, timeoutMs, headers: own, input });
         }),
-      stream: (method, ...call) => measure(method.name, () => plain.stream(method, ...call)),
+      stream: (method, ...call) => {
+        // Its errors do not pass here, so a stream that is opened again must lead to a new lookup.
+        session.recheckName();
+        return measure(method.name, () => plain.stream(method, ...call));
+      },
     };
     return { session, streams, exchange, uploads, transport, rpcs };
   }

@@ -1,7 +1,7 @@
 // A call that has an HTTP request to itself, unary or streaming, from its headers to the end of its response.
 
 import type { Message } from "@bufbuild/protobuf";
-import type { ConnectError } from "@connectrpc/connect";
+import { Code, ConnectError } from "@connectrpc/connect";
 import { type Compression, compressionNegotiate } from "@connectrpc/connect/protocol";
 import type { Cancel } from "../../node/ports.js";
 import { Wakeup } from "../../util/wakeup.js";
@@ -18,11 +18,13 @@ import { Call, type Output } from "./call.js";
 import { CallContext, CLIENT_LEFT, webHeaders } from "./call-context.js";
 import { CallResponse } from "./call-response.js";
 import { RequestBody } from "./request-body.js";
-import type { Route } from "./route-table.js";
+import type { MessageHandler, Route } from "./route-table.js";
 import type { CallSettings } from "./routing.js";
 
 /** The generators and promises of a streaming handler. */
 const STREAM_BYTES = 2 * 1024;
+/** How often the guard is asked again about an endless stream whose permission it cannot withdraw. */
+const READMISSION_MS = 1_000;
 
 export function takesRequestStream({ spec }: Route): boolean {
   return spec.kind === "client_streaming" || spec.kind === "bidi_streaming";
@@ -37,6 +39,8 @@ export class HttpCall implements StreamReceiver {
   #body: RequestBody | undefined;
   #hasRequestEnded = false;
   #admittedInTurn = 0;
+  #admittedAtMs = 0;
+  #handler: MessageHandler | undefined;
   #stopWatchingPermission: Cancel | undefined;
   /** Wakes a handler that waits for a request message. */
   readonly #reader = new Wakeup();
@@ -92,7 +96,10 @@ export class HttpCall implements StreamReceiver {
   }
 
   data(piece: Buffer): void {
-    if (takesRequestStream(this.route)) {
+    if (this.#handler !== undefined) {
+      this.#body?.push(piece);
+      this.#handleMessages(this.#handler);
+    } else if (takesRequestStream(this.route)) {
       this.#body?.push(piece);
       this.stream.pause();
       this.#reader.wake();
@@ -108,7 +115,8 @@ export class HttpCall implements StreamReceiver {
 
   end(): void {
     this.#hasRequestEnded = true;
-    if (takesRequestStream(this.route)) this.#reader.wake();
+    if (this.#handler !== undefined) this.#handleMessages(this.#handler);
+    else if (takesRequestStream(this.route)) this.#reader.wake();
     else if (this.#body !== undefined) void this.#serveSingle(this.#body);
   }
 
@@ -151,8 +159,8 @@ export class HttpCall implements StreamReceiver {
       this.#admitted(compression);
       // HTTP/1.1 reports the end of an empty body even while it is paused.
       if (this.#hasRequestEnded) this.end();
-      // A handler that takes a stream resumes it by reading.
-      else if (!takesRequestStream(this.route)) this.stream.resume();
+      // A handler that iterates over a stream resumes it by reading.
+      else if (this.#handler !== undefined || !takesRequestStream(this.route)) this.stream.resume();
     } catch (error) {
       this.#fail(error);
     }
@@ -163,7 +171,48 @@ export class HttpCall implements StreamReceiver {
     this.#body = new RequestBody(this.protocol, compression, readMaxBytes, this.stream.memory);
     if (this.route.spec.kind === "unary") this.#admittedInTurn = currentTurn();
     else this.#stopWatchingPermission = admission?.onWithdrawn((error) => this.#end(error));
-    if (takesRequestStream(this.route)) void this.#serveStream(this.#requests());
+    const { handleMessages, interceptors } = this.route.options;
+    if (handleMessages !== undefined && interceptors === undefined) {
+      const { context } = this.#call;
+      context.signal.throwIfAborted();
+      context.signal.addEventListener("abort", () => this.#fail(context.signal.reason));
+      this.#admittedAtMs = performance.now();
+      this.#handler = handleMessages(context);
+    } else if (takesRequestStream(this.route)) void this.#serveStream(this.#requests());
+  }
+
+  /** Passes the messages that have arrived to the handler. Returns false if it has to wait until the client reads a response. */
+  #handleMessages(handler: MessageHandler): boolean {
+    const call = this.#call;
+    try {
+      if (
+        this.#stopWatchingPermission === undefined &&
+        performance.now() - this.#admittedAtMs >= READMISSION_MS
+      ) {
+        this.#admittedAtMs = performance.now();
+        call.admit()?.catch((error: unknown) => this.#fail(error));
+      }
+      for (let frame = this.#body?.read(false); frame !== undefined; frame = this.#body?.read(false)) {
+        if (frame.flags !== 0)
+          throw new ConnectError("this stream takes no compression", Code.InvalidArgument);
+        const output = handler.handle(call.decode(frame.body));
+        const writing = output === undefined ? undefined : this.#write(output);
+        if (writing === undefined) continue;
+        this.stream.pause();
+        writing.then(
+          () => this.#handleMessages(handler) && this.stream.resume(),
+          (error: unknown) => this.#fail(error),
+        );
+        return false;
+      }
+      // Reading throws if the last message is incomplete.
+      if (this.#hasRequestEnded && this.#body?.read(true) === undefined) this.#end(undefined);
+    } catch (error) {
+      this.#fail(error);
+    } finally {
+      call.release();
+    }
+    return true;
   }
 
   async #serveSingle(body: RequestBody): Promise<void> {

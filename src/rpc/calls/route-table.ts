@@ -1,5 +1,6 @@
 // The methods that `routes` registered, by path.
 
+import type { DescMessage, Message, MessageInitShape } from "@bufbuild/protobuf";
 import {
   type ConnectError,
   type ConnectRouter,
@@ -18,10 +19,18 @@ export interface CallObserver {
   ended(error: ConnectError | undefined): void;
 }
 
+/** Handles the requests of one bidirectional stream as they arrive, which needs no promise for each. */
+export interface MessageHandler {
+  /** Returns a response, if there is one. An error ends the stream. */
+  handle(request: Message): MessageInitShape<DescMessage> | undefined;
+}
+
 /** The options of connect-es's router, and some of our own. */
 export interface RouteOptions extends Partial<UniversalHandlerOptions> {
   /** Connections on which such a call is authorized use the peers' share of the memory budget. Default false. */
   readonly isPeerTraffic?: boolean;
+  /** Serves a bidirectional stream in place of the method's implementation, unless the route has interceptors. */
+  readonly handleMessages?: (context: CallContext) => MessageHandler;
   /** Is called when a call begins, before it is authenticated. */
   readonly observe?: (context: CallContext) => CallObserver | undefined;
 }

@@ -1,18 +1,16 @@
 // The client side of one CallService.Exchange stream. It sends calls, and matches the responses to them.
 
-import { type ClientHttp2Stream, constants } from "node:http2";
+import type { ClientHttp2Stream } from "node:http2";
 import { fromBinary } from "@bufbuild/protobuf";
 import { Code, type ConnectError } from "@connectrpc/connect";
-import { endStreamFlag, endStreamFromJson } from "@connectrpc/connect/protocol-connect";
 import { CallErrorSchema } from "../../gen/service_pb.js";
 import type { Clock } from "../../node/ports.js";
 import { RingMap } from "../../util/ring-map.js";
-import { messageOf } from "../../util/thrown.js";
-import { noResponse, type StreamSource } from "../sessions/stream-source.js";
+import { MessageStream, type StreamEnd } from "../sessions/message-stream.js";
+import type { StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
 import { connectErrorOf } from "../wire/call-error.js";
-import { FrameReader } from "../wire/message-frames.js";
-import { EXCHANGE_CONTENT_TYPE, encodeRequest, MAX_SHARED_BYTES, readResponse } from "./exchange-codec.js";
+import { encodeRequest, MAX_SHARED_BYTES, readResponse } from "./exchange-codec.js";
 import type { PendingCall } from "./pending-call.js";
 
 export interface CallStreamOptions {
@@ -21,9 +19,6 @@ export interface CallStreamOptions {
   /** The size limit of one response. */
   readonly maxResponseBytes: number;
 }
-
-/** The headers that a stream was opened with. Calls that use the same object do not repeat them. */
-export type StreamHeaders = Readonly<Record<string, string>> | undefined;
 
 interface CallStreamEvents {
   /** Waiting calls can be sent: on this stream, or on a new one if this one is no longer usable. */
@@ -35,7 +30,7 @@ interface CallStreamEvents {
 /** One stream and its calls in flight. */
 export class CallStream {
   readonly #inFlight = new RingMap<PendingCall>();
-  readonly #reader: FrameReader;
+  readonly #messages: MessageStream;
   #heardAtMs: number;
   #isStuck = false;
   /** The size of the largest message that was sent, and its first call. */
@@ -44,35 +39,24 @@ export class CallStream {
   constructor(
     private readonly stream: ClientHttp2Stream,
     private readonly options: CallStreamOptions,
-    readonly streamHeaders: StreamHeaders,
     private readonly events: CallStreamEvents,
   ) {
-    const { onCapacity, onRefused } = events;
-    this.#reader = new FrameReader(options.maxResponseBytes + MAX_SHARED_BYTES);
+    this.#messages = new MessageStream(stream, {
+      source: options.source,
+      maxBytes: options.maxResponseBytes + MAX_SHARED_BYTES,
+      onMessage: (response) => this.#settle(response),
+      onEnd: (end) => this.#end(end),
+    });
     this.#heardAtMs = options.clock.nowMs();
-    stream.on("error", (error) => this.#fail(error));
-    stream.on("response", ({ ":status": status = 0, "content-type": type }) => {
-      options.source.notifyResponseByteRead(stream);
-      if (status === 200 && (type ?? EXCHANGE_CONTENT_TYPE).startsWith(EXCHANGE_CONTENT_TYPE)) return;
-      onRefused(status, this.#takeAll());
-      stream.close(constants.NGHTTP2_CANCEL);
+    stream.on("data", () => {
+      this.#heardAtMs = options.clock.nowMs();
     });
-    stream.on("data", (piece: Buffer) => this.#receive(piece));
-    stream.on("drain", onCapacity);
-    // Otherwise the client's half of the stream would stay open.
-    stream.on("end", () => stream.close(constants.NGHTTP2_CANCEL));
-    stream.on("close", () => {
-      this.#fail(noResponse(stream));
-      // A closed stream never emits `drain`.
-      onCapacity();
-    });
+    stream.on("drain", events.onCapacity);
   }
 
   /** Whether new calls may be sent on this stream. */
   get isUsable(): boolean {
-    const { stream, options } = this;
-    const isOpen = !stream.writableEnded && !stream.closed && !stream.destroyed;
-    return isOpen && !this.#isStuck && options.source.isCurrent(stream);
+    return !this.#isStuck && this.#messages.isUsable;
   }
 
   /** Whether the peer reads more slowly than this side writes. */
@@ -88,47 +72,27 @@ export class CallStream {
       call.isSent = true;
       call.onAbandoned = (timedOut) => this.#abandon(call, timedOut, sentAtMs);
     }
-    const message = encodeRequest(calls, [], this.streamHeaders);
+    const message = encodeRequest(calls, []);
     const bytes = message.reduce((sum, { length }) => sum + length, 0);
     if (bytes > this.#largest.bytes) this.#largest = { bytes, id: calls[0]?.id ?? 0 };
-    this.#write(message);
-  }
-
-  #write(parts: readonly Uint8Array[]): void {
-    this.stream.cork();
-    for (const part of parts) this.stream.write(part);
-    this.stream.uncork();
+    for (const part of message) this.#messages.write(part);
   }
 
   /** Sends no further calls. The peer ends the stream after its last response. */
   finish(): void {
-    this.stream.end();
+    this.#messages.finish();
   }
 
   /** Handles a call that was cancelled or has timed out. */
   #abandon({ id }: PendingCall, timedOut: boolean, sentAtMs: number): void {
     if (!this.#inFlight.delete(id)) return;
     // The peer knows the deadline.
-    if (!timedOut && !this.stream.writableEnded) this.#write(encodeRequest([], [id]));
+    if (!timedOut) for (const part of encodeRequest([], [id])) this.#messages.write(part);
     // Nothing was received since the call was sent, so later calls use a new stream.
     if (timedOut && this.#heardAtMs < sentAtMs) this.#isStuck = true;
     if (!this.#isStuck) return;
-    if (this.#inFlight.size === 0) this.stream.close(constants.NGHTTP2_CANCEL);
+    if (this.#inFlight.size === 0) this.#messages.cancel();
     this.events.onCapacity();
-  }
-
-  #receive(piece: Buffer): void {
-    this.#heardAtMs = this.options.clock.nowMs();
-    this.options.source.notifyResponseByteRead(this.stream);
-    try {
-      for (const { flags, body } of this.#reader.push(piece)) {
-        if ((flags & endStreamFlag) === 0) this.#settle(body);
-        else this.#end(endStreamFromJson(body).error);
-      }
-    } catch (error) {
-      const reason = messageOf(error);
-      this.#abort(new TransportError("rejected", `the peer's responses cannot be read: ${reason}`, error));
-    }
   }
 
   #settle(response: Uint8Array): void {
@@ -141,10 +105,13 @@ export class CallStream {
     }
   }
 
-  /** Handles the end of the peer's responses. */
-  #end(error: ConnectError | undefined): void {
-    for (const call of this.#takeAll()) call.fail(this.#errorFor(call, error));
-    this.stream.close(constants.NGHTTP2_CANCEL);
+  #end(end: StreamEnd): void {
+    const calls = this.#takeAll();
+    if (end.kind === "refused") this.events.onRefused(end.status, calls);
+    else
+      for (const call of calls) call.fail(end.kind === "ended" ? this.#errorFor(call, end.error) : end.error);
+    // A closed stream never emits `drain`.
+    this.events.onCapacity();
   }
 
   /**
@@ -157,15 +124,6 @@ export class CallStream {
     const distance = (id - this.#largest.id) | 0;
     if (distance === 0) return error;
     return distance > 0 ? notProcessed() : new TransportError("killed", error.rawMessage, error);
-  }
-
-  #abort(error: Error): void {
-    this.#fail(error);
-    this.stream.close(constants.NGHTTP2_CANCEL);
-  }
-
-  #fail(error: unknown): void {
-    for (const call of this.#takeAll()) call.fail(error);
   }
 
   /** The calls are in the order in which they were made. */

@@ -7,7 +7,6 @@ import { BackwardWriter } from "../../util/protobuf/backward-writer.js";
 import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../wire/message-frames.js";
 
 export const EXCHANGE_PATH = `/${CallService.typeName}/${CallService.method.exchange.name}`;
-export const EXCHANGE_CONTENT_TYPE = "application/connect+proto";
 
 export interface OutgoingCall {
   readonly id: number;
@@ -15,8 +14,6 @@ export interface OutgoingCall {
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
   readonly timeoutMs: number;
-  /** A successful response may be delayed by some milliseconds, to share a message with others. Default false. */
-  readonly deferrable?: boolean | undefined;
 }
 
 export interface IncomingCall {
@@ -28,7 +25,6 @@ export interface IncomingCall {
   readonly body: Uint8Array;
   /** 0 means no deadline. */
   readonly timeoutMs: number;
-  readonly deferrable: boolean;
 }
 
 export interface Cancellation {
@@ -76,18 +72,15 @@ export function* inMessages<T extends { readonly body: Uint8Array }>(
 /**
  * Encodes an ExchangeRequest with its frame prefix. The result can have two pieces, because the body of a large call is not
  * copied.
- * @param streamHeaders the headers that the stream was opened with. Calls that use the same object do not repeat them
  */
 export function encodeRequest(
   calls: readonly OutgoingCall[],
   cancelled: readonly number[],
-  streamHeaders?: OutgoingCall["headers"],
 ): readonly Uint8Array[] {
   const isAlone = calls.length === 1 && cancelled.length === 0;
   const [{ body: tail } = { body: NOTHING }] = calls;
-  if (!isAlone || tail.length <= MAX_SHARED_BYTES)
-    return [encodeHead(calls, cancelled, NOTHING, streamHeaders)];
-  return [encodeHead(calls, cancelled, tail, streamHeaders), tail];
+  if (!isAlone || tail.length <= MAX_SHARED_BYTES) return [encodeHead(calls, cancelled, NOTHING)];
+  return [encodeHead(calls, cancelled, tail), tail];
 }
 
 /** Encodes the request without `tail`, which is empty or the body of the last call. */
@@ -95,12 +88,10 @@ function encodeHead(
   calls: readonly OutgoingCall[],
   cancelled: readonly number[],
   tail: Uint8Array,
-  streamHeaders: OutgoingCall["headers"] | undefined,
 ): Uint8Array {
   let bound = FRAME_PREFIX_BYTES + 16 + cancelled.length * 5;
   for (const { path, headers, body } of calls) {
     bound += SCALARS_BYTES + 3 * path.length + (body === tail ? 0 : body.length);
-    if (headers === streamHeaders) continue;
     for (const name in headers) bound += HEADER_BYTES + 3 * (name.length + (headers[name]?.length ?? 0));
   }
   const buffer = Buffer.allocUnsafe(bound);
@@ -115,8 +106,7 @@ function encodeHead(
     const end = writer.position;
     if (call.body === tail) writer.close(3, end + tail.length);
     else writer.bytes(3, call.body);
-    writer.small(6, call.deferrable === true ? 1 : 0);
-    if (call.headers !== streamHeaders) writeHeaders(writer, call.headers);
+    writeHeaders(writer, call.headers);
     writer.small(4, call.timeoutMs);
     if (call.path.length > 0) writer.text(2, call.path);
     writer.small(1, call.id);
@@ -196,7 +186,6 @@ function readCall(reader: BinaryReader, end: number, stopsAtBody = false): Incom
   let path = "";
   let body: Uint8Array = NOTHING;
   let timeoutMs = 0;
-  let deferrable = false;
   let headers: Record<string, string> | undefined;
   while (hasField(reader, end)) {
     requireSmallHead(reader, start + body.length);
@@ -210,10 +199,9 @@ function readCall(reader: BinaryReader, end: number, stopsAtBody = false): Incom
       headers ??= {};
       const [name, value] = readHeader(headField(reader, start + body.length));
       headers[name.toLowerCase()] = value;
-    } else if (tag === varintField(6)) deferrable = reader.bool();
-    else skip(reader, tag);
+    } else skip(reader, tag);
   }
-  return { kind: "call", id, path, headers, body, timeoutMs, deferrable };
+  return { kind: "call", id, path, headers, body, timeoutMs };
 }
 
 /** Reads the path or a header of a call. */

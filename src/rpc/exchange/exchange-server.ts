@@ -9,18 +9,19 @@ import { encodeHeaders } from "../http2/header-encoder.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { ServerStream, StreamReceiver } from "../http2/server-stream.js";
 import { endStreamFrame } from "../protocols/connect.js";
+import { STREAM_CONTENT_TYPE } from "../sessions/message-stream.js";
 import { FRAME_PREFIX_BYTES, FrameReader, FrameTooLarge } from "../wire/message-frames.js";
 import { Exchange } from "./exchange.js";
-import { EXCHANGE_CONTENT_TYPE, EXCHANGE_PATH, MAX_SHARED_BYTES } from "./exchange-codec.js";
+import { EXCHANGE_PATH, MAX_SHARED_BYTES } from "./exchange-codec.js";
 
-const HEADERS = encodeHeaders(200, [["content-type", EXCHANGE_CONTENT_TYPE]]);
+const HEADERS = encodeHeaders(200, [["content-type", STREAM_CONTENT_TYPE]]);
 
 /** Whether the stream carries an exchange that `ExchangeStream` can read. */
 export function isExchange(headers: RequestHeaders): boolean {
   return (
     headers[":path"] === EXCHANGE_PATH &&
     headers[":method"] === "POST" &&
-    headers["content-type"] === EXCHANGE_CONTENT_TYPE &&
+    headers["content-type"] === STREAM_CONTENT_TYPE &&
     (headers["connect-content-encoding"] ?? "identity") === "identity"
   );
 }

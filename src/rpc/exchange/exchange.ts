@@ -40,8 +40,6 @@ const MAX_STUCK_BYTES = 128 * 1024 ** 2;
 /** The initial size of the table of calls. It is small because there may be very many streams. */
 const SLOTS = 256;
 const MAX_STEPS_PER_TURN = 2 * MAX_CONCURRENT_CALLS;
-/** How long a deferrable response waits for others. */
-const DEFERRAL_MS = 50;
 /** The objects of a queued request or response, beside its bytes. */
 const PART_BYTES = 256;
 
@@ -70,7 +68,6 @@ export class Exchange {
   #results: CallResult[] = [];
   #resultBytes = 0;
   #flushes = false;
-  #flushesLater: NodeJS.Timeout | undefined;
   #requestHeader: Headers | undefined;
   /** The number of calls started or cancelled since the last flush. */
   #steps = 0;
@@ -94,7 +91,7 @@ export class Exchange {
 
   get isIdle(): boolean {
     const isDone = this.#unread.length === 0 && this.#inFlight.size === 0;
-    return isDone && !this.#flushes && this.#flushesLater === undefined;
+    return isDone && !this.#flushes;
   }
 
   /** Queues an encoded ExchangeRequest, and starts its calls as capacity allows. */
@@ -129,7 +126,6 @@ export class Exchange {
   abandon(): void {
     this.#unread = [];
     this.#results = [];
-    clearTimeout(this.#flushesLater);
     clearTimeout(this.#waitTimer);
     for (const caller of this.#inFlight.values()) caller.end();
   }
@@ -185,7 +181,7 @@ export class Exchange {
   }
 
   #perform(incoming: IncomingCall): void {
-    const { id, body, deferrable } = incoming;
+    const { id, body } = incoming;
     if (this.#inFlight.get(id) !== undefined) throw new Error(`call ${id} is already in flight`);
     const caller = new Caller(body.length);
     this.#inFlight.set(id, caller);
@@ -193,7 +189,7 @@ export class Exchange {
     try {
       const call = this.#callOf(incoming, caller);
       void call.serve(body).then((result) => {
-        this.#respond(id, result, deferrable);
+        this.#respond(id, result);
         call.context.reservation?.finish();
       });
     } catch (error) {
@@ -235,7 +231,7 @@ export class Exchange {
     return this.#requestHeader;
   };
 
-  #respond(id: number, outcome: Uint8Array | ConnectError, deferrable = false): void {
+  #respond(id: number, outcome: Uint8Array | ConnectError): void {
     const failed = !(outcome instanceof Uint8Array);
     const caller = this.#inFlight.get(id);
     this.#inFlight.delete(id);
@@ -248,8 +244,7 @@ export class Exchange {
       this.#options.memory.queue(body.length + PART_BYTES);
       if (!this.#options.memory.enforce()) return;
     }
-    if (!deferrable || failed || !this.hasCapacity) this.#flushSoon();
-    else if (!this.#flushes) this.#flushesLater ??= setTimeout(() => this.#flush(), DEFERRAL_MS);
+    this.#flushSoon();
   }
 
   #flushSoon(): void {
@@ -260,8 +255,6 @@ export class Exchange {
 
   #flush(): void {
     this.#flushes = false;
-    clearTimeout(this.#flushesLater);
-    this.#flushesLater = undefined;
     this.#steps = 0;
     this.#lowerLimit();
     const results = this.#results;

@@ -13,8 +13,6 @@ export interface UnaryCall {
   /** Undefined means no deadline. */
   readonly deadlineMs: number | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** A successful response may be delayed by some milliseconds, to share a message with others. Default false. */
-  readonly deferrable?: boolean | undefined;
 }
 
 /** A call that has neither a response nor been cancelled yet. */
@@ -22,7 +20,6 @@ export class PendingCall implements SingleCall {
   readonly path: string;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
-  readonly deferrable: boolean | undefined;
   isOver = false;
   /** Whether the peer may have received the call. */
   isSent = false;
@@ -36,7 +33,7 @@ export class PendingCall implements SingleCall {
 
   constructor(
     readonly id: number,
-    { path, headers, body, deadlineMs, signal, deferrable }: UnaryCall,
+    { path, headers, body, deadlineMs, signal }: UnaryCall,
     private readonly clock: Clock,
     private readonly resolve: (body: Uint8Array) => void,
     private readonly reject: (error: unknown) => void,
@@ -44,7 +41,6 @@ export class PendingCall implements SingleCall {
     this.path = path;
     this.headers = headers;
     this.body = body;
-    this.deferrable = deferrable;
     if (deadlineMs !== undefined && deadlineMs <= MAX_31_BITS)
       this.#deadlineAtMs = clock.nowMs() + deadlineMs;
     this.#signal = signal;

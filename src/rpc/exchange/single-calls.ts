@@ -1,4 +1,4 @@
-// Sends unary calls to a peer that serves no exchange, with the transports of connect-node. Whether the peer speaks gRPC or Connect is
+// Sends unary calls to a peer that refuses a shared stream, with the transports of connect-node. Whether the peer speaks gRPC or Connect is
 // detected once per connection.
 
 import type { ClientHttp2Stream, IncomingHttpHeaders, IncomingHttpStatusHeader } from "node:http2";
@@ -21,7 +21,7 @@ export interface SingleCallsOptions {
 }
 
 /** A call that its caller may cancel. */
-export interface SingleCall extends OutgoingCall {
+export interface SingleCall extends Omit<OutgoingCall, "id"> {
   readonly isOver: boolean;
   onAbandoned: (timedOut: boolean) => void;
 }
@@ -41,16 +41,16 @@ const ANY_METHOD: DescMethodUnary<typeof EmptySchema, typeof EmptySchema> = {
 };
 
 /**
- * When an exchange is tried again on the same connection: soon after a transient refusal, and eventually after any. A connection to a
- * proxy can outlive the peer behind it, which may serve exchanges after a restart.
+ * When a stream is tried again on the same connection: soon after a transient refusal, and eventually after any. A connection to a
+ * proxy can outlive the peer behind it, which may serve streams after a restart.
  */
-const RETRY_EXCHANGE: Backoff = { firstMs: 5_000, longestMs: 5 * 60_000 };
+const RETRY_STREAM: Backoff = { firstMs: 5_000, longestMs: 5 * 60_000 };
 
 export class SingleCalls {
   readonly #options: SingleCallsOptions;
-  /** The connection on which an exchange was refused. */
+  /** The connection on which a stream was refused. */
   #connection: object | undefined;
-  /** The number of consecutive refusals before the last one. Infinite if the peer certainly serves no exchange. */
+  /** The number of consecutive refusals before the last one. Infinite if the peer certainly serves no such stream. */
   #earlierRefusals = 0;
   #retryAtMs = 0;
   #protocol: Protocol = "grpc";
@@ -59,8 +59,8 @@ export class SingleCalls {
     this.#options = options;
   }
 
-  /** Whether calls should be sent singly without trying an exchange. */
-  get skipsExchange(): boolean {
+  /** Whether calls should be sent singly without trying a stream. */
+  get skipsStream(): boolean {
     const { source, clock } = this.#options;
     return (
       this.#connection !== undefined &&
@@ -70,17 +70,17 @@ export class SingleCalls {
   }
 
   /**
-   * Records that the peer has refused an exchange.
-   * @param connection the connection of the exchange
+   * Records that the peer has refused a stream.
+   * @param connection the connection of the stream
    * @param status the HTTP status of the refusal
    * @returns whether the calls in it have certainly not started
    */
-  exchangeRefused(connection: object | undefined, status: number): boolean {
+  streamRefused(connection: object | undefined, status: number): boolean {
     const isCertain = !isTransient(status);
     const isFirst = this.#connection === undefined || this.#connection !== connection;
     if (isCertain) this.#earlierRefusals = Number.POSITIVE_INFINITY;
     else this.#earlierRefusals = isFirst ? 0 : this.#earlierRefusals + 1;
-    this.#retryAtMs = this.#options.clock.nowMs() + fullBackoffMs(RETRY_EXCHANGE, this.#earlierRefusals);
+    this.#retryAtMs = this.#options.clock.nowMs() + fullBackoffMs(RETRY_STREAM, this.#earlierRefusals);
     this.#connection = connection;
     // A Connect server responds with 404. A gRPC server refuses the content type, or responds in gRPC.
     this.#protocol = status === 404 ? "connect" : "grpc";

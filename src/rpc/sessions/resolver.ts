@@ -47,7 +47,9 @@ export class Resolver {
     const patienceMs = name.addresses === undefined ? DEADLINE_MS : SLOW_MS;
     const error = await new Promise<unknown>((resolve) => {
       const cancel = this.clock.after(name.startedAtMs + patienceMs - this.clock.nowMs(), () =>
-        resolve(new TransportError("frozen", `the lookup of ${host} has not finished within ${patienceMs} ms`)),
+        resolve(
+          new TransportError("frozen", `the lookup of ${host} has not finished within ${patienceMs} ms`),
+        ),
       );
       void lookup.then(resolve).then(cancel);
     });

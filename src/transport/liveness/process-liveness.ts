@@ -1,5 +1,5 @@
 // Tracks whether peer processes are alive, for all groups at once. A process is alive while it both sends requests and responds
-// to this one's. Without other traffic, an empty request is sent four times per election timeout.
+// to this one's. An empty envelope, which the peer must confirm, is sent four times per election timeout.
 //
 // | observation | conclusion |
 // | --- | --- |
@@ -29,8 +29,6 @@ interface PeerState {
   /** Ticks since the last traffic in each direction. */
   ticksSinceRequest: number;
   ticksSinceResponse: number;
-  /** Whether anything was sent since the last tick. */
-  hasSent: boolean;
   /** Whether a heartbeat is in flight. */
   isProbing: boolean;
   /** Whether an unscheduled heartbeat was sent since the last tick. */
@@ -89,12 +87,6 @@ export class ProcessLiveness implements PeerLiveness {
     this.#update(id, peer);
   }
 
-  /** Records that something other than a heartbeat was sent to the peer. */
-  sent(id: NodeId): void {
-    const peer = this.#peers.get(id);
-    if (peer !== undefined) peer.hasSent = true;
-  }
-
   /** Records a response from the peer, successful or not. */
   responded(id: NodeId): void {
     const peer = this.#peers.get(id);
@@ -139,13 +131,12 @@ export class ProcessLiveness implements PeerLiveness {
       let peer = this.#peers.get(id);
       if (peer === undefined) {
         const silent = { ticksSinceRequest: TICKS_PER_TIMEOUT, ticksSinceResponse: TICKS_PER_TIMEOUT };
-        peer = { ...silent, hasSent: false, isProbing: false, hasProbedEarly: false };
+        peer = { ...silent, isProbing: false, hasProbedEarly: false };
         this.#peers.set(id, peer);
       }
       peer.ticksSinceRequest += 1;
       peer.ticksSinceResponse += 1;
-      if (!peer.hasSent) this.#probe(id, peer);
-      peer.hasSent = false;
+      this.#probe(id, peer);
       peer.hasProbedEarly = false;
     }
     // First read the input that arrived while this process was busy.

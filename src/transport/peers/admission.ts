@@ -11,10 +11,13 @@ import {
   CLUSTER_HEADER,
   clusterHeader,
   FROM_HEADER,
+  IDENTITY_HEADER,
   INCARNATION_HEADER,
   isAddress,
   parseNodeId,
+  TO_HEADER,
 } from "../headers.js";
+import type { EnvelopeErrorCode } from "../wire/envelope.js";
 
 export interface Sender {
   readonly id: NodeId;
@@ -22,6 +25,8 @@ export interface Sender {
   readonly incarnation: string;
   /** Empty if the sender did not send a valid one. */
   readonly address: string;
+  /** Empty if the sender did not send it. */
+  readonly identityHeader: string;
 }
 
 export interface ConnectionRules {
@@ -79,8 +84,36 @@ export function removedSender(id: NodeId, clusterId: string): ConnectError {
 
 /** Whether a peer has responded that this node was removed. */
 export function isRemovedError(error: unknown): boolean {
-  if (!(error instanceof ConnectError) || error.code !== Code.PermissionDenied) return false;
-  return error.findDetails(ErrorDetailSchema).some(({ reason }) => reason === REMOVED_REASON);
+  return (
+    error instanceof ConnectError &&
+    error.code === Code.PermissionDenied &&
+    reasonOf(error) === REMOVED_REASON
+  );
+}
+
+const WRONG_RECIPIENT_REASON: EnvelopeErrorCode = "wrongRecipient";
+
+/**
+ * Whether a rejection may come from someone else than the intended peer: another node, another cluster or another service. A peer
+ * that refuses this node's credentials looks the same, and accepts nothing on that connection either.
+ */
+export function isWrongParty(error: unknown, rejected: "envelope" | "group"): boolean {
+  if (!(error instanceof ConnectError)) return false;
+  if (reasonOf(error) === WRONG_RECIPIENT_REASON) return true;
+  if (rejected === "group") return false;
+  if (error.code === Code.InvalidArgument) return reasonOf(error) === undefined;
+  return NOT_A_PEER.has(error.code) && !isRemovedError(error);
+}
+
+const NOT_A_PEER: ReadonlySet<Code> = new Set([
+  Code.Unauthenticated,
+  Code.PermissionDenied,
+  Code.Unimplemented,
+  Code.Unknown,
+]);
+
+function reasonOf(error: ConnectError): string | undefined {
+  return error.findDetails(ErrorDetailSchema)[0]?.reason;
 }
 
 /**
@@ -103,11 +136,21 @@ export function identifySender(headers: Headers, clusterId: string, self: NodeId
       Code.InvalidArgument,
     );
   }
+  const to = parseNodeId(headers.get(TO_HEADER) ?? "") ?? self;
+  if (to !== self) {
+    throw new ConnectError(
+      `the request is addressed to node ${to}, but this is node ${self}: check the addresses in the membership, and where their names lead`,
+      Code.InvalidArgument,
+      undefined,
+      [{ desc: ErrorDetailSchema, value: { reason: WRONG_RECIPIENT_REASON } }],
+    );
+  }
   const address = headers.get(ADDRESS_HEADER) ?? "";
   return {
     id,
     incarnation: headers.get(INCARNATION_HEADER) ?? "",
     address: isAddress(address) ? address : "",
+    identityHeader: headers.get(IDENTITY_HEADER) ?? "",
   };
 }
 

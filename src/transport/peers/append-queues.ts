@@ -4,20 +4,19 @@
 // A group changes streams only while it has nothing in flight, so that its messages stay in order.
 
 import type { Message } from "../../gen/eraftpb_pb.js";
+import type { Channel } from "./envelope-channel.js";
 import type { Queued, SendingGroup } from "./group-queues.js";
-import { type Envelope, SendQueue, type SendQueueOptions } from "./send-queue.js";
+import { SendQueue, type SendQueueOptions } from "./send-queue.js";
 
-export interface AppendQueuesOptions extends Omit<SendQueueOptions, "deliver" | "onResponded"> {
-  /** Both deliver one envelope, like `SendQueueOptions.deliver`. */
-  readonly deliverSmall: (envelope: Envelope) => Promise<void>;
-  readonly deliverBulk: (envelope: Envelope) => Promise<void>;
+export interface AppendQueuesOptions extends Omit<SendQueueOptions, "onConfirmed"> {
+  readonly bulkChannel: Channel;
   /** Called with the number of a group's accepted messages that turned out not to fit. */
   readonly onDropped: (group: SendingGroup, messages: number) => void;
   /** Whether more than one group sends to this peer. */
   readonly isShared: () => boolean;
 }
 
-/** Messages that wait until the group's last message on the other stream is acknowledged. */
+/** Messages that wait until the group's last message on the other stream is confirmed. */
 interface StreamChange {
   waiting: Queued[];
   bytes: number;
@@ -31,20 +30,19 @@ export class AppendQueues {
 
   constructor(options: AppendQueuesOptions) {
     this.#options = options;
-    this.#small = new SendQueue({
-      ...options,
-      deliver: options.deliverSmall,
-      onResponded: (group) => this.#finishMove(group),
-    });
-    this.#bulk = new SendQueue({ ...options, deliver: options.deliverBulk });
+    this.#small = new SendQueue({ ...options, onConfirmed: (group) => this.#finishMove(group) });
+    this.#bulk = new SendQueue({ ...options, channel: options.bulkChannel });
   }
 
   get queuedMessages(): number {
-    return this.#sum(this.#small.queuedMessages + this.#bulk.queuedMessages, ({ waiting }) => waiting.length);
+    return this.#sum(
+      this.#small.waiting.messages + this.#bulk.waiting.messages,
+      ({ waiting }) => waiting.length,
+    );
   }
 
   get queuedBytes(): number {
-    return this.#sum(this.#small.queuedBytes + this.#bulk.queuedBytes, ({ bytes }) => bytes);
+    return this.#sum(this.#small.waiting.bytes + this.#bulk.waiting.bytes, ({ bytes }) => bytes);
   }
 
   get inFlight(): number {
@@ -53,9 +51,9 @@ export class AppendQueues {
 
   /** Queues a message. Returns false if it does not fit. */
   push(group: SendingGroup, message: Message, bytes: number): boolean {
-    if (this.#bulk.bytesOf(group) > 0) return this.#bulk.push(group, message, bytes);
+    if (this.#bulk.bytesOf(group) > 0) return this.#bulk.waiting.push(group, message, bytes);
     const moving = this.#moving.get(group) ?? this.#startMoving(group, bytes);
-    if (moving === undefined) return this.#small.push(group, message, bytes);
+    if (moving === undefined) return this.#small.waiting.push(group, message, bytes);
     if (moving.waiting.length > 0 && moving.bytes + bytes > this.#options.maxQueuedBytes) return false;
     moving.waiting.push({ message, bytes });
     moving.bytes += bytes;
@@ -65,7 +63,7 @@ export class AppendQueues {
 
   /** Removes a group's matching messages from the queues, and returns their number. */
   remove(group: SendingGroup, matches: (message: Message) => boolean): number {
-    const removed = this.#small.remove(group, matches) + this.#bulk.remove(group, matches);
+    const removed = this.#small.waiting.remove(group, matches) + this.#bulk.waiting.remove(group, matches);
     const moving = this.#moving.get(group);
     if (moving === undefined) return removed;
     const before = moving.waiting.length;
@@ -75,9 +73,9 @@ export class AppendQueues {
   }
 
   clear(): void {
-    this.#small.clear();
+    this.#small.waiting.clear();
     this.#moving.clear();
-    this.#bulk.clear();
+    this.#bulk.waiting.clear();
   }
 
   flush(): void {
@@ -93,9 +91,10 @@ export class AppendQueues {
 
   /** Returns undefined if the group stays on its stream. */
   #startMoving(group: SendingGroup, bytes: number): StreamChange | undefined {
-    const { isShared, maxEnvelopeBytes } = this.#options;
-    if (!isShared() || this.#small.bytesOf(group) + bytes <= maxEnvelopeBytes) return undefined;
-    const waiting = this.#small.takeAll(group);
+    const { isShared, limits, channel } = this.#options;
+    if (!isShared() || this.#small.bytesOf(group) + bytes <= limits.maxEnvelopeBytes) return undefined;
+    channel.confirm();
+    const waiting = this.#small.waiting.takeAll(group);
     const moving = { waiting, bytes: waiting.reduce((sum, queued) => sum + queued.bytes, 0) };
     this.#moving.set(group, moving);
     return moving;
@@ -108,7 +107,7 @@ export class AppendQueues {
     this.#moving.delete(group);
     const { waiting } = moving;
     // The messages after one that does not fit would be useless.
-    const end = waiting.findIndex(({ message, bytes }) => !this.#bulk.push(group, message, bytes));
+    const end = waiting.findIndex(({ message, bytes }) => !this.#bulk.waiting.push(group, message, bytes));
     if (end >= 0) this.#options.onDropped(group, waiting.length - end);
     this.#bulk.flush();
   }

@@ -2,7 +2,7 @@
 // not delay the others.
 
 import type { GroupId, NodeId } from "../../core/types.js";
-import type { Message } from "../../gen/eraftpb_pb.js";
+import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 
 /** The group that sends a message. All messages of a group use the same object. */
 export interface SendingGroup {
@@ -130,7 +130,7 @@ export class GroupQueues {
   }
 
   /** Removes and returns the messages for the next envelope. A message that exceeds the envelope size is sent alone. */
-  take(maxMessages: number, maxBytes: number): { readonly batches: readonly GroupBatch[]; bytes: number } {
+  take(maxMessages: number, maxBytes: number): readonly GroupBatch[] {
     const filled: GroupQueue[] = [];
     let bytes = 0;
     let messages = 0;
@@ -162,12 +162,15 @@ export class GroupQueues {
     }
     this.#messages -= messages;
     this.#bytes -= bytes;
-    const batches = filled.map((queue) => {
+    return filled.map((queue) => {
       const { group, batch = [], batchBytes } = queue;
       queue.batch = undefined;
       queue.batchBytes = 0;
       return { group, messages: batch, bytes: batchBytes };
     });
-    return { batches, bytes };
   }
+}
+
+export function isHeartbeat({ msgType }: Message): boolean {
+  return msgType === MessageType.MsgHeartbeat;
 }

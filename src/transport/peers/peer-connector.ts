@@ -3,20 +3,25 @@
 import type { SecureClientSessionOptions } from "node:http2";
 import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
+import { SingleCalls } from "../../rpc/exchange/single-calls.js";
 import { Http2Session, type Http2SessionOptions } from "../../rpc/sessions/http2-session.js";
 import { SharedSession } from "../../rpc/sessions/shared-session.js";
-import { type FailureClass, TransportError } from "../../rpc/transport-errors.js";
+import { describeError, TransportError } from "../../rpc/transport-errors.js";
 import { isAddress } from "../headers.js";
-import type { TransportLimits } from "../limits.js";
+import { maxRequestBytes, type TransportLimits } from "../limits.js";
 import type { ProcessLiveness } from "../liveness/process-liveness.js";
 import { RpcMetrics } from "../transport-metrics.js";
 import { CallHeaders, type CallHeadersOptions } from "./call-headers.js";
+import type { PeerContact } from "./deliveries.js";
+import { EnvelopeChannel } from "./envelope-channel.js";
 import { FailureLog } from "./failure-log.js";
 import { PeerSender } from "./peer-sender.js";
 
 export interface Peer {
   readonly id: NodeId;
   readonly address: string;
+  /** Returns the headers of every request to the peer. */
+  readonly headers: () => Readonly<Record<string, string>>;
   readonly session: Http2Session;
   /** A separate session for snapshots, so that no other message waits behind them. */
   readonly snapshotSession: SharedSession;
@@ -31,25 +36,21 @@ export interface PeerConnectorOptions extends CallHeadersOptions {
   readonly random?: (() => number) | undefined;
   readonly tls?: (() => SecureClientSessionOptions) | undefined;
   /** Observes all traffic to peers, except snapshot bodies. */
-  readonly liveness: Pick<ProcessLiveness, "sent" | "responded" | "failed" | "disconnected">;
+  readonly liveness: Pick<ProcessLiveness, "responded" | "failed" | "disconnected">;
 }
 
 export class PeerConnector {
-  /** Returns the headers of every call to a peer. */
-  readonly headers: () => Readonly<Record<string, string>>;
   /** An invalid address is looked up again with every message. Its failure log is kept, so that logging stays rate-limited. */
   readonly #misaddressed = new Map<string, FailureLog>();
 
   constructor(
     private readonly options: PeerConnectorOptions,
     private readonly limits: TransportLimits,
-  ) {
-    this.headers = new CallHeaders(options).now;
-  }
+  ) {}
 
   /** Creates a peer, which dials when it first sends. Logs a failure and returns undefined if the address is invalid. */
   connect(id: NodeId, address: string): Peer | undefined {
-    const { limits, headers } = this;
+    const { limits } = this;
     const { logger, clock, liveness } = this.options;
     const failures = new FailureLog({
       peer: id,
@@ -64,18 +65,32 @@ export class PeerConnector {
       known.record(new TransportError("refused", `${JSON.stringify(address)} is not host:port`));
       return undefined;
     }
-    const session = this.#openSession(address, { verifiesPeer: true, onDisconnect: () => liveness.disconnected(id) });
-    const contact = {
-      sent: () => liveness.sent(id),
+    const session = this.#openSession(address, {
+      verifiesPeer: true,
+      onDisconnect: () => liveness.disconnected(id),
+    });
+    const contact: PeerContact = {
       responded: () => liveness.responded(id),
-      failed: (failure: FailureClass) => liveness.failed(id, failure),
+      failed: (failure) => liveness.failed(id, failure),
+      reachedWrongParty: (error) => {
+        session.reject(new TransportError("refused", describeError(error)));
+        sender.closeStreams();
+        liveness.failed(id, "refused");
+      },
     };
-    const sender = new PeerSender({ to: id, session, headers, limits, clock, failures, contact });
+    const headers = new CallHeaders(this.options, id).now;
+    const singleCalls = new SingleCalls({
+      source: session,
+      clock,
+      maxResponseBytes: maxRequestBytes(limits),
+    });
+    const createChannel = () => new EnvelopeChannel({ source: session, singleCalls, headers, limits, clock });
+    const sender = new PeerSender({ to: id, createChannel, limits, clock, failures, contact });
     const snapshotSession = new SharedSession(clock, () =>
       this.#openSession(address, { carriesUploads: true }),
     );
     const installSnapshot = new RpcMetrics(clock);
-    return { id, address, session, snapshotSession, sender, failures, installSnapshot };
+    return { id, address, headers, session, snapshotSession, sender, failures, installSnapshot };
   }
 
   #openSession(

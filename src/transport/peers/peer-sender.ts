@@ -1,4 +1,4 @@
-// Sends everything to one peer except snapshot bodies, using two queues over one session.
+// Sends everything to one peer except snapshot bodies, using two kinds of queue.
 //
 // | messages | queue | when the queue is full | when their envelope fails |
 // | --- | --- | --- | --- |
@@ -8,20 +8,19 @@
 
 import type { GroupId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
-import { ExchangeClient } from "../../rpc/exchange/exchange-client.js";
-import { SingleCalls } from "../../rpc/exchange/single-calls.js";
-import type { Http2Session } from "../../rpc/sessions/http2-session.js";
 import { TransportError } from "../../rpc/transport-errors.js";
-import { maxRequestBytes } from "../limits.js";
+import type { TransportLimits } from "../limits.js";
 import type { PeerMetricsView } from "../transport-metrics.js";
 import { messageBytesBound } from "../wire/message-size.js";
 import { AppendQueues } from "./append-queues.js";
-import { EnvelopeCalls, type EnvelopeCallsOptions } from "./envelope-calls.js";
-import type { SendingGroup } from "./group-queues.js";
-import { isHeartbeat, SendQueue } from "./send-queue.js";
+import { Deliveries, type DeliveriesOptions } from "./deliveries.js";
+import type { Channel } from "./envelope-channel.js";
+import { isHeartbeat, type SendingGroup } from "./group-queues.js";
+import { SendQueue } from "./send-queue.js";
 
-export interface PeerSenderOptions extends EnvelopeCallsOptions {
-  readonly session: Http2Session;
+export interface PeerSenderOptions extends DeliveriesOptions {
+  readonly limits: TransportLimits;
+  readonly createChannel: () => Channel;
 }
 
 export type PeerSenderMetrics = Pick<
@@ -34,12 +33,8 @@ export class PeerSender {
   readonly #appends: AppendQueues;
   readonly #control: SendQueue;
   /** One per queue, so that a large append delays only the messages behind it on its own stream. */
-  readonly #exchanges: readonly [
-    forAppends: ExchangeClient,
-    forControl: ExchangeClient,
-    forBulk: ExchangeClient,
-  ];
-  readonly #calls: EnvelopeCalls;
+  readonly #channels: Readonly<Record<"control" | "appends" | "bulk", Channel>>;
+  readonly #deliveries: Deliveries;
   /** Only the id is kept. A reference would keep the group and all its data in memory after it is closed. */
   #firstGroup: GroupId | undefined;
   #isShared = false;
@@ -49,59 +44,37 @@ export class PeerSender {
 
   constructor(options: PeerSenderOptions) {
     this.#options = options;
-    const { limits } = options;
-    this.#calls = new EnvelopeCalls(options);
-    const envelope = {
-      maxEnvelopeBytes: limits.maxEnvelopeBytes,
-      maxEnvelopeMessages: limits.maxEnvelopeMessages,
-      maxEnvelopesInFlight: limits.maxEnvelopesInFlight,
-      envelopeSpacingMs: limits.envelopeSpacingMs,
-      clock: options.clock,
-    };
-    const exchange = {
-      streamHeaders: options.headers,
-      // The queues do their own batching.
-      atOnce: true,
-      source: options.session,
-      clock: options.clock,
-      maxResponseBytes: maxRequestBytes(limits),
-    };
-    const singleCalls = new SingleCalls(exchange);
-    const forAppends = new ExchangeClient({ ...exchange, singleCalls, inOrder: true });
-    const forControl = new ExchangeClient({ ...exchange, singleCalls });
-    const forBulk = new ExchangeClient({ ...exchange, singleCalls, inOrder: true });
-    this.#exchanges = [forAppends, forControl, forBulk];
-    const dropAppends = (groups: readonly SendingGroup[]): void => {
-      for (const group of groups) this.#dropAppends(group);
-    };
+    const { limits, clock, createChannel } = options;
+    this.#channels = { control: createChannel(), appends: createChannel(), bulk: createChannel() };
+    this.#deliveries = new Deliveries(options);
+    const common = { limits, clock, deliveries: this.#deliveries };
     this.#appends = new AppendQueues({
-      ...envelope,
+      ...common,
+      channel: this.#channels.appends,
+      bulkChannel: this.#channels.bulk,
       maxQueuedBytes: limits.maxQueuedAppendBytes,
       maxQueuedMessages: Number.POSITIVE_INFINITY,
-      deliverSmall: (envelope) => this.#calls.deliver(forAppends, envelope).then(dropAppends),
-      deliverBulk: (envelope) => this.#calls.deliver(forBulk, envelope).then(dropAppends),
+      onLost: (group) => this.#dropAppends(group),
       onDropped: (group, messages) => this.#refuse(group, messages),
       isShared: () => this.#isShared,
     });
     this.#control = new SendQueue({
-      ...envelope,
+      ...common,
+      channel: this.#channels.control,
       maxQueuedBytes: Number.POSITIVE_INFINITY,
       maxQueuedMessages: limits.maxQueuedControlMessages,
-      // The messages of one group are paced by its rounds of reads and its disk.
-      isPaced: () => this.#isShared,
-      deliver: (envelope) => this.#calls.deliver(forControl, envelope).then(() => {}),
     });
   }
 
-  /** Queues messages and starts sending them. */
-  send(group: SendingGroup, messages: readonly Message[]): void {
+  /** Queues a message until `flush`. */
+  push(group: SendingGroup, message: Message): void {
     this.#firstGroup ??= group.id;
     this.#isShared ||= group.id !== this.#firstGroup;
-    let refused = 0;
-    for (const message of messages) {
-      if (!this.#queue(group, message)) refused += 1;
-    }
-    if (refused > 0) this.#refuse(group, refused);
+    if (!this.#queue(group, message)) this.#refuse(group, 1);
+  }
+
+  /** Starts sending the queued messages. */
+  flush(): void {
     if (!this.#isShared) {
       this.#flush();
       return;
@@ -117,27 +90,25 @@ export class PeerSender {
 
   /**
    * Sends a snapshot with its body inline, for a peer that supports no other way.
-   * @throws the error of the call
+   * @throws the reason why it was lost
    */
   sendSnapshot(group: SendingGroup, message: Message): Promise<void> {
-    const [forAppends] = this.#exchanges;
-    return this.#calls.sendAlone(forAppends, group, message);
+    return this.#deliveries.sendAlone(this.#channels.appends, group, message);
   }
 
   /** Sends an empty envelope as a liveness probe. */
   sendHeartbeat(): void {
-    const [, forControl] = this.#exchanges;
-    void this.#calls.sendHeartbeat(forControl);
+    this.#deliveries.send(this.#channels.control, [], true);
   }
 
   metrics(): PeerSenderMetrics {
     return {
-      queued: this.#appends.queuedMessages + this.#control.queuedMessages,
-      queuedBytes: this.#appends.queuedBytes + this.#control.queuedBytes,
+      queued: this.#appends.queuedMessages + this.#control.waiting.messages,
+      queuedBytes: this.#appends.queuedBytes + this.#control.waiting.bytes,
       inFlight: this.#appends.inFlight + this.#control.inFlight,
       droppedMessages: this.#dropped,
-      lostHeartbeats: this.#supersededHeartbeats + this.#calls.lostHeartbeats,
-      sendRaftMessage: this.#calls.metrics.view(),
+      lostHeartbeats: this.#supersededHeartbeats + this.#deliveries.lostHeartbeats,
+      sendRaftMessage: this.#deliveries.metrics.view(),
     };
   }
 
@@ -149,8 +120,13 @@ export class PeerSender {
   /** Drops the queued messages. Envelopes in flight may still complete. */
   close(): void {
     this.#appends.clear();
-    this.#control.clear();
-    for (const exchange of this.#exchanges) exchange.close();
+    this.#control.waiting.clear();
+    this.closeStreams();
+  }
+
+  /** Ends the streams, which would keep their connection open. Later messages open new ones. */
+  closeStreams(): void {
+    for (const channel of Object.values(this.#channels)) channel.close();
   }
 
   #flush(): void {
@@ -191,7 +167,7 @@ export class PeerSender {
         return taken;
       }
       case MessageType.MsgHeartbeat: {
-        const excess = this.#control.count(group, isHeartbeat) + 1 - limits.maxQueuedHeartbeats;
+        const excess = this.#control.waiting.count(group, isHeartbeat) + 1 - limits.maxQueuedHeartbeats;
         if (excess > 0) this.#dropHeartbeats(group, excess);
         return this.#pushControl(group, message, bytes);
       }
@@ -201,14 +177,14 @@ export class PeerSender {
   }
 
   #pushControl(group: SendingGroup, message: Message, bytes: number): boolean {
-    if (this.#control.push(group, message, bytes)) return true;
-    this.#dropped += this.#control.remove(group, () => true, 1);
-    return this.#control.push(group, message, bytes);
+    if (this.#control.waiting.push(group, message, bytes)) return true;
+    this.#dropped += this.#control.waiting.remove(group, () => true, 1);
+    return this.#control.waiting.push(group, message, bytes);
   }
 
   /** Newer heartbeats supersede these. They still count as lost, because a peer that receives too few starts an election. */
   #dropHeartbeats(group: SendingGroup, excess: number): void {
-    const dropped = this.#control.remove(group, isHeartbeat, excess);
+    const dropped = this.#control.waiting.remove(group, isHeartbeat, excess);
     this.#dropped += dropped;
     this.#supersededHeartbeats += dropped;
   }

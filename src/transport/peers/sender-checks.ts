@@ -4,7 +4,6 @@ import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import type { PeerInbox } from "../../node/ports.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
-import { IDENTITY_HEADER } from "../headers.js";
 import type { InboundConnection } from "../liveness/crash-detector.js";
 import type { ReceivedMetrics } from "../transport-metrics.js";
 import {
@@ -35,7 +34,7 @@ export interface SenderChecksOptions extends ConnectionRules {
 }
 
 export class SenderChecks {
-  /** Calls on one stream share its headers, which are parsed only once. */
+  /** The envelopes of a stream share its headers, which are parsed only once. */
   readonly #senders = new WeakMap<Headers, Sender>();
 
   constructor(
@@ -57,7 +56,7 @@ export class SenderChecks {
         this.#senders.set(requestHeader, sender);
       }
       if (inbox !== undefined) requireMember(sender.id, inbox, clusterId);
-      const problem = verifyPeer?.(sender.id, requestHeader.get(IDENTITY_HEADER) ?? "");
+      const problem = verifyPeer?.(sender.id, sender.identityHeader);
       if (typeof problem === "string") throw new ConnectError(problem, Code.PermissionDenied);
       if (problem !== undefined) throw problem;
     } catch (error) {

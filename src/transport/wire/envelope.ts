@@ -4,6 +4,7 @@
 import { WireType } from "@bufbuild/protobuf/wire";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { EntryType, type Message, MessageSchema, MessageType } from "../../gen/eraftpb_pb.js";
+import { FRAME_PREFIX_BYTES, framed, writeFramePrefix } from "../../rpc/wire/message-frames.js";
 import { BackwardWriter } from "../../util/protobuf/backward-writer.js";
 import { encodeMessage, writeMessage } from "../../util/protobuf/codec.js";
 import { messageOf } from "../../util/thrown.js";
@@ -61,18 +62,44 @@ const ENVELOPE_PREFIX_BYTES = 8;
 /** The size of the tag, length and id of a group in an envelope. */
 const GROUP_PREFIX_BYTES = ENVELOPE_PREFIX_BYTES + 11;
 
+/** The frame prefix and the other fields of a StreamRaftMessagesRequest. */
+const STREAM_PREFIX_BYTES = FRAME_PREFIX_BYTES + 2 + ENVELOPE_PREFIX_BYTES;
+
 /** The messages of one group in an envelope. */
 export interface EnvelopePart {
   readonly group: { readonly id: GroupId };
   readonly messages: readonly Message[];
+  /** The sum of their `messageBytesBound`. */
+  readonly bytes: number;
 }
 
-/** How much memory `encodeEnvelope` needs; `bound` is the sum of `messageBytesBound` of all messages. */
-export function envelopeBytesBound(parts: readonly EnvelopePart[], bound: number): number {
-  let bytes = bound;
-  for (const { messages } of parts) bytes += GROUP_PREFIX_BYTES + messages.length * ENVELOPE_PREFIX_BYTES;
-  return bytes;
+export interface EncodedEnvelope {
+  /** A SendRaftMessageRequest at the end of `memory`. */
+  readonly body: Uint8Array;
+  readonly memory: Buffer;
 }
+
+/** How much memory `encodeEnvelope` and `frameOf` need. */
+export function envelopeBytesBound(parts: readonly EnvelopePart[]): number {
+  let bound = STREAM_PREFIX_BYTES;
+  for (const { messages, bytes } of parts)
+    bound += GROUP_PREFIX_BYTES + messages.length * ENVELOPE_PREFIX_BYTES + bytes;
+  return bound;
+}
+
+/** Turns an envelope into a framed StreamRaftMessagesRequest, without copying it. */
+export function frameOf({ body, memory }: EncodedEnvelope, confirm: boolean): Uint8Array {
+  const writer = new BackwardWriter(memory);
+  writer.position -= body.length;
+  writer.close(1, memory.length);
+  writer.small(2, confirm ? 1 : 0);
+  const frame = memory.subarray(writer.position - FRAME_PREFIX_BYTES);
+  writeFramePrefix(frame, frame.length - FRAME_PREFIX_BYTES);
+  return frame;
+}
+
+/** A framed StreamRaftMessagesRequest that has only `confirm`. */
+export const CONFIRMATION_REQUEST: Uint8Array = framed(Uint8Array.of(2 << 3, 1));
 
 /** Encodes a SendRaftMessageRequest into `memory` without copying each message, and returns a view of it. */
 export function encodeEnvelope(parts: readonly EnvelopePart[], memory: Buffer): Uint8Array {

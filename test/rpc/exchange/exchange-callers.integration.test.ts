@@ -4,10 +4,9 @@ import { getEventListeners } from "node:events";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
-import type { ExchangeClientOptions } from "../../../src/rpc/exchange/exchange-client.js";
+import type { CallStreamOptions } from "../../../src/rpc/exchange/call-stream.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
 import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
-import { TransportError } from "../../../src/rpc/transport-errors.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { systemClock } from "../../transport/support/doubles.js";
 import { gate } from "../../transport/support/waiting.js";
@@ -18,7 +17,7 @@ import { get as getOver } from "./exchange-pair.js";
 const UNENCODABLE = { desc: ErrorDetailSchema, value: { leaderId: -1n } };
 
 /** Starts a server that records the requested keys and responds to `late` only after `respondLate`. */
-async function open(options: Partial<ExchangeClientOptions> = {}) {
+async function open(options: Partial<CallStreamOptions> = {}) {
   const asked: string[] = [];
   const late = gate();
   const listener = await listenHttp2({
@@ -83,24 +82,6 @@ test("a call sent just before its deadline still carries a timeout", async () =>
   // The call had to wait for its connection, and its timer has not fired yet.
   const { get } = await open({ clock: { ...systemClock, after: () => () => undefined } });
   expect(await get("deadline", { deadlineMs: 0.1 })).toBe("some");
-});
-
-test("calls fail while credentials are unavailable, and recover afterwards", async () => {
-  let shown: Readonly<Record<string, string>> | undefined = { authorization: "Bearer a" };
-  const streamHeaders = (): Readonly<Record<string, string>> => {
-    if (shown === undefined) throw new Error("the token cannot be read");
-    return shown;
-  };
-  const { session, get } = await open({ streamHeaders, atOnce: true });
-  expect(await get("a", { headers: streamHeaders() })).toBe("a");
-  const headers = streamHeaders();
-  shown = undefined;
-  await expect(get("b", { headers })).rejects.toThrow("the token cannot be read");
-  // The stream ends while no call is in flight. An error thrown then would crash the process.
-  session.reset(new TransportError("killed", "the peer restarted"));
-  for (let turns = 0; turns < 10; turns += 1) await new Promise((resolve) => setImmediate(resolve));
-  shown = { authorization: "Bearer b" };
-  expect(await get("c", { headers: streamHeaders() })).toBe("c");
 });
 
 test("a timeout keeps the stream as long as other calls get responses", async () => {

@@ -4,9 +4,9 @@ import { constants } from "node:http2";
 import { Code } from "@connectrpc/connect";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { describe, expect, test, vi } from "vitest";
-import { CallStream } from "../../../src/rpc/exchange/call-stream.js";
+import { CallStream, type CallStreamOptions } from "../../../src/rpc/exchange/call-stream.js";
 import { ExchangeBySize } from "../../../src/rpc/exchange/exchange-by-size.js";
-import { ExchangeClient, type ExchangeClientOptions } from "../../../src/rpc/exchange/exchange-client.js";
+import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import {
   EXCHANGE_PATH,
   encodeResponse,
@@ -14,7 +14,6 @@ import {
   readRequest,
 } from "../../../src/rpc/exchange/exchange-codec.js";
 import { PendingCall, type UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
-import { SingleCalls } from "../../../src/rpc/exchange/single-calls.js";
 import { DeadlineBeforeSending } from "../../../src/rpc/transport-errors.js";
 import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
@@ -24,7 +23,7 @@ const TYPE = "application/connect+proto";
 /** A valid message, which consists of one field with the value 8 many times. */
 const LARGE = { body: new Uint8Array(MAX_SHARED_BYTES).fill(8) };
 
-function open(options: Partial<ExchangeClientOptions> = {}) {
+function open(options: Partial<CallStreamOptions> = {}) {
   const [peer, clock] = [new HeldPeer(), new ManualClock()];
   const client = new ExchangeClient({ source: peer, clock, maxResponseBytes: 1_000, ...options });
   /** The response text or error of each finished call, by path. */
@@ -69,10 +68,9 @@ const responseTo = (...ids: readonly number[]) =>
 const endOf = (json: string) => Buffer.from([endStreamFlag, 0, 0, 0, json.length, ...Buffer.from(json)]);
 
 describe("outgoing messages", () => {
-  test("contain every field of a call except the stream's headers", async () => {
-    const shared = { authorization: "Bearer a" };
-    const { peer, call, send } = open({ streamHeaders: () => shared });
-    call("a", { headers: shared, body: Buffer.from("ab"), deadlineMs: 2 ** 31 - 1, deferrable: true });
+  test("contain every field of a call", async () => {
+    const { peer, call, send } = open();
+    call("a", { body: Buffer.from("ab"), deadlineMs: 2 ** 31 - 1 });
     await send("b", { headers: { "x-own": "1" } });
     expect(peer.streams.map(({ headers }) => headers)).toEqual([
       {
@@ -80,27 +78,23 @@ describe("outgoing messages", () => {
         ":path": EXCHANGE_PATH,
         "content-type": TYPE,
         "connect-protocol-version": "1",
-        ...shared,
       },
     ]);
     expect(messagesOn(peer.stream)).toMatchObject([
       [
-        { id: 1, headers: undefined, body: Buffer.from("ab"), timeoutMs: 2 ** 31 - 1, deferrable: true },
-        { id: 2, headers: { "x-own": "1" }, timeoutMs: 0, deferrable: false },
+        { id: 1, headers: undefined, body: Buffer.from("ab"), timeoutMs: 2 ** 31 - 1 },
+        { id: 2, headers: { "x-own": "1" }, timeoutMs: 0 },
       ],
     ]);
   });
 
-  test.each([
-    [undefined, ["a", "b c", "d"]],
-    [true, ["a", "b", "c", "d"]],
-  ])("batch the calls of one turn unless atOnce is set: %s", async (atOnce, messages) => {
-    const { call, send, sent } = open({ atOnce });
+  test("batch the calls of one turn", async () => {
+    const { call, send, sent } = open();
     await send("a");
     call("b");
     await send("c");
     await send("d");
-    expect(sent()).toEqual([messages]);
+    expect(sent()).toEqual([["a", "b c", "d"]]);
   });
 
   test("queue in order under backpressure and omit cancelled calls", async () => {
@@ -121,7 +115,7 @@ describe("outgoing messages", () => {
   });
 
   test("round timeouts to whole milliseconds and omit expired calls", async () => {
-    const { peer, clock, outcomes, call, sent } = open({ atOnce: true });
+    const { peer, clock, outcomes, call, sent } = open();
     peer.dial = () => new Promise((resolve) => clock.after(0.4, resolve));
     call("a", { deadlineMs: 100 });
     call("b", { deadlineMs: 0 });
@@ -334,19 +328,6 @@ describe("a peer that rejects the exchange", () => {
     expect(pathsOf(fixture.peer)).toEqual([EXCHANGE_PATH, ...paths]);
   });
 
-  test("gets the next ordered call after a failure, and no cancelled call", async () => {
-    const fixture = open({ inOrder: true });
-    const caller = new AbortController();
-    fixture.call("a");
-    fixture.call("gone", { signal: caller.signal });
-    await fixture.send("b");
-    await refuse(fixture);
-    caller.abort();
-    fixture.peer.stream.close(2);
-    await fixture.clock.settle();
-    expect(pathsOf(fixture.peer)).toEqual([EXCHANGE_PATH, "a", "b"]);
-  });
-
   test("is tried again on a new connection", async () => {
     const fixture = open();
     await fixture.send("a");
@@ -367,14 +348,6 @@ describe("a peer that rejects the exchange", () => {
     await send("c");
     expect(pathsOf(peer)).toEqual([EXCHANGE_PATH, EXCHANGE_PATH]);
   });
-
-  test("is not tried again by another client of the same session", async () => {
-    const source = new HeldPeer();
-    const singleCalls = new SingleCalls({ source, clock: new ManualClock(), maxResponseBytes: 1_000 });
-    singleCalls.exchangeRefused(source.connection, 404);
-    await open({ source, singleCalls }).send("a");
-    expect(pathsOf(source)).toEqual(["a"]);
-  });
 });
 
 test("the streams for small and for large requests are closed together", async () => {
@@ -391,7 +364,7 @@ test("calls before and after an oversized message are distinguished when IDs wra
   const [source, clock] = [new HeldPeer(), new ManualClock()];
   const stream = await source.request("POST", EXCHANGE_PATH, {});
   const events = { onCapacity: () => undefined, onRefused: () => undefined };
-  const callStream = new CallStream(stream, { source, clock, maxResponseBytes: 1_000 }, undefined, events);
+  const callStream = new CallStream(stream, { source, clock, maxResponseBytes: 1_000 }, events);
   const send = (id: number, bytes: number) =>
     new Promise((resolve) => {
       const call = { path: "a", headers: {}, body: new Uint8Array(bytes), deadlineMs: undefined };

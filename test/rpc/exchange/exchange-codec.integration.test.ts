@@ -27,7 +27,6 @@ const call = fc.record({
   headers: fc.dictionary(headerName, text, { maxKeys: 3, noNullPrototype: true }),
   body: fc.oneof({ weight: 9, arbitrary: bytes }, large),
   timeoutMs: id,
-  deferrable: fc.boolean(),
 });
 const response = fc.record({ id, failed: fc.boolean(), body: bytes });
 
@@ -115,7 +114,6 @@ describe("the exchange codec", () => {
       headers,
       body: new Uint8Array(200),
       timeoutMs: most,
-      deferrable: true,
     };
     const cancelled = Array.from({ length: 100 }, () => most);
     for (const calls of [[], [longest], [{ ...longest, headers: {} }]]) {
@@ -133,7 +131,7 @@ describe("the exchange codec", () => {
   it("allocates enough for many parts with maximal numbers", () => {
     const most = 2 ** 32 - 1;
     const part = { id: most, path: "", headers: {}, body: new Uint8Array(200), timeoutMs: most };
-    const parts = Array.from({ length: 100 }, () => ({ ...part, deferrable: true, failed: false }));
+    const parts = Array.from({ length: 100 }, () => ({ ...part, failed: false }));
     expect([...readRequest(unframed(Buffer.concat(encodeRequest(parts, []))))]).toHaveLength(100);
     expect([...readResponse(unframed(encodeResponse(parts)))]).toHaveLength(100);
   });

@@ -59,19 +59,14 @@ function open() {
     onMalformed: (error) => expect(error).toBeUndefined(),
   });
   let lastId = 0;
-  const ask = (
-    method: typeof get | typeof set,
-    count: number,
-    deferrable = false,
-    value = NOTHING,
-  ): number => {
+  const ask = (method: typeof get | typeof set, count: number, value = NOTHING): number => {
     const body =
       method === get
         ? toBinary(GetRequestSchema, create(GetRequestSchema, { key: "k" }))
         : toBinary(SetRequestSchema, create(SetRequestSchema, { key: "k", value }));
     const calls = Array.from({ length: count }, () => {
       lastId += 1;
-      return { id: lastId, path: createMethodUrl("/", method), headers: {}, body, timeoutMs: 0, deferrable };
+      return { id: lastId, path: createMethodUrl("/", method), headers: {}, body, timeoutMs: 0 };
     });
     exchange.take(Buffer.concat(encodeRequest(calls, [])).subarray(FRAME_PREFIX_BYTES));
     return lastId;
@@ -208,7 +203,7 @@ test("the limit grows only while requests use little memory", async () => {
   ask(set, SLOTS);
   const value = Buffer.alloc(900_000);
   // One message per call, as they arrive from the socket.
-  for (let count = 0; count < 200; count += 1) ask(set, 1, false, value);
+  for (let count = 0; count < 200; count += 1) ask(set, 1, value);
   const last = ask(get, 1);
   for (let times = 0; times < 10; times += 1) await pass(100);
   expect(started).toEqual({ reads: 0, writes: SLOTS + Math.ceil((128 * 1024 ** 2) / 900_000) });
@@ -224,7 +219,7 @@ test.each(["responded", "cancelled"])(
     const value = Buffer.alloc(900_000);
     hangDisk();
     for (let count = 0; count < 200; count += 1) {
-      const id = ask(set, 1, false, value);
+      const id = ask(set, 1, value);
       if (ending === "cancelled") cancel(id);
     }
     freeDisk();
@@ -248,11 +243,4 @@ test("queued calls do not start after the client disconnects", async () => {
   freeDisk();
   await pass(1_000);
   expect([started.writes, vi.getTimerCount()]).toEqual([SLOTS, 0]);
-});
-
-test("deferred responses do not count against the concurrency limit", async () => {
-  const { responded, ask, pass } = open();
-  ask(get, 3 * SLOTS, true);
-  await pass(0);
-  expect(responded.size).toBeGreaterThanOrEqual(2 * SLOTS);
 });

@@ -124,39 +124,6 @@ test("responses of one turn are batched up to the message size limit", async () 
   expect(messages()).toEqual([[1, 2], [3, 4], [5]]);
 });
 
-test("a deferrable response waits at most 50 ms, and an error is sent at once", async () => {
-  const { send, messages } = open();
-  const deferrable = true;
-  await send([callOf(1, "", { deferrable })]);
-  vi.advanceTimersByTime(49);
-  await send([callOf(2, "", { deferrable })]);
-  expect(messages()).toEqual([]);
-  vi.advanceTimersByTime(1);
-  await send([callOf(3, "", { deferrable })]);
-  await send([callOf(4, "fails", { deferrable })]);
-  expect([messages(), vi.getTimerCount()]).toEqual([
-    [
-      [1, 2],
-      [3, 4],
-    ],
-    0,
-  ]);
-});
-
-test.each([
-  ["has ended its request", [[1], { end: undefined }]],
-  ["leaves", []],
-])("a deferred response leaves no timer behind when its client %s", async (does, expected) => {
-  const { stream, send, messages } = open();
-  await send([callOf(1, "", { deferrable: true })]);
-  if (does === "leaves") stream.close();
-  else {
-    stream.requestEnded();
-    vi.advanceTimersByTime(50);
-  }
-  expect([messages(), vi.getTimerCount()]).toEqual([expected, 0]);
-});
-
 test("a response that is ready when the request ends is sent before the stream ends", async () => {
   const { stream, messages } = open();
   stream.take(Buffer.concat(encodeRequest([callOf(1, "")], [])));

@@ -2,7 +2,6 @@
 
 import { getEventListeners, once } from "node:events";
 import { Code, ConnectError } from "@connectrpc/connect";
-import fc from "fast-check";
 import { describe, expect, it, test } from "vitest";
 import { ErrorDetailSchema } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/node/ports.js";
@@ -11,10 +10,8 @@ import { ExchangeBySize } from "../../../src/rpc/exchange/exchange-by-size.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { MAX_SHARED_BYTES } from "../../../src/rpc/exchange/exchange-codec.js";
 import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
-import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 import { classifyFailure } from "../../../src/rpc/transport-errors.js";
 import { failureOf } from "../../support/failure.js";
-import { propertyRuns } from "../../support/property.js";
 import { systemClock } from "../../transport/support/doubles.js";
 import { gate } from "../../transport/support/waiting.js";
 import { exchangeOn } from "../support/loopback.js";
@@ -104,67 +101,6 @@ describe("a shared stream", () => {
     expect(await call).toBe("in time");
     await closed;
     expect(["refused", "closing"]).toContain(classifyFailure(await failureOf(get(exchange, "b"))));
-  });
-});
-
-describe("stream headers", () => {
-  it("apply to all calls on the stream, and changing them opens a new stream", async () => {
-    const seen = new Set<Headers>();
-    const { session } = await pair((key, { requestHeader }) => {
-      seen.add(requestHeader);
-      return `${key}${requestHeader.get("x-own")}${requestHeader.get("x-same")}`;
-    });
-    let streamHeaders = { "x-own": "1", "x-same": "s" };
-    const exchange = exchangeOn(session, { streamHeaders: () => streamHeaders, atOnce: true });
-    expect(await get(exchange, "a", { headers: streamHeaders })).toBe("a1s");
-    expect(await get(exchange, "b", { headers: streamHeaders })).toBe("b1s");
-    streamHeaders = { ...streamHeaders, "x-own": "2" };
-    expect(await get(exchange, "c", { headers: streamHeaders })).toBe("c2s");
-    expect(await get(exchange, "d", { headers: streamHeaders })).toBe("d2s");
-    // One `Headers` object is shared by all calls on a stream.
-    expect(seen.size).toBe(2);
-  });
-
-  it("match each call even if they change while a stream is opening", async () => {
-    const { session } = await pair((_, { requestHeader }) => `${requestHeader.get("x-own")}`);
-    const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
-    const step = fc.constantFrom("call", "call", "renew", "wait", "end");
-    const property = fc.asyncProperty(fc.array(step, { maxLength: 30, size: "max" }), async (steps) => {
-      let streamHeaders = { "x-own": "0" };
-      const source: StreamSource = {
-        // This simulates the delay of dialling.
-        request: async (...request) => {
-          for (let turns = 0; turns < 3; turns += 1) await turn();
-          return session.request(...request);
-        },
-        notifyResponseByteRead: (stream) => session.notifyResponseByteRead(stream),
-        isCurrent: (stream) => session.isCurrent(stream),
-        get connection() {
-          return session.connection;
-        },
-      };
-      const exchange = new ExchangeClient({
-        source,
-        clock: systemClock,
-        maxResponseBytes: 1_000,
-        streamHeaders: () => streamHeaders,
-        atOnce: true,
-      });
-      const seen: Promise<string>[] = [];
-      const expected: string[] = [];
-      for (const does of steps) {
-        if (does === "renew") streamHeaders = { "x-own": `${Number(streamHeaders["x-own"]) + 1}` };
-        else if (does === "wait") await turn();
-        else if (does === "end") exchange.close();
-        else {
-          seen.push(get(exchange, "a", { headers: streamHeaders }));
-          expected.push(streamHeaders["x-own"]);
-        }
-      }
-      expect(await Promise.all(seen)).toEqual(expected);
-      exchange.close();
-    });
-    await fc.assert(property, { ...propertyRuns(15), endOnFailure: true });
   });
 });
 

@@ -62,7 +62,7 @@ interface Peer {
   disconnect(): Promise<void>;
 }
 
-async function peer(responders: Partial<Peer["responders"]>, inOrder = false): Promise<Peer> {
+async function peer(responders: Partial<Peer["responders"]>): Promise<Peer> {
   const asked: string[] = [];
   const timeouts: unknown[] = [];
   const served = { exchange: status(404), grpc: status(415), connect: status(415), ...responders };
@@ -109,7 +109,7 @@ async function peer(responders: Partial<Peer["responders"]>, inOrder = false): P
       return session.connection;
     },
   };
-  const client = new ExchangeClient({ source, clock, maxResponseBytes: 1_000, inOrder });
+  const client = new ExchangeClient({ source, clock, maxResponseBytes: 1_000 });
   onTestFinished(async () => {
     client.close();
     await session.close();
@@ -232,24 +232,6 @@ test("an oversized response is not read to the end", async () => {
   await expect.poll(() => streams.map(({ closed }) => closed), { interval: 1 }).toEqual([true]);
 });
 
-test("ordered calls are sent one at a time", async () => {
-  const seen: string[] = [];
-  let inFlight = 0;
-  const grpc: Responder = (stream, body) => {
-    inFlight += 1;
-    expect(inFlight).toBe(1);
-    seen.push(body.subarray(7).toString());
-    setImmediate(() => {
-      inFlight -= 1;
-      byGrpc(stream, body);
-    });
-  };
-  const { call } = await peer({ grpc }, true);
-  const texts = Array.from({ length: 20 }, (_, nth) => String(nth));
-  expect(await Promise.all(texts.map((text) => call(text)))).toEqual(texts);
-  expect(seen).toEqual(texts);
-});
-
 test.each([
   ["gRPC", "grpc", byGrpc, 404],
   ["Connect", "connect", byConnect, 415],
@@ -334,16 +316,16 @@ describe("a rejected exchange", () => {
 
   /** Returns the number of seconds until an exchange is tried again. */
   function pauseAfter({ peer, clock, calls }: ReturnType<typeof open>, status: number): number {
-    calls.exchangeRefused(peer.connection, status);
+    calls.streamRefused(peer.connection, status);
     let seconds = 0;
-    for (; calls.skipsExchange && seconds < 1_000; seconds += 1) clock.jump(1_000);
+    for (; calls.skipsStream && seconds < 1_000; seconds += 1) clock.jump(1_000);
     return seconds;
   }
 
   test("leaves its calls in doubt only for transient statuses", () => {
     const { peer, calls } = open();
     const statuses = [200, 400, 404, 408, 415, 429, 499, 500, 501, 502, 503, 504, 505, 506];
-    const inDoubt = statuses.filter((status) => !calls.exchangeRefused(peer.connection, status));
+    const inDoubt = statuses.filter((status) => !calls.streamRefused(peer.connection, status));
     expect(inDoubt).toEqual([408, 500, 502, 503, 504, 506]);
   });
 

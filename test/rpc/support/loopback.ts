@@ -1,7 +1,8 @@
 // Options for a listener on the loopback, and the client side of a connection to it.
 
 import { onTestFinished } from "vitest";
-import { ExchangeClient, type ExchangeClientOptions } from "../../../src/rpc/exchange/exchange-client.js";
+import type { CallStreamOptions } from "../../../src/rpc/exchange/call-stream.js";
+import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { transportLimits } from "../../../src/transport/limits.js";
 import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
@@ -20,10 +21,7 @@ export function sessionTo(authority: string): Http2Session {
 }
 
 /** Creates an exchange that is closed when the test ends. */
-export function exchangeOn(
-  source: Http2Session,
-  options: Partial<ExchangeClientOptions> = {},
-): ExchangeClient {
+export function exchangeOn(source: Http2Session, options: Partial<CallStreamOptions> = {}): ExchangeClient {
   const exchange = new ExchangeClient({ source, clock: systemClock, maxResponseBytes: 1_000, ...options });
   onTestFinished(() => exchange.close());
   return exchange;

@@ -7,7 +7,6 @@ import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../src/gen/service_pb.js";
 import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "../../../src/node/ports.js";
-import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { TransportError } from "../../../src/rpc/transport-errors.js";
 import type { Process } from "../../../src/testing/time/scheduler.js";
 import { transportLimits } from "../../../src/transport/limits.js";
@@ -37,31 +36,15 @@ export interface Station {
   readonly onUse: () => void;
 }
 
-interface Exchange {
-  call(clock: Clock, body: Uint8Array, deadlineMs: number): Promise<Uint8Array>;
-}
-
-const exchanges = new Map<string, Exchange>();
-
-export function exchangeOf(headers: object): Exchange {
-  const name: unknown = Reflect.get(headers, "exchange");
-  const exchange = typeof name === "string" ? exchanges.get(name) : undefined;
-  if (exchange === undefined) throw new Error("no simulated network carries this call");
-  return exchange;
-}
-
 export class Wiring {
   readonly #stations = new Map<NodeId, Station>();
   readonly #crashes: CrashEvidence;
-  #connections = 0;
 
   constructor(
     private readonly network: Network,
     /** Whether messages go through the production peer sender. */
     private readonly inEnvelopes: boolean,
-    private readonly group: number | undefined,
   ) {
-    exchanges.clear();
     this.#crashes = new CrashEvidence(network);
   }
 
@@ -95,7 +78,8 @@ export class Wiring {
       let sender = senders.get(to);
       sender ??= this.#senderFor(station, to);
       senders.set(to, sender);
-      sender.send(group, plain);
+      for (const message of plain) sender.push(group, message);
+      sender.flush();
     };
     return {
       isDown: (peer) => detector.isDown(peer),
@@ -126,36 +110,31 @@ export class Wiring {
   }
 
   #senderFor(station: Station, to: NodeId): PeerSender {
-    const { clock, logger, inbox } = station;
-    this.#connections += 1;
-    const exchange = `${this.group} ${inbox.id}>${to} ${this.#connections}`;
-    exchanges.set(exchange, {
-      call: (callClock, body, deadlineMs) => this.#call(station, to, body, callClock, deadlineMs),
-    });
+    const { clock, logger } = station;
     const address = `node-${to}:7000`;
     return new PeerSender({
       to,
-      session: new Http2Session({
-        authority: `http://${address}`,
-        clock,
-        random: () => 0.5,
-        limits: LIMITS,
+      // Each envelope travels alone, which allows more orders and losses than a stream does.
+      createChannel: () => ({
+        isStreaming: true,
+        send: ({ body, settle }) =>
+          void this.#call(station, to, body).then(
+            () => settle({ isDelivered: true, rejected: [] }),
+            (error: unknown) => settle({ isDelivered: false, error }),
+          ),
+        confirm: () => {},
+        close: () => {},
       }),
-      headers: () => ({ exchange }),
       limits: LIMITS,
       clock,
       failures: new FailureLog({ peer: to, address, logger, clock, logIntervalMs: LIMITS.logIntervalMs }),
     });
   }
 
-  #call(
-    from: Station,
-    toId: NodeId,
-    body: Uint8Array,
-    clock: Clock,
-    deadlineMs: number,
-  ): Promise<Uint8Array> {
+  async #call(from: Station, toId: NodeId, body: Uint8Array): Promise<void> {
     from.onUse();
+    const { clock } = from;
+    const deadlineMs = LIMITS.envelopeDeadlineMs;
     const fromId = from.inbox.id;
     const identityHeader = from.identityHeader();
     return new Promise((resolve, reject) => {
@@ -184,7 +163,7 @@ export class Wiring {
             this.network.carry(
               toId,
               fromId,
-              () => end(() => (failure === undefined ? resolve(new Uint8Array(0)) : reject(failure))),
+              () => end(() => (failure === undefined ? resolve() : reject(failure))),
               lost,
             );
           });

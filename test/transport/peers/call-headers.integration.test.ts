@@ -18,16 +18,20 @@ test("every call carries the current authorization and identity", () => {
   fc.assert(
     fc.property(fc.array(shown, { minLength: 1, maxLength: 10 }), fc.boolean(), (steps, hasStores) => {
       let now = steps[0];
-      const { now: headers } = new CallHeaders({
-        ...identity,
-        authorization: () => now?.authorization,
-        ...(hasStores && { identityHeader: () => now?.stores ?? "" }),
-      });
+      const { now: headers } = new CallHeaders(
+        {
+          ...identity,
+          authorization: () => now?.authorization,
+          ...(hasStores && { identityHeader: () => now?.stores ?? "" }),
+        },
+        2n,
+      );
       let last: Readonly<Record<string, string>> = {};
       for (const step of steps) {
         now = step;
         const expected = {
           ...identityHeaders(identity),
+          "raft-to": "2",
           ...(hasStores && { [IDENTITY_HEADER]: step.stores }),
           ...(step.authorization !== undefined && { authorization: step.authorization }),
         };
@@ -86,7 +90,7 @@ test("every request carries the current headers, including snapshots", async () 
     await one.inbox.until(({ snapshotReports }) => snapshotReports.length === nth + 1);
     expect([...shown].sort()).toEqual([
       `InstallSnapshot: Bearer ${next}`,
-      `SendRaftMessage: Bearer ${next}`,
+      `StreamRaftMessages: Bearer ${next}`,
       `folder ${next}`,
     ]);
   }

@@ -25,7 +25,7 @@ function fill(queues: GroupQueues, group: SendingGroup, bytes: number, limit = 1
 }
 
 function take(queues: GroupQueues, maxBytes = 256 * KiB): Record<string, number[]> {
-  const { batches } = queues.take(1_000, maxBytes);
+  const batches = queues.take(1_000, maxBytes);
   return Object.fromEntries(
     batches.map(({ group, messages }) => [`${group.id}`, messages.map(({ index }) => Number(index))]),
   );
@@ -131,7 +131,7 @@ describe("group queues under random operations", () => {
       const queues = new GroupQueues(limit);
       const plain = new PlainQueues(limit);
       const takeBoth = (maxMessages: number, maxBytes: number): number => {
-        const { batches, bytes } = queues.take(maxMessages, maxBytes);
+        const batches = queues.take(maxMessages, maxBytes);
         const expected = [...plain.take(maxMessages, maxBytes)];
         expect(batches.map((batch) => describeBatch(batch.group, batch.messages, batch.bytes)).join()).toBe(
           expected
@@ -144,7 +144,6 @@ describe("group queues under random operations", () => {
             )
             .join(),
         );
-        expect(bytes).toBe(sum(expected.flatMap(([, queued]) => queued)));
         return batches.length;
       };
       for (const [nth, action] of steps.entries()) {

@@ -8,7 +8,7 @@ import { SendRaftMessageRequestSchema } from "../../../src/gen/service_pb.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { RecordingInbox } from "../../../src/testing/recording-inbox.js";
 import { createConnectTransport } from "../../../src/transport/connect-transport.js";
-import { SEND_RAFT_MESSAGE_PATH } from "../../../src/transport/peers/envelope-calls.js";
+import { SEND_RAFT_MESSAGE_PATH } from "../../../src/transport/peers/envelope-channel.js";
 import { createAuthority, type Identity } from "../support/certificates.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage, systemClock } from "../support/doubles.js";
 import { startTestNode } from "../support/pair.js";

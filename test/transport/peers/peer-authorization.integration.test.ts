@@ -1,8 +1,9 @@
-// Every call of every peer RPC is authorized separately, even when many calls share a stream. Nothing is learned from a rejected
+// The sender of every call and envelope is verified, even when many share a stream. Nothing is learned from a rejected
 // caller.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { type Client, Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
+import { createAsyncIterable } from "@connectrpc/connect/protocol";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest";
 import { ConfChangeV2Schema } from "../../../src/gen/eraftpb_pb.js";
@@ -10,6 +11,7 @@ import { PlacementCenterService, WriteResponseSchema } from "../../../src/gen/se
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
+import { connectErrorOf } from "../../../src/rpc/wire/call-error.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { encodeMessages } from "../../../src/transport/wire/envelope.js";
 import { heartbeat, snapshotMessage, systemClock } from "../support/doubles.js";
@@ -22,6 +24,12 @@ type Headers = Readonly<Record<string, string>>;
 const RPCS: Readonly<Record<Rpc, (client: Client<Service>, headers: Headers) => Promise<unknown>>> = {
   sendRaftMessage: (client, headers) =>
     client.sendRaftMessage({ message: encodeMessages([heartbeat(1n, 2n)]) }, { headers }),
+  streamRaftMessages: async (client, headers) => {
+    const envelope = { message: encodeMessages([heartbeat(1n, 2n)]) };
+    const requests = createAsyncIterable([{ envelope, confirm: true }]);
+    for await (const { error } of client.streamRaftMessages(requests, { headers }))
+      if (error) throw connectErrorOf(error);
+  },
   sendRaftCommand: (client, headers) => client.sendRaftCommand({}, { headers }),
   sendRaftConfChange: (client, headers) =>
     client.sendRaftConfChange(
@@ -62,6 +70,11 @@ const CALLERS = {
   },
   "a node without an id": {
     headers: { "raft-cluster-id": "test-cluster" },
+    refusal: Code.InvalidArgument,
+    isOfCluster: true,
+  },
+  "a node that expects another receiver": {
+    headers: { ...FROM_ONE, "raft-to": "3" },
     refusal: Code.InvalidArgument,
     isOfCluster: true,
   },
@@ -124,7 +137,7 @@ afterAll(async () => {
   await node.close();
 });
 
-/** Returns two clients: one with a stream per call, and one that shares a stream opened with the caller's headers. */
+/** Returns two clients: one with a stream per call, and one whose unary calls share a stream. */
 function clientsOf(
   headers: Headers,
   { session, alone }: Channels = channels,
@@ -133,7 +146,6 @@ function clientsOf(
     source: session,
     clock: systemClock,
     maxResponseBytes: 10_000,
-    streamHeaders: () => headers,
   });
   onTestFinished(() => exchange.close());
   const shared: Transport = {

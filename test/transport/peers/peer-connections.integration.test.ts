@@ -1,4 +1,4 @@
-// Tests the connections to a peer: probes are kept to a minimum, and traffic goes to the peer's current address.
+// Tests the connections to a peer: probes are regular, and traffic goes to the peer's current address.
 
 import { once } from "node:events";
 import { createServer, type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
@@ -8,7 +8,6 @@ import { expect, onTestFinished, test } from "vitest";
 import type { NodeId } from "../../../src/core/types.js";
 import { MessageSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../src/gen/service_pb.js";
-import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
 import { startTestHost, type TestHost, type TestHostOptions } from "../support/hosts.js";
@@ -25,7 +24,7 @@ test("an idle peer is probed four times per election timeout", async () => {
   const two = await start(2n);
   const one = await start(1n, { sending: { clock, electionTimeoutMs: 1_000 } });
   two.group(7n);
-  const { transport } = one.group(7n, new Map([[2n, two.address]]));
+  one.group(7n, new Map([[2n, two.address]]));
   const calls = () => two.transport.metrics().received[0]?.sendRaftMessage.calls ?? 0;
   const until = async (count: number): Promise<void> => {
     const hasReply = () => one.transport.metrics().peers[0]?.sendRaftMessage.inFlight === 0;
@@ -33,18 +32,11 @@ test("an idle peer is probed four times per election timeout", async () => {
   };
   one.transport.liveness.watch(() => undefined);
   await until(1);
-  for (let notifications = 1; notifications <= 4; notifications += 1) {
-    transport.send([heartbeat(1n, 2n)]);
-    await until(1 + notifications);
-    await clock.advance(250);
-  }
-  // No probe was sent meanwhile.
-  expect(calls()).toBe(5);
   for (let asked = 1; asked <= 4; asked += 1) {
     await clock.advance(250);
-    await until(5 + asked);
+    await until(1 + asked);
   }
-  expect([calls(), two.transport.metrics().received[0]?.sendRaftMessage.messages]).toEqual([9, 4]);
+  expect(calls()).toBe(5);
 });
 
 test("a moved peer is reached while a closing group still waits at its old address", async () => {
@@ -92,7 +84,7 @@ test("a closed group gets no reports about its last messages", async () => {
   expect([notifications, from.inbox.unreachable, from.inbox.snapshotReports]).toEqual([[], [], []]);
 });
 
-test("without exchanges, a group's appends are sent one at a time, whatever their size", async () => {
+test("without streams, a group's appends are sent one at a time, whatever their size", async () => {
   const server = createServer();
   const sessions: ServerHttp2Session[] = [];
   server.on("session", (session) => sessions.push(session.on("error", () => undefined)));
@@ -100,7 +92,7 @@ test("without exchanges, a group's appends are sent one at a time, whatever thei
   let inFlight = 0;
   let mostAtOnce = 0;
   const take = async (stream: ServerHttp2Stream, path: string | undefined) => {
-    if (path === EXCHANGE_PATH) {
+    if (path?.endsWith("/StreamRaftMessages") === true) {
       stream.respond({ ":status": 404 }, { endStream: true });
       return;
     }

@@ -87,7 +87,7 @@ function setUp() {
     ]);
     const header = { case: "header", value: { message, groupId: group, probe: first === "probe" } } as const;
     if (first !== "silence") parts.enqueue(create(InstallSnapshotRequestSchema, { part: header }));
-    const sender = { id: 1n, incarnation: "", address: "" };
+    const sender = { id: 1n, incarnation: "", address: "", identityHeader: "" };
     const outcome = incoming.receive(stream, sender, canceller.signal, counted).then(
       () => undefined,
       (error: unknown) => ConnectError.from(error).code,

@@ -37,6 +37,7 @@ export interface TestNode {
 
 export interface TestNodeOptions {
   readonly id: NodeId;
+  readonly host?: string;
   readonly port?: number;
   readonly clusterId?: string;
   readonly incarnation?: string;
@@ -75,7 +76,7 @@ export async function startTestNode(options: TestNodeOptions): Promise<TestNode>
     received,
   };
   const listener = await listenHttp2({
-    host: "127.0.0.1",
+    host: options.host ?? "127.0.0.1",
     port: options.port ?? 0,
     routes: raftRoutes({
       ...common,

@@ -118,11 +118,11 @@ describe("encoding", () => {
         const parts = [
           { group: { id: 0n }, messages: own },
           ...others.map(({ id, messages }) => ({ group: { id }, messages })),
-        ];
-        const bound = parts
-          .flatMap(({ messages }) => messages)
-          .reduce((sum, message) => sum + messageBytesBound(message), 0);
-        const memory = Buffer.alloc(envelopeBytesBound(parts, bound));
+        ].map((each) => ({
+          ...each,
+          bytes: each.messages.reduce((sum, message) => sum + messageBytesBound(message), 0),
+        }));
+        const memory = Buffer.alloc(envelopeBytesBound(parts));
         const envelope = toBinary(SendRaftMessageRequestSchema, request);
         expect(Buffer.from(encodeEnvelope(parts, memory)).toString("hex")).toBe(
           Buffer.from(envelope).toString("hex"),
@@ -133,7 +133,7 @@ describe("encoding", () => {
   });
 
   it("writes the groups before and after group 0", () => {
-    const parts = [7n, 0n, 8n].map((id) => ({ group: { id }, messages: [heartbeat(1n, 2n)] }));
+    const parts = [7n, 0n, 8n].map((id) => ({ group: { id }, messages: [heartbeat(1n, 2n)], bytes: 0 }));
     const request = fromBinary(SendRaftMessageRequestSchema, encodeEnvelope(parts, Buffer.alloc(1_000)));
     expect([request.message.length, request.groups.map(({ groupId }) => groupId)]).toEqual([1, [7n, 8n]]);
   });

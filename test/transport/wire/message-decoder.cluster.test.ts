@@ -133,6 +133,9 @@ it("a process that forbids code generation reads frozen copies and writes the sa
     input: outputFiles[0]?.text,
   });
   expect(
-    Buffer.compare(written, encodeEnvelope([{ group: { id: 7n }, messages: [sent] }], Buffer.alloc(20_000))),
+    Buffer.compare(
+      written,
+      encodeEnvelope([{ group: { id: 7n }, messages: [sent], bytes: 0 }], Buffer.alloc(20_000)),
+    ),
   ).toBe(0);
 });

@@ -62,8 +62,9 @@ describe("encoding", () => {
     const parts = MANY.map((id) => ({
       group: { id },
       messages: new Array<Message>(count).fill(heartbeat(1n, 2n)),
+      bytes: count * 128,
     }));
-    expect(envelopeBytesBound(parts, MANY.length * count * 128)).toBeGreaterThanOrEqual(length);
+    expect(envelopeBytesBound(parts)).toBeGreaterThanOrEqual(length);
   });
 
   it("encodes varints of every length and UTF-8 text like protobuf-es", () => {

@@ -1,0 +1,147 @@
+// Tests the streams between two nodes on real sockets: what ends them, what they cost, and where names lead them.
+
+import { createHook } from "node:async_hooks";
+import dns from "node:dns";
+import { Code, ConnectError } from "@connectrpc/connect";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
+import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
+import { PlacementCenterService } from "../../src/gen/service_pb.js";
+import type { CallGuard } from "../../src/rpc/calls/call-guard.js";
+import { append, heartbeat } from "./support/doubles.js";
+import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "./support/pair.js";
+
+async function start(options: TestNodeOptions): Promise<TestNode> {
+  const node = await startTestNode({ limits: { backoffMinMs: 5, backoffMaxMs: 10 }, ...options });
+  onTestFinished(() => node.close());
+  return node;
+}
+
+/** Sends heartbeats until the condition holds. */
+async function beatUntil(from: TestNode, holds: () => boolean): Promise<void> {
+  const beat = (): boolean => {
+    from.transport.send([heartbeat(1n, 2n)]);
+    return holds();
+  };
+  await expect.poll(beat, { interval: 2, timeout: 20_000 }).toBe(true);
+}
+
+async function pair(guard?: CallGuard): Promise<[TestNode, TestNode]> {
+  const [one, two] = [await start({ id: 1n }), await start({ id: 2n, ...(guard && { guard }) })];
+  introduce(one, two);
+  await beatUntil(one, () => (one.transport.metrics().peers[0]?.sendRaftMessage.messages ?? 0) > 0);
+  return [one, two];
+}
+
+const REVOKED = new ConnectError("the token is revoked", Code.Unauthenticated);
+const isRevokedAt = (node: TestNode) => () =>
+  node.transport.metrics().peers[0]?.lastError?.includes("revoked") === true;
+
+it("neither end creates a promise for an envelope", async () => {
+  const [one, two] = await pair();
+  const ENVELOPES = 200;
+  let promises = 0;
+  const hook = createHook({ init: (_, type) => void (type === "PROMISE" && promises++) });
+  await new Promise<void>((resolve) => {
+    let sent = 0;
+    const sendNext = (): void => (++sent > ENVELOPES ? resolve() : one.transport.send([heartbeat(1n, 2n)]));
+    two.inbox.step = () => void setImmediate(sendNext);
+    hook.enable();
+    sendNext();
+  });
+  hook.disable();
+  // The test runner has some of its own.
+  expect(promises).toBeLessThan(ENVELOPES / 4);
+});
+
+describe("an open stream", () => {
+  it("accepts nothing after its permission is withdrawn", async () => {
+    const listeners = new Set<(error: ConnectError) => void>();
+    let isRevoked = false;
+    const [one, two] = await pair(() => {
+      if (isRevoked) throw REVOKED;
+      return {
+        onWithdrawn: (listener) => {
+          listeners.add(listener);
+          return () => listeners.delete(listener);
+        },
+      };
+    });
+    isRevoked = true;
+    for (const listener of listeners) listener(REVOKED);
+    const accepted = two.inbox.stepped.length;
+    await beatUntil(one, isRevokedAt(one));
+    expect({ accepted: two.inbox.stepped.length, listeners: listeners.size }).toEqual({
+      accepted,
+      listeners: 0,
+    });
+  });
+
+  it("ends when a guard that cannot withdraw permissions refuses the sender", async () => {
+    let isRevoked = false;
+    const [one] = await pair(() => {
+      if (isRevoked) throw REVOKED;
+      return undefined;
+    });
+    isRevoked = true;
+    await beatUntil(one, isRevokedAt(one));
+  });
+
+  it("is not needed by a peer whose guard knows only the unary method", async () => {
+    const [one] = await pair(({ method }) => {
+      if (method.name !== "SendRaftMessage") throw new ConnectError("no", Code.PermissionDenied);
+      return undefined;
+    });
+    expect(one.transport.metrics().peers[0]?.failures).toEqual({});
+  });
+});
+
+// macOS has only one loopback address by default.
+describe.skipIf(process.platform === "darwin")("a name that leads to the wrong party", () => {
+  /** Starts node 2 and a stranger on one port of two loopback addresses. The name leads to the stranger at first. */
+  async function setUp(name: string, stranger: TestNodeOptions) {
+    const two = await start({ id: 2n });
+    const { port } = two.listener.address;
+    await start({ ...stranger, host: "127.0.0.2", port });
+    const answer = { address: "127.0.0.2", family: 4 };
+    const lookup = vi.spyOn(dns, "lookup").mockImplementation((...parameters: unknown[]) => {
+      process.nextTick(parameters.at(-1) as () => void, null, [{ ...answer }]);
+    });
+    onTestFinished(() => lookup.mockRestore());
+    return {
+      two,
+      address: `${name}:${port}`,
+      correct: () => Object.assign(answer, { address: "127.0.0.1" }),
+    };
+  }
+
+  it.each([
+    { party: "node", stranger: { id: 3n } },
+    { party: "cluster", stranger: { id: 2n, clusterId: "other" } },
+  ])("is looked up again by a peer that has reached another $party", async ({ party, stranger }) => {
+    const one = await start({ id: 1n });
+    const { two, address, correct } = await setUp(`${party}.test`, stranger);
+    one.transport.setMembers(new Map([[2n, address]]));
+    one.transport.send([append(1n, 2n, 1n)]);
+    await one.inbox.until(({ unreachable }) => unreachable.length > 0);
+    correct();
+    await beatUntil(one, () => two.inbox.stepped.length > 0);
+  });
+
+  it("is looked up again by a caller that gets errors", async () => {
+    const { address, correct } = await setUp("calls.test", { id: 2n, clusterId: "other" });
+    const dialer = new ConnectDialer();
+    onTestFinished(() => dialer.close());
+    const headers = { "raft-cluster-id": "test-cluster", "raft-from": "1" };
+    const call = () =>
+      dialer
+        .dial(address)
+        .unary(PlacementCenterService.method.sendRaftMessage, undefined, undefined, headers, {})
+        .then(
+          () => "accepted",
+          (error: unknown) => Code[ConnectError.from(error).code],
+        );
+    expect(await call()).toBe("PermissionDenied");
+    correct();
+    await expect.poll(call, { interval: 20, timeout: 20_000 }).toBe("accepted");
+  });
+});
