@@ -10,7 +10,7 @@ const keysOfRun = new WeakMap<Headers, CallKeys>();
 
 /**
  * Returns the options for the commands that run on behalf of a Connect call: the call's deadline, its cancellation, and its
- * `idempotency-key` header. The first command gets that key, and each further one a key derived from it and its position.
+ * `idempotency-key` header. The first command gets that key, and each further one a key derived from it.
  */
 export function commandOptions(
   context: Pick<HandlerContext, "signal" | "timeoutMs" | "requestHeader">,

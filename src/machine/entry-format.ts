@@ -9,13 +9,21 @@ const ENABLE_VERSION = 0xc2;
 /** Earlier versions ignore this entry. A zero byte follows, which tells it from text in UTF-8. */
 const SETUP_OF_FORMAT_1 = 0xc3;
 const COMMAND_WITH_FINGERPRINT = 0xc4;
+/** A version of 2 bytes follows, and then a command. */
+const PARSED_BY = 0xc5;
+const PARSED_BY_BYTES = 3;
 
 /**
  * The format in which values are stored exactly, commands have a budget, and nothing in the state depends on the runtime. Commands
  * that precede its setup entry are applied as earlier versions applied them.
  */
 export const EXACT_FORMAT = 2;
-export const NEWEST_FORMAT = EXACT_FORMAT;
+/**
+ * The format in which a command names the definition whose schema has parsed its input, idempotency keys do not age when the time
+ * jumps, and a failure that depends on the runtime is not an outcome.
+ */
+export const FORMAT_3 = 3;
+export const NEWEST_FORMAT = FORMAT_3;
 
 /** A setup entry that enables a format is a command without a session, so that earlier versions stop at it instead of diverging. */
 const SETUP_ID: WriteId = { session: "\0".repeat(16), sequence: 0n, finishedBelow: 0n, knownRevision: 0n };
@@ -43,8 +51,10 @@ export interface CommandEntry {
   readonly idempotencyKey: string;
   readonly name: string;
   readonly payload: Buffer;
-  /** The hash of the decoded input, which the calling node adds to a command with an idempotency key. */
+  /** The hash of the caller's input, which the calling node adds to a command with an idempotency key. */
   readonly fingerprint: string | undefined;
+  /** The `Machine.since` of the definition whose schema has produced the payload. Undefined before format 3. */
+  readonly parsedBy: number | undefined;
 }
 
 export interface SetupEntry {
@@ -76,12 +86,16 @@ export function encodeCommand(
   name: string,
   payload: Payload,
   fingerprint?: string,
+  parsedBy?: number,
 ): Uint8Array {
   const keyLength = idempotencyKey === "" ? 0 : Buffer.byteLength(idempotencyKey);
   const nameLength = Buffer.byteLength(name);
   const nameEnd = HEADER_BYTES + keyLength + nameLength;
   const payloadAt = nameEnd + (fingerprint === undefined ? 0 : FINGERPRINT_BYTES);
-  const bytes = Buffer.allocUnsafe(payloadAt + Buffer.byteLength(payload));
+  const start = parsedBy === undefined ? 0 : PARSED_BY_BYTES;
+  const entry = Buffer.allocUnsafe(start + payloadAt + Buffer.byteLength(payload));
+  if (parsedBy !== undefined) entry.writeUInt16BE(parsedBy, entry.writeUInt8(PARSED_BY));
+  const bytes = entry.subarray(start);
   const view = new DataView(bytes.buffer, bytes.byteOffset, HEADER_BYTES);
   bytes[0] = fingerprint === undefined ? COMMAND : COMMAND_WITH_FINGERPRINT;
   bytes.write(id.session, SESSION_AT, "latin1");
@@ -95,7 +109,7 @@ export function encodeCommand(
   if (fingerprint !== undefined) bytes.write(fingerprint, nameEnd, "base64");
   if (typeof payload === "string") bytes.write(payload, payloadAt);
   else bytes.set(payload, payloadAt);
-  return bytes;
+  return entry;
 }
 
 export function encodeSetup(format: number, payload: string): Uint8Array {
@@ -114,18 +128,24 @@ export function encodeEnableVersion(version: number): Uint8Array {
 
 /** Returns undefined if the bytes are not an entry of a typed machine. The payload shares its memory with `data`. */
 export function decodeEntry(data: Uint8Array): MachineEntry | undefined {
-  const view = new DataView(data.buffer, data.byteOffset, data.length);
-  if (data[0] === ENABLE_VERSION && data.length === 3)
-    return { kind: "enableVersion", version: view.getUint16(1) };
   const bytes = Buffer.isBuffer(data) ? data : Buffer.from(data.buffer, data.byteOffset, data.length);
+  if (data[0] === ENABLE_VERSION && data.length === 3)
+    return { kind: "enableVersion", version: bytes.readUInt16BE(1) };
   if (data[0] === SETUP_OF_FORMAT_1 && data[1] === 0)
     return { kind: "setup", format: 1, payload: bytes.subarray(2) };
-  const hasFingerprint = data[0] === COMMAND_WITH_FINGERPRINT;
-  if ((data[0] !== COMMAND && !hasFingerprint) || data.length < HEADER_BYTES) return undefined;
+  if (data[0] !== PARSED_BY || data.length < PARSED_BY_BYTES) return decodeCommand(bytes, undefined);
+  const entry = decodeCommand(bytes.subarray(PARSED_BY_BYTES), bytes.readUInt16BE(1));
+  return entry?.kind === "command" ? entry : undefined;
+}
+
+function decodeCommand(bytes: Buffer, parsedBy: number | undefined): MachineEntry | undefined {
+  const hasFingerprint = bytes[0] === COMMAND_WITH_FINGERPRINT;
+  if ((bytes[0] !== COMMAND && !hasFingerprint) || bytes.length < HEADER_BYTES) return undefined;
+  const view = new DataView(bytes.buffer, bytes.byteOffset, HEADER_BYTES);
   const nameAt = HEADER_BYTES + view.getUint8(KEY_LENGTH_AT);
   const nameEnd = nameAt + view.getUint8(NAME_LENGTH_AT);
   const payloadAt = nameEnd + (hasFingerprint ? FINGERPRINT_BYTES : 0);
-  if (payloadAt > data.length) return undefined;
+  if (payloadAt > bytes.length) return undefined;
   const name = bytes.toString("utf8", nameAt, nameEnd);
   const payload = bytes.subarray(payloadAt);
   const sequence = view.getBigUint64(SEQUENCE_AT);
@@ -149,6 +169,7 @@ export function decodeEntry(data: Uint8Array): MachineEntry | undefined {
     name,
     payload,
     fingerprint: hasFingerprint ? bytes.toString("base64", nameEnd, payloadAt) : undefined,
+    parsedBy,
   };
 }
 
@@ -164,6 +185,8 @@ export const Outcome = {
   invalid: "I",
   /** The entry was not applied, because its session no longer shows whether an earlier copy was. */
   expired: "E",
+  /** The entry was not applied, because another definition has parsed its input. The `since` of the current one follows. */
+  outdated: "O",
 } as const;
 
 export function outcomeText(bytes: Uint8Array): string {

@@ -19,7 +19,8 @@ export function fingerprintOfBytes(name: string, payload: Uint8Array | string): 
 
 /**
  * Ignores what depends on the way by which a request arrived: the order of keys, fields that are undefined, prototypes, `Buffer`
- * or `Uint8Array`, and whether equal parts are the same object. Returns undefined for an input that contains itself.
+ * or `Uint8Array`, and whether equal parts are the same object. Returns undefined for an input that is not plain data, is too
+ * deep or contains itself.
  */
 export function fingerprintOfInput(name: string, input: unknown): string | undefined {
   /** An object that is still being hashed has no hash yet. */
@@ -39,8 +40,12 @@ export function fingerprintOfInput(name: string, input: unknown): string | undef
     isCircular ||= hash === undefined;
     return hash ?? "";
   };
-  const hash = hashOf(input);
-  return isCircular ? undefined : fingerprintOfBytes(name, hash);
+  try {
+    const hash = hashOf(input);
+    return isCircular ? undefined : fingerprintOfBytes(name, hash);
+  } catch {
+    return undefined;
+  }
 }
 
 function textOf(value: object, hashOf: (value: unknown) => string): string {

@@ -104,7 +104,7 @@ export class Machine<Types extends MachineTypes = MachineTypes> {
   decodeCommand(data: Uint8Array): { readonly name: string; readonly input: unknown } | undefined {
     const entry = decodeEntry(data);
     if (entry?.kind !== "command") return undefined;
-    const command = this.findCommand(entry.name);
+    const command = this.at(entry.parsedBy ?? this.version).findCommand(entry.name);
     return command && { name: command.name, input: command.input.decode(entry.payload) };
   }
 }

@@ -22,6 +22,7 @@ import type { CommandContext, MachineTypes } from "./definition.js";
 import {
   decodeEntry,
   encodeSetup,
+  FORMAT_3,
   type MachineEntry,
   type MigrationEntry,
   NEWEST_FORMAT,
@@ -152,7 +153,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   /** The part of the replicated state that belongs to the library. */
-  get ledger(): Readonly<Pick<Ledger, "format" | "nowMs" | "isBlank">> {
+  get ledger(): Readonly<Pick<Ledger, "format" | "nowMs" | "isBlank" | "findKey">> {
     return this.#backend.ledger;
   }
 
@@ -302,6 +303,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
       return Buffer.from(Outcome.applied);
     }
     if (entry.kind === "setup") return this.#setUp(entry);
+    // Earlier versions of the library do not recognise such an entry.
+    if (entry.parsedBy !== undefined && ledger.format < FORMAT_3) return Buffer.from(NOT_A_COMMAND);
     if (this.#backend.initial?.isUnsaved() === true) this.#requestSnapshot();
     const command = this.definition.commands.get(entry.name);
     // Skipping the entry would leave this node with a different state from the nodes that know the command.

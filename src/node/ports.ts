@@ -369,6 +369,8 @@ export interface FormatProposer {
   propose(command: Uint8Array): Promise<unknown>;
   /** Asks the members again, because one may have been replaced or rolled back during long work. */
   isStillSupported(): Promise<boolean>;
+  /** The newest format of typed machines that all other members support. Default: that of this node. */
+  readonly typedMachineFormat?: number | undefined;
 }
 
 /** One part of a state, such as a key with its value. */

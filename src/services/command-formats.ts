@@ -120,7 +120,8 @@ export class CommandFormatMonitor {
     const { node, logger } = this.#options;
     const { membership } = node;
     // Versions that predate formats report 0.
-    const found = (await this.survey()).map(({ id, metrics }) => ({
+    const members = await this.survey();
+    const found = members.map(({ id, metrics }) => ({
       id,
       format: metrics && Math.max(metrics.commandFormat, 1),
     }));
@@ -133,6 +134,7 @@ export class CommandFormatMonitor {
         isStillSupported: async () =>
           (await this.survey()).every(({ metrics }) => (metrics?.commandFormat ?? 0) >= format) &&
           node.membership === membership,
+        typedMachineFormat: Math.min(...members.map(({ metrics }) => metrics?.typedMachineFormat ?? 0)),
       };
       try {
         await (formats.enable?.(format, leader) ?? leader.propose(formats.allow(format)));

@@ -115,14 +115,19 @@ describe.each<[string, Counter, () => string | undefined]>([
     expect((await change).value?.now).toBe(60_000);
   });
 
-  test("forgets an idempotency key after 24 hours", async () => {
-    const { commands, world } = await start();
+  test("forgets an idempotency key after 24 hours of commands, across a snapshot", async () => {
+    const [leader, follower] = [await start(), await start()];
+    const key = { idempotencyKey: "k" };
+    leader.world.timeMs = 100 * 3_600_000;
+    await leader.commands.add(100, key);
+    await copyState(leader.stateMachine, follower.stateMachine);
+    follower.world.timeMs = leader.world.timeMs;
     const results = [];
-    for (const hours of [0, 24, 1]) {
-      world.timeMs += hours * 3_600_000;
-      results.push(await commands.add(1, { idempotencyKey: "k" }));
+    for (let step = 0; step < 24 * 12 + 2; step += 1) {
+      follower.world.timeMs += 5 * 60_000;
+      results.push(await follower.commands.add(100, key));
     }
-    expect(results).toEqual([1, 1, 2]);
+    expect(results.indexOf(200)).toBe(24 * 12 + 1);
   });
 });
 
@@ -155,7 +160,7 @@ describe("a repeated command", () => {
     await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
     await expect(commands.add(1, key)).rejects.toMatchObject({
       code: "invalidArgument",
-      mayBeApplied: false,
+      mayBeApplied: true,
     });
   });
 });
@@ -250,6 +255,29 @@ describe("commands", () => {
     Object.assign(world, { timeMs: own, clocks: others });
     // The clock of the first node is set while it runs, and the second one starts with it.
     for (const node of [{ commands }, connect()]) expect((await node.commands.context()).now).toBe(NOW);
+    expect(await commands.context(undefined, { idempotencyKey: "k" })).toEqual(first);
+  });
+
+  test.each([1, 2, 3])(
+    "in format %i, a key outlives the first clock that two members disagree on",
+    async (format) => {
+      const { commands, connect, world } = await standalone(machine, { format });
+      Object.assign(world, { timeMs: NOW, clocks: [NOW - DAY, undefined] });
+      const first = await commands.context(undefined, { idempotencyKey: "k" });
+      world.clocks = [NOW, undefined];
+      await connect().commands.context();
+      expect(await connect().commands.context(undefined, { idempotencyKey: "k" })).toEqual(first);
+    },
+  );
+
+  test("a key outlives any number of jumps between wrong clocks", async () => {
+    const { commands, world } = await standalone(machine);
+    world.timeMs = NOW - DAY;
+    const first = await commands.context(undefined, { idempotencyKey: "k" });
+    for (let jump = 0; jump < 900; jump += 1) {
+      world.timeMs = NOW + ((jump % 3) - 1) * DAY;
+      await commands.context();
+    }
     expect(await commands.context(undefined, { idempotencyKey: "k" })).toEqual(first);
   });
 

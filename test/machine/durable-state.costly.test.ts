@@ -253,7 +253,7 @@ test("a batch that ends in a fatal error is not stored", async () => {
   await source.commands.name("first");
   await source.commands.name("second");
   const [first = Buffer.of(), ...rest] = [...source.log, ...other.log];
-  const stateMachine = await openMachine(machine, { dir });
+  const { stateMachine } = await standalone(machine, { dir });
   await applyEntry(stateMachine, first);
   expect(() =>
     stateMachine.apply(

@@ -7,7 +7,7 @@ import { encodeEnableVersion, encodeMigration } from "../../src/machine/entry-fo
 import { defineMachine, type Machine, openMachine, type TypedStateMachine } from "../../src/machine/index.js";
 import { type TestCluster, type TestReplica, testCluster } from "../../src/testing.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { broken, first, inCents, inMemory, inTables, rescaled } from "./releases.js";
+import { broken, first, inCents, inMemory, inTables, rescaled, transforming } from "./releases.js";
 import { applyEntry, copyState, standalone } from "./support.js";
 
 const deposit = { name: "ada", amount: 5 };
@@ -24,6 +24,7 @@ function versions({ nodes }: { readonly nodes: readonly Pick<TestReplica, "machi
 test.each([
   ["memory", inCents()],
   ["tables", inTables()],
+  ["a schema that transforms", transforming()],
   ["tables across a skipped release", rescaled()],
 ])(
   "a migration to %s waits for every member, and keeps idempotency keys and the change feed",
@@ -57,6 +58,28 @@ test("commands and queries that only the new release has wait for the migration"
   await cluster.upgrade(2);
   await cluster.upgrade(3);
   expect(await Promise.all([commands.ping(), queries.scale()])).toEqual(["pong", 100]);
+});
+
+test("an input that only the new schema accepts waits for the migration", async () => {
+  const { commands, queries, stateMachine } = await standalone(transforming());
+  await expect(commands.deposit({ name: "ada" })).rejects.toThrow("needs version 2");
+  await enable(stateMachine);
+  await commands.deposit({ name: "ada" });
+  expect(await queries.balance("ada")).toBe(1);
+});
+
+test("a node that has not migrated yet sends its command again for the new handler", async () => {
+  const [leader, lagging] = [await standalone(transforming()), await standalone(transforming())];
+  await enable(leader.stateMachine);
+  lagging.world.write = leader.world.apply;
+  await lagging.commands.deposit(deposit);
+  expect(await leader.queries.balance("ada")).toBe(5);
+});
+
+test("a migration waits for members whose commands do not name their definition", async () => {
+  const { stateMachine } = await standalone(transforming(), { format: 2 });
+  await expect(enable(stateMachine, 2)).rejects.toThrow("earlier version of raft-node");
+  expect(stateMachine.ledger.format).toBe(2);
 });
 
 test("a new cluster migrates the first initial state, and its first command does not undo that", async () => {
@@ -133,11 +156,12 @@ test("a node refuses a migration to a version that was enabled without it", asyn
   await expect(cluster.upgrade(1).then(() => cluster.tick(30))).rejects.toThrow("last deployed release");
 });
 
-async function enable(stateMachine: TypedStateMachine): Promise<void> {
+async function enable(stateMachine: TypedStateMachine, typedMachineFormat?: number): Promise<void> {
   const propose = (data: Uint8Array) => applyEntry(stateMachine, data);
   await stateMachine.commandFormats?.enable?.(stateMachine.machine.version, {
     propose,
     isStillSupported: async () => true,
+    typedMachineFormat,
   });
 }
 

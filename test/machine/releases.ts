@@ -80,6 +80,26 @@ export function inTables(convert = (balance: number) => balance * 100) {
   });
 }
 
+/** Its schema turns the same input into another shape, and also accepts an input that `first` refuses. */
+export function transforming() {
+  return defineDurableMachine({
+    previous: first,
+    tables,
+    *migrate({ balances }, old) {
+      for (const [name, balance] of old.balances) yield balances.put(name, balance * 100);
+    },
+    commands: {
+      deposit: {
+        input: input
+          .partial({ amount: true })
+          .transform(({ name, amount = 1 }) => ({ name, cents: amount * 100 })),
+        apply: ({ balances }, { name, cents }) => balances.put(name, (balances.get(name) ?? 0) + cents),
+      },
+    },
+    queries: handlers(100).queries,
+  });
+}
+
 export function durableFromTheStart(scale = 100) {
   return defineDurableMachine({ tables, ...handlers(scale) });
 }

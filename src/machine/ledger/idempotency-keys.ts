@@ -13,7 +13,7 @@ export interface KeyedOutcome {
   readonly key: string;
   readonly index: LogIndex;
   readonly timeMs: number;
-  /** The hash of the command's name and encoded input. A comma and the hash of its decoded input may follow. */
+  /** The hash of the command's name and encoded input. A comma and the hash of the caller's input may follow. */
   readonly fingerprint: string;
   readonly outcome: string;
 }

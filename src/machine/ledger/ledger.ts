@@ -1,7 +1,7 @@
 // The state that the library replicates next to the user's: sessions, idempotency keys, the time, and the enabled version and format.
 
 import { type LogIndex, maxOf } from "../../core/types.js";
-import { type CommandEntry, EXACT_FORMAT, MAX_VERSION, Outcome } from "../entry-format.js";
+import { type CommandEntry, EXACT_FORMAT, FORMAT_3, MAX_VERSION, Outcome } from "../entry-format.js";
 import { fingerprintOfBytes } from "../fingerprint.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
@@ -31,6 +31,8 @@ interface Header {
   readonly format?: number;
   readonly machineVersion?: number;
   readonly migratedTo?: number | undefined;
+  readonly latestMs?: number;
+  readonly keyClockMs?: number;
 }
 
 export class Ledger {
@@ -42,6 +44,10 @@ export class Ledger {
   format = 1;
   /** The version that the latest migration has enabled. */
   migratedTo: number | undefined;
+  /** The highest `nowMs` so far. */
+  #latestMs = 0;
+  /** The time by which idempotency keys age. */
+  #keyClockMs = 0;
   readonly #sessions = new Sessions<string>(SESSION_LIMITS, (name) =>
     this.#changed?.add(RecordKind.session + name),
   );
@@ -72,18 +78,48 @@ export class Ledger {
     return this.format >= EXACT_FORMAT;
   }
 
-  /** Returns the outcome of a command, and calls `apply` for it unless the command is a repetition. */
+  /** Returns what the first command with this idempotency key has left, if it is still retained. */
+  findKey(key: string): KeyedOutcome | undefined {
+    return this.#keys.get(key);
+  }
+
+  /**
+   * Returns the outcome of a command, and calls `apply` for it unless the command is a repetition. If `apply` throws, the command
+   * leaves no trace.
+   */
   once(entry: CommandEntry, index: LogIndex, apply: () => string): string {
     this.#sessions.expire(index);
     const admission = this.#sessions.admit(entry.id);
     if (admission.kind === "known") return admission.result;
     if (admission.kind === "expired") return Outcome.expired;
-    if (entry.timeMs > this.nowMs || entry.timeMs < this.nowMs - MAX_CLOCK_SKEW_MS) this.nowMs = entry.timeMs;
-    this.#keys.expire(this.nowMs);
-    const outcome = entry.idempotencyKey === "" ? apply() : this.#oncePerKey(entry, index, apply);
+    const { nowMs, migratedTo = 1 } = this;
+    if (this.format >= FORMAT_3 && (entry.parsedBy ?? 1) !== migratedTo) return Outcome.outdated + migratedTo;
+    if (entry.timeMs > nowMs || entry.timeMs < nowMs - MAX_CLOCK_SKEW_MS) this.nowMs = entry.timeMs;
+    if (this.format < FORMAT_3) this.#ageKeys();
+    let outcome: string;
+    try {
+      outcome = entry.idempotencyKey === "" ? apply() : this.#oncePerKey(entry, index, apply);
+    } catch (error) {
+      this.nowMs = nowMs;
+      throw error;
+    }
+    this.#ageKeys();
     const kept = this.isExact && outcome.startsWith(Outcome.failed) ? FAILED_EARLIER : outcome;
     this.#sessions.record(entry.id, index, index, kept);
     return outcome;
+  }
+
+  /**
+   * A long pause between two commands looks like a clock that is wrong or was corrected, so only its beginning counts. No time
+   * counts twice, however often `nowMs` goes back and forth.
+   */
+  #ageKeys(): void {
+    if (this.format < FORMAT_3) this.#keyClockMs = this.#latestMs = this.nowMs;
+    if (this.nowMs > this.#latestMs) {
+      this.#keyClockMs += Math.min(this.nowMs - this.#latestMs, MAX_CLOCK_SKEW_MS);
+      this.#latestMs = this.nowMs;
+    }
+    this.#keys.expire(this.#keyClockMs);
   }
 
   #oncePerKey(
@@ -98,9 +134,10 @@ export class Ledger {
       return `${Outcome.invalid}idempotencyKey ${JSON.stringify(key)} was already used for a different command or input`;
     }
     const outcome = apply();
+    this.#ageKeys();
     // After a failure, the caller can retry with the same key once the handler is fixed.
     if (!outcome.startsWith(Outcome.failed))
-      this.#keys.add({ key, index, timeMs: this.nowMs, fingerprint: fingerprints.join(), outcome });
+      this.#keys.add({ key, index, timeMs: this.#keyClockMs, fingerprint: fingerprints.join(), outcome });
     return outcome;
   }
 
@@ -141,6 +178,8 @@ export class Ledger {
       else keyed.push(decodeKeyed(keyText(key.slice(1)), text));
     }
     this.nowMs = header.nowMs;
+    this.#latestMs = header.latestMs ?? header.nowMs;
+    this.#keyClockMs = header.keyClockMs ?? header.nowMs;
     this.version = header.machineVersion ?? header.version;
     this.format = header.format ?? 1;
     this.migratedTo = header.migratedTo;
@@ -173,6 +212,7 @@ export class Ledger {
             format,
             machineVersion: version,
             ...(migratedTo && { migratedTo }),
+            ...(format >= FORMAT_3 && { latestMs: this.#latestMs, keyClockMs: this.#keyClockMs }),
           },
     );
   }

@@ -16,9 +16,9 @@ import {
   encodeEnableVersion,
   encodeMigration,
   encodeSetup,
+  FORMAT_3,
   type MachineEntry,
   type MigrationEntry,
-  NEWEST_FORMAT,
 } from "../entry-format.js";
 import type { Machine } from "../machine.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
@@ -129,8 +129,11 @@ export class Migrator implements CommandFormats {
   async #lead(target: Machine, leader: FormatProposer): Promise<void> {
     const { backend } = this.state;
     if (this.failure !== undefined && backend.ledger.nowMs < this.#retryAtMs) throw this.failure;
+    // In earlier formats, a command that was parsed before the migration could be applied after it.
+    if ((leader.typedMachineFormat ?? FORMAT_3) < FORMAT_3)
+      throw new RaftNodeError("proposalDropped", "a member runs an earlier version of raft-node");
     // When this entry has been applied, so have all commands that were accepted before it.
-    const barrier = leader.propose(encodeSetup(NEWEST_FORMAT, describeInitial(backend)));
+    const barrier = leader.propose(encodeSetup(FORMAT_3, describeInitial(backend)));
     this.#isHoldingCommands = true;
     try {
       await barrier;

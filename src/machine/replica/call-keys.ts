@@ -1,7 +1,8 @@
-// Derives an idempotency key for each command of one client call. A handler that runs again gets the same keys in the same order.
+// Derives an idempotency key for each command of one client call. A handler that runs again gets the same keys for the same
+// commands, whichever of them have failed or were retried in either run.
 
 import { createHash } from "node:crypto";
-import { RaftNodeError } from "../../node/errors.js";
+import { CommandRejected } from "../errors.js";
 import type { CommandOptions } from "./command-sender.js";
 
 /** The property is a symbol, so that it survives a spread of the options without being an option itself. */
@@ -9,40 +10,43 @@ export const CALL_KEYS = Symbol("call keys");
 
 export type OptionsOfCall = CommandOptions & { readonly [CALL_KEYS]?: CallKeys };
 
+/** The commands of a run that have the same name and input. */
+interface EqualCommands {
+  /** Counts only commands that differ, because an equal one may be a retry that another run does not need. */
+  readonly position: number;
+  count: number;
+  /** The keys of those that got no outcome. A handler that retries such a command must not apply it twice. */
+  readonly unresolved: string[];
+}
+
 export class CallKeys {
-  #count = 0;
-  /** The keys of commands that got no result, by name. A handler that retries such a command must not apply it twice. */
-  readonly #unresolved = new Map<string, string>();
+  readonly #byRequest = new Map<unknown, EqualCommands>();
 
   constructor(readonly clientKey: string) {}
 
-  async use<T>(command: string, send: (key: string) => Promise<T>): Promise<T> {
-    const key = this.#unresolved.get(command) ?? this.#next();
-    this.#unresolved.delete(command);
+  /** @param request is the same for commands with the same name and input */
+  async use<T>(request: unknown, send: (key: string) => Promise<T>): Promise<T> {
+    const equal = this.#byRequest.get(request) ?? {
+      position: this.#byRequest.size + 1,
+      count: 0,
+      unresolved: [],
+    };
+    this.#byRequest.set(request, equal);
+    const key = equal.unresolved.shift() ?? this.#next(equal);
     try {
       return await send(key);
     } catch (error) {
-      if (error instanceof RaftNodeError && error.code !== "invalidArgument")
-        this.#unresolved.set(command, key);
+      if (!(error instanceof CommandRejected)) equal.unresolved.push(key);
       throw error;
     }
   }
 
-  #next(): string {
-    this.#count += 1;
-    if (this.#count === 1) return this.clientKey;
+  #next(equal: EqualCommands): string {
+    equal.count += 1;
+    const suffix = equal.count === 1 ? `${equal.position}` : `${equal.position}.${equal.count}`;
     // The client's key may already have the maximum length.
-    return `${createHash("sha256").update(this.clientKey).digest("base64url")}#${this.#count}`;
+    return suffix === "1"
+      ? this.clientKey
+      : `${createHash("sha256").update(this.clientKey).digest("base64url")}#${suffix}`;
   }
-}
-
-/** Sends a command with the next key of its call, unless the handler has chosen another key. */
-export function withCallKey<T>(
-  command: string,
-  options: OptionsOfCall | undefined,
-  send: (options: CommandOptions | undefined) => Promise<T>,
-): Promise<T> {
-  const keys = options?.[CALL_KEYS];
-  if (keys === undefined || keys.clientKey !== options?.idempotencyKey) return send(options);
-  return keys.use(command, (idempotencyKey) => send({ ...options, idempotencyKey }));
 }

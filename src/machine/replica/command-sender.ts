@@ -9,18 +9,19 @@ import { WriteSequence } from "../../util/write-sequence.js";
 import {
   EXACT_FORMAT,
   encodeCommand,
+  FORMAT_3,
   MAX_NAME_BYTES,
   Outcome,
   outcomeText,
   SESSION_ID_BYTES,
 } from "../entry-format.js";
 import { CommandFailed, CommandRejected } from "../errors.js";
-import { fingerprintOfInput } from "../fingerprint.js";
 import type { Payload } from "../input.js";
-import type { CompiledCommand } from "../machine.js";
+import type { CompiledCommand, Machine } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import type { GroupSetup } from "./group-setup.js";
+import { payloadsOf } from "./payloads.js";
 import type { ReplicaPort, StateCallOptions } from "./replica-port.js";
 
 /** Options of a call to a typed command. */
@@ -28,7 +29,7 @@ export interface CommandOptions extends StateCallOptions {
   /**
    * Makes your own retries safe, on any node and across restarts. A command with a key that was already used is not applied again,
    * and returns the first result or rejection. Keys have 1 to 255 bytes. The most recent 100,000 keys (up to 32 MiB, with their
-   * results) are retained for 24 hours. Reusing a key with a different input fails with `invalidArgument`.
+   * results) are retained for at least 24 hours. Reusing a key with a different input fails with `invalidArgument`.
    */
   readonly idempotencyKey?: string | undefined;
 }
@@ -47,7 +48,7 @@ const RETRIED: ReadonlySet<RaftNodeErrorCode> = new Set([
   "nodeStopped",
 ]);
 
-type Versions = Pick<TypedStateMachine, "commandFormats" | "migrationFailure">;
+type Versions = Pick<TypedStateMachine, "machine" | "commandFormats" | "migrationFailure">;
 
 /** The progress of one call. */
 interface Call {
@@ -64,6 +65,8 @@ export class CommandSender {
   readonly #session: string;
   /** The highest index in a response. The commit index of a follower can be lower. */
   #knownIndex = 0n;
+  /** The version that the leader has named in a response. This node may still be migrating to it. */
+  #knownVersion = 0;
 
   constructor(
     private readonly port: ReplicaPort,
@@ -74,17 +77,25 @@ export class CommandSender {
     this.#session = String.fromCharCode(...bytes);
   }
 
-  async send(command: CompiledCommand, input: unknown, options: CommandOptions = {}): Promise<unknown> {
+  /** @param fingerprint identifies the input of a command with an idempotency key */
+  async send(
+    command: CompiledCommand,
+    input: unknown,
+    options: CommandOptions = {},
+    fingerprint?: string,
+  ): Promise<unknown> {
     const { port } = this;
+    const { machine } = this.versions;
     const { name } = command;
     const key = checkKey(options.idempotencyKey);
     const call = this.#begin(name, options);
+    const earlierPayloads =
+      this.#definition === machine ? undefined : payloadsOf(machine.previous, name, input);
     const encoded = command.input.encode(input);
-    const payload: Payload = encoded instanceof Promise ? await encoded : encoded;
+    const newest: Payload = encoded instanceof Promise ? await encoded : encoded;
+    const earlier = earlierPayloads && (await earlierPayloads);
     while (command.since > (this.versions.commandFormats?.allowed ?? 1))
       await this.#waitForVersion(call, command.since);
-    const fingerprint =
-      key === "" ? undefined : fingerprintOfInput(name, command.input.decode(Buffer.from(payload)));
 
     let sequence = this.#sequence.begin();
     let knownRevision = maxOf(this.#knownIndex, port.node.commit);
@@ -92,20 +103,27 @@ export class CommandSender {
       for (;;) {
         const preparation = this.setup.prepare(this.#remainingMs(call));
         if (preparation !== undefined && !(await this.#isPrepared(call, preparation))) continue;
+        const definition = this.#definition;
+        const payload = definition === machine ? newest : earlier?.get(definition);
+        if (payload === undefined) {
+          await this.#waitForVersion(call, definition.version + 1);
+          continue;
+        }
         const id = {
           session: this.#session,
           sequence,
           finishedBelow: this.#sequence.finishedBelow,
           knownRevision,
         };
-        const isExact = this.setup.format >= EXACT_FORMAT;
+        const format = this.#knownVersion > 0 ? FORMAT_3 : this.setup.format;
         const entry = encodeCommand(
           id,
           this.setup.nowMs(),
           key,
           name,
           payload,
-          isExact ? fingerprint : undefined,
+          format >= EXACT_FORMAT ? fingerprint : undefined,
+          format >= FORMAT_3 ? definition.since : undefined,
         );
         const deadlineMs = this.#remainingMs(call);
         let outcome: string;
@@ -115,6 +133,12 @@ export class CommandSender {
           outcome = outcomeText(result);
         } catch (error) {
           await this.#waitToRetry(call, error);
+          continue;
+        }
+        if (outcome[0] === Outcome.outdated) {
+          this.#knownVersion = Math.max(this.#knownVersion, Number(outcome.slice(1)));
+          const problem = `the state was migrated to version ${this.#knownVersion} while command ${name} was sent`;
+          await this.#waitToRetry(call, new RaftNodeError("proposalDropped", problem));
           continue;
         }
         if (outcome !== Outcome.expired) return resultOf(name, outcome);
@@ -129,6 +153,12 @@ export class CommandSender {
     } finally {
       this.#sequence.end(sequence);
     }
+  }
+
+  /** The definition whose handlers run now, as far as this node knows. */
+  get #definition(): Machine {
+    const { machine, commandFormats } = this.versions;
+    return machine.at(Math.max(commandFormats?.allowed ?? 1, this.#knownVersion));
   }
 
   #begin(name: string, { deadlineMs = this.port.defaultDeadlineMs, signal }: CommandOptions): Call {
@@ -237,7 +267,7 @@ function checkKey(key: unknown): string {
   );
 }
 
-function resultOf(name: string, outcome: string): unknown {
+export function resultOf(name: string, outcome: string): unknown {
   const text = outcome.slice(1);
   switch (outcome[0]) {
     case Outcome.applied:

@@ -26,7 +26,7 @@ export class GroupClock {
 
   /**
    * Call it before the other members are asked for their time, and the returned function with their responses.
-   * @param lastCommandMs the time of the latest command, which decides between two clocks that disagree
+   * @param lastCommandMs the time of the latest command, which decides between two clocks that disagree, or 0
    */
   beginComparison(lastCommandMs: number): (othersMs: readonly number[]) => void {
     const { port } = this;
@@ -37,9 +37,10 @@ export class GroupClock {
       const offsets = othersMs.map((ms) => ms - Math.min(Math.max(ms, sentMs), receivedMs));
       const sorted = [0, ...offsets].sort((a, b) => a - b);
       const lower = sorted[(sorted.length - 1) >> 1] ?? 0;
-      // An early time expires nothing, so it is preferred unless it would turn `now` back.
-      const median =
-        receivedMs + lower >= lastCommandMs - MAX_CLOCK_SKEW_MS ? lower : (sorted[sorted.length >> 1] ?? 0);
+      // Only a step forward expires anything. So the first command takes the later time, and the others take the earlier one
+      // unless that would turn `now` back.
+      const isLowerSafe = lastCommandMs > 0 && receivedMs + lower >= lastCommandMs - MAX_CLOCK_SKEW_MS;
+      const median = isLowerSafe ? lower : (sorted[sorted.length >> 1] ?? 0);
       const correctionMs = Math.abs(median) <= TOLERANCE_MS ? 0 : Math.round(median);
       if (correctionMs !== 0 && this.#correctionMs === 0) {
         port.logger.warn(

@@ -5,10 +5,10 @@ import type { CommandTypes, Copied, MachineTypes } from "../definition.js";
 import { CommandRejected, type Rejection } from "../errors.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import { withCallKey } from "./call-keys.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
 import { GroupSetup } from "./group-setup.js";
+import { KeyedCommands } from "./keyed-commands.js";
 import type { ReplicaPort, StateReadOptions } from "./replica-port.js";
 import { runQuery } from "./run-query.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
@@ -25,8 +25,8 @@ export interface CommandFunction<Types extends CommandTypes> {
    * Runs the command exactly once, from any node, and retries it across leader changes until its deadline. Resolves with the
    * handler's result when a majority has stored the command and the leader has applied it.
    * @throws CommandRejected if the handler rejected the command, CommandFailed if it threw. The state is unchanged in both cases.
-   * @throws RaftNodeError `invalidArgument` for invalid input. For other codes, `mayBeApplied` says whether the command may have
-   *   taken effect; with an `idempotencyKey` it is always safe to call again.
+   * @throws RaftNodeError `invalidArgument` for invalid input. `mayBeApplied` says whether the command, or an earlier one with its
+   *   `idempotencyKey`, may have taken effect. With a key it is always safe to call again.
    */
   (...args: Arguments<Types["input"], CommandOptions>): Promise<Types["result"]>;
   /** Checks whether an error is a rejection of this command, and narrows its `code` and `details` to those of the handler. */
@@ -74,11 +74,14 @@ export function createReplica<Types extends MachineTypes>(
 export function createReplica(stateMachine: TypedStateMachine, port: ReplicaPort): Replica {
   const { machine } = stateMachine;
   const sender = new CommandSender(port, new GroupSetup(stateMachine, port), stateMachine);
+  const keyed = new KeyedCommands(sender, stateMachine, port);
   const stopped = stopSignal(port.node);
   const commandFunction = (command: CompiledCommand): unknown =>
     Object.assign(
       (input: unknown, options?: CommandOptions) =>
-        withCallKey(command.name, options, (keyed) => sender.send(command, input, keyed)),
+        options?.idempotencyKey === undefined
+          ? sender.send(command, input, options)
+          : keyed.send(command, input, options),
       {
         isRejection: (error: unknown) => error instanceof CommandRejected && error.command === command.name,
       },

@@ -1,0 +1,92 @@
+// Sends commands that have an idempotency key. Such a call may be a retry, so its own failure says nothing about the key: this
+// release may refuse an input that an earlier one has applied. Only the ledger knows.
+
+import { RaftNodeError } from "../../node/errors.js";
+import { fingerprintOfBytes, fingerprintOfInput } from "../fingerprint.js";
+import type { Payload } from "../input.js";
+import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
+import type { CompiledCommand } from "../machine.js";
+import type { TypedStateMachine } from "../typed-state-machine.js";
+import { CALL_KEYS, type OptionsOfCall } from "./call-keys.js";
+import { type CommandOptions, type CommandSender, resultOf } from "./command-sender.js";
+import { payloadsOf } from "./payloads.js";
+import type { ReplicaPort } from "./replica-port.js";
+
+export class KeyedCommands {
+  constructor(
+    private readonly sender: CommandSender,
+    private readonly stateMachine: Pick<TypedStateMachine, "machine" | "ledger">,
+    private readonly port: ReplicaPort,
+  ) {}
+
+  /** Uses the next key of the command's call, unless the handler has chosen another key. */
+  send(command: CompiledCommand, input: unknown, options: OptionsOfCall): Promise<unknown> {
+    const fingerprint = fingerprintOfRequest(command, input);
+    const keys = options[CALL_KEYS];
+    if (keys === undefined || keys.clientKey !== options.idempotencyKey)
+      return this.#send(command, input, options, fingerprint);
+    return keys.use(fingerprint ?? input, (idempotencyKey) =>
+      this.#send(command, input, { ...options, idempotencyKey }, fingerprint),
+    );
+  }
+
+  async #send(
+    command: CompiledCommand,
+    input: unknown,
+    options: CommandOptions,
+    fingerprint: string | undefined,
+  ): Promise<unknown> {
+    const { port, stateMachine } = this;
+    const { idempotencyKey = "", deadlineMs = port.defaultDeadlineMs, signal } = options;
+    const deadlineAtMs = port.clock.nowMs() + Math.min(deadlineMs, port.maxDeadlineMs);
+    try {
+      return await this.sender.send(command, input, options, fingerprint);
+    } catch (error) {
+      if (!(error instanceof RaftNodeError) || error.mayBeApplied) throw error;
+      const readOptions = { deadlineMs: Math.max(1, deadlineAtMs - port.clock.nowMs()), signal };
+      const first = await port
+        .read(() => stateMachine.ledger.findKey(idempotencyKey), readOptions)
+        .catch(() => Promise.reject(uncertain(error)));
+      if (first === undefined) throw error;
+      if (!(await this.#isRetryOf(first, command.name, input, fingerprint))) throw uncertain(error);
+      return resultOf(command.name, first.outcome);
+    }
+  }
+
+  /** Earlier versions of the library have recorded only the hashes of what their schema produced. */
+  async #isRetryOf(
+    first: KeyedOutcome,
+    name: string,
+    input: unknown,
+    fingerprint: string | undefined,
+  ): Promise<boolean> {
+    const hashes = [fingerprint];
+    for (const [{ commands }, payload] of await payloadsOf(this.stateMachine.machine, name, input)) {
+      const command = commands.get(name);
+      hashes.push(fingerprintOfBytes(name, payload), command && fingerprintOfParsed(command, payload));
+    }
+    return first.fingerprint.split(",").some((hash) => hashes.includes(hash));
+  }
+}
+
+/** Hashes what the caller has passed. If that is not plain data, it hashes what a synchronous schema makes of it. */
+function fingerprintOfRequest(command: CompiledCommand, input: unknown): string | undefined {
+  const fingerprint = fingerprintOfInput(command.name, input);
+  if (fingerprint !== undefined) return fingerprint;
+  try {
+    const payload = command.input.encode(input);
+    if (!(payload instanceof Promise)) return fingerprintOfParsed(command, payload);
+    payload.catch(() => {});
+  } catch {
+    // The sender reports invalid input.
+  }
+  return undefined;
+}
+
+function fingerprintOfParsed({ name, input }: CompiledCommand, payload: Payload): string {
+  return fingerprintOfInput(name, input.decode(Buffer.from(payload))) ?? fingerprintOfBytes(name, payload);
+}
+
+function uncertain({ code, message, leaderHint, reason, cause }: RaftNodeError): RaftNodeError {
+  return new RaftNodeError(code, message, { leaderHint, reason, cause, mayBeApplied: true });
+}

@@ -1,0 +1,102 @@
+// Retries with an idempotency key: by other releases, after failures, and of handlers that send several commands.
+
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { z } from "zod";
+import { commandOptions } from "../../src/embed/command-options.js";
+import { encodeCommand } from "../../src/machine/entry-format.js";
+import { fingerprintOfInput } from "../../src/machine/fingerprint.js";
+import { defineMachine } from "../../src/machine/index.js";
+import { RaftNodeError } from "../../src/node/errors.js";
+import { propertyRuns } from "../support/property.js";
+import { copyState, standalone } from "./support.js";
+
+const KEY = { idempotencyKey: "k" };
+
+function payments(input: z.ZodType = z.unknown()) {
+  return defineMachine({
+    initial: () => ({ paid: [] as unknown[] }),
+    commands: { pay: { input, apply: ({ paid }, item) => paid.push(item) } },
+    queries: { paid: ({ paid }) => paid },
+  });
+}
+
+const euros = z.object({ euros: z.number() });
+let serial = 0;
+
+test.each<[string, z.ZodType]>([
+  ["transforms the input", euros.transform(({ euros }) => ({ cents: euros * 100 }))],
+  ["has a default that changes", euros.extend({ id: z.number().default(() => serial++) })],
+  ["refuses the input", z.object({ euros: z.number().max(1) })],
+])("a retry gets the first result from a release whose schema %s", async (_, schema) => {
+  const [old, next] = [await standalone(payments(euros)), await standalone(payments(schema))];
+  await old.commands.pay({ euros: 5 }, KEY);
+  await copyState(old.stateMachine, next.stateMachine);
+  expect(await next.commands.pay({ euros: 5 }, KEY)).toBe(1);
+  await expect(next.commands.pay({ euros: 6 }, KEY)).rejects.toMatchObject({
+    code: "invalidArgument",
+    mayBeApplied: true,
+  });
+  expect(await next.queries.paid()).toEqual([{ euros: 5 }]);
+});
+
+test("a retry matches a key for which an earlier version has hashed the parsed input", async () => {
+  const schema = z.looseObject({ currency: z.string().default("EUR") });
+  const { commands, world } = await standalone(payments(schema));
+  const parsed = { currency: "EUR", a: 1, b: 2 };
+  const id = { session: "s".repeat(16), sequence: 1n, finishedBelow: 1n, knownRevision: 0n };
+  await world.apply(
+    encodeCommand(id, 0, "k", "pay", JSON.stringify(parsed), fingerprintOfInput("pay", parsed)),
+  );
+  expect(await commands.pay({ b: 2, a: 1 }, KEY)).toBe(1);
+});
+
+test("a failure says that nothing was applied only if the ledger lacks the key", async () => {
+  const { commands, world } = await standalone(payments());
+  await commands.pay("ann", KEY);
+  world.write = () => Promise.reject(new RaftNodeError("noSpace", "the disk is full"));
+  expect(await commands.pay("ann", KEY)).toBe(1);
+  const unused = { idempotencyKey: "unused" };
+  await expect(commands.pay("bob", unused)).rejects.toMatchObject({ code: "noSpace", mayBeApplied: false });
+  world.readFailure = new RaftNodeError("noLeader", "there is no leader");
+  await expect(commands.pay("ann", KEY)).rejects.toMatchObject({ code: "noSpace", mayBeApplied: true });
+});
+
+test("a handler that runs again pays each item once, whichever commands have failed", async () => {
+  const fates = fc.array(fc.constantFrom("applied", "refused", "unanswered"), { maxLength: 12 });
+  const items = fc.array(fc.constantFrom("ann", "bob", "cyd"), { maxLength: 5 });
+  const property = fc.asyncProperty(
+    items,
+    fates,
+    fc.boolean(),
+    fc.boolean(),
+    async (names, plan, retries, isPlain) => {
+      const { commands, queries, world } = await standalone(payments(z.coerce.string()));
+      const pending = [...plan];
+      world.write = async (data) => {
+        const fate = pending.shift() ?? "applied";
+        const response = fate === "refused" ? undefined : await world.apply(data);
+        if (response !== undefined && fate === "applied") return response;
+        throw new RaftNodeError("deadlineExceeded", "no response");
+      };
+      const run = async (): Promise<void> => {
+        const requestHeader = new Headers({ "idempotency-key": "batch" });
+        const options = commandOptions({
+          signal: new AbortController().signal,
+          timeoutMs: () => undefined,
+          requestHeader,
+        });
+        for (const name of names) {
+          const pay = () => commands.pay(isPlain ? name : new String(name), options);
+          await pay().catch(() => (retries ? pay().catch(() => {}) : undefined));
+        }
+      };
+      await run();
+      await run();
+      pending.length = 0;
+      await run();
+      expect((await queries.paid()).toSorted()).toEqual(names.toSorted());
+    },
+  );
+  await fc.assert(property, propertyRuns(60));
+});
