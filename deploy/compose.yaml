@@ -12,6 +12,7 @@ x-node: &node
     context: ..
     dockerfile: deploy/Dockerfile
   restart: unless-stopped
+  # Each node has a volume for /tmp, where backups that are piped in or compressed are unpacked.
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -45,7 +46,7 @@ services:
     environment:
       <<: *environment
       PLACEMENT_ID: "1"
-    volumes: ["node-1:/var/lib/placement-center"]
+    volumes: ["node-1:/var/lib/placement-center", "/tmp"]
 
   node-2:
     <<: *node
@@ -53,7 +54,7 @@ services:
     environment:
       <<: *environment
       PLACEMENT_ID: "2"
-    volumes: ["node-2:/var/lib/placement-center"]
+    volumes: ["node-2:/var/lib/placement-center", "/tmp"]
 
   node-3:
     <<: *node
@@ -61,7 +62,7 @@ services:
     environment:
       <<: *environment
       PLACEMENT_ID: "3"
-    volumes: ["node-3:/var/lib/placement-center"]
+    volumes: ["node-3:/var/lib/placement-center", "/tmp"]
 
 networks:
   cluster:

@@ -98,11 +98,10 @@ spec:
   replicas: 3
   # No node is ready until a majority runs, so an ordered start would never finish.
   podManagementPolicy: Parallel
+  # With Parallel, a rolling update ignores the disruption budget, and may delete a pod while another is down. Evict the pods
+  # instead, as README.md shows.
   updateStrategy:
-    type: RollingUpdate
-    # Set the partition to 1 before an upgrade. See README.md, Kubernetes.
-    rollingUpdate:
-      partition: 0
+    type: OnDelete
   # A volume holds a node's identity, so it is never deleted automatically.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
@@ -184,7 +183,10 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # A new pod has a new address, which DNS caches may hide from its peers for 30 seconds. Until then it must not count for
+          # the disruption budget, which ignores minReadySeconds.
           readinessProbe:
+            initialDelaySeconds: 35
             httpGet:
               path: /readyz
               port: http
@@ -206,6 +208,9 @@ spec:
           volumeMounts:
             - name: data
               mountPath: /var/lib/placement-center
+            # Backups that are piped in or compressed are unpacked here.
+            - name: tmp
+              mountPath: /tmp
             - name: config
               mountPath: /etc/placement-center/config
               readOnly: true
@@ -216,6 +221,8 @@ spec:
               mountPath: /etc/placement-center/tokens
               readOnly: true
       volumes:
+        - name: tmp
+          emptyDir: {}
         - name: config
           configMap:
             name: placement-center

@@ -173,3 +173,14 @@ tests:
           - { labels: '{alertname="PlacementCenterSnapshotsFail",instance="a"}', value: 1 }
           - { labels: '{alertname="PlacementCenterSnapshotsNotMade",instance="a"}', value: 1 }
           - { labels: '{alertname="PlacementCenterTokensUnreadable",instance="a"}', value: 1 }
+
+  - name: nodes that are scraped at different times do not seem to lag
+    interval: 20s
+    input_series:
+      # Both have the same commit index at every moment, with 200 writes per second.
+      - series: 'raftnode_server_proposals_committed_total{job="placement-center",instance="a"}'
+        values: "0 _ _ 12000 _ _ 24000 _ _ 36000 _ _ 48000 _ _ 60000 _ _ 72000 _ _ 84000 _ _ 96000 _ _ 108000 _ _"
+      - series: 'raftnode_server_proposals_committed_total{job="placement-center",instance="b"}'
+        values: "_ 4000 _ _ 16000 _ _ 28000 _ _ 40000 _ _ 52000 _ _ 64000 _ _ 76000 _ _ 88000 _ _ 100000 _ _ 112000 _"
+    alert_rule_test:
+      - { alertname: PlacementCenterReplicationLag, eval_time: 9m, exp_alerts: [] }

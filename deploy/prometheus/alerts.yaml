@@ -137,13 +137,14 @@ groups:
           summary: "{{ $labels.instance }} has yet to apply {{ $value | humanize }} entries"
           description: "The node is not ready. Its reads are slow or return stale values."
 
+      # Nodes are scraped at different times, so each is compared with older samples. The offset must exceed the scrape interval.
       - alert: PlacementCenterReplicationLag
-        expr: max by (job) (raftnode_server_proposals_committed_total{job="placement-center"}) - on (job) group_right () raftnode_server_proposals_committed_total{job="placement-center"} > 5000
+        expr: max by (job) (raftnode_server_proposals_committed_total{job="placement-center"} offset 90s) - on (job) group_right () raftnode_server_proposals_committed_total{job="placement-center"} > 5000
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is {{ $value | humanize }} entries behind the others"
+          summary: "{{ $labels.instance }} is at least {{ $value | humanize }} entries behind the others"
           description: "The disk, the CPU or the network of this node cannot keep up with the writes."
 
       - alert: PlacementCenterImpaired
