@@ -1,5 +1,5 @@
-// Keeps the store's records of the members up to date. Each node publishes its own name, client address and alarm. The leader
-// promotes the learners that were added as future voters, and deletes the records of former members.
+// Keeps the store's records of the members up to date. Each node publishes its own name and client address. The leader records
+// alarms, promotes the learners that were added as future voters, and deletes the records of former members.
 
 import type { NodeId } from "../core/types.js";
 import type { RaftGroup } from "../embed/embedded-node.js";
@@ -29,13 +29,16 @@ export function defaultMemberName(id: NodeId): string {
 /** Runs until the node stops. A check that finds nothing to do sends no message. */
 export function maintainMemberRecords(options: MemberRecordsOptions): void {
   const { node, stateMachine, clock, logger } = options;
-  const publishSpace = spacePublisher(options);
   let isChecking = false;
   const check = async (): Promise<void> => {
     if (isChecking) return;
     isChecking = true;
     const records = node.isLeader ? stateMachine.members.records : [];
-    const steps = [publish(options), publishSpace(), ...records.map((record) => maintain(record, options))];
+    const steps = [
+      publish(options),
+      recordAlarms(options),
+      ...records.map((record) => maintain(record, options)),
+    ];
     // The next check repeats whatever has failed.
     for (const step of await Promise.allSettled(steps)) {
       if (step.status === "rejected")
@@ -66,21 +69,26 @@ async function publish({
   await write(encodeMemberChange({ id, change: { case: "publish", value: own } }), { alwaysForward: true });
 }
 
-/** Returns a function that publishes whether this node is short of disk space, if its record differs. */
-function spacePublisher({ node, stateMachine, write }: MemberRecordsOptions): () => Promise<void> {
-  // A node without any space applies no entries, so it would never see its own change.
-  let last = { isShort: false, index: 0n };
-  return async () => {
-    const { id, membership, leaderId } = node;
-    const { members, appliedIndex, commandFormats } = stateMachine;
-    const isShort = node.status().space !== "ok";
-    const known = appliedIndex < last.index ? last.isShort : members.get(id)?.isSpaceShort === true;
-    if (known === isShort || leaderId === undefined || !isMember(membership, id)) return;
-    if (!hasFeature(commandFormats.allowed, "spaceAlarms")) return;
-    const command = encodeMemberChange({ id, change: { case: "spaceShort", value: isShort } });
-    const { index } = await write(command, { alwaysForward: true, essential: true });
-    last = { isShort, index };
-  };
+/** The leader records the alarms, because a node without space applies no entries, and so cannot tell what it may write. */
+async function recordAlarms({ node, stateMachine, formats }: MemberRecordsOptions): Promise<void> {
+  const { members, commandFormats } = stateMachine;
+  if (!node.isLeader || !hasFeature(commandFormats.allowed, "spaceAlarms")) return;
+  const differs = (id: NodeId, isShort: boolean): boolean =>
+    (members.get(id)?.isSpaceShort === true) !== isShort;
+  const { progress, space } = node.status();
+  // A follower's responses only say that it declines leadership, which can have other causes.
+  const isInDoubt = progress.some(
+    ({ id, recentActive }) => id !== node.id && recentActive && differs(id, !node.hasFreeSpace(id)),
+  );
+  const found = new Map([[node.id, space !== "ok"]]);
+  for (const { id, metrics } of isInDoubt ? await formats.survey() : [])
+    if (metrics !== undefined) found.set(id, metrics.outOfSpace);
+  for (const [id, value] of found) {
+    if (differs(id, value))
+      await node.propose(encodeMemberChange({ id, change: { case: "spaceShort", value } }), {
+        essential: true,
+      });
+  }
 }
 
 async function maintain({ id, profile, promote }: KvMember, { node }: MemberRecordsOptions): Promise<void> {

@@ -1,10 +1,10 @@
-// etcd's alarms. Each member publishes in the store whether it is short of disk space, so every member lists the same alarms.
+// etcd's alarms. The leader records in the store which members are short of disk space, so every member lists the same alarms.
 
 import type { NodeId } from "../../core/types.js";
 import { isMember } from "../../node/membership/membership.js";
 import type { EtcdParts } from "./etcd-parts.js";
 
-/** Returns the members that have the alarm NOSPACE. This node knows its own state even if it cannot publish it. */
+/** Returns the members that have the alarm NOSPACE. This node knows its own state even if there is no leader. */
 export function membersWithoutSpace({
   node,
   machine,

@@ -124,6 +124,15 @@ test("every member lists the alarms of all members, also of one that is down", a
   await expectAlarms();
 });
 
+test("the other members list the alarm of one that has never had space for an entry", async () => {
+  const space = { minFreeBytes: Number.MAX_SAFE_INTEGER };
+  const cluster = await TestCluster.start(onTestFinished, 3, {
+    perNode: (id) => (id === 2n ? { space } : {}),
+  });
+  const alarms = async () => (await maintenanceOf(cluster, 1n).alarm({})).alarms;
+  await expect.poll(alarms).toMatchObject([{ memberID: 2n }]);
+});
+
 test("all nodes have the same hash at any revision", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3);
   const kv = kvOf(cluster, 1n);
