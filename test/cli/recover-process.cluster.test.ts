@@ -5,7 +5,10 @@ import { cpSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
+import { openDirectoryFile } from "../../src/embed/host/directory/directory.js";
+import { ProcessState } from "../../src/gen/service_pb.js";
 import { DataLossDetected } from "../../src/node/errors.js";
+import { SILENT } from "../../src/node/options.js";
 import {
   byId,
   createEverywhere,
@@ -192,14 +195,16 @@ test("survivors recover only the groups that lost their majority, and can grow a
   );
 });
 
-test("a recovery keeps drains and pending deletions, and forgets the lost processes", async () => {
-  const hosts = await startHosts(4);
+test("a recovery keeps drains, removals and pending deletions, and forgets the lost processes", async () => {
+  const hosts = await startHosts(5);
   const [first, second, third] = [byId(hosts, 1n), byId(hosts, 2n), byId(hosts, 3n)];
   await Promise.all([createOn(hosts, 7, [1n, 4n]), createOn(hosts, 8, [2n, 4n])]);
   const member = (...args: readonly string[]) => runInProcess("member", ...args, "-e", first.at.address);
   for (const args of [
     ["add", "3", third.at.address],
     ["drain", "3"],
+    ["add", "5", byId(hosts, 5n).at.address],
+    ["remove", "5"],
   ])
     await expect.poll(() => member(...args)).toMatchObject({ status: 0 });
   await stopAll([second]);
@@ -224,6 +229,8 @@ test("a recovery keeps drains and pending deletions, and forgets the lost proces
   const doctor = async () =>
     (await runInProcess("doctor", "-e", byId(moved, 1n).at.address)).lines.join("\n");
   await expect.poll(doctor).toMatch(/all 3 nodes respond.*node 3: it is drained/s);
+  const { saved } = await openDirectoryFile(first.dataDir, SILENT);
+  expect(saved.entries.find(({ id }) => id === 5n)).toMatchObject({ state: ProcessState.REMOVED });
 });
 
 test("all processes move to new addresses, and every group keeps its members", async () => {

@@ -14,7 +14,7 @@ export interface DirectoryRecovery {
 }
 
 /**
- * Keeps the deletions of groups, and the survivors with their drains and zones. The latest operation is dropped, because it was
+ * Keeps the deletions of groups, the survivors, and all drains and removals. The latest operation is dropped, because it was
  * planned for the former members.
  * @param addresses the new addresses of survivors
  */
@@ -26,10 +26,15 @@ export async function planDirectory(
   const { file, saved } = await openDirectoryFile(dataDir, SILENT);
   const addressOf = ({ id, address }: DirectoryEntry): string => addresses.get(id) ?? address;
   const hasMoved = (entry: DirectoryEntry): boolean => addressOf(entry) !== entry.address;
-  // A removed process that is named as a survivor may become a voter again.
   const listed = saved.entries.filter(({ state }) => state !== ProcessState.REMOVED);
-  const entries = listed
-    .filter(({ id }) => survivors.includes(id))
+  // Without its entry, a drained or removed process would return as active through the option `peers`.
+  const isKept = ({ id, state }: DirectoryEntry): boolean =>
+    state === ProcessState.REMOVED
+      ? // A removed process that is named as a survivor may become a voter again.
+        !survivors.includes(id)
+      : survivors.includes(id) || (state === ProcessState.DRAINING && !lost.includes(id));
+  const entries = saved.entries
+    .filter(isKept)
     .map((entry) =>
       hasMoved(entry) ? { ...entry, address: addressOf(entry), version: entry.version + 1n } : entry,
     );
