@@ -35,8 +35,8 @@ import { readDataLoss, recordDataLoss } from "./data-loss.js";
 import { logFolder, requireOwnFolder } from "./host-folder.js";
 import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
 import { type HostNetwork, openNetwork } from "./peers/host-network.js";
-import { type RefusedSplits, refusedSplitsIn } from "./refused-splits.js";
 import { withSharedIntervals } from "./shared-intervals.js";
+import { type SplitRecords, splitRecordsIn } from "./split-records.js";
 
 export interface HostProcess {
   readonly options: ListeningOptions;
@@ -62,7 +62,7 @@ export interface HostProcess {
   readonly logs: GroupLogs;
   /** The disk space for the snapshots of all groups. */
   readonly snapshotSpace: SnapshotSpace;
-  readonly refusedSplits: RefusedSplits;
+  readonly splits: SplitRecords;
   /** The memory that the calls of all listeners share. */
   readonly callMemory: MemoryBudget;
   readonly network: HostNetwork;
@@ -139,7 +139,7 @@ export async function prepareProcess<T>(
       callMemory: createMemoryBudget({ limits: options.transportLimits, logger }),
       groupTotals: new GroupTotals(),
       machines: new MachineMonitor(),
-      refusedSplits: refusedSplitsIn(options.dataDir, logger),
+      splits: splitRecordsIn(options.dataDir, logger),
       tracing: loadTracing(),
       version: packageVersion(),
     });

@@ -92,6 +92,16 @@ test.each(["exists", "was removed"])(
   },
 );
 
+test("a retried split has no effect, and a second part for the same id fails the parent, also after a restart", async () => {
+  const { voter } = await parentWithLearners(0);
+  for (const command of ["split", "split", "y"]) await voter.host.group(1)?.write(command);
+  const problem = "an earlier command has given another part to this id";
+  await expect(voter.host.group(1)?.write("split")).rejects.toThrow(problem);
+  await voter.host.close();
+  const { host } = await start(voter.at, voter.dataDir);
+  await expect.poll(() => host.groups()[0]?.error?.message).toContain(problem);
+});
+
 test("a split into the id of a deleted group that lived on other processes fails the parent", async () => {
   const [first, second] = await Promise.all((await addressesFor(2)).map((at) => start(at)));
   if (first === undefined || second === undefined) throw new Error("there are two");

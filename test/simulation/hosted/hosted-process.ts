@@ -93,7 +93,7 @@ export class HostedProcess implements Tenant {
       options: { id: this.machine.id, dataDir: this },
       logs,
       // No id is used twice, so a refusal fails the run.
-      refusedSplits: { has: () => false, add: async () => {} },
+      splits: { isRefused: () => false, firstPart: async (_: bigint, __: bigint, digest: string) => digest },
       logger,
       groupLoggers: { of: (id: bigint) => this.replicaOf(id).host.logger() },
       clock: { nowMs: () => scheduler.nowMs },

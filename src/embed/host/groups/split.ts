@@ -1,5 +1,6 @@
 // Splits a group: the parent's `apply` hands a part of its state to a new group with the same members.
 
+import { createHash } from "node:crypto";
 import type { GroupId, NodeId } from "../../../core/types.js";
 import { invalid, RaftNodeError } from "../../../node/errors.js";
 import { bootstrapIdOf, splitStateId } from "../../../node/membership/bootstrap-id.js";
@@ -19,6 +20,8 @@ export interface Split {
   /** Returns the record of the new group's id, if a group with that id is deleted in the whole cluster. */
   readonly deletion?: () => { readonly bootstrapId: bigint } | undefined;
 }
+
+const MAX_EMPTY_BYTES = 64;
 
 /** Fails a parent whose new group could not be created. Its own files are intact, whatever the cause says. */
 class SplitFailed extends Error {
@@ -54,10 +57,45 @@ export function splitGroup<M extends StateMachine>(
   return started.node.extendApply(async () => {
     const members = membersOfChild(started.node.membership);
     if (!members.some((member) => member.id === host.options.id)) return;
-    const mustMatch = isFirstApplication(started) || host.refusedSplits.has(parent, id);
-    await createChild(host, groups, split, members);
-    if (mustMatch) await requireOwnChild(host, groups, split, members);
+    const mustMatch = isFirstApplication(started) || host.splits.isRefused(parent, id);
+    const part = digested(split.state);
+    await createChild(host, groups, { ...split, state: part.body }, members);
+    if (!mustMatch) return;
+    if (!isOwnChild(host, groups, split, members))
+      await refuse(host, split, "another group has or had this id");
+    const digest = await part.digest();
+    const isSecond = (await host.splits.firstPart(parent, id, digest)) !== digest;
+    // A command that a client has retried finds nothing left to move.
+    if (isSecond && !isEmpty(split.state))
+      await refuse(host, split, "an earlier command has given another part to this id");
   });
+}
+
+/** A stream can be read only once, so `digest` reads whatever the new group has not. */
+function digested(state: SnapshotBody): { readonly body: SnapshotBody; digest(): Promise<string> } {
+  const hash = createHash("sha256");
+  async function* chunks(): AsyncGenerator<Uint8Array> {
+    for await (const chunk of state instanceof Uint8Array ? [state] : state) {
+      hash.update(chunk);
+      yield chunk;
+    }
+  }
+  const body = chunks();
+  const digest = async (): Promise<string> => {
+    while ((await body.next()).done !== true);
+    return hash.digest("hex");
+  };
+  return { body, digest };
+}
+
+function isEmpty(state: SnapshotBody): boolean {
+  if (!(state instanceof Uint8Array) || state.length > MAX_EMPTY_BYTES) return false;
+  return ["", "[]", "{}"].includes(Buffer.from(state).toString().trim());
+}
+
+async function refuse({ splits }: HostProcess, { parent, id }: Split, problem: string): Promise<never> {
+  await splits.refuse(parent, id);
+  throw new SplitFailed(id, `${problem}, so the part that moves would be lost`);
 }
 
 /**
@@ -69,19 +107,17 @@ function isFirstApplication({ node, lastIndexAtStart }: StartedNode<StateMachine
 }
 
 /** The new group may be here already, or even be removed, because other members have applied the command earlier. */
-async function requireOwnChild<M extends StateMachine>(
-  { logs, refusedSplits }: HostProcess,
+function isOwnChild<M extends StateMachine>(
+  { logs }: HostProcess,
   groups: HostedGroups<M>,
   { parent, id, deletion }: Split,
   members: readonly InitialMember[],
-): Promise<void> {
+): boolean {
   const idsOf = (learner: boolean): NodeId[] =>
     members.flatMap((each) => (each.learner === learner ? each.id : []));
   const expected = bootstrapIdOf({ voters: idsOf(false), learners: idsOf(true) }, splitStateId(parent));
   const found = logs.tombstoneOf(id) ?? groups.find(id)?.open?.started.node.membership ?? deletion?.();
-  if ((found?.bootstrapId ?? expected) === expected) return;
-  await refusedSplits.add(parent, id);
-  throw new SplitFailed(id, "another group has or had this id, so the part that moves would be lost");
+  return (found?.bootstrapId ?? expected) === expected;
 }
 
 async function createChild<M extends StateMachine>(
