@@ -9,7 +9,7 @@ import { propertyRuns } from "../support/property.js";
 import { budgetOf } from "./support/memory.js";
 
 const MIB = 1024 * 1024;
-/** Each of the two pools has a quarter of it. Reservations above half a pool use the second one. */
+/** The ordinary and the large pool have a quarter of it each. Reservations above half of that are large. Spare pools have 256 KiB. */
 const BUDGET_BYTES = 16 * MIB;
 
 interface Call {
@@ -18,8 +18,8 @@ interface Call {
   readonly leaving: AbortController;
 }
 
-function server() {
-  const budget = budgetOf(BUDGET_BYTES);
+function server(budgetBytes = BUDGET_BYTES) {
+  const budget = budgetOf(budgetBytes);
   const [granted, evicted]: [string[], string[]] = [[], []];
   const connect = (): ConnectionMemory => {
     const connection = budget.connect("", () => {});
@@ -46,7 +46,7 @@ test("connections take turns, and a new call does not overtake those that wait",
   const { granted, connect, call } = server();
   const greedy = connect();
   const calls = ["a", "b", "c", "d"].map((name) => call(name, 2 * MIB, greedy));
-  calls.splice(3, 0, call("other", 2 * MIB), call("late", MIB / 8));
+  calls.splice(3, 0, call("other", 2 * MIB), call("late", MIB / 4));
   call("small", 1_000);
   await Promise.resolve();
   expect(granted).toEqual(["a", "b", "small"]);
@@ -65,6 +65,25 @@ test("a response larger than its pool is served alone, and does not delay ordina
   expect(granted.at(-1)).toBe("second");
 });
 
+test.each([
+  { slowBytes: 1_600_000, bytes: 500_000 },
+  { slowBytes: 800_000, bytes: 250_000 },
+  { slowBytes: 100_000, bytes: 40_000 },
+  { slowBytes: 10 * MIB, bytes: 2.5 * MIB },
+])(
+  "slow clients with responses of $slowBytes bytes do not delay responses of $bytes",
+  async ({ slowBytes, bytes }) => {
+    const { budget, granted, call } = server(768 * MIB);
+    while (budget.waitingCalls < 10) call("slow", slowBytes);
+    // They do not all fit at once, so they take turns with each other.
+    const fast = Array.from({ length: 300 }, () => call("fast", bytes));
+    for (const { memory } of fast) memory.release();
+    await Promise.resolve();
+    const served = granted.filter((name) => name === "fast").length;
+    expect({ served, waiting: budget.waitingCalls }).toEqual({ served: 300, waiting: 10 });
+  },
+);
+
 test("bytes that responses share are counted once, until the last of them is sent", () => {
   const { budget, call } = server();
   const event = Buffer.alloc(MIB);
@@ -74,7 +93,7 @@ test("bytes that responses share are counted once, until the last of them is sen
     return each;
   });
   for (const { account } of calls) {
-    expect([budget.usedBytes, budget.waitingCalls]).toEqual([MIB, 0]);
+    expect(budget).toMatchObject({ usedBytes: MIB, waitingCalls: 0 });
     account.queue(-MIB);
   }
   expect(budget.usedBytes).toBe(0);
@@ -100,7 +119,7 @@ test("any sequence of calls leaves nothing reserved, and no call waiting", async
   const step = fc.record({
     act: fc.constantFrom("call", "call", "grow", "respond", "leave"),
     which: fc.nat(),
-    bytes: fc.integer({ min: 1, max: 3 * MIB }),
+    bytes: fc.oneof(fc.integer({ min: 1, max: 3 * MIB }), fc.integer({ min: 1, max: MIB / 8 })),
   });
   const shared = Buffer.alloc(MIB);
   const property = fc.asyncProperty(fc.array(step, { maxLength: 60, size: "max" }), async (steps) => {
@@ -122,7 +141,7 @@ test("any sequence of calls leaves nothing reserved, and no call waiting", async
     for (const { account } of responded) account.close();
     // Each round ends the calls that have their memory, so it must let at least one more through.
     for (const _ of running) for (const { memory } of running) memory.release();
-    expect([budget.usedBytes, budget.waitingCalls]).toEqual([0, 0]);
+    expect(budget).toMatchObject({ usedBytes: 0, waitingCalls: 0 });
   });
   await fc.assert(property, propertyRuns(100));
 });

@@ -48,13 +48,13 @@ export class MemoryBudget {
   get usedBytes(): number {
     return Object.values(this.#shares).reduce(
       (sum, share) => sum + share.openBytes + share.lingeringBytes,
-      this.#pools.ordinary.usedBytes + this.#pools.large.usedBytes,
+      this.#pools.usedBytes,
     );
   }
 
   /** The number of calls that wait for memory for their responses. */
   get waitingCalls(): number {
-    return this.#pools.ordinary.waitingCount + this.#pools.large.waitingCount;
+    return this.#pools.waitingCount;
   }
 
   /** The number of calls and connections that each share has evicted. */

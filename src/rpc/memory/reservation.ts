@@ -68,8 +68,10 @@ export class Reservation implements ResponseMemory {
 
   tryReserve(bytes: number): boolean {
     if (bytes <= UNRESERVED_BYTES || bytes <= this.#bytes) return true;
-    const pool = this.account.connection.pools.poolFor(bytes);
-    if (bytes > this.maxBytes || !pool.admits(bytes, pool === this.#pool ? this.#bytes : 0)) return false;
+    const pool = this.account.connection.pools
+      .poolsFor(bytes)
+      .find((each) => each.admits(bytes, each === this.#pool ? this.#bytes : 0));
+    if (bytes > this.maxBytes || pool === undefined) return false;
     this.#hold(pool, bytes);
     return true;
   }
@@ -79,18 +81,24 @@ export class Reservation implements ResponseMemory {
     this.release();
     if (signal.aborted || this.tryReserve(bytes)) return Promise.resolve();
     const { connection } = this.account;
-    const pool = connection.pools.poolFor(bytes);
     return new Promise((resolve) => {
-      const abort = (): void => {
-        cancel();
+      const stopWaiting = (): void => {
+        signal.removeEventListener("abort", abort);
+        for (const cancel of cancels) cancel();
         resolve();
       };
-      const cancel = pool.wait(connection, bytes, () => {
-        signal.removeEventListener("abort", abort);
-        this.#hold(pool, bytes);
-        resolve();
-      });
-      signal.addEventListener("abort", abort, { once: true });
+      const abort = (): void => {
+        stopWaiting();
+        // Leaving one queue can move the other, which may have granted the reservation.
+        this.release();
+      };
+      const cancels = connection.pools.poolsFor(bytes).map((pool) =>
+        pool.wait(connection, bytes, () => {
+          this.#hold(pool, bytes);
+          stopWaiting();
+        }),
+      );
+      signal.addEventListener("abort", abort);
     });
   }
 

@@ -9,6 +9,9 @@ const MAX_STALLED_CHECKS = 5;
 /** A client that takes less than this in all those checks together is not reading. */
 const MIN_PROGRESS_BYTES = 16 * 1024;
 const MAX_ORDINARY_BYTES = 16 * 1024 * 1024;
+const MIN_CLASS_BYTES = 64 * 1024;
+/** The part of the budget that each spare pool has. */
+const SPARE_FRACTION = 1 / 64;
 /** However small the budget, the largest value can be read together with its previous one. */
 const MIN_MAX_BYTES = 64 * 1024 * 1024;
 
@@ -130,23 +133,50 @@ export class ResponsePool {
   }
 }
 
-/** Large responses have a pool of their own, so that they never delay watch events and pages. */
+/**
+ * Slow clients can fill a pool for minutes, and must not delay responses that are much smaller than theirs. So large responses have
+ * a pool of their own, and beside the ordinary pool there is a small spare one for each power of two.
+ */
 export class ResponsePools {
-  readonly ordinary: ResponsePool;
-  readonly large: ResponsePool;
   /** The size of the largest reservation. */
   readonly maxBytes: number;
+  readonly #ordinary: ResponsePool;
+  readonly #large: ResponsePool;
+  /** In ascending order of size. */
+  readonly #classes: { readonly maxBytes: number; readonly pools: readonly ResponsePool[] }[] = [];
+  readonly #all: ResponsePool[];
 
   /** @param budgetBytes the limit `maxCallMemoryBytes` */
   constructor(budgetBytes: number) {
-    this.ordinary = new ResponsePool(budgetBytes / 4);
-    this.large = new ResponsePool(budgetBytes / 4);
+    this.#ordinary = new ResponsePool(budgetBytes / 4);
+    this.#large = new ResponsePool(budgetBytes / 4);
+    this.#all = [this.#ordinary, this.#large];
     this.maxBytes = Math.max(1.5 * budgetBytes, MIN_MAX_BYTES);
+    const maxOrdinaryBytes = Math.min(MAX_ORDINARY_BYTES, this.#ordinary.capacityBytes / 2);
+    const spareBytes = budgetBytes * SPARE_FRACTION;
+    for (
+      let maxBytes = MIN_CLASS_BYTES;
+      maxBytes <= Math.min(maxOrdinaryBytes, spareBytes / 2);
+      maxBytes *= 2
+    ) {
+      const spare = new ResponsePool(spareBytes);
+      this.#all.push(spare);
+      this.#classes.push({ maxBytes, pools: [this.#ordinary, spare] });
+    }
+    this.#classes.push({ maxBytes: maxOrdinaryBytes, pools: [this.#ordinary] });
   }
 
-  poolFor(bytes: number): ResponsePool {
-    return bytes <= Math.min(MAX_ORDINARY_BYTES, this.ordinary.capacityBytes / 2)
-      ? this.ordinary
-      : this.large;
+  get usedBytes(): number {
+    return this.#all.reduce((sum, pool) => sum + pool.usedBytes, 0);
+  }
+
+  /** A call that waits for a spare pool waits for the ordinary one too. */
+  get waitingCount(): number {
+    return this.#ordinary.waitingCount + this.#large.waitingCount;
+  }
+
+  /** Returns the pools that can hold a reservation of this size, in the order of preference. */
+  poolsFor(bytes: number): readonly ResponsePool[] {
+    return this.#classes.find(({ maxBytes }) => bytes <= maxBytes)?.pools ?? [this.#large];
   }
 }
