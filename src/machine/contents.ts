@@ -7,6 +7,7 @@ import type { PinnedRecords } from "./backend.js";
 import { decodeKey } from "./durable/table-keys.js";
 import { type Listing, PinnedValues } from "./memory/pinned-values.js";
 import { isObject } from "./object-kinds.js";
+import { decodeValue } from "./plain-data.js";
 
 /** An object with at most this many values inside is one record. Whether it is shared or copied then makes no difference. */
 const MAX_INLINE_VALUES = 32;
@@ -16,16 +17,21 @@ const IDENTIFIER = /^[a-z_$][\w$]*$/i;
 
 type Child = readonly [path: string, value: unknown];
 
-/** @param pinned the records of the tables */
+/** Lists the rows by their values instead of their stored text, which depends on the order in which a handler wrote the fields. */
 export function tableContents({ records, release }: PinnedRecords): StateContents {
-  return { records, release, format: "tables 1", describe: describeRow };
+  return { records: rowRecords(records), release, format: "tables 2" };
 }
 
-function describeRow([key, value]: ContentRecord): ContentRecord {
-  const stored = String(key);
-  const nameEnd = stored.indexOf("\0");
-  const name = inline(decodeKey(stored.slice(nameEnd + 1)), Number.POSITIVE_INFINITY, new PinnedValues());
-  return [`${stored.slice(1, nameEnd)}.get(${name})`, value];
+function* rowRecords(rows: PinnedRecords["records"]): Generator<ContentRecord> {
+  for (const [stored, text] of rows) {
+    const pin = new PinnedValues();
+    const nameEnd = stored.indexOf("\0");
+    const key = inline(decodeKey(stored.slice(nameEnd + 1)), Number.POSITIVE_INFINITY, pin);
+    const path = `${stored.slice(1, nameEnd)}.get(${key})`;
+    // Without objects, the text has no order to ignore.
+    if (text.includes("{")) yield* valueRecords(path, decodeValue(text), MAX_INLINE_VALUES, pin);
+    else yield [path, text];
+  }
 }
 
 /**
@@ -38,12 +44,21 @@ export function valueContents(
   shape: readonly unknown[],
   pin: PinnedValues = new PinnedValues(),
 ): StateContents {
-  return { records: valueRecords(state, pin), format: `values 1 ${shape.map(String).join("\n")}` };
+  return {
+    records: valueRecords("state", state, 0, pin),
+    format: `values 2 ${shape.map(String).join("\n")}`,
+  };
 }
 
-function* valueRecords(root: unknown, pin: PinnedValues): Generator<ContentRecord> {
+/** @param maxRootValues like `MAX_INLINE_VALUES`, for the root */
+function* valueRecords(
+  name: string,
+  root: unknown,
+  maxRootValues: number,
+  pin: PinnedValues,
+): Generator<ContentRecord> {
   const visited = new Set<unknown>();
-  const stack: Iterator<Child>[] = [[["state", root] as const].values()];
+  const stack: Iterator<Child>[] = [[[name, root] as const].values()];
   for (let top = stack.at(-1); top !== undefined; top = stack.at(-1)) {
     const next = top.next();
     if (next.done === true) {
@@ -51,14 +66,14 @@ function* valueRecords(root: unknown, pin: PinnedValues): Generator<ContentRecor
       continue;
     }
     const [path, value] = next.value;
-    const text = inline(value, value === root ? 0 : MAX_INLINE_VALUES, pin);
+    const text = inline(value, value === root ? maxRootValues : MAX_INLINE_VALUES, pin);
     if (text !== undefined) yield [path, text];
     else if (visited.has(value)) yield [path, "(shared with another place)"];
     else if (isObject(value)) {
       const listing = pin.listingOf(value);
       visited.add(value);
       yield [path, `(${listing.kind})`];
-      stack.push(childrenOf(value === root ? sortedByName(listing) : listing, shortened(path), pin));
+      stack.push(childrenOf(sortedByName(listing), shortened(path), pin));
     }
   }
 }

@@ -1,14 +1,30 @@
-// Which differences between two states in memory the comparison sees, and which it must ignore.
+// Which differences between two states of a typed machine the comparison sees, and which it must ignore.
 
 import { expect, test } from "vitest";
 import { valueContents } from "../../src/machine/contents.js";
 import { defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
 import { copyValue } from "../../src/machine/plain-data.js";
 import { openMachine } from "../../src/machine/typed-state-machine.js";
+import type { StateContents } from "../../src/node/ports.js";
 import { testCluster } from "../../src/testing.js";
+import { standalone } from "./support.js";
 
-async function listed(state: unknown): Promise<string[]> {
-  return [...(await valueContents(state, []).records)].map((record) => record.join(" = ")).sort();
+async function linesOf(contents: StateContents | undefined): Promise<string[]> {
+  const lines = [...((await contents?.records) ?? [])].map((record) => record.join(" = "));
+  contents?.release?.();
+  return lines.sort();
+}
+
+const listed = (state: unknown): Promise<string[]> => linesOf(valueContents(state, []));
+
+async function listedRow(row: unknown): Promise<string[]> {
+  const machine = defineDurableMachine({
+    tables: { rows: table<string, unknown>() },
+    commands: { put: { apply: ({ rows }) => rows.put("key", row) } },
+  });
+  const { commands, stateMachine } = await standalone(machine);
+  await commands.put();
+  return linesOf(await stateMachine.contents());
 }
 
 const many = <T>(make: (at: number) => T): T[] => Array.from({ length: 50 }, (_, at) => make(at));
@@ -30,11 +46,12 @@ test.each<[string, object, object]>([
   ["fields that are undefined", { a: undefined, b: { c: undefined } }, { b: {} }],
   ["whether a small object is shared", { a: small, b: small }, { a: small, b: { ...small } }],
   ["which field names a shared object first", { a: large, b: large }, { b: large, a: large }],
-])("the comparison ignores %s", async (_, a, b) => {
-  expect(await listed(a)).toEqual(await listed(b));
+  ["which nested field names it first", { all: { a: large, b: large } }, { all: { b: large, a: large } }],
+])("the comparison ignores %s, in memory and in a table", async (_, a, b) => {
+  for (const list of [listed, listedRow]) expect(await list(a)).toEqual(await list(b));
 });
 
-test("different values are listed differently, in a small object and in a large one", async () => {
+test("different values are listed differently, in a small object, in a large one and in a table", async () => {
   const values = [
     0,
     1,
@@ -66,11 +83,12 @@ test("different values are listed differently, in a small object and in a large 
     large,
     large.toReversed(),
   ];
-  for (const wrap of [
-    (value: unknown) => ({ value }),
-    (value: unknown) => ({ list: [...large, { value }] }),
+  for (const list of [
+    (value: unknown) => listed({ value }),
+    (value: unknown) => listed({ list: [...large, { value }] }),
+    listedRow,
   ]) {
-    const lists = await Promise.all(values.map(async (value) => (await listed(wrap(value))).join("\n")));
+    const lists = await Promise.all(values.map(async (value) => (await list(value)).join("\n")));
     expect(new Set(lists).size).toBe(values.length);
   }
 });
@@ -90,6 +108,7 @@ test("a long list with cycles is listed in short records, and like its copy", as
   };
   expect((await listed(chain(10_000))).filter((line) => line.length > 400)).toEqual([]);
   expect(await listed(copyValue(chain(200)))).toEqual(await listed(chain(200)));
+  expect(await listedRow(chain(200))).not.toEqual(await listedRow(chain(201)));
 });
 
 test("programs that may hold a state in different forms are not compared", async () => {
