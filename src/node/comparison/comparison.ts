@@ -100,7 +100,7 @@ export class Comparison {
   }
 
   ticked(): void {
-    const { id, peers, standing } = this.parts;
+    const { id, node, peers, standing } = this.parts;
     this.#followLeader();
     this.#rounds?.ticked();
     if (this.#calls.size > 0) {
@@ -109,7 +109,8 @@ export class Comparison {
     }
     const { membership } = peers;
     if (!isMember(membership, id) || (membership.addresses.size < 2 && !standing.hasDiverged)) return;
-    const kind = this.#isTakingPart ? undefined : this.#schedule.takeRequest();
+    if (this.#isTakingPart || this.context.leaderId === undefined) return;
+    const kind = this.#schedule.takeRequest(node.raft.log.committed);
     if (kind !== undefined) this.#request(kind === "quick");
   }
 
@@ -173,7 +174,7 @@ export class Comparison {
 
   #received(from: NodeId, signal: ComparisonSignal): void {
     const { step } = signal;
-    if (step === Step.REQUEST) this.#rounds?.requested(signal.quick);
+    if (step === Step.REQUEST) this.#rounds?.requested(from, signal.quick);
     else if (step === Step.REPORT) this.#rounds?.reported(from, signal);
     else if (step === Step.ANNOUNCE && from === this.context.leaderId) this.#announced(from, signal);
     else if (step === Step.RESULT && from === this.#part?.leader) this.#concluded(this.#part, signal);

@@ -6,6 +6,7 @@ import type { LogIndex, NodeId } from "../../core/types.js";
 import { type ComparisonSignal, ComparisonSignal_Step, type StateDigest } from "../../gen/records_pb.js";
 import type { Clock } from "../ports.js";
 import type { ComparisonSignalFields } from "../signals.js";
+import { isCatchingUp } from "./schedule.js";
 import { judge } from "./verdict.js";
 
 /** Rounds are kept after they have closed, so that a slow member is still judged. */
@@ -58,16 +59,17 @@ export class Rounds {
   ticked(): void {
     const open = this.#open;
     if (open !== undefined && this.parts.clock.nowMs() >= open.closesAtMs) this.#conclude(open);
-    if (this.#hasLead) this.requested(false);
+    if (this.#hasLead) this.requested(this.parts.id, false);
   }
 
   /** A request may be dropped, because members repeat it. */
-  requested(quick: boolean): void {
+  requested(from: NodeId, quick: boolean): void {
     const { id: self, node, clock, isActive, send } = this.parts;
     const { log, term, tracker } = node.raft;
     const startedMs = clock.nowMs();
     const notBeforeMs = Math.max(this.#fullNotBeforeMs, this.#hasLead ? 0 : this.#requestsNotBeforeMs);
     if (this.#open !== undefined || (!quick && startedMs < notBeforeMs)) return;
+    if (from !== self && isCatchingUp(tracker.get(from)?.matched ?? 0n, log.committed)) return;
     const followsLead = !quick && this.#hasLead;
     if (followsLead) this.#hasLead = false;
     this.#count += 1n;

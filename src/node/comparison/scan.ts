@@ -11,13 +11,21 @@ const SLICE_MS = 2;
 const WORK_PER_STEP = 16 * 1024;
 const RECORD_WORK = 256;
 
-/** Lets the scans of a process take turns, so that one turn of its event loop runs one slice, however many groups it has. */
+/** A round costs about a millisecond of messages, even if the state is empty. */
+const REQUEST_GAP_MS = 100;
+
+/**
+ * Lets the replicas of a process take turns: one turn of its event loop runs one slice of a scan, and requests for rounds are
+ * spread out. After a restart or a failover, thousands of groups are due at once.
+ */
 export class ScanQueue {
   /** The groups of a process share a clock, and each simulated process has its own. */
   static readonly #queues = new WeakMap<object, ScanQueue>();
   /** The number of replicas that share the time for scans. */
   replicas = 0;
   #last: Promise<void> = Promise.resolve();
+  #requestNotBeforeMs = 0;
+  #wasRequestRefused = false;
 
   private constructor(private readonly clock: Pick<Clock, "soon">) {}
 
@@ -25,6 +33,15 @@ export class ScanQueue {
     const queue = ScanQueue.#queues.get(clock) ?? new ScanQueue(clock);
     ScanQueue.#queues.set(clock, queue);
     return queue;
+  }
+
+  /** Returns undefined if no round may be requested now. Otherwise returns how long the caller must leave the requests to others. */
+  takeRequest(nowMs: number): number | undefined {
+    const isContended = this.#wasRequestRefused;
+    this.#wasRequestRefused = nowMs < this.#requestNotBeforeMs;
+    if (this.#wasRequestRefused) return undefined;
+    this.#requestNotBeforeMs = nowMs + REQUEST_GAP_MS;
+    return isContended ? this.replicas * REQUEST_GAP_MS : 0;
   }
 
   nextTurn(): Promise<void> {

@@ -13,6 +13,12 @@ const UNCHANGED_INTERVAL_MS = 3_600_000;
 const MAX_STALL_MS = 50;
 /** The longest wait before a request is repeated, and the pause after a scan that failed. */
 const MAX_RETRY_MS = 60_000;
+const MAX_LAG_ENTRIES = 1_000n;
+
+/** A replica that catches up gets no round on its request, because the scans would slow down both it and its leader. */
+export function isCatchingUp(index: LogIndex, commit: LogIndex): boolean {
+  return commit - index > MAX_LAG_ENTRIES;
+}
 
 export interface ScanCost {
   /** The time for which the scan held the event loop. */
@@ -37,17 +43,25 @@ export class Schedule {
   #roundAtMs = Number.NEGATIVE_INFINITY;
   #scanNotBeforeMs = 0;
   #requestNotBeforeMs = 0;
+  #turnNotBeforeMs = 0;
   #retryMs = 0;
   #seenIndex: LogIndex = 0n;
   #changedAtMs = 0;
 
   constructor(private readonly parts: ScheduleParts) {}
 
-  /** Returns the kind of round to request now, if any. Must be called on every tick. */
-  takeRequest(): "full" | "quick" | undefined {
-    const nowMs = this.parts.clock.nowMs();
+  /** Returns the kind of round to request now, if any. Must be called on every tick on which there is a leader. */
+  takeRequest(commit: LogIndex): "full" | "quick" | undefined {
+    const { clock, stateMachine } = this.parts;
+    const nowMs = clock.nowMs();
     const due = this.#due(nowMs);
-    if (due === undefined || nowMs < this.#requestNotBeforeMs) return undefined;
+    if (due === undefined || nowMs < Math.max(this.#requestNotBeforeMs, this.#turnNotBeforeMs))
+      return undefined;
+    if (this.#comparedIndex === undefined && isCatchingUp(stateMachine.appliedIndex, commit))
+      return undefined;
+    const pauseMs = ScanQueue.of(clock).takeRequest(nowMs);
+    if (pauseMs === undefined) return undefined;
+    this.#turnNotBeforeMs = nowMs + pauseMs;
     // A leader of an older version never responds.
     this.#retryMs = Math.min(Math.max(2 * this.#retryMs, this.parts.electionTimeoutMs), MAX_RETRY_MS);
     this.#requestNotBeforeMs = nowMs + this.#retryMs;

@@ -2,9 +2,14 @@
 
 import { expect, test } from "vitest";
 import type { NodeId } from "../../../src/core/types.js";
+import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
 import type { Divergence, DivergenceStore } from "../../../src/node/comparison/options.js";
+import { ScanQueue } from "../../../src/node/comparison/scan.js";
+import { Schedule } from "../../../src/node/comparison/schedule.js";
 import type { StateContents } from "../../../src/node/ports.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
+import { readComparisonSignal } from "../../../src/node/signals.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import {
   bootstrapMembership,
   ELECTION_MS,
@@ -82,6 +87,76 @@ test("members agree at one index although commands keep coming and one applies l
   await run(group, Promise.all([write(), write(), write()]));
   open();
   expect(await run(group, compared)).toEqual({ index: 5n, majority: IDS, differing: [] });
+});
+
+test("a member that hears of a round after it has passed its index reports no digest", async () => {
+  const { group, leader, follower, other } = await start();
+  const late: Message[] = [];
+  group.network.filter = (message) => {
+    const isLate = message.to === follower && readComparisonSignal(message) !== undefined;
+    if (isLate) late.push(message);
+    return !isLate;
+  };
+  const compared = group.node(leader).compareStates();
+  await group.propose(leader, "overtakes the announcement");
+  await group.clock.advance(ELECTION_MS / 2);
+  expect(group.at(follower).machine.commands).toHaveLength(2);
+  group.network.heal();
+  group.network.inboxOf(follower).step(late);
+  expect(await run(group, compared)).toEqual({ index: 3n, majority: [leader, other].sort(), differing: [] });
+});
+
+test.each(["stored", "applied"])(
+  "a restarted member starts no round until it has %s the entries that it missed",
+  async (step) => {
+    const { group, leader, follower } = await start();
+    const crashed = group.crash(follower);
+    await run(
+      group,
+      Promise.all(Array.from({ length: 1_100 }, () => group.node(leader).propose(bytesOf("missed")))),
+    );
+    await group.clock.advance(2 * SOON_MS);
+    const rounds = (): number => group.node(leader).metrics.counters.comparisons;
+    const before = rounds();
+    const [open, gate] = gateOf();
+    group.network.filter = ({ msgType }) => step === "applied" || msgType !== MessageType.MsgAppend;
+    const { node, machine } = await group.restart(crashed, { contents });
+    machine.gate = gate;
+    await group.clock.advance(3 * ELECTION_MS);
+    expect(rounds()).toBe(before);
+    group.network.heal();
+    open();
+    await group.clock.advance(SOON_MS);
+    expect(node.agreement?.agreedIndex).toBe(node.status().commit);
+  },
+);
+
+test("the groups of a process that are due at once request ten rounds a second, and each gets its turn", async () => {
+  const clock = new ManualClock();
+  const stateMachine = { appliedIndex: 1n, changeChecksum: 0 };
+  const parts = {
+    clock,
+    stateMachine,
+    intervalMs: INTERVAL_MS,
+    electionTimeoutMs: ELECTION_MS,
+    maySleep: false,
+  };
+  const schedules = Array.from({ length: 200 }, () => new Schedule(parts));
+  ScanQueue.of(clock).replicas = schedules.length;
+  const requesters: number[] = [];
+  for (let elapsedMs = 0; elapsedMs < 21_000; elapsedMs += 50) {
+    stateMachine.appliedIndex += 1n;
+    for (const [id, schedule] of schedules.entries()) {
+      if (schedule.takeRequest(stateMachine.appliedIndex) === undefined) continue;
+      requesters.push(id);
+      schedule.announced(stateMachine.appliedIndex);
+    }
+    clock.jump(50);
+  }
+  expect({ rounds: requesters.length, groups: new Set(requesters).size }).toEqual({
+    rounds: 210,
+    groups: 200,
+  });
 });
 
 test("a follower that differs reports the range, serves nothing from its state, and keeps it", async () => {
