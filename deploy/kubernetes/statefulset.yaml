@@ -183,14 +183,14 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # A new pod has a new address, which DNS caches may hide from its peers for 30 seconds. Until then it must not count for
-          # the disruption budget, which ignores minReadySeconds.
           readinessProbe:
-            initialDelaySeconds: 35
             httpGet:
               path: /readyz
               port: http
               scheme: HTTPS
+            # A new pod has a new address, which DNS caches may hide from its peers for 30 seconds. Until then it must not count
+            # for the disruption budget, which ignores minReadySeconds.
+            initialDelaySeconds: 35
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 2
