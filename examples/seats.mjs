@@ -46,10 +46,10 @@ app.setErrorHandler((error, request, reply) => {
   if (replica.commands.book.isRejection(error)) return reply.code(409).send({ error: error.message });
   if (!(error instanceof RaftNodeError)) return reply.send(error);
   request.log.warn({ code: error.code }, error.message);
-  const { code, message, mayBeApplied } = error;
+  const { code, message, outcome } = error;
   if (code === "invalidArgument" || code === "tooLarge") return reply.code(400).send({ error: message });
   // The cluster has no majority or no leader, or this node is stopping. A retry may succeed, here or on another node.
-  return reply.code(503).header("retry-after", "1").send({ error: message, code, mayBeApplied });
+  return reply.code(503).header("retry-after", "1").send({ error: message, code, outcome });
 });
 
 let stopping;

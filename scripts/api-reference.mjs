@@ -8,7 +8,7 @@ const SECTIONS = [
   ["Client of the store", /^src\/client\//],
   ["Store", /^src\/placement\//],
   ["Backups and operations", /^src\/(backup|admin)\//],
-  ["Services", /^src\/services\//],
+  ["Services", /^src\/(services|routing)\//],
   ["Runtime", /^src\/node\//],
   ["Storage", /^src\/storage\//],
   ["Transport", /^src\/(transport|rpc)\//],

@@ -62,16 +62,11 @@ export type {
   EmbedMetricsView,
   ProcessMetricsView,
   RunningProcess,
+  WriteResult,
 } from "./embed/embedded-node.js";
 export type { GroupOptions } from "./embed/group/group-options.js";
 export type { SnapshotBody } from "./embed/group/group-startup.js";
 export type { MachineGroupOptions } from "./embed/group/machine-group.js";
-export type {
-  GroupWriteOptions,
-  StateCallOptions,
-  StateReadOptions,
-  WriteResult,
-} from "./embed/group/state-calls.js";
 export type { BalanceResult } from "./embed/host/groups/leader-balance.js";
 export type { GroupCounts, HostMetricsView } from "./embed/host/monitoring/host-metrics.js";
 export type {
@@ -168,6 +163,7 @@ export type {
 export type { TargetMember } from "./node/membership/membership-target.js";
 export type { CounterName, NodeMetricsView } from "./node/metrics.js";
 export type { NodeLimits, RaftNodeOptions, RaftOptions } from "./node/options.js";
+export type { ErrorReason, ServiceReason } from "./node/outcomes.js";
 export type {
   CallEnding,
   Cancel,
@@ -209,6 +205,10 @@ export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
 export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-state-machine.js";
 export type { IdentifiedStore } from "./placement/kv/kv-store-id.js";
 export type { KvWriter, ProposingNode } from "./placement/kv/kv-writer.js";
+export { ServiceError } from "./routing/errors.js";
+export type { Forwarding, RoutedNode } from "./routing/leader-router.js";
+export type { GroupWriteOptions, StateCallOptions, StateReadOptions } from "./routing/local-client.js";
+export type { CallBudgetLimits } from "./routing/request.js";
 export type { NodeHandler } from "./rpc/adapters/pages.js";
 export type { CallGuard } from "./rpc/calls/call-guard.js";
 export type { Routes } from "./rpc/calls/routing.js";
@@ -237,27 +237,13 @@ export type { CommandFormatMonitor } from "./services/command-formats.js";
 export {
   type CallPurpose,
   ERROR_TABLE,
-  type ErrorReason,
   type ErrorRow,
   RETRY_ADVICE,
-  ServiceError,
-  type ServiceReason,
   toConnectError,
 } from "./services/connect-errors.js";
-export type { CallBudgetLimits } from "./services/leader/call-budget.js";
 export type { ForwardingReplica } from "./services/leader/forward-to-leader.js";
-export type {
-  Forwarding,
-  ForwardOptions,
-  LeaderOperation,
-  PeerDialer,
-} from "./services/leader/forwarding.js";
-export {
-  LeaderCalls,
-  type LeaderCallsOptions,
-  type ReadLevel,
-  type RoutedNode,
-} from "./services/leader/leader-calls.js";
+export type { ForwardOptions, LeaderOperation, PeerDialer } from "./services/leader/forwarding.js";
+export { LeaderCalls, type LeaderCallsOptions, type ReadLevel } from "./services/leader/leader-calls.js";
 export type { LedNode } from "./services/leader/leader-only.js";
 export type { MembershipCalls } from "./services/membership/membership-calls.js";
 export { type HealthRoutesOptions, healthRoutes } from "./services/monitoring/health-service.js";

@@ -27,7 +27,7 @@ export type { ClusterTransport, ClusterTransportOptions } from "./client/cluster
 export { resumeStream } from "./client/cluster/resume-stream.js";
 export { type ClientTls, TlsConfigInvalid } from "./client/connections/tls.js";
 export { PlacementConfigInvalid } from "./client/endpoints.js";
-export { PlacementError, type WriteOutcome } from "./client/error.js";
+export { PlacementError } from "./client/error.js";
 export type {
   DeletedRange,
   KeyedEntry,
@@ -52,5 +52,6 @@ export {
   type SnapshotInfo,
   SnapshotInfoSchema,
 } from "./gen/service_pb.js";
+export type { WriteOutcome } from "./node/outcomes.js";
 export { errorDetail } from "./services/connect-errors.js";
 export { rejectionOf } from "./services/rejections.js";

@@ -4,7 +4,6 @@ import type { PlacementClient } from "../client/client.js";
 import { PlacementError } from "../client/error.js";
 import { withJson } from "../core/json-view.js";
 import type { GroupId, LogIndex, NodeId, Term } from "../core/types.js";
-import type { StateCallOptions } from "../embed/group/state-calls.js";
 import {
   checkMembers,
   type IdOption,
@@ -14,6 +13,7 @@ import {
   readMembers,
 } from "../embed/process/node-options.js";
 import type { RaftNode } from "../node/raft-node.js";
+import type { StateCallOptions } from "../routing/local-client.js";
 import { SnapshotDownloads } from "../services/snapshot-download.js";
 import { BackupError } from "./backup-error.js";
 import { isEtcdSnapshot, restoreEtcdSnapshot, verifyEtcdSnapshot } from "./etcd/etcd-import.js";

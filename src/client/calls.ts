@@ -3,13 +3,14 @@
 import type { CallOptions, Transport } from "@connectrpc/connect";
 import { RaftMetricsService } from "../gen/service_pb.js";
 import { systemClock } from "../node/loop/system-clock.js";
+import type { WriteOutcome } from "../node/outcomes.js";
 import { addressProblem } from "../services/address.js";
 import type { PeerDialer } from "../services/leader/forwarding.js";
 import { callUnary } from "../services/unary.js";
 import { type Backoff, backoffMs } from "../util/backoff.js";
 import { delay } from "../util/delay.js";
 import { abortedWith } from "./abort.js";
-import { type Failure, failureOf, invalidArgument, PlacementError, type WriteOutcome } from "./error.js";
+import { type Failure, failureOf, invalidArgument, PlacementError } from "./error.js";
 
 export interface ClientCallsOptions {
   /** Must not be empty. */

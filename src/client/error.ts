@@ -2,17 +2,10 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorDetail_Outcome } from "../gen/service_pb.js";
+import type { WriteOutcome } from "../node/outcomes.js";
+import { type ErrorReason, isKnownReason } from "../node/outcomes.js";
 import { isTlsMismatch, TransportError } from "../rpc/transport-errors.js";
-import { type ErrorReason, errorDetail, isKnownReason } from "../services/connect-errors.js";
-
-/**
- * Whether a failed write took effect.
- *
- * - `notApplied`: nothing was changed and nothing will be. It is safe to retry.
- * - `unknown`: the write was sent and may or may not take effect, now or later.
- * - `applied`: the write took effect exactly once, but its response was lost.
- */
-export type WriteOutcome = "notApplied" | "unknown" | "applied";
+import { errorDetail } from "../services/connect-errors.js";
 
 /** The error that a `PlacementClient` call throws. `reason` gives the cause, and `outcome` says whether a write took effect. */
 export class PlacementError extends Error {

@@ -3,10 +3,11 @@
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
 import type { DialledRpcView } from "../client/connections/peer-dialer.js";
-import type { GroupId } from "../core/types.js";
+import type { GroupId, LogIndex } from "../core/types.js";
 import type { NodeMetricsView } from "../node/metrics.js";
 import type { Logger, StateMachine } from "../node/ports.js";
 import type { RaftNode } from "../node/raft-node.js";
+import type { GroupWriteOptions, StateReadOptions } from "../routing/local-client.js";
 import type { TokenTable } from "../services/access/access-tokens.js";
 import type { Identity } from "../services/access/authenticator.js";
 import type { HostAndPort } from "../services/address.js";
@@ -16,7 +17,6 @@ import type { MembershipCalls } from "../services/membership/membership-calls.js
 import type { LmdbStorageStats } from "../storage/lmdb-storage.js";
 import type { TransportMetricsView } from "../transport/transport-metrics.js";
 import type { HistogramView } from "../util/histogram.js";
-import type { GroupWriteOptions, StateReadOptions, WriteResult } from "./group/state-calls.js";
 import type { OpenFilesView } from "./monitoring/open-files.js";
 import type { AdapterOptions, MountOptions } from "./mount/adapter-options.js";
 import type { CertificateExpiry } from "./security/expiry.js";
@@ -72,6 +72,14 @@ export interface EmbedContext<M extends StateMachine> {
   readonly metrics: () => EmbedMetricsView;
 }
 
+/** The result of a committed and applied command. */
+export interface WriteResult {
+  /** The value that the state machine returned. */
+  readonly result: Buffer;
+  /** The command's log index. */
+  readonly index: LogIndex;
+}
+
 /** The local replica of a Raft group. */
 export interface RaftGroup<M extends StateMachine> extends EmbedContext<M> {
   /** 0 in a process with a single group. */
@@ -79,9 +87,9 @@ export interface RaftGroup<M extends StateMachine> extends EmbedContext<M> {
   /**
    * Writes a command from any node, forwarding it to the leader and waiting for elections if necessary. Resolves with the state
    * machine's result once the command is durable on a majority and applied on the leader.
-   * @throws RaftNodeError whose `mayBeApplied` tells whether it is safe to retry. The code `noLeader` means that no leader was
+   * @throws RaftNodeError whose `outcome` tells whether it is safe to retry. The code `noLeader` means that no leader was
    *   found in time. After `outcomeUnknown`, `deadlineExceeded`, `aborted` or `nodeStopped`, the command may be applied, now or
-   *   later. The other codes are `inboxFull`, `noSpace`, `tooLarge`, `invalidArgument` and `notMember`.
+   *   later. The other codes are `proposalDropped`, `inboxFull`, `noSpace`, `tooLarge`, `invalidArgument` and `notMember`.
    */
   write(command: Uint8Array | string, options?: GroupWriteOptions): Promise<WriteResult>;
   /**

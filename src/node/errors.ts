@@ -2,6 +2,7 @@
 
 import type { DropReason, LogIndex, NodeId } from "../core/types.js";
 import { adviceOf, remedy } from "../util/remedies/remedy.js";
+import { REASONS, type WriteOutcome } from "./outcomes.js";
 
 /**
  * The reason why a call of a `RaftNode` failed.
@@ -101,24 +102,21 @@ export interface RaftNodeErrorDetail {
   readonly leaderHint?: NodeId | undefined;
   /** Why the proposal was dropped. Set for `proposalDropped`. */
   readonly reason?: DropReason | undefined;
-  /** Overrides the value that the code implies, when more is known about the outcome. */
+  /** Overrides the outcome that the code implies, when more is known. */
+  readonly outcome?: WriteOutcome | undefined;
+  /** @deprecated Use `outcome`. */
   readonly mayBeApplied?: boolean | undefined;
   readonly cause?: unknown;
 }
 
-const UNCERTAIN: ReadonlySet<RaftNodeErrorCode> = new Set([
-  "outcomeUnknown",
-  "deadlineExceeded",
-  "aborted",
-  "nodeStopped",
-]);
-
-/** The error of a failed `RaftNode` call. `code` gives the reason, and `mayBeApplied` tells whether a write may still take effect. */
+/** The error of a failed `RaftNode` call. `code` gives the reason, and `outcome` says whether a write took effect. */
 export class RaftNodeError extends Error {
   override readonly name = "RaftNodeError";
   readonly leaderHint: NodeId | undefined;
   readonly reason: DropReason | undefined;
-  /** False if the write was not applied and never will be, so it is safe to retry. */
+  /** Whether the write took effect, in any of its attempts. After `notApplied`, it is safe to retry. */
+  readonly outcome: WriteOutcome;
+  /** @deprecated Use `outcome`. This is false for `notApplied`, and otherwise true. */
   readonly mayBeApplied: boolean;
 
   constructor(
@@ -129,7 +127,9 @@ export class RaftNodeError extends Error {
     super(message, detail.cause === undefined ? undefined : { cause: detail.cause });
     this.leaderHint = detail.leaderHint;
     this.reason = detail.reason;
-    this.mayBeApplied = detail.mayBeApplied ?? UNCERTAIN.has(code);
+    const { mayBeApplied = REASONS[code]?.outcome === "unknown" } = detail;
+    this.outcome = detail.outcome ?? (mayBeApplied ? "unknown" : "notApplied");
+    this.mayBeApplied = this.outcome !== "notApplied";
   }
 }
 

@@ -15,7 +15,7 @@ import type { InitialMember } from "../node/membership/initialize.js";
 import type { Membership } from "../node/membership/membership.js";
 import type { CallOptions } from "../node/requests/calls.js";
 import type { CompactedLog, CompactLogOptions } from "../node/requests/maintenance.js";
-import { ServiceError } from "./connect-errors.js";
+import { ServiceError } from "../routing/errors.js";
 import {
   type ChangedNode,
   type MembershipCallsOptions,

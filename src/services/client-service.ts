@@ -7,7 +7,7 @@ import type { LogIndex } from "../core/types.js";
 import { RaftClientService, ReadResponseSchema, WriteResponseSchema } from "../gen/service_pb.js";
 import type { StateMachine } from "../node/ports.js";
 import type { CallOptions } from "../node/requests/calls.js";
-import { ServiceError } from "./connect-errors.js";
+import { ServiceError } from "../routing/errors.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { callUnary } from "./unary.js";
 

@@ -8,7 +8,7 @@ import type { NodeEvents } from "../node/events.js";
 import { type Membership, memberIds } from "../node/membership/membership.js";
 import type { Cancel, Clock, CommandFormats, FormatProposer, Logger } from "../node/ports.js";
 import type { ProposeOptions } from "../node/requests/proposals.js";
-import { ServiceError } from "./connect-errors.js";
+import { ServiceError } from "../routing/errors.js";
 import type { PeerDialer } from "./leader/forwarding.js";
 import { memberMetrics } from "./query-peer.js";
 

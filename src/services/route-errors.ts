@@ -12,8 +12,9 @@ import {
 import { ChangesCompacted, CommandRejected } from "../machine/errors.js";
 import { RaftNodeError } from "../node/errors.js";
 import type { Logger } from "../node/ports.js";
+import { ServiceError } from "../routing/errors.js";
 import { mapStreamErrors } from "../util/stream-errors.js";
-import { errorDetail, type LeaderView, ServiceError, toConnectError } from "./connect-errors.js";
+import { errorDetail, type LeaderView, toConnectError } from "./connect-errors.js";
 import { eachRoute, type RouteOptions } from "./each-route.js";
 import { FORWARDED_HEADER } from "./leader/forwarding.js";
 import { markAsHandlerError } from "./leader/handler-errors.js";

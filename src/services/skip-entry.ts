@@ -17,8 +17,8 @@ import {
 } from "../gen/service_pb.js";
 import { invalid, RaftNodeError } from "../node/errors.js";
 import { type Membership, memberIds } from "../node/membership/membership.js";
+import { ServiceError } from "../routing/errors.js";
 import { adviceOf, remedy } from "../util/remedies/remedy.js";
-import { ServiceError } from "./connect-errors.js";
 import { clientHeadersOf, type PeerDialer } from "./leader/forwarding.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { queryPeer } from "./query-peer.js";

@@ -14,7 +14,7 @@ import { fromRecord, type Membership } from "../node/membership/membership.js";
 import type { Clock, Snapshot } from "../node/ports.js";
 import type { CallOptions } from "../node/requests/calls.js";
 import type { OpenSnapshot, OpenSnapshotOptions } from "../node/requests/maintenance.js";
-import { ServiceError } from "./connect-errors.js";
+import { ServiceError } from "../routing/errors.js";
 import { membershipMessage } from "./membership/membership-message.js";
 import { StreamLimit } from "./stream-limit.js";
 

@@ -5,17 +5,18 @@ import type { EndListeners } from "./end-listeners.js";
 const MAX_POOLED = 1_024;
 const pool: AbortController[] = [];
 
-/** Runs `work` with a signal that aborts with `ending`. It must not use the signal once its promise has settled. */
-export async function withPooledSignal<T>(
-  ending: Pick<EndListeners, "onEnd">,
-  work: (signal: AbortSignal) => Promise<T>,
-): Promise<T> {
-  const controller = pool.pop() ?? new AbortController();
-  const unlink = ending.onEnd(() => controller.abort());
-  try {
-    return await work(controller.signal);
-  } finally {
-    unlink();
-    if (!controller.signal.aborted && pool.length < MAX_POOLED) pool.push(controller);
+/** A signal that aborts with `ending`. It must not be used after `release`. */
+export class PooledSignal {
+  readonly #controller = pool.pop() ?? new AbortController();
+  readonly signal: AbortSignal = this.#controller.signal;
+  readonly #unlink: () => void;
+
+  constructor(ending: Pick<EndListeners, "onEnd">) {
+    this.#unlink = ending.onEnd(() => this.#controller.abort());
+  }
+
+  release(): void {
+    this.#unlink();
+    if (!this.signal.aborted && pool.length < MAX_POOLED) pool.push(this.#controller);
   }
 }

@@ -7,8 +7,10 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { describeFailure, partlyDone, withClient, withDialer } from "../../src/cli/client-session.js";
 import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
 import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
-import { PlacementError, type WriteOutcome } from "../../src/client/error.js";
-import { ServiceError, toConnectError } from "../../src/services/connect-errors.js";
+import { PlacementError } from "../../src/client/error.js";
+import type { WriteOutcome } from "../../src/node/outcomes.js";
+import { ServiceError } from "../../src/routing/errors.js";
+import { toConnectError } from "../../src/services/connect-errors.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { createAuthority } from "../transport/support/certificates.js";
 

@@ -5,7 +5,8 @@ import { toCommandError } from "../../src/cli/client-session.js";
 import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "../../src/cli/exit-status.js";
 import { formatTable, toJsonLine } from "../../src/cli/output.js";
 import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
-import { PlacementError, type WriteOutcome } from "../../src/client/error.js";
+import { PlacementError } from "../../src/client/error.js";
+import type { WriteOutcome } from "../../src/node/outcomes.js";
 import { ERROR_TABLE, toConnectError } from "../../src/services/connect-errors.js";
 import { words } from "../support/words.js";
 

@@ -14,7 +14,8 @@ import {
   type WatchResponse,
   WatchResponseSchema,
 } from "../../src/gen/service_pb.js";
-import { ERROR_TABLE, type ErrorReason } from "../../src/services/connect-errors.js";
+import type { ErrorReason } from "../../src/node/outcomes.js";
+import { ERROR_TABLE } from "../../src/services/connect-errors.js";
 import { turnsUntil } from "../placement/memory-node.js";
 import { propertyRuns } from "../support/property.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";

@@ -393,6 +393,18 @@ describe("commands", () => {
   test.each([
     ["no leader", [new RaftNodeError("noLeader", "none")], "noLeader", false],
     [
+      "a leader that keeps refusing",
+      [new RaftNodeError("proposalDropped", "busy")],
+      "proposalDropped",
+      false,
+    ],
+    [
+      "a lost attempt, then a cancellation",
+      [lost(), new RaftNodeError("aborted", "", { outcome: "notApplied" })],
+      "aborted",
+      true,
+    ],
+    [
       "a lost attempt, then no leader",
       [lost(), new RaftNodeError("noLeader", "none")],
       "outcomeUnknown",
@@ -410,7 +422,8 @@ describe("commands", () => {
       const { commands, world } = await standalone(machine);
       let attempts = 0;
       world.write = () => Promise.reject(errors[attempts++] ?? errors.at(-1));
-      await expect(commands.context()).rejects.toMatchObject({ code, mayBeApplied });
+      const outcome = mayBeApplied ? "unknown" : "notApplied";
+      await expect(commands.context()).rejects.toMatchObject({ code, outcome, mayBeApplied });
     },
   );
 

@@ -133,6 +133,25 @@ test.each(["restart", "downgrade"] as const)(
   },
 );
 
+test("a command whose deadline passes during the leader's run reports the migration, not a missing leader", async () => {
+  let runs = 0;
+  const machine = inTables((balance) => {
+    runs += 1;
+    return balance * 100;
+  });
+  await using cluster = await testCluster({ machine, upgradeFrom: first, tickIntervalMs: 1_000 });
+  await cluster.node(1).commands.deposit(deposit);
+  await upgradeAll(cluster);
+  await cluster.until(() => runs > 0);
+  for (const { id, commands } of cluster.nodes) {
+    await expect(commands.deposit(deposit, { deadlineMs: 400 }), `node ${id}`).rejects.toMatchObject({
+      code: "proposalDropped",
+      outcome: "notApplied",
+      message: expect.stringContaining("being migrated"),
+    });
+  }
+});
+
 test("raw bytes can neither start nor bypass a migration", async () => {
   const { stateMachine } = await standalone(inTables());
   const forged = encodeMigration({ kind: "migration", version: 2, lastCommandIndex: 0n, initial: "" });

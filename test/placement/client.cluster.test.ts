@@ -7,7 +7,8 @@ import { PlacementClient, type PlacementClientOptions } from "../../src/client/c
 import { PlacementError } from "../../src/client/error.js";
 import { ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
-import { ERROR_TABLE, type ErrorReason } from "../../src/services/connect-errors.js";
+import type { ErrorReason } from "../../src/node/outcomes.js";
+import { ERROR_TABLE } from "../../src/services/connect-errors.js";
 import { transportLimits } from "../../src/transport/limits.js";
 import { listenHttp2 } from "../../src/transport/listeners.js";
 import { clientOf } from "../support/client.js";

@@ -14,10 +14,11 @@ import {
 } from "../../src/gen/service_pb.js";
 import { membershipOf } from "../../src/node/membership/membership.js";
 import type { SnapshotReader } from "../../src/node/ports.js";
+import type { RoutedNode } from "../../src/routing/leader-router.js";
 import { type AdministeredNode, adminRoutes } from "../../src/services/admin-service.js";
 import { clientRoutes, type WritableNode } from "../../src/services/client-service.js";
 import type { PeerDialer } from "../../src/services/leader/forwarding.js";
-import { LeaderCalls, type RoutedNode } from "../../src/services/leader/leader-calls.js";
+import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
 import { membershipCalls } from "../../src/services/membership/membership-calls.js";
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";

@@ -4,16 +4,13 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../src/gen/service_pb.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../src/node/errors.js";
+import { type ErrorReason, isKnownReason, SERVICE_REASONS } from "../../src/node/outcomes.js";
+import { ServiceError } from "../../src/routing/errors.js";
 import {
   ERROR_TABLE,
-  type ErrorReason,
   errorDetail,
   fromConnectError,
-  isKnownReason,
-  isRetryable,
   NO_LEADER,
-  SERVICE_REASONS,
-  ServiceError,
   toConnectError,
 } from "../../src/services/connect-errors.js";
 
@@ -112,28 +109,12 @@ test("converts back to a RaftNodeError that says whether the write may be applie
         name: "RaftNodeError",
         message: "the message",
         leaderHint: leaderId || undefined,
+        outcome: { [APPLIED]: "applied", [UNKNOWN]: "unknown" }[Number(outcome)] ?? "notApplied",
         mayBeApplied: outcome === UNKNOWN || outcome === APPLIED,
         ...(codes.has(reason) && { code: codes.get(reason) }),
       });
     }
   }
   const foreign = new ConnectError("from a proxy", Code.Unavailable);
-  expect(fromConnectError(foreign)).toBe(foreign);
-});
-
-describe("a retryable error", () => {
-  test("is one that was certainly not applied", () => {
-    for (const [reason, row] of Object.entries(ERROR_TABLE)) {
-      if (row.passes) expect([reason, row.outcome]).toEqual([reason, ErrorDetail_Outcome.NOT_APPLIED]);
-    }
-  });
-
-  test("is neither backpressure nor the error of another server", () => {
-    const dropped = (reason: "transferInProgress" | "uncommittedLimit") =>
-      new RaftNodeError("proposalDropped", reason, { reason });
-    expect(isRetryable(dropped("transferInProgress"))).toBe(true);
-    expect(isRetryable(dropped("uncommittedLimit"))).toBe(false);
-    expect(isRetryable(new ConnectError("from a proxy", Code.Unavailable))).toBe(false);
-    expect(isRetryable(new Error("noLeader"))).toBe(false);
-  });
+  expect(fromConnectError(foreign)).toBeUndefined();
 });

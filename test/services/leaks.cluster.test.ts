@@ -67,7 +67,7 @@ type Parts = ReturnType<typeof setUp>;
 test.each<[string, bigint | undefined, (parts: Parts) => unknown, string]>([
   ["a leader was found", undefined, ({ lead }) => lead(1n), "here"],
   ["no leader was found in time", undefined, ({ clock }) => clock.advance(5_000), "noLeader"],
-  ["its client cancelled while it waited for a leader", undefined, ({ cancel }) => cancel(), "noLeader"],
+  ["its client cancelled while it waited for a leader", undefined, ({ cancel }) => cancel(), "aborted"],
   ["the leader responded", 2n, ({ respond }) => respond("there"), "there"],
   ["its client cancelled after it was forwarded", 2n, ({ cancel }) => cancel(), "aborted"],
   [

@@ -197,6 +197,18 @@ test("a typed command whose leader crashes before it responds is applied once", 
   expect([await total, await follower.queries.total()]).toEqual([5, 5]);
 });
 
+test("a command leaves a leader that is cut off with it, as soon as another one is elected", async () => {
+  const cluster = await testCluster({ machine: counter });
+  const leader = await cluster.leader();
+  const follower = cluster.node(leader.id === 1n ? 2 : 1);
+  await follower.commands.add(1);
+  const { now } = cluster;
+  const total = follower.commands.add(2, { deadlineMs: 60_000 });
+  cluster.partition([leader.id]);
+  expect(await total).toBe(3);
+  expect(cluster.now - now).toBeLessThan(10_000);
+});
+
 test("a node that is cut off serves only serializable queries", async () => {
   const cluster = await testCluster({ machine: counter });
   cluster.partition([1]);

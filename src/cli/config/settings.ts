@@ -7,7 +7,7 @@ import { COMPARISON_MODES, DEFAULT_COMPARISON } from "../../node/comparison/opti
 import { DEFAULT_COMPACTION, DEFAULT_TICK_INTERVAL_MS } from "../../node/options.js";
 import { MEMBER_NAME, MEMBER_NAME_RULE, OPTION_RANGES } from "../../placement/config.js";
 import { MAX_VALUE_BYTES } from "../../placement/kv/kv-limits.js";
-import { FORWARDING } from "../../services/leader/forwarding.js";
+import { FORWARDING } from "../../routing/leader-router.js";
 import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
 import { parseClusterId, parseEtcdHostPort, parseHostPort, parseMembers, parseNodeId } from "../arguments.js";
 import { COMPACTION_MODES, parseRetention } from "./auto-compaction.js";

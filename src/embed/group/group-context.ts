@@ -17,7 +17,7 @@ import type { StartedNode } from "./start-node.js";
 export function groupContext<M extends StateMachine>(
   startup: GroupStartup<M>,
   storage: GroupStorage<M>,
-  { node, calls, dialer }: StartedNode<M>,
+  { node, calls, dialer }: StartedNode,
 ): EmbedContext<M> {
   const { id, host, logger, cleanup } = startup;
   const { clock, access } = host;

@@ -5,8 +5,9 @@ import type { ComparisonOptions } from "../../node/comparison/options.js";
 import type { NodeLimits, RaftOptions } from "../../node/options.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { CompactionOptions } from "../../node/snapshots/snapshotting.js";
-import type { CallBudgetLimits } from "../../services/leader/call-budget.js";
-import type { Forwarding } from "../../services/leader/forwarding.js";
+import type { Forwarding } from "../../routing/leader-router.js";
+import type { LocalClient } from "../../routing/local-client.js";
+import type { CallBudgetLimits } from "../../routing/request.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { EmbedContext, RaftGroup } from "../embedded-node.js";
 import type { StoreRules } from "../security/access.js";
@@ -51,4 +52,7 @@ export interface SoleGroupOptions<M extends StateMachine> {
 }
 
 /** All options that are needed to open a group. */
-export interface GroupSettings<M extends StateMachine> extends GroupOptions<M>, SoleGroupOptions<M> {}
+export interface GroupSettings<M extends StateMachine> extends GroupOptions<M>, SoleGroupOptions<M> {
+  /** Adds the typed API to the group, before `onOpen` and `routes` see it. */
+  readonly extend?: ((group: RaftGroup<M>, client: LocalClient) => void) | undefined;
+}

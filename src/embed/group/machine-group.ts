@@ -3,16 +3,17 @@
 import { randomInt } from "node:crypto";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { Machine } from "../../machine/machine.js";
-import { createReplica, type Replica } from "../../machine/replica/replica.js";
-import type { MemberReport, ReplicaPort } from "../../machine/replica/replica-port.js";
+import { type Replica, routedReplica } from "../../machine/replica/replica.js";
+import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { invalid } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import type { Logger } from "../../node/ports.js";
-import { DEFAULT_CALL_BUDGET } from "../../services/leader/call-budget.js";
+import { LeaderError } from "../../routing/errors.js";
+import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
 import { shown } from "../../util/shown.js";
 import type { RaftGroup } from "../embedded-node.js";
-import type { GroupOptions } from "./group-options.js";
+import type { GroupOptions, GroupSettings } from "./group-options.js";
 
 /** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */
 export interface MachineGroup<M extends Machine = Machine>
@@ -38,7 +39,7 @@ export function resolveMachine<Options extends object>(
   logger: Logger | undefined,
 ): Options {
   if (!hasMachine(options)) return options;
-  const { machine, onOpen } = options;
+  const { machine } = options;
   if (!(machine instanceof Machine)) {
     throw invalid(
       `machine must be the result of defineMachine or defineDurableMachine, but is ${shown(machine)}`,
@@ -47,13 +48,11 @@ export function resolveMachine<Options extends object>(
   if ("stateMachine" in options && options.stateMachine !== undefined) {
     throw invalid("machine and stateMachine are alternatives: pass only one of them");
   }
-  const resolved: GroupOptions<TypedStateMachine> = {
+  const resolved: GroupSettings<TypedStateMachine> = {
     stateMachine: (dir) => openMachine(machine, { dir, logger }),
-    // `routes` is called later with the same object, so it sees the typed API too.
-    onOpen: (group) => {
-      const replica = Object.assign(group, createReplica(group.stateMachine, portOf(group, options)));
+    extend: (group, client) => {
+      Object.assign(group, routedReplica(group.stateMachine, portOf(group, options), client));
       void group.stateMachine.needsSnapshot.then(() => saveInitialState(group));
-      onOpen?.(replica);
     },
   };
   return { ...options, ...resolved };
@@ -78,7 +77,7 @@ function hasMachine(options: object): options is MachineGroupOptions {
 function portOf(
   group: RaftGroup<TypedStateMachine>,
   { callBudget, forwarding }: MachineGroupOptions,
-): ReplicaPort {
+): ReplicaServices {
   return {
     node: group.node,
     clock: systemClock,
@@ -87,10 +86,10 @@ function portOf(
     maxDeadlineMs: callBudget?.maxDeadlineMs ?? DEFAULT_CALL_BUDGET.maxDeadlineMs,
     wallClockMs: () => Date.now(),
     random: () => randomInt(RANDOM_STEPS) / RANDOM_STEPS,
-    write: group.write,
     read: group.read,
-    isFinal: ({ code }) =>
-      (code === "notLeader" && forwarding === "refuse") || (code === "nodeStopped" && group.calls.isDraining),
+    isFinal: (error) =>
+      (error.code === "notLeader" && forwarding === "refuse") ||
+      (error.code === "nodeStopped" && group.calls.isDraining && !(error instanceof LeaderError)),
     surveyMembers: () => surveyMembers(group),
   };
 }

@@ -31,7 +31,7 @@ export interface GroupServices {
 /** @param onRoutesError receives any error from the application's `routes`. If it returns, the group is served without them. */
 export function mountServices<M extends StateMachine>(
   { id, host, options, cleanup }: GroupStartup<M>,
-  { dialer, guard }: StartedNode<M>,
+  { dialer, guard }: StartedNode,
   context: RaftGroup<M>,
   onRoutesError: (error: unknown) => void,
 ): GroupServices {

@@ -1,10 +1,13 @@
 // Opens one group of a process: its storage, its node and, on first use, its services.
 
+import { withShallowJson } from "../../core/json-view.js";
 import type { GroupId } from "../../core/types.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { StateMachine } from "../../node/ports.js";
+import type { ProposeResult } from "../../node/requests/proposals.js";
 import type { Routes } from "../../rpc/calls/routing.js";
-import type { RaftGroup } from "../embedded-node.js";
+import { tryAsync } from "../../util/try-async.js";
+import type { RaftGroup, WriteResult } from "../embedded-node.js";
 import { Cleanup } from "../process/cleanup.js";
 import type { HostProcess } from "../process/host-process.js";
 import { groupContext } from "./group-context.js";
@@ -21,7 +24,7 @@ const CATCH_UP_DEADLINE_MS = 5_000;
 export interface OpenGroup<M extends StateMachine> {
   /** The group as the application sees it. */
   readonly group: RaftGroup<M>;
-  readonly started: StartedNode<M>;
+  readonly started: StartedNode;
   /** Created on first use, because clients never call most groups. @throws any error that `routes` throws */
   readonly services: () => GroupServices;
   /** The routes for client calls that name this group. */
@@ -33,7 +36,7 @@ export interface OpenGroup<M extends StateMachine> {
 }
 
 /** @throws ServiceError `notMember` if waiting cannot help, or RaftNodeError */
-async function catchUp<M extends StateMachine>({ node, calls }: StartedNode<M>): Promise<void> {
+async function catchUp({ node, calls }: StartedNode): Promise<void> {
   if (node.leaderId === undefined) calls.requireMember();
   await node.readIndex({ deadlineMs: CATCH_UP_DEADLINE_MS });
 }
@@ -57,12 +60,12 @@ export async function openGroup<M extends StateMachine>(
     }
     const started = await startNode(startup, storage);
     if (id === 0n) host.catchUpBy(() => catchUp(started));
-    const { stateCalls } = started;
+    const { client } = started;
     const group: RaftGroup<M> = {
       ...groupContext(startup, storage, started),
       groupId: id,
-      write: (command, call) => stateCalls.write(command, call),
-      read: (reader, call) => stateCalls.read(reader, call),
+      write: (command, call) => tryAsync(() => client.write(Buffer.from(command), call)).then(toWriteResult),
+      read: (reader, call) => client.read(() => reader(storage.stateMachine), call),
     };
     let services: GroupServices | undefined;
     let closing: Promise<void> | undefined;
@@ -73,6 +76,7 @@ export async function openGroup<M extends StateMachine>(
     // Throwing during a call would break a connection that is shared with calls to other groups.
     const logRoutesError = (error: unknown): void =>
       logger.error({ error }, "the routes of a group could not be mounted: it is served without them");
+    options.extend?.(group, client);
     options.onOpen?.(group);
     const clientRoutes: Routes = (router) => mounted(logRoutesError).clientRoutes(router);
     return {
@@ -96,4 +100,8 @@ export async function openGroup<M extends StateMachine>(
     await cleanup.run(logger);
     throw error;
   }
+}
+
+function toWriteResult({ result, index }: ProposeResult): WriteResult {
+  return withShallowJson({ result: Buffer.from(result.buffer, result.byteOffset, result.length), index });
 }

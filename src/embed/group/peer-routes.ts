@@ -2,7 +2,6 @@
 
 import type { GroupId } from "../../core/types.js";
 import { DataLossDetected } from "../../node/errors.js";
-import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { toConnectError } from "../../services/connect-errors.js";
 import { groupRoutes } from "../../transport/group-calls.js";
@@ -11,6 +10,7 @@ import { removedSender } from "../../transport/peers/admission.js";
 import type { SenderChecksOptions } from "../../transport/peers/sender-checks.js";
 import type { OpenUnknownGroup } from "../../transport/peers/unknown-groups.js";
 import type { HostProcess } from "../process/host-process.js";
+import { takeCommand } from "./command-forwarding.js";
 import type { StartedNode } from "./start-node.js";
 
 /** Returns the routes that carry the messages of all groups. @param onUnknownGroup if absent, peers cannot create groups here */
@@ -29,17 +29,13 @@ export function peerRoutes(host: HostProcess, onUnknownGroup?: OpenUnknownGroup)
 }
 
 /** Returns the routes for peer calls that name one group. */
-export function memberRoutes<M extends StateMachine>(
-  host: HostProcess,
-  group: GroupId,
-  { node, inbox, stateCalls }: StartedNode<M>,
-): Routes {
+export function memberRoutes(host: HostProcess, group: GroupId, { node, inbox, calls }: StartedNode): Routes {
   return groupRoutes({
     ...senderChecks(host, group === 0n),
     inbox,
     received: host.network.received,
     limits: host.options.transportLimits,
-    takeCommand: (request, context) => stateCalls.take(request, context),
+    takeCommand: (request, context) => takeCommand(node, calls, request, context),
     proposeConfChange: async (change, signal) => {
       try {
         return await node.proposeConfChange(change, { signal });

@@ -6,18 +6,19 @@ import { DataLossDetected } from "../../node/errors.js";
 import { fromRecord } from "../../node/membership/membership.js";
 import type { PeerInbox, StateMachine } from "../../node/ports.js";
 import { RaftNode } from "../../node/raft-node.js";
+import { LocalClient } from "../../routing/local-client.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { LeaderCalls } from "../../services/leader/leader-calls.js";
 import { groupFolder } from "../process/host-folder.js";
+import { commandForwarder } from "./command-forwarding.js";
 import { openDivergenceFile } from "./divergence-file.js";
 import type { GroupStartup } from "./group-startup.js";
 import type { GroupStorage } from "./open-storage.js";
 import { followLeader } from "./poison/follow-leader.js";
 import type { PoisonGuard } from "./poison/poison-guard.js";
 import { electionTicks, preferredLeader } from "./preferred-leader.js";
-import { StateCalls } from "./state-calls.js";
 
-export interface StartedNode<M extends StateMachine> {
+export interface StartedNode {
   readonly node: RaftNode;
   /** The entries up to this index may have been applied by an earlier run. */
   readonly lastIndexAtStart: LogIndex;
@@ -26,7 +27,7 @@ export interface StartedNode<M extends StateMachine> {
   /** Dials this group in other processes. */
   readonly dialer: PeerDialer;
   readonly calls: LeaderCalls;
-  readonly stateCalls: StateCalls<M>;
+  readonly client: LocalClient;
   readonly guard: PoisonGuard;
 }
 
@@ -34,7 +35,7 @@ export interface StartedNode<M extends StateMachine> {
 export async function startNode<M extends StateMachine>(
   { id, host, options, logger, cleanup }: GroupStartup<M>,
   { log, snapshots, stateMachine, guard, rules, release }: GroupStorage<M>,
-): Promise<StartedNode<M>> {
+): Promise<StartedNode> {
   const { clock, network } = host;
   const { id: nodeId, clusterId } = host.options;
   const membership = fromRecord(log.membership);
@@ -116,6 +117,11 @@ export async function startNode<M extends StateMachine>(
     dialer,
     calls,
     guard,
-    stateCalls: new StateCalls({ node, calls, stateMachine }),
+    client: new LocalClient({
+      router: calls.router,
+      node,
+      logger,
+      forward: commandForwarder(node, dialer, tracing),
+    }),
   };
 }

@@ -17,10 +17,11 @@ import {
   type UpdateDirectoryRequest,
 } from "../../gen/service_pb.js";
 import { invalid } from "../../node/errors.js";
+import { ServiceError } from "../../routing/errors.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { callerView } from "../../services/access/access-service.js";
 import { changeLogLevel } from "../../services/admin-service.js";
-import { NO_LEADER, ServiceError, toConnectError } from "../../services/connect-errors.js";
+import { NO_LEADER, toConnectError } from "../../services/connect-errors.js";
 import { queryPeer } from "../../services/query-peer.js";
 import type { HostProcess } from "../process/host-process.js";
 import type { Directory } from "./directory/directory.js";

@@ -1,8 +1,8 @@
 // Serves the operator pages and probes on both listeners, next to the Connect routes.
 
 import type { Logger } from "../../node/ports.js";
+import type { ServiceError } from "../../routing/errors.js";
 import type { NodeHandler, NodeRequest, NodeResponse } from "../../rpc/adapters/pages.js";
-import type { ServiceError } from "../../services/connect-errors.js";
 import {
   OPERATOR_PATHS,
   type OperatorPagesOptions,

@@ -17,6 +17,7 @@ import {
   raftConfig,
 } from "../../node/options.js";
 import type { CompactionOptions } from "../../node/snapshots/snapshotting.js";
+import { FORWARDING } from "../../routing/leader-router.js";
 import {
   type CreateError,
   formatAddress,
@@ -24,7 +25,6 @@ import {
   readAddress,
   requireDialable,
 } from "../../services/address.js";
-import { FORWARDING } from "../../services/leader/forwarding.js";
 import { completeSpaceLimits, type SpaceLimits } from "../../storage/space-guard.js";
 import { type TransportLimits, transportLimits } from "../../transport/limits.js";
 import { canonicalAddress } from "../../util/same-address.js";

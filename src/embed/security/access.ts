@@ -5,6 +5,7 @@ import { stat } from "node:fs/promises";
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
 import type { Clock, Logger } from "../../node/ports.js";
+import type { ServiceError } from "../../routing/errors.js";
 import { connectionOfRequest, type NodeRequest } from "../../rpc/adapters/pages.js";
 import {
   type CallGuard,
@@ -29,7 +30,6 @@ import {
 import type { Caller, Identity, StoreUsers } from "../../services/access/authenticator.js";
 import type { KeyUses } from "../../services/access/key-limits.js";
 import { formatAddress, type HostAndPort } from "../../services/address.js";
-import type { ServiceError } from "../../services/connect-errors.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import { FORWARDED_USER_HEADER } from "../../transport/headers.js";
 import { messageOf } from "../../util/thrown.js";

@@ -1,10 +1,11 @@
 // Sends typed commands from one node. All attempts of a command carry the same ID, so it can be retried when its outcome is unknown.
 
 import { maxOf } from "../../core/types.js";
-import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
-import { type Backoff, backoffMs } from "../../util/backoff.js";
-import { delay } from "../../util/delay.js";
-import { onAbortOf } from "../../util/shared-signal.js";
+import { RaftNodeError } from "../../node/errors.js";
+import type { WriteOutcome } from "../../node/outcomes.js";
+import type { ProposeResult } from "../../node/requests/proposals.js";
+import type { StateCallOptions } from "../../routing/local-client.js";
+import { tryAsync } from "../../util/try-async.js";
 import { WriteSequence } from "../../util/write-sequence.js";
 import {
   EXACT_FORMAT,
@@ -17,12 +18,14 @@ import {
 } from "../entry-format.js";
 import { CommandFailed, CommandRejected } from "../errors.js";
 import type { Payload } from "../input.js";
+import type { WriteId } from "../ledger/sessions.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
+import { CommandRequest, type CommandRoute } from "./command-request.js";
 import type { GroupSetup } from "./group-setup.js";
 import { payloadsOf } from "./payloads.js";
-import type { ReplicaPort, StateCallOptions } from "./replica-port.js";
+import type { ReplicaServices } from "./replica-port.js";
 
 /** Options of a call to a typed command. */
 export interface CommandOptions extends StateCallOptions {
@@ -34,30 +37,56 @@ export interface CommandOptions extends StateCallOptions {
   readonly idempotencyKey?: string | undefined;
 }
 
-const BACKOFF: Backoff = { firstMs: 10, longestMs: 250 };
-
-/** A preparation with the same deadline fails first, and has the better explanation. */
-const PREPARATION_GRACE_MS = 20;
-
-/** Failures that a new leader resolves. */
-const RETRIED: ReadonlySet<RaftNodeErrorCode> = new Set([
-  "notLeader",
-  "noLeader",
-  "proposalDropped",
-  "outcomeUnknown",
-  "nodeStopped",
-]);
-
 type Versions = Pick<TypedStateMachine, "machine" | "commandFormats" | "migrationFailure">;
 
-/** The progress of one call. */
-interface Call {
-  readonly name: string;
-  readonly deadlineAtMs: number;
-  readonly signal: AbortSignal | undefined;
-  failures: number;
-  /** True once an attempt has ended with an unknown outcome. */
-  mayBeApplied: boolean;
+/** The parts of a command's entry that all of its attempts share. */
+interface Contents {
+  readonly command: CompiledCommand;
+  readonly key: string;
+  readonly fingerprint: string | undefined;
+  readonly payload: Payload;
+  /** The payloads for the definitions before the newest, while one of them may apply. */
+  readonly earlier: ReadonlyMap<Machine, Payload> | undefined;
+}
+
+/** A command in flight. It takes its number in the session just before it is first sent. */
+class NumberedCommand extends CommandRequest {
+  #sequence: bigint | undefined;
+  #knownRevision = 0n;
+
+  constructor(
+    port: ReplicaServices,
+    options: CommandOptions,
+    private readonly session: string,
+    private readonly sequences: WriteSequence,
+  ) {
+    super(port, options);
+  }
+
+  /** @param knownIndex a committed index, after which the first attempt will be applied */
+  id(knownIndex: bigint): WriteId {
+    const { session, sequences } = this;
+    if (this.#sequence === undefined) {
+      this.#sequence = sequences.begin();
+      this.#knownRevision = knownIndex;
+    }
+    return {
+      session,
+      sequence: this.#sequence,
+      finishedBelow: sequences.finishedBelow,
+      knownRevision: this.#knownRevision,
+    };
+  }
+
+  releaseId(): void {
+    if (this.#sequence !== undefined) this.sequences.end(this.#sequence);
+    this.#sequence = undefined;
+  }
+
+  override conclude(error: unknown): unknown {
+    this.releaseId();
+    return super.conclude(error);
+  }
 }
 
 export class CommandSender {
@@ -69,7 +98,8 @@ export class CommandSender {
   #knownVersion = 0;
 
   constructor(
-    private readonly port: ReplicaPort,
+    private readonly port: ReplicaServices,
+    private readonly route: CommandRoute,
     private readonly setup: GroupSetup,
     private readonly versions: Versions,
   ) {
@@ -78,81 +108,68 @@ export class CommandSender {
   }
 
   /** @param fingerprint identifies the input of a command with an idempotency key */
-  async send(
+  send(
     command: CompiledCommand,
     input: unknown,
     options: CommandOptions = {},
     fingerprint?: string,
   ): Promise<unknown> {
-    const { port } = this;
-    const { machine } = this.versions;
-    const { name } = command;
-    const key = checkKey(options.idempotencyKey);
-    const call = this.#begin(name, options);
-    const earlierPayloads =
-      this.#definition === machine ? undefined : payloadsOf(machine.previous, name, input);
-    const encoded = command.input.encode(input);
-    const newest: Payload = encoded instanceof Promise ? await encoded : encoded;
-    const earlier = earlierPayloads && (await earlierPayloads);
-    while (command.since > (this.versions.commandFormats?.allowed ?? 1))
-      await this.#waitForVersion(call, command.since);
+    return tryAsync(() => {
+      const { machine } = this.versions;
+      const key = checkKey(options.idempotencyKey);
+      const request = new NumberedCommand(this.port, options, this.#session, this.#sequence);
+      const run = (payload: Payload, earlier?: Contents["earlier"]): Promise<unknown> => {
+        const contents = { command, key, fingerprint, payload, earlier };
+        return this.route.retrier.run(request, () => this.#attempt(request, contents));
+      };
+      const earlier =
+        this.#definition === machine ? undefined : payloadsOf(machine.previous, command.name, input);
+      const payload = command.input.encode(input);
+      if (earlier === undefined && !(payload instanceof Promise)) return run(payload);
+      return Promise.all([payload, earlier]).then((payloads) => run(...payloads));
+    });
+  }
 
-    let sequence = this.#sequence.begin();
-    let knownRevision = maxOf(this.#knownIndex, port.node.commit);
-    try {
-      for (;;) {
-        const preparation = this.setup.prepare(this.#remainingMs(call));
-        if (preparation !== undefined && !(await this.#isPrepared(call, preparation))) continue;
-        const definition = this.#definition;
-        const payload = definition === machine ? newest : earlier?.get(definition);
-        if (payload === undefined) {
-          await this.#waitForVersion(call, definition.version + 1);
-          continue;
-        }
-        const id = {
-          session: this.#session,
-          sequence,
-          finishedBelow: this.#sequence.finishedBelow,
-          knownRevision,
-        };
-        const format = this.#knownVersion > 0 ? FORMAT_3 : this.setup.format;
-        const entry = encodeCommand(
-          id,
-          this.setup.nowMs(),
-          key,
-          name,
-          payload,
-          format >= EXACT_FORMAT ? fingerprint : undefined,
-          format >= FORMAT_3 ? definition.since : undefined,
-        );
-        const deadlineMs = this.#remainingMs(call);
-        let outcome: string;
-        try {
-          const { result, index } = await port.write(entry, { deadlineMs, signal: call.signal });
-          this.#knownIndex = maxOf(this.#knownIndex, index);
-          outcome = outcomeText(result);
-        } catch (error) {
-          await this.#waitToRetry(call, error);
-          continue;
-        }
-        if (outcome[0] === Outcome.outdated) {
-          this.#knownVersion = Math.max(this.#knownVersion, Number(outcome.slice(1)));
-          const problem = `the state was migrated to version ${this.#knownVersion} while command ${name} was sent`;
-          await this.#waitToRetry(call, new RaftNodeError("proposalDropped", problem));
-          continue;
-        }
-        if (outcome !== Outcome.expired) return resultOf(name, outcome);
-        const expired = new RaftNodeError("proposalDropped", `the session of command ${name} has expired`);
-        if (call.mayBeApplied) throw finalError(call, expired);
-        // No attempt was applied, so the command can start again under a new ID.
-        this.#sequence.end(sequence);
-        sequence = this.#sequence.begin();
-        knownRevision = this.#knownIndex;
-        await this.#waitToRetry(call, expired);
-      }
-    } finally {
-      this.#sequence.end(sequence);
+  #attempt(request: NumberedCommand, contents: Contents): Promise<unknown> {
+    const { name, since } = contents.command;
+    if (since > (this.versions.commandFormats?.allowed ?? 1)) throw this.#notEnabled(name, since);
+    const preparation = this.setup.prepare(request);
+    return preparation?.then(() => this.#propose(request, contents)) ?? this.#propose(request, contents);
+  }
+
+  #propose(request: NumberedCommand, contents: Contents): Promise<unknown> {
+    const { port, setup, versions } = this;
+    const { name } = contents.command;
+    const definition = this.#definition;
+    const payload = definition === versions.machine ? contents.payload : contents.earlier?.get(definition);
+    if (payload === undefined) throw this.#notEnabled(name, definition.version + 1);
+    const format = this.#knownVersion > 0 ? FORMAT_3 : setup.format;
+    const entry = encodeCommand(
+      request.id(maxOf(this.#knownIndex, port.node.commit)),
+      setup.nowMs(),
+      contents.key,
+      name,
+      payload,
+      format >= EXACT_FORMAT ? contents.fingerprint : undefined,
+      format >= FORMAT_3 ? definition.since : undefined,
+    );
+    return this.route.attempt(entry, request).then((applied) => this.#resultOf(request, name, applied));
+  }
+
+  /** @throws RaftNodeError `proposalDropped` if the entry had no effect, and the command has to be sent again */
+  #resultOf(request: NumberedCommand, name: string, { index, result }: ProposeResult): unknown {
+    this.#knownIndex = maxOf(this.#knownIndex, index);
+    const outcome = outcomeText(result);
+    if (outcome[0] === Outcome.outdated) {
+      this.#knownVersion = Math.max(this.#knownVersion, Number(outcome.slice(1)));
+      const problem = `the state was migrated to version ${this.#knownVersion} while command ${name} was sent`;
+      throw new RaftNodeError("proposalDropped", problem);
     }
+    request.releaseId();
+    // After its session has expired, a command can start again under a new ID, unless an attempt may have been applied.
+    request.mayRetry = outcome === Outcome.expired && request.attempts.outcome === "notApplied";
+    if (outcome !== Outcome.expired) return resultOf(name, outcome, request.attempts.outcome);
+    throw new RaftNodeError("proposalDropped", `the session of command ${name} has expired`);
   }
 
   /** The definition whose handlers run now, as far as this node knows. */
@@ -161,64 +178,8 @@ export class CommandSender {
     return machine.at(Math.max(commandFormats?.allowed ?? 1, this.#knownVersion));
   }
 
-  #begin(name: string, { deadlineMs = this.port.defaultDeadlineMs, signal }: CommandOptions): Call {
-    if (!(deadlineMs > 0)) {
-      throw new RaftNodeError("invalidArgument", `deadlineMs must be greater than 0, but is ${deadlineMs}`);
-    }
-    const deadlineAtMs = this.port.clock.nowMs() + Math.min(deadlineMs, this.port.maxDeadlineMs);
-    return { name, deadlineAtMs, signal, failures: 0, mayBeApplied: false };
-  }
-
-  #remainingMs(call: Call): number {
-    return Math.max(1, call.deadlineAtMs - this.port.clock.nowMs());
-  }
-
-  /** Returns false if the preparation has to be repeated. @throws the error for the caller */
-  async #isPrepared(call: Call, preparation: Promise<void>): Promise<boolean> {
-    const finished = new AbortController();
-    const unlink = call.signal && onAbortOf(call.signal, () => finished.abort());
-    const timeout = delay(
-      this.port.clock,
-      this.#remainingMs(call) + PREPARATION_GRACE_MS,
-      finished.signal,
-    ).then(() => {
-      throw new RaftNodeError(
-        "noLeader",
-        `command ${call.name} was not sent: no majority of the nodes responded in time`,
-      );
-    });
-    try {
-      requireWanted(call);
-      await Promise.race([preparation, timeout]);
-      return true;
-    } catch (error) {
-      requireWanted(call);
-      await this.#waitToRetry(call, notSent(error));
-      return false;
-    } finally {
-      timeout.catch(() => {});
-      finished.abort();
-      unlink?.();
-    }
-  }
-
-  #waitForVersion(call: Call, version: number): Promise<void> {
-    const problem = notEnabled(`command ${call.name}`, version, this.versions);
-    return this.#waitToRetry(call, new RaftNodeError("proposalDropped", problem));
-  }
-
-  /** @throws the error for the caller if the command is not to be retried */
-  async #waitToRetry(call: Call, error: unknown): Promise<void> {
-    if (!(error instanceof RaftNodeError)) throw error;
-    const { clock, node } = this.port;
-    const delayMs = backoffMs(BACKOFF, call.failures, () => this.port.random());
-    const hasTime = clock.nowMs() + delayMs < call.deadlineAtMs;
-    const isFinal = !RETRIED.has(error.code) || this.port.isFinal?.(error) === true;
-    if (isFinal || !hasTime || node.failure !== undefined) throw finalError(call, error);
-    call.failures += 1;
-    call.mayBeApplied ||= error.mayBeApplied;
-    await delay(clock, delayMs, call.signal);
-    requireWanted(call);
+  #notEnabled(name: string, version: number): RaftNodeError {
+    return new RaftNodeError("proposalDropped", notEnabled(`command ${name}`, version, this.versions));
   }
 }
 
@@ -227,34 +188,6 @@ export function notEnabled(subject: string, version: number, { migrationFailure 
     migrationFailure?.message ??
     "every node must be upgraded and reachable first, and any migration must succeed on the leader";
   return `${subject} needs version ${version} of the machine, which is not enabled yet: ${reason}`;
-}
-
-function requireWanted({ name, signal, mayBeApplied }: Call): void {
-  if (signal?.aborted !== true) return;
-  throw new RaftNodeError("aborted", `command ${name} was cancelled`, { cause: signal.reason, mayBeApplied });
-}
-
-/** Whatever became of the preparation, which may have had another call's deadline, the command itself was not proposed. */
-function notSent(error: unknown): unknown {
-  if (!(error instanceof RaftNodeError)) return error;
-  const isUnanswered = ["outcomeUnknown", "deadlineExceeded", "readDropped"].includes(error.code);
-  if (!isUnanswered && !error.mayBeApplied) return error;
-  return new RaftNodeError(isUnanswered ? "noLeader" : error.code, error.message, {
-    cause: error,
-    mayBeApplied: false,
-  });
-}
-
-/** The last attempt may be certain to have failed while an earlier one is not. */
-function finalError({ name, failures, mayBeApplied }: Call, last: RaftNodeError): RaftNodeError {
-  // This error names only the time that was left for the last attempt.
-  if (last.code === "noLeader" && failures > 0 && !mayBeApplied) {
-    const problem = `command ${name} was not accepted before its deadline; last attempt: ${last.message}`;
-    return new RaftNodeError(last.code, problem, { cause: last, mayBeApplied: last.mayBeApplied });
-  }
-  if (!mayBeApplied || last.mayBeApplied) return last;
-  const problem = `an earlier attempt of command ${name} may have been applied, and the retry failed: ${last.message}`;
-  return new RaftNodeError(last.code === "aborted" ? "aborted" : "outcomeUnknown", problem, { cause: last });
 }
 
 function checkKey(key: unknown): string {
@@ -267,7 +200,8 @@ function checkKey(key: unknown): string {
   );
 }
 
-export function resultOf(name: string, outcome: string): unknown {
+/** @param earlier the outcome of the attempts that got no result */
+export function resultOf(name: string, outcome: string, earlier: WriteOutcome = "notApplied"): unknown {
   const text = outcome.slice(1);
   switch (outcome[0]) {
     case Outcome.applied:
@@ -279,7 +213,7 @@ export function resultOf(name: string, outcome: string): unknown {
     case Outcome.failed:
       throw new CommandFailed(name, text);
     case Outcome.invalid:
-      throw new RaftNodeError("invalidArgument", text);
+      throw new RaftNodeError("invalidArgument", text, { outcome: earlier });
     default:
       throw new RaftNodeError(
         "outcomeUnknown",

@@ -2,14 +2,19 @@
 // they all support it, and records `initial` in the log. It is repeated only while there are commands, so idle groups can sleep.
 
 import { RaftNodeError } from "../../node/errors.js";
+import type { Cancel } from "../../node/ports.js";
+import type { RoutedRequest } from "../../routing/request.js";
 import { NEWEST_FORMAT } from "../entry-format.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
+import { CommandRequest, type CommandRoute } from "./command-request.js";
 import { GroupClock } from "./group-clock.js";
-import type { MemberReport, ReplicaPort } from "./replica-port.js";
+import type { MemberReport, ReplicaServices } from "./replica-port.js";
 
 const REPEAT_MS = 60_000;
 /** While a member does not respond or runs an older version. */
 const RETRY_MS = 5_000;
+/** A preparation with the same deadline as a command fails first, and has the better explanation. */
+const GRACE_MS = 20;
 
 export class GroupSetup {
   readonly #clock: GroupClock;
@@ -17,11 +22,14 @@ export class GroupSetup {
   #writtenFormat = 0;
   #isRecorded = false;
   #running: Promise<void> | undefined;
+  /** The write of a setup entry, while it is in flight. */
+  #write: RoutedRequest | undefined;
   #repeatAtMs = 0;
 
   constructor(
     private readonly stateMachine: TypedStateMachine,
-    private readonly port: ReplicaPort,
+    private readonly port: ReplicaServices,
+    private readonly route: CommandRoute,
   ) {
     this.#clock = new GroupClock(port);
   }
@@ -36,18 +44,54 @@ export class GroupSetup {
   }
 
   /** Returns a promise if a command has to wait. Concurrent commands share it, and continue in their order. */
-  prepare(deadlineMs: number): Promise<void> | undefined {
+  prepare(command: RoutedRequest): Promise<void> | undefined {
     const isReady = this.#isRecorded && this.#clock.isCompared;
     if (isReady && this.port.clock.nowMs() < this.#repeatAtMs) return undefined;
     if (this.#running === undefined) {
       this.#repeatAtMs = this.port.clock.nowMs() + RETRY_MS;
-      this.#running = this.#run(deadlineMs).finally(() => {
+      this.#running = this.#run(Math.max(1, command.remainingMs)).finally(() => {
+        this.#write = undefined;
         this.#running = undefined;
       });
       // A repetition runs in the background, and a later command tries again.
       this.#running.catch(() => {});
     }
-    return isReady ? undefined : this.#running;
+    return isReady ? undefined : this.#waitFor(this.#running, command);
+  }
+
+  /** The preparation may have another command's deadline. */
+  async #waitFor(preparation: Promise<void>, command: RoutedRequest): Promise<void> {
+    let cancels: readonly (Cancel | undefined)[] = [];
+    try {
+      command.requireWanted();
+      await new Promise<void>((resolve, reject) => {
+        const onTimeout = (): void =>
+          reject(new RaftNodeError("noLeader", "no majority of the nodes responded in time"));
+        cancels = [
+          this.port.clock.after(command.remainingMs + GRACE_MS, onTimeout),
+          command.onCancel(resolve),
+        ];
+        preparation.then(resolve, reject);
+      });
+    } catch (error) {
+      throw this.#notSent(error);
+    } finally {
+      for (const cancel of cancels) cancel?.();
+    }
+    command.requireWanted();
+  }
+
+  /** Whatever became of the preparation, the command itself was not proposed. */
+  #notSent(cause: unknown): unknown {
+    if (!(cause instanceof RaftNodeError)) return cause;
+    const detail = { cause, leaderHint: cause.leaderHint, outcome: "notApplied" } as const;
+    const isLate = ["noLeader", "outcomeUnknown", "deadlineExceeded", "readDropped"].includes(cause.code);
+    if (!isLate) return new RaftNodeError(cause.code, cause.message, detail);
+    if (this.stateMachine.isMigrating)
+      return new RaftNodeError("proposalDropped", "the state is being migrated", detail);
+    const last = this.#write?.attempts.last;
+    if (last?.reason === "proposalDropped") return new RaftNodeError(last.reason, last.message, detail);
+    return new RaftNodeError("noLeader", cause.message, detail);
   }
 
   async #run(deadlineMs: number): Promise<void> {
@@ -81,12 +125,17 @@ export class GroupSetup {
   }
 
   async #record(format: number, deadlineMs: number): Promise<void> {
-    const { port, stateMachine } = this;
+    const { port, route, stateMachine } = this;
+    const write = (entry: Uint8Array): Promise<unknown> => {
+      const request = new CommandRequest(port, { deadlineMs });
+      this.#write = request;
+      return route.retrier.run(request, () => route.attempt(entry, request));
+    };
     try {
-      await port.write(stateMachine.setupEntry(format, true), { deadlineMs });
+      await write(stateMachine.setupEntry(format, true));
     } catch (error) {
       if (!(error instanceof RaftNodeError && error.code === "tooLarge")) throw error;
-      await port.write(stateMachine.setupEntry(format, false), { deadlineMs });
+      await write(stateMachine.setupEntry(format, false));
     }
     this.#writtenFormat = format;
   }

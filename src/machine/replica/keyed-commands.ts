@@ -10,13 +10,13 @@ import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CALL_KEYS, type OptionsOfCall } from "./call-keys.js";
 import { type CommandOptions, type CommandSender, resultOf } from "./command-sender.js";
 import { payloadsOf } from "./payloads.js";
-import type { ReplicaPort } from "./replica-port.js";
+import type { ReplicaServices } from "./replica-port.js";
 
 export class KeyedCommands {
   constructor(
     private readonly sender: CommandSender,
     private readonly stateMachine: Pick<TypedStateMachine, "machine" | "ledger">,
-    private readonly port: ReplicaPort,
+    private readonly port: ReplicaServices,
   ) {}
 
   /** Uses the next key of the command's call, unless the handler has chosen another key. */
@@ -42,7 +42,7 @@ export class KeyedCommands {
     try {
       return await this.sender.send(command, input, options, fingerprint);
     } catch (error) {
-      if (!(error instanceof RaftNodeError) || error.mayBeApplied) throw error;
+      if (!(error instanceof RaftNodeError) || error.outcome !== "notApplied") throw error;
       const readOptions = { deadlineMs: Math.max(1, deadlineAtMs - port.clock.nowMs()), signal };
       const first = await port
         .read(() => stateMachine.ledger.findKey(idempotencyKey), readOptions)
@@ -88,5 +88,5 @@ function fingerprintOfParsed({ name, input }: CompiledCommand, payload: Payload)
 }
 
 function uncertain({ code, message, leaderHint, reason, cause }: RaftNodeError): RaftNodeError {
-  return new RaftNodeError(code, message, { leaderHint, reason, cause, mayBeApplied: true });
+  return new RaftNodeError(code, message, { leaderHint, reason, cause, outcome: "unknown" });
 }

@@ -5,29 +5,7 @@ import type { LogIndex } from "../../core/types.js";
 import type { RaftNodeError } from "../../node/errors.js";
 import type { Clock, Logger } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
-
-/** Options of `write`. */
-export interface StateCallOptions {
-  /**
-   * The time limit in milliseconds for the whole call, including elections and retries. Default: `callBudget.defaultDeadlineMs`
-   * (5,000). At most `callBudget.maxDeadlineMs` (60,000).
-   */
-  readonly deadlineMs?: number | undefined;
-  /** Cancels the call. A write may still be applied. */
-  readonly signal?: AbortSignal | undefined;
-}
-
-/** Options of `read` and of queries. */
-export interface StateReadOptions extends StateCallOptions {
-  /**
-   * - `linearizable` (default): the state contains every write that was acknowledged on any node before the call.
-   * - `leaderLease`: the same, provided that clocks run at similar rates. See `leaseReads`.
-   * - `serializable`: this node's current state, without contacting the leader.
-   */
-  readonly consistency?: "linearizable" | "leaderLease" | "serializable" | undefined;
-  /** The maximum age of a `serializable` read. 0 makes it linearizable. Default: any age. */
-  readonly maxStalenessMs?: number | undefined;
-}
+import type { StateCallOptions, StateReadOptions } from "../../routing/local-client.js";
 
 /** What another member of the group reports about itself. */
 export interface MemberReport {
@@ -70,3 +48,6 @@ export interface ReplicaPort {
   /** Whether a retry on this node is useless, although a new leader would normally help. Default: never. */
   isFinal?(error: RaftNodeError): boolean;
 }
+
+/** A port without its `write`, for which the typed API has a `CommandRoute`. */
+export type ReplicaServices = Omit<ReplicaPort, "write">;

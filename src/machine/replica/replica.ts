@@ -1,15 +1,17 @@
 // The typed API of a machine on one node: commands, queries, the change feed and leader-only work.
 
 import { RaftNodeError } from "../../node/errors.js";
+import type { StateReadOptions } from "../../routing/local-client.js";
 import type { CommandTypes, Copied, MachineTypes } from "../definition.js";
 import { CommandRejected, type Rejection } from "../errors.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
+import { type CommandRoute, routeOf } from "./command-request.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
 import { GroupSetup } from "./group-setup.js";
 import { KeyedCommands } from "./keyed-commands.js";
-import type { ReplicaPort, StateReadOptions } from "./replica-port.js";
+import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
 import { runQuery } from "./run-query.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
 
@@ -25,7 +27,7 @@ export interface CommandFunction<Types extends CommandTypes> {
    * Runs the command exactly once, from any node, and retries it across leader changes until its deadline. Resolves with the
    * handler's result when a majority has stored the command and the leader has applied it.
    * @throws CommandRejected if the handler rejected the command, CommandFailed if it threw. The state is unchanged in both cases.
-   * @throws RaftNodeError `invalidArgument` for invalid input. `mayBeApplied` says whether the command, or an earlier one with its
+   * @throws RaftNodeError `invalidArgument` for invalid input. `outcome` says whether the command, or an earlier one with its
    *   `idempotencyKey`, may have taken effect. With a key it is always safe to call again.
    */
   (...args: Arguments<Types["input"], CommandOptions>): Promise<Types["result"]>;
@@ -66,14 +68,28 @@ export interface Replica<M extends Machine = Machine> {
   whileLeader(work: LeaderWork): LeaderTask;
 }
 
-/** Creates the typed API for a running node. `embedRaftNode` and `testCluster` call it; with a bare `RaftNode`, call it yourself. */
+/** Creates the typed API for a running node. `embedRaftNode` and `testCluster` do that for you; with a bare `RaftNode`, call it yourself. */
 export function createReplica<Types extends MachineTypes>(
   stateMachine: TypedStateMachine<Types>,
   port: ReplicaPort,
 ): Replica<Machine<Types>>;
 export function createReplica(stateMachine: TypedStateMachine, port: ReplicaPort): Replica {
+  return routedReplica(stateMachine, port, routeOf(port));
+}
+
+/** Creates the typed API for a node that has a router. */
+export function routedReplica<Types extends MachineTypes>(
+  stateMachine: TypedStateMachine<Types>,
+  port: ReplicaServices,
+  route: CommandRoute,
+): Replica<Machine<Types>>;
+export function routedReplica(
+  stateMachine: TypedStateMachine,
+  port: ReplicaServices,
+  route: CommandRoute,
+): Replica {
   const { machine } = stateMachine;
-  const sender = new CommandSender(port, new GroupSetup(stateMachine, port), stateMachine);
+  const sender = new CommandSender(port, route, new GroupSetup(stateMachine, port, route), stateMachine);
   const keyed = new KeyedCommands(sender, stateMachine, port);
   const stopped = stopSignal(port.node);
   const commandFunction = (command: CompiledCommand): unknown =>
@@ -103,7 +119,7 @@ function stopSignal(node: ReplicaPort["node"]): AbortSignal {
   const controller = new AbortController();
   void Promise.race([node.stopped, node.fatal]).then((cause) => {
     const problem = "the node has stopped: resume the change feed on another node";
-    controller.abort(new RaftNodeError("nodeStopped", problem, { cause, mayBeApplied: false }));
+    controller.abort(new RaftNodeError("nodeStopped", problem, { cause, outcome: "notApplied" }));
   });
   return controller.signal;
 }

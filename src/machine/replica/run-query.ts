@@ -1,17 +1,18 @@
 // Runs a typed query with the definition that fits the state. A query that only a later definition has waits for the migration.
 
 import { RaftNodeError } from "../../node/errors.js";
+import type { StateReadOptions } from "../../routing/local-client.js";
 import { delay } from "../../util/delay.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { notEnabled } from "./command-sender.js";
-import type { ReplicaPort, StateReadOptions } from "./replica-port.js";
+import type { ReplicaServices } from "./replica-port.js";
 
 const RETRY_MS = 100;
 const NOT_DEFINED = Symbol("not defined");
 
 export async function runQuery(
   stateMachine: TypedStateMachine,
-  port: ReplicaPort,
+  port: ReplicaServices,
   name: string,
   input: unknown,
   options: StateReadOptions,

@@ -19,7 +19,7 @@ export function nodeStopped(what: string): RaftNodeError {
 /** The error for a call that arrived after the stop, or had not started. */
 export function alreadyStopped(why = ""): RaftNodeError {
   const message = `the node stopped; ${why}nothing was done; use another node`;
-  return new RaftNodeError("nodeStopped", message, { mayBeApplied: false });
+  return new RaftNodeError("nodeStopped", message, { outcome: "notApplied" });
 }
 
 const REMOVED = "this node was removed from its group and no longer participates";

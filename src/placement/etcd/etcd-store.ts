@@ -30,10 +30,10 @@ import {
 import { ReadConsistency } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { ProposeOptions } from "../../node/requests/proposals.js";
+import { ServiceError } from "../../routing/errors.js";
 import { CallContext } from "../../rpc/calls/call-context.js";
 import { type ResponseMemory, UNLIMITED_MEMORY } from "../../rpc/memory/reservation.js";
 import { withEncoder } from "../../rpc/protocols/shared-encoding.js";
-import { ServiceError } from "../../services/connect-errors.js";
 import { callUnary } from "../../services/unary.js";
 import { encodeDelete, encodeEtcdTxn, encodeSet } from "../kv/commands/kv-command.js";
 import { etcdNestingProblem, etcdRangeProblem, etcdTxnProblem } from "../kv/commands/kv-etcd-check.js";

@@ -16,8 +16,8 @@ import {
 import type { WatchResponse as Changes, WatchEvent } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { Cancel } from "../../node/ports.js";
+import { ServiceError } from "../../routing/errors.js";
 import { type ResponseMemory, responseMemoryOf } from "../../rpc/memory/reservation.js";
-import { ServiceError } from "../../services/connect-errors.js";
 import { Wakeup } from "../../util/wakeup.js";
 import { DEFAULT_WATCH_PROGRESS_INTERVAL_MS } from "../config.js";
 import { etcdSpan } from "../kv/commands/kv-etcd-range.js";

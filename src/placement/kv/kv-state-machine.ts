@@ -23,7 +23,7 @@ import type {
   StateMachineSnapshot,
   StateOwner,
 } from "../../node/ports.js";
-import { ServiceError } from "../../services/connect-errors.js";
+import { ServiceError } from "../../routing/errors.js";
 import { removeCopies } from "../../storage/lmdb/copy-and-swap.js";
 import { isMissing, makeFolderDurable } from "../../storage/storage-files.js";
 import { delay } from "../../util/delay.js";

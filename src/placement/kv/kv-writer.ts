@@ -14,9 +14,9 @@ import type { NodeEvents } from "../../node/events.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import type { Cancel, Clock } from "../../node/ports.js";
 import type { ProposeOptions } from "../../node/requests/proposals.js";
+import { ServiceError } from "../../routing/errors.js";
 import type { Identity } from "../../services/access/authenticator.js";
 import type { CommandFormatMonitor } from "../../services/command-formats.js";
-import { ServiceError } from "../../services/connect-errors.js";
 import type { AuthorizedCall } from "../../services/leader/current-rules.js";
 import {
   type AccessState,

@@ -11,8 +11,9 @@ import {
   type KvCommand,
   KvCommandSchema,
 } from "../../gen/records_pb.js";
+import { ServiceError } from "../../routing/errors.js";
 import type { Identity } from "../../services/access/authenticator.js";
-import { RulesChanged, ServiceError } from "../../services/connect-errors.js";
+import { RulesChanged } from "../../services/connect-errors.js";
 import { prefixSpan } from "../kv/kv-key-range.js";
 import type { KvLeases } from "../kv/leases/kv-leases.js";
 import type { KvAuth } from "./auth.js";

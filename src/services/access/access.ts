@@ -6,8 +6,9 @@ import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import type { ConnectError } from "@connectrpc/connect";
 import { RaftNodeError } from "../../node/errors.js";
 import type { Cancel, Clock, Logger } from "../../node/ports.js";
+import { ServiceError } from "../../routing/errors.js";
 import { Bag } from "../../util/ring-map.js";
-import { NO_LEADER, reasonOf, ServiceError, toConnectError } from "../connect-errors.js";
+import { NO_LEADER, reasonOf, toConnectError } from "../connect-errors.js";
 import {
   type AccessRole,
   isOpenToAll,

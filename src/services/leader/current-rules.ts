@@ -4,9 +4,8 @@
 import type { HandlerContext } from "@connectrpc/connect";
 import { RaftNodeError } from "../../node/errors.js";
 import type { CallOptions } from "../../node/requests/calls.js";
+import type { RoutedNode } from "../../routing/leader-router.js";
 import { RulesChanged } from "../connect-errors.js";
-import type { LeaderOperation } from "./forwarding.js";
-import type { RoutedNode } from "./leader-calls.js";
 
 /** Added to the options of a write, so that the state machine can check the permission again when it applies the command. */
 export interface AuthorizedCall extends CallOptions {
@@ -43,19 +42,9 @@ export class CurrentRules {
     };
   }
 
-  /** Returns the same write, which runs only if the permissions are unchanged by then. */
-  guard<T>(operation: LeaderOperation<T>, context: HandlerContext): LeaderOperation<T> {
-    const authorized = { context, rulesRevision: this.revision() };
-    const requireSame = this.hold();
-    return {
-      ...operation,
-      here: async (options) => {
-        requireSame();
-        // New properties come first: V8 creates a hidden class for every object that adds them after a spread.
-        const call: AuthorizedCall = { authorized, requireSameRules: requireSame, ...options };
-        return operation.here(call);
-      },
-    };
+  /** Returns what a write that has just been authorized adds to its options. */
+  authorize(context: HandlerContext): AuthorizedCall {
+    return { authorized: { context, rulesRevision: this.revision() }, requireSameRules: this.hold() };
   }
 
   /** A former leader may have changed the permissions, even if this node knows of none. */

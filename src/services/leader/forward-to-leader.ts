@@ -19,6 +19,7 @@ import {
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
 import { ErrorDetail_Outcome } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
+import type { RoutedNode } from "../../routing/leader-router.js";
 import { errorDetail } from "../connect-errors.js";
 import { endToEndHeaders } from "../end-to-end-headers.js";
 import { withClientError } from "../route-errors.js";
@@ -29,7 +30,7 @@ import {
   NEEDS_RESPONSE_HEADERS,
 } from "./forwarding.js";
 import { isMarked, markAsHandlerError } from "./handler-errors.js";
-import type { LeaderCalls, RoutedNode } from "./leader-calls.js";
+import type { LeaderCalls } from "./leader-calls.js";
 import { ensureIdempotencyKey, isIdempotent, markAsNotStarted, wasNotStarted } from "./retry-safety.js";
 
 /** The part of a replica that forwarding uses. The argument of `routes`, an embedded node and a group all fit. */
@@ -115,6 +116,10 @@ async function runUnary(
         return { status: "fulfilled", value: create(method.output, await impl(request, own)) };
       } catch (reason) {
         if (repeatable && reason instanceof RaftNodeError) throw reason;
+        // An earlier run may contradict the outcome of this one, and only the router knows of it.
+        const error = repeatable ? withClientError(reason, node, context) : undefined;
+        if (error instanceof ConnectError && errorDetail(error) !== undefined)
+          throw markAsHandlerError(error);
         return { status: "rejected", reason };
       }
     },
@@ -160,7 +165,7 @@ async function* runStream(
   const leaderChange = new AbortController();
   const abortIfChanged = (): void => {
     if (node.leaderId === leaderId) return;
-    const detail = { mayBeApplied: true };
+    const detail = { outcome: "unknown" } as const;
     leaderChange.abort(new RaftNodeError("notLeader", "the leader changed: open the stream again", detail));
   };
   const stopWatching = node.on("leader", abortIfChanged);

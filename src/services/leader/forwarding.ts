@@ -1,4 +1,4 @@
-// Forwards a call to the leader, over one hop, and determines its outcome when it fails.
+// How an RPC is forwarded to the leader: the operation that a handler supplies, its headers, and its failures.
 
 import {
   Code,
@@ -8,28 +8,12 @@ import {
   type Transport,
 } from "@connectrpc/connect";
 import { RaftNodeError } from "../../node/errors.js";
-import type { Clock } from "../../node/ports.js";
 import type { CallOptions } from "../../node/requests/calls.js";
-import type { TracePropagation } from "../../node/tracing.js";
-import { withPooledSignal } from "../../util/pooled-signal.js";
+import { ServiceError } from "../../routing/errors.js";
+import type { RoutedRequest } from "../../routing/request.js";
 import { bearer } from "../access/access-tokens.js";
-import { errorDetail, ServiceError } from "../connect-errors.js";
-import type { CallBudget } from "./call-budget.js";
-import { FormerLeaderTimeout } from "./former-leader-timeout.js";
 import { lazyContextOf } from "./lazy-call-context.js";
-import type { RoutedNode } from "./leader-calls.js";
 import { givenRequestId, REQUEST_ID_HEADER } from "./request-id.js";
-import { ForwardedCallLost } from "./unknown-outcome.js";
-
-/** The values of `Forwarding`. */
-export const FORWARDING = ["forward", "refuse"] as const;
-
-/**
- * How a follower handles writes and linearizable reads.
- * - `forward`: it serves them through the leader, and waits for elections to end.
- * - `refuse`: it responds at once with `notLeader` (FailedPrecondition) and the leader's address.
- */
-export type Forwarding = (typeof FORWARDING)[number];
 
 /** Marks a forwarded call, which is never forwarded again. */
 export const FORWARDED_HEADER = "raft-forwarded";
@@ -75,65 +59,21 @@ export interface ForwardOptions {
   readonly headers: Readonly<Record<string, string>>;
 }
 
-export class Forwarder {
-  readonly #formerLeaderTimeout: FormerLeaderTimeout;
-
-  constructor(
-    private readonly node: Pick<RoutedNode, "id" | "leaderAddress" | "on">,
-    private readonly dialer: PeerDialer,
-    clock: Clock,
-    private readonly tracing?: TracePropagation,
-    private readonly identityHeaders?: (context: HandlerContext) => ForwardOptions["headers"],
-  ) {
-    this.#formerLeaderTimeout = new FormerLeaderTimeout(node, clock);
+/** Returns the error of a forwarded attempt that got no ErrorDetail from the leader. */
+export function noResponse(
+  error: unknown,
+  address: string,
+  request: RoutedRequest,
+  dialer: PeerDialer,
+): Error {
+  if (error instanceof ConnectError && error.code === Code.Unimplemented) {
+    return new ServiceError(
+      "unsupported",
+      `the leader at ${address} does not serve this call: ${error.rawMessage}`,
+    );
   }
-
-  /** @throws the leader's error, or the reason why there was no response */
-  async forward<T>(
-    address: string,
-    operation: LeaderOperation<T>,
-    budget: CallBudget,
-    context: HandlerContext,
-  ): Promise<T> {
-    const { ending, deadlineMs = 0 } = optionsFor(operation, budget);
-    const headers = clientHeadersOf(context);
-    Object.assign(headers, this.identityHeaders?.(context));
-    headers[FORWARDED_HEADER] = this.node.id.toString();
-    this.tracing?.inject(headers);
-    try {
-      const timeoutMs = Math.max(1, Math.floor(deadlineMs));
-      const call = (signal: AbortSignal): Promise<T> =>
-        operation.there(this.dialer.dial(address), { signal, timeoutMs, headers });
-      const response = ending === undefined ? call(budget.signal) : withPooledSignal(ending, call);
-      return await this.#formerLeaderTimeout.apply(response, address, operation.repeatable);
-    } catch (error) {
-      if (errorDetail(error) !== undefined) throw error;
-      if (error instanceof ConnectError && error.code === Code.Unimplemented) {
-        const problem = `the leader at ${address} does not serve this call: ${error.rawMessage}`;
-        throw new ServiceError("unsupported", problem);
-      }
-      if (this.dialer.neverSent(error)) {
-        throw new RaftNodeError("noLeader", `the leader at ${address} cannot be reached`, { cause: error });
-      }
-      if (budget.signal.aborted)
-        throw new RaftNodeError("aborted", "the call was cancelled", { cause: error });
-      if (budget.remainingMs <= 0) throw deadlineExceeded(budget, error);
-      throw new ForwardedCallLost(`the call to the leader at ${address} was lost before its response`, error);
-    }
-  }
-}
-
-/** Returns the options for one attempt of `operation`, without a signal if the operation needs none. */
-export function optionsFor(
-  { lean, withoutSignal = lean }: Pick<LeaderOperation<unknown>, "lean" | "withoutSignal">,
-  budget: CallBudget,
-): CallOptions {
-  return withoutSignal === true ? budget.optionsWithoutSignal() : budget.options();
-}
-
-function deadlineExceeded(budget: CallBudget, cause: unknown): RaftNodeError {
-  const message = `the leader did not respond within ${Math.round(budget.deadlineMs)} ms`;
-  return new RaftNodeError("deadlineExceeded", message, { cause });
+  if (!dialer.neverSent(error)) return request.lost(address, error);
+  return new RaftNodeError("noLeader", `the leader at ${address} cannot be reached`, { cause: error });
 }
 
 export function isForwarded(context: HandlerContext): boolean {

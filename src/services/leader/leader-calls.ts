@@ -1,66 +1,36 @@
-// Routes and retries service calls. They wait for elections to end, up to their deadline.
+// Adapts the router to RPCs: it takes deadlines and credentials from their contexts, forwards them with Connect, and ends streams.
 
 import type { HandlerContext } from "@connectrpc/connect";
-import { defined } from "../../core/defined.js";
-import type { LogIndex, NodeId } from "../../core/types.js";
 import { ReadConsistency } from "../../gen/service_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { NodeEvents } from "../../node/events.js";
-import type { Cancel, Clock, Logger } from "../../node/ports.js";
+import type { Clock, Logger } from "../../node/ports.js";
 import type { CallOptions } from "../../node/requests/calls.js";
-import type { ReadIndexOptions } from "../../node/requests/reads.js";
-import { quarantined, stateLost } from "../../node/requests/request-errors.js";
+import { quarantined } from "../../node/requests/request-errors.js";
 import type { TracePropagation } from "../../node/tracing.js";
-import { type Backoff, backoffMs } from "../../util/backoff.js";
-import { delay } from "../../util/delay.js";
-import { mapPipelined } from "../../util/map-pipelined.js";
-import { Bag } from "../../util/ring-map.js";
-import { messageOf } from "../../util/thrown.js";
+import { ShuttingDown } from "../../routing/errors.js";
 import {
-  type CallPurpose,
-  errorDetail,
-  isRetryable,
-  NO_LEADER,
-  ServiceError,
-  ShuttingDown,
-  toConnectError,
-} from "../connect-errors.js";
-import { CallBudget, type CallBudgetLimits, DEFAULT_CALL_BUDGET } from "./call-budget.js";
-import { CurrentRules } from "./current-rules.js";
-import {
-  Forwarder,
   type Forwarding,
+  type Freshness,
+  LeaderRouter,
+  type RoutedNode,
+} from "../../routing/leader-router.js";
+import type { CallBudgetLimits } from "../../routing/request.js";
+import { mapPipelined } from "../../util/map-pipelined.js";
+import { PooledSignal } from "../../util/pooled-signal.js";
+import { Bag } from "../../util/ring-map.js";
+import { tryAsync } from "../../util/try-async.js";
+import { type CallPurpose, errorDetail } from "../connect-errors.js";
+import { type AuthorizedCall, CurrentRules } from "./current-rules.js";
+import {
+  clientHeadersOf,
+  FORWARDED_HEADER,
   isForwarded,
   isTraced,
   type LeaderOperation,
-  optionsFor,
+  noResponse,
   type PeerDialer,
 } from "./forwarding.js";
-import { markAsHandlerError, withoutMark } from "./handler-errors.js";
-import { requireLeader } from "./leader-only.js";
-import { givenRequestId, newRequestId, REQUEST_ID_HEADER } from "./request-id.js";
+import { RpcRequest, toClientError } from "./rpc-request.js";
 import { StreamEnding } from "./stream-ending.js";
-import { asUnknownOutcome, mayBeApplied } from "./unknown-outcome.js";
-
-/** The part of a RaftNode that the routing of calls uses. */
-export interface RoutedNode {
-  readonly id: NodeId;
-  readonly isLeader: boolean;
-  readonly leaderId: NodeId | undefined;
-  readonly leaderAddress: string | undefined;
-  /** Whether the node belongs to a cluster. Default true. */
-  readonly isMember?: boolean | undefined;
-  /** The local state must not be read. Default false. */
-  readonly isStateLost?: boolean | undefined;
-  /** The local state has diverged, and must not be read. Default false. */
-  readonly isQuarantined?: boolean | undefined;
-  /** The error that has stopped the node, if any. */
-  readonly failure?: Error | undefined;
-  /** Wakes a sleeping group, so that it notices whether its leader is gone. */
-  wake?(): void;
-  readIndex(options?: ReadIndexOptions): Promise<LogIndex>;
-  on(event: "leader", listener: (event: NodeEvents["leader"]) => void): Cancel;
-}
 
 /** The consistency of a read. */
 export interface ReadLevel {
@@ -90,10 +60,6 @@ export interface LeaderCallsOptions {
   readonly random?: (() => number) | undefined;
 }
 
-const BACKOFF: Backoff = { firstMs: 10, longestMs: 250 };
-const DRAIN_POLL_MS = 5;
-/** The node counts as in use for this long after a client's call. */
-const IN_USE_MS = 1_000;
 const NO_CHECK = (): void => {};
 
 /**
@@ -101,51 +67,26 @@ const NO_CHECK = (): void => {};
  * index.
  */
 export class LeaderCalls {
-  readonly #node: RoutedNode;
-  readonly #refusesToForward: boolean;
-  readonly #forwarder: Forwarder;
-  readonly #clock: Clock;
-  readonly #logger: Logger | undefined;
-  readonly #tracing: TracePropagation | undefined;
-  readonly #limits: CallBudgetLimits;
-  readonly #maxWaiting: number;
-  readonly #random: () => number;
+  /** @internal */
+  readonly router: LeaderRouter;
+  readonly #options: LeaderCallsOptions;
   readonly #rules: CurrentRules | undefined;
   readonly #streams = new Bag<StreamEnding>();
-  /** Each wakes a call that waits for a leader. */
-  readonly #waiting = new Set<() => void>();
-  #activeCalls = 0;
-  #draining = false;
-  #isDrained = false;
-  #lastUsedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: LeaderCallsOptions) {
-    this.#node = options.node;
-    this.#refusesToForward = options.forwarding === "refuse";
-    this.#clock = options.clock;
-    this.#logger = options.logger;
-    this.#tracing = options.tracing;
-    this.#limits = { ...DEFAULT_CALL_BUDGET, ...defined(options.budget ?? {}) };
-    this.#maxWaiting = options.maxWaiting ?? 10_000;
-    this.#random = options.random ?? Math.random;
+    this.router = new LeaderRouter(options);
+    this.#options = options;
     this.#rules = options.rulesRevision && new CurrentRules(options.node, options.rulesRevision);
-    this.#forwarder = new Forwarder(
-      options.node,
-      options.dialer,
-      options.clock,
-      options.tracing,
-      options.identityHeaders,
-    );
   }
 
   /** Whether the node refuses new calls, because it is shutting down. */
   get isDraining(): boolean {
-    return this.#draining;
+    return this.router.retrier.isDraining;
   }
 
   /** Whether a client has recently read or written on this node. */
   get isInUse(): boolean {
-    return this.#clock.nowMs() - this.#lastUsedMs < IN_USE_MS;
+    return this.router.isInUse;
   }
 
   /**
@@ -154,18 +95,55 @@ export class LeaderCalls {
    * @throws ConnectError that a handler can rethrow: the operation's own, or one with an ErrorDetail
    */
   write<T>(context: HandlerContext, operation: LeaderOperation<T>): Promise<T> {
-    if (this.#tracing === undefined || !isTraced(context)) return this.#write(context, operation);
-    return this.#tracing.continueTrace(context.requestHeader, () => this.#write(context, operation));
+    const { tracing } = this.#options;
+    if (tracing === undefined || !isTraced(context)) return this.#write(context, operation);
+    return tracing.continueTrace(context.requestHeader, () => this.#write(context, operation));
   }
 
   #write<T>(context: HandlerContext, operation: LeaderOperation<T>): Promise<T> {
-    this.#lastUsedMs = this.#clock.nowMs();
-    const guarded = this.#rules?.guard(operation, context) ?? operation;
-    return this.#serve("write", context, (budget) => {
-      const refuses = this.#refusesToForward && operation.alwaysForward !== true;
-      if (refuses || isForwarded(context)) return this.#runAsLeader(guarded, budget);
-      return this.#withRetries(budget, this.#writeAttempts(guarded, budget, context), operation.repeatable);
+    const { router } = this;
+    const request = new RpcRequest(context, "write", this.#options, router.limits, operation.repeatable);
+    const permission = this.#rules?.authorize(context);
+    return router.write(request, {
+      mayForward: !isForwarded(context) && (router.forwards || operation.alwaysForward === true),
+      here: () => this.#runHere(operation, request, permission),
+      there: (address) => this.#forward(operation, request, address),
     });
+  }
+
+  #runHere<T>(
+    operation: LeaderOperation<T>,
+    request: RpcRequest,
+    permission: AuthorizedCall | undefined,
+  ): Promise<T> {
+    const options = request.options(operation.withoutSignal ?? operation.lean);
+    if (this.#rules?.areCurrent === false && operation.needsNoState !== true) {
+      return this.#rules.catchUp(options).then(() => this.#runHere(operation, request, permission));
+    }
+    permission?.requireSameRules?.();
+    return operation.here(Object.assign(options, permission));
+  }
+
+  #forward<T>(operation: LeaderOperation<T>, request: RpcRequest, address: string): Promise<T> {
+    const { node, dialer, tracing, identityHeaders } = this.#options;
+    const { context, ending } = request;
+    const timeoutMs = Math.max(1, Math.floor(request.requireTime()));
+    const headers = Object.assign(clientHeadersOf(context), identityHeaders?.(context));
+    headers[FORWARDED_HEADER] = node.id.toString();
+    tracing?.inject(headers);
+    const pooled =
+      (operation.withoutSignal ?? operation.lean) === true ? ending && new PooledSignal(ending) : undefined;
+    const { signal } = pooled ?? context;
+    return tryAsync(() => operation.there(dialer.dial(address), { signal, timeoutMs, headers })).then(
+      (response) => {
+        pooled?.release();
+        return response;
+      },
+      (error: unknown) => {
+        pooled?.release();
+        throw errorDetail(error) === undefined ? noResponse(error, address, request, dialer) : error;
+      },
+    );
   }
 
   /**
@@ -179,14 +157,11 @@ export class LeaderCalls {
     level: ReadLevel,
     readState: (recheck: () => void) => T | Promise<T>,
   ): Promise<T> {
-    this.#lastUsedMs = this.#clock.nowMs();
+    const request = new RpcRequest(context, "read", this.#options, this.router.limits);
     const requireSameRules = this.#rules?.hold() ?? NO_CHECK;
-    return this.#serve("read", context, (budget) => {
-      const respond = (): T | Promise<T> => {
-        requireSameRules();
-        return readState(requireSameRules);
-      };
-      return this.#confirmRead(budget, level)?.then(respond) ?? respond();
+    return this.router.read(request, freshnessOf(level), () => {
+      requireSameRules();
+      return readState(requireSameRules);
     });
   }
 
@@ -197,9 +172,11 @@ export class LeaderCalls {
   own<T>(
     context: HandlerContext,
     run: (options: CallOptions) => Promise<T>,
-    limits: CallBudgetLimits = this.#limits,
+    limits: CallBudgetLimits = this.router.limits,
   ): Promise<T> {
-    return this.#serve("write", context, (budget) => run(budget.options()), limits);
+    const request = new RpcRequest(context, "write", this.#options, limits);
+    request.mayRetry = false;
+    return this.router.retrier.run(request, () => run(request.options()));
   }
 
   /**
@@ -224,13 +201,13 @@ export class LeaderCalls {
     context: HandlerContext,
     run: (ending: StreamEnding) => AsyncIterable<T>,
   ): AsyncGenerator<T> {
-    const ending = new StreamEnding(context, this.#clock);
+    const ending = new StreamEnding(context, this.#options.clock);
     const remove = this.#streams.add(ending);
-    if (this.#draining) ending.end();
+    if (this.isDraining) ending.end();
     try {
       if (!ending.hasEnded) yield* run(ending);
     } catch (error) {
-      if (!ending.hasEnded) throw this.#toClientError(error, "read", context);
+      if (!ending.hasEnded) throw toClientError(error, "read", context, this.#options);
     } finally {
       remove();
       ending.close();
@@ -238,8 +215,8 @@ export class LeaderCalls {
     if (!ending.hasEnded || ending.isAbandoned) return;
     const reason = ending.error();
     const isQuarantined =
-      reason instanceof ShuttingDown && !this.#draining && this.#node.isQuarantined === true;
-    throw this.#toClientError(isQuarantined ? quarantined("readDropped") : reason, "read", context);
+      reason instanceof ShuttingDown && !this.isDraining && this.#options.node.isQuarantined === true;
+    throw toClientError(isQuarantined ? quarantined("readDropped") : reason, "read", context, this.#options);
   }
 
   /** Ends the open streams, such as watches, so that their clients continue on another node. */
@@ -252,7 +229,7 @@ export class LeaderCalls {
     try {
       return run();
     } catch (error) {
-      throw this.#toClientError(error, purpose, context);
+      throw toClientError(error, purpose, context, this.#options);
     }
   }
 
@@ -261,197 +238,19 @@ export class LeaderCalls {
    * listeners afterwards ends the remaining calls.
    */
   async drain(graceMs: number): Promise<void> {
-    this.#draining = true;
+    const drained = this.router.retrier.drain(graceMs);
     this.endStreams();
-    const untilMs = this.#clock.nowMs() + graceMs;
-    while (this.#activeCalls > 0 && this.#clock.nowMs() < untilMs) {
-      await delay(this.#clock, DRAIN_POLL_MS);
-    }
-    // A stopped node learns of no new leader, so these calls would wait until their deadlines.
-    this.#isDrained = true;
-    for (const wake of this.#waiting) wake();
-  }
-
-  async #serve<T>(
-    purpose: CallPurpose,
-    context: HandlerContext,
-    run: (budget: CallBudget) => T | Promise<T>,
-    limits = this.#limits,
-  ): Promise<T> {
-    if (this.#draining) throw this.#toClientError(new ShuttingDown(), purpose, context);
-    const requestId = givenRequestId(context);
-    if (requestId !== undefined) context.responseHeader.set(REQUEST_ID_HEADER, requestId);
-    const budget = new CallBudget(context, this.#clock, limits);
-    this.#activeCalls += 1;
-    try {
-      return await run(budget);
-    } catch (error) {
-      throw this.#toClientError(budget.explainAbort(error), purpose, context);
-    } finally {
-      this.#activeCalls -= 1;
-    }
-  }
-
-  #toClientError(error: unknown, purpose: CallPurpose, context: HandlerContext): unknown {
-    // A removed node only knows a former leader, to which it must not redirect the client.
-    const isNotMember = error instanceof ServiceError && error.reason === "notMember";
-    const leader = isNotMember ? NO_LEADER : this.#node;
-    const response = toConnectError(error, purpose, leader, givenRequestId(context) ?? newRequestId());
-    const { reason, requestId } = errorDetail(response) ?? {};
-    const call = { requestId, method: `${context.service.name}/${context.method.name}`, reason };
-    if (reason === "internal") {
-      this.#logger?.error({ ...call, error }, "a call failed with an unexpected error");
-    } else {
-      this.#logger?.debug(call, "a call ended with an error");
-    }
-    // The same interceptors have run on both nodes, and a header must not be sent twice.
-    for (const name of [...response.metadata.keys()]) {
-      if (context.responseHeader.has(name)) response.metadata.delete(name);
-    }
-    if (!isForwarded(context)) return withoutMark(response);
-    return reason === undefined ? markAsHandlerError(response) : response;
-  }
-
-  /** Resolves when the local state may be read. Returns undefined if that needs no confirmation. */
-  #confirmRead(budget: CallBudget, level: ReadLevel): Promise<unknown> | undefined {
-    // Waiting does not help, so the client should try another node at once.
-    if (this.#node.isQuarantined === true) this.requireMember();
-    const isSerializable = level.consistency === ReadConsistency.SERIALIZABLE;
-    const lease = level.consistency === ReadConsistency.LEADER_LEASE;
-    const maxStalenessMs = isSerializable ? (level.maxStalenessMs ?? 0) : 0;
-    if (isSerializable && !(maxStalenessMs > 0)) {
-      this.requireMember();
-      return undefined;
-    }
-    const attempt = (): Promise<LogIndex> => {
-      this.#requireCluster();
-      // Spreading the options would cost more than the rest of this method.
-      const { signal, ending, deadlineMs } = budget.optionsWithoutSignal();
-      return this.#node.readIndex({ signal, ending, deadlineMs, lease, maxStalenessMs });
-    };
-    if (isSerializable || !this.#refusesToForward) return this.#withRetries(budget, attempt);
-    requireLeader(this.#node);
-    return attempt();
-  }
-
-  #runAsLeader<T>(operation: LeaderOperation<T>, budget: CallBudget): Promise<T> {
-    requireLeader(this.#node);
-    return this.#here(operation, budget);
-  }
-
-  #here<T>(operation: LeaderOperation<T>, budget: CallBudget): Promise<T> {
-    const rules = operation.needsNoState === true ? undefined : this.#rules;
-    if (rules === undefined || rules.areCurrent) return operation.here(optionsFor(operation, budget));
-    return rules.catchUp(optionsFor(operation, budget)).then(() => this.#here(operation, budget));
-  }
-
-  /** Returns a function that makes one attempt. It follows the leader hint of the previous attempt. */
-  #writeAttempts<T>(
-    operation: LeaderOperation<T>,
-    budget: CallBudget,
-    context: HandlerContext,
-  ): () => Promise<T> {
-    let hint: string | undefined;
-    return () => {
-      if (this.#node.isLeader) return this.#here(operation, budget);
-      const address = hint ?? this.#node.leaderAddress;
-      return this.#writeAt(address, operation, budget, context).catch((error) => {
-        const { leaderAddress = "" } = errorDetail(error) ?? {};
-        hint = leaderAddress === "" || leaderAddress === address ? undefined : leaderAddress;
-        throw error;
-      });
-    };
-  }
-
-  async #writeAt<T>(
-    address: string | undefined,
-    operation: LeaderOperation<T>,
-    budget: CallBudget,
-    context: HandlerContext,
-  ): Promise<T> {
-    if (address !== undefined) return this.#forwarder.forward(address, operation, budget, context);
-    this.#requireCluster();
-    const { failure } = this.#node;
-    if (failure !== undefined) throw new ServiceError("shuttingDown", failure.message);
-    throw new RaftNodeError("noLeader", "no leader is known");
-  }
-
-  /** A node outside a cluster never gets a leader by waiting: an operator has to add it. */
-  #requireCluster(): void {
-    if (this.#node.leaderId === undefined) this.requireMember();
+    await drained;
   }
 
   /** @throws ServiceError `notMember` unless this node is in the membership that it has applied */
   requireMember(): void {
-    const { id, isMember = true, isStateLost = false } = this.#node;
-    if (isMember && isStateLost) throw stateLost("readDropped");
-    if (this.#node.isQuarantined === true) throw quarantined("readDropped");
-    if (isMember) return;
-    throw new ServiceError(
-      "notMember",
-      `node ${id} is not a member of a cluster: it waits to be added (\`member add\`), or was removed; use another node`,
-    );
-  }
-
-  /** Most calls need only one attempt, so the state for retries is created after the first failure. */
-  #withRetries<T>(budget: CallBudget, attempt: () => Promise<T>, isRepeatable = false): Promise<T> {
-    const retry = (error: unknown): Promise<T> => this.#retry(budget, attempt, isRepeatable, error);
-    try {
-      return attempt().catch(retry);
-    } catch (error) {
-      return retry(error);
-    }
-  }
-
-  async #retry<T>(
-    budget: CallBudget,
-    attempt: () => Promise<T>,
-    isRepeatable: boolean,
-    first: unknown,
-  ): Promise<T> {
-    let error = first;
-    let isOutcomeUnknown = false;
-    const failure = (last: unknown): unknown => (isOutcomeUnknown ? asUnknownOutcome(last) : last);
-    for (let failures = 0; ; failures += 1) {
-      if (isRepeatable && mayBeApplied(error)) isOutcomeUnknown = true;
-      else if (!isRetryable(error)) throw failure(error);
-      const delayMs = backoffMs(BACKOFF, failures, this.#random);
-      if (delayMs >= budget.remainingMs) throw failure(noLeaderInTime(budget, error));
-      if (this.#waiting.size >= this.#maxWaiting) throw failure(tooManyWaiting(this.#maxWaiting));
-      await this.#waitForLeaderChange(delayMs, budget.signal);
-      if (this.#isDrained) throw failure(new ShuttingDown());
-      if (budget.remainingMs <= 0 || budget.signal.aborted) throw failure(noLeaderInTime(budget, error));
-      try {
-        return await attempt();
-      } catch (latest) {
-        error = latest;
-      }
-    }
-  }
-
-  /** Waits for the delay, or until a leader becomes known or the client cancels. */
-  async #waitForLeaderChange(delayMs: number, signal: AbortSignal): Promise<void> {
-    this.#node.wake?.();
-    const undo: Cancel[] = [];
-    await new Promise<void>((resolve) => {
-      const wake = () => resolve();
-      this.#waiting.add(wake);
-      undo.push(() => this.#waiting.delete(wake));
-      undo.push(this.#clock.after(delayMs, wake));
-      undo.push(this.#node.on("leader", ({ leaderId }) => leaderId !== undefined && wake()));
-      signal.addEventListener("abort", wake, { once: true });
-      undo.push(() => signal.removeEventListener("abort", wake));
-    });
-    for (const cancel of undo) cancel();
+    this.router.requireMember();
   }
 }
 
-function tooManyWaiting(count: number): RaftNodeError {
-  return new RaftNodeError("inboxFull", `${count} calls are already waiting for a leader; retry later`);
-}
-
-/** The deadline ran out between attempts, none of which was applied. */
-function noLeaderInTime(budget: CallBudget, last: unknown): RaftNodeError {
-  const problem = `no leader accepted the call within ${Math.round(budget.deadlineMs)} ms: ${messageOf(last)}`;
-  return new RaftNodeError("noLeader", problem, { cause: last });
+function freshnessOf({ consistency, maxStalenessMs = 0 }: ReadLevel): Freshness {
+  if (consistency === ReadConsistency.LEADER_LEASE) return "leaderLease";
+  if (consistency !== ReadConsistency.SERIALIZABLE) return "linearizable";
+  return maxStalenessMs > 0 ? maxStalenessMs : Number.POSITIVE_INFINITY;
 }

@@ -2,7 +2,7 @@
 
 import type { Interceptor } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
-import { RaftNodeError } from "../../node/errors.js";
+import { requireLeader } from "../../routing/leader-router.js";
 import { toConnectError } from "../connect-errors.js";
 import { markAsNotStarted } from "./retry-safety.js";
 
@@ -27,16 +27,4 @@ export function leaderOnly(node: LedNode): Interceptor {
     }
     return next(request);
   };
-}
-
-/** @throws RaftNodeError `notLeader` */
-export function requireLeader({ isLeader, leaderId }: LedNode): void {
-  if (isLeader) return;
-  throw new RaftNodeError(
-    "notLeader",
-    leaderId === undefined
-      ? "this node is not the leader; no leader is known"
-      : `this node is not the leader; node ${leaderId} is`,
-    { leaderHint: leaderId },
-  );
 }

@@ -4,9 +4,9 @@
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { RaftNodeError } from "../../node/errors.js";
 import type { CallEnding, Cancel, Clock } from "../../node/ports.js";
+import { ShuttingDown } from "../../routing/errors.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { onAbortOf } from "../../util/shared-signal.js";
-import { ShuttingDown } from "../connect-errors.js";
 import { lazyContextOf } from "./lazy-call-context.js";
 
 /** Shared by all streams, because the default reason of a signal is a new error with a stack trace. */

@@ -15,8 +15,8 @@ import {
 import { RaftNodeError } from "../../node/errors.js";
 import type { Clock } from "../../node/ports.js";
 import type { NodeRole, NodeStatus } from "../../node/status.js";
+import { ServiceError } from "../../routing/errors.js";
 import { delay } from "../../util/delay.js";
-import { ServiceError } from "../connect-errors.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { membershipMessage } from "../membership/membership-message.js";

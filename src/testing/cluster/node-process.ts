@@ -3,15 +3,18 @@
 import type { NodeId } from "../../core/types.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { InitialMember } from "../../node/membership/initialize.js";
-import type { RaftNodeOptions } from "../../node/options.js";
+import { type RaftNodeOptions, SILENT } from "../../node/options.js";
 import type { Clock, StateMachine } from "../../node/ports.js";
 import { RaftNode } from "../../node/raft-node.js";
+import { LeaderRouter } from "../../routing/leader-router.js";
+import { LocalClient } from "../../routing/local-client.js";
 import { MemoryLog } from "../memory-log.js";
 import { MemorySnapshots } from "../memory-snapshots.js";
 import { ProcessClock } from "../time/process-clock.js";
 import type { Random } from "../time/random.js";
 import { Process } from "../time/scheduler.js";
 import { heldMachine } from "./held-machine.js";
+import { memoryForwarder } from "./memory-forwarding.js";
 import { runUpgradeGate } from "./upgrade-gate.js";
 import type { World } from "./world.js";
 
@@ -32,6 +35,7 @@ export class NodeProcess {
   failure: Error | undefined;
   readonly #process: Process;
   #raft: RaftNode | undefined;
+  #client: LocalClient | undefined;
   #storageAtCrash: ReadonlyMap<string, Uint8Array> | undefined;
 
   /** @param origin the previous run of this node, the members of a new group, or nothing for a node that will be added. */
@@ -49,6 +53,12 @@ export class NodeProcess {
     this.log = new MemoryLog(isRestart ? { clock, recoverFrom: origin.log } : { clock, members: origin });
     this.snapshots = isRestart ? origin.snapshots : new MemorySnapshots();
     this.storage = new Map(isRestart ? origin.#storageAtCrash : undefined);
+  }
+
+  /** The production routing of this node's reads and writes. */
+  get client(): LocalClient {
+    if (this.#client === undefined) throw new Error(`node ${this.id} has not started`);
+    return this.#client;
   }
 
   async start(stateMachine: StateMachine): Promise<RaftNode> {
@@ -80,6 +90,13 @@ export class NodeProcess {
       if (this.#process.alive) this.failure = error;
     });
     runUpgradeGate(world, raft, clock, stateMachine.commandFormats);
+    const router = new LeaderRouter({ node: raft, clock, random: () => random.float() });
+    this.#client = new LocalClient({
+      router,
+      node: raft,
+      logger: logger ?? SILENT,
+      forward: memoryForwarder(world, raft),
+    });
     this.#raft = raft;
     world.running.set(id, raft);
     this.#note(`started at index ${stateMachine.appliedIndex}`);
@@ -107,7 +124,7 @@ export class NodeProcess {
       new Promise<T>((resolve, reject) => {
         if (!this.#process.alive) {
           const message = `node ${this.id} has crashed: after a restart, get the new one with cluster.node(${this.id})`;
-          throw new RaftNodeError("nodeStopped", message, { mayBeApplied: false });
+          throw new RaftNodeError("nodeStopped", message, { outcome: "notApplied" });
         }
         const response = request();
         const unlink = this.#process.whenEnded(() =>

@@ -11,7 +11,7 @@ import type { MemoryNetwork } from "../memory-network.js";
 import type { Releases } from "./machine-driver.js";
 import { NodeProcess, type TestNodeOptions } from "./node-process.js";
 import { TestReplica } from "./test-replica.js";
-import { World } from "./world.js";
+import { addressOf, World } from "./world.js";
 
 export interface ClusterSettings<N> extends TestNodeOptions {
   /** The number of voters. Their ids start at 1. Default: 3. */
@@ -276,8 +276,4 @@ export class TestCluster<N> implements AsyncDisposable {
     if (process !== undefined) return process;
     throw new RangeError(`there is no node ${id}: the ids are 1 to ${this.#processes.size}`);
   }
-}
-
-function addressOf(id: NodeId): string {
-  return `node-${id}.test:7001`;
 }

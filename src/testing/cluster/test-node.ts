@@ -5,7 +5,6 @@ import type { Clock, StateMachine } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import type { MemoryLog } from "../memory-log.js";
-import { proposeAtLeader } from "./forwarding.js";
 import type { NodeProcess } from "./node-process.js";
 
 /** A running node. Its methods advance the simulated time as far as they need. A restart replaces it with a new object. */
@@ -35,19 +34,15 @@ export class TestNode<M extends StateMachine = StateMachine> {
    * @throws RaftNodeError `noLeader` if no leader is reachable before the deadline; otherwise as `RaftNode.propose`.
    */
   async propose(command: Uint8Array | string, options?: CallOptions): Promise<Buffer> {
-    const { world } = this.#process;
     const { result } = await this.#process.call(() =>
-      proposeAtLeader(world, this.raft, Buffer.from(command), options),
+      this.#process.client.write(Buffer.from(command), options),
     );
     return Buffer.from(result);
   }
 
   /** Waits until this node has applied every acknowledged write, then returns what `reader` reads from its state machine. */
-  read<T>(reader: (machine: M) => T, options?: CallOptions): Promise<Awaited<T>> {
-    return this.#process.call(async (): Promise<Awaited<T>> => {
-      await this.raft.readIndex(options);
-      return await reader(this.machine);
-    });
+  async read<T>(reader: (machine: M) => T, options?: CallOptions): Promise<Awaited<T>> {
+    return await this.#process.call(() => this.#process.client.read(() => reader(this.machine), options));
   }
 
   /** Takes a snapshot and compacts the log. A restart then restores the snapshot, and lagging followers are sent it. */

@@ -5,22 +5,18 @@ import { detached } from "../../machine/detached.js";
 import type { Machine } from "../../machine/machine.js";
 import { readOnlyError } from "../../machine/memory/scope.js";
 import { encodeValue } from "../../machine/plain-data.js";
-import { createReplica, type Replica } from "../../machine/replica/replica.js";
-import type { ReplicaPort } from "../../machine/replica/replica-port.js";
+import { type Replica, routedReplica } from "../../machine/replica/replica.js";
+import type { ReplicaServices } from "../../machine/replica/replica-port.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
-import { DEFAULT_LIMITS, SILENT } from "../../node/options.js";
+import { SILENT } from "../../node/options.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import type { CallOptions } from "../../node/requests/calls.js";
-import { quarantined } from "../../node/requests/request-errors.js";
+import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
 import { messageOf } from "../../util/thrown.js";
-import { proposeAtLeader } from "./forwarding.js";
 import type { NodeProcess } from "./node-process.js";
 import { TestNode } from "./test-node.js";
-
-/** The same limit as in production. */
-const MAX_DEADLINE_MS = 60_000;
 
 /** A running node with the typed API of its machine. Commands and queries advance the simulated time as far as they need. */
 export class TestReplica<M extends Machine = Machine>
@@ -35,7 +31,7 @@ export class TestReplica<M extends Machine = Machine>
   /** @param next the release whose commands and queries the test may call, even on a node that lacks them */
   constructor(process: NodeProcess, raft: RaftNode, machine: TypedStateMachine<M["types"]>, next: Machine) {
     super(process, raft, machine);
-    const replica = createReplica<M["types"]>(machine, portOf(process, raft));
+    const replica = routedReplica<M["types"]>(machine, portOf(process, raft), process.client);
     this.commands = {
       ...unavailable(next.commands, "proposalDropped"),
       ...advancingTime(replica.commands, process),
@@ -101,25 +97,16 @@ function reportingErrors(work: LeaderWork, { id, world }: NodeProcess): LeaderWo
   };
 }
 
-function portOf({ world, clock, random, options }: NodeProcess, node: RaftNode): ReplicaPort {
+function portOf({ world, clock, random, options, client }: NodeProcess, node: RaftNode): ReplicaServices {
   return {
     node,
     clock,
     logger: options.logger ?? SILENT,
-    defaultDeadlineMs: DEFAULT_LIMITS.defaultDeadlineMs,
-    maxDeadlineMs: MAX_DEADLINE_MS,
+    ...DEFAULT_CALL_BUDGET,
     wallClockMs: () => world.now,
     random: () => random.float(),
     // All nodes share one clock and one version of the library.
     surveyMembers: async () => [],
-    write: (command, call) => proposeAtLeader(world, node, command, call),
-    read: async (reader, { consistency, maxStalenessMs, deadlineMs, signal }) => {
-      const call = { deadlineMs, signal };
-      if (consistency !== "serializable")
-        await node.readIndex({ ...call, lease: consistency === "leaderLease" });
-      else if (maxStalenessMs !== undefined) await node.readIndex({ ...call, maxStalenessMs });
-      if (node.isQuarantined) throw quarantined("readDropped");
-      return reader();
-    },
+    read: (reader, call) => client.read(reader, call),
   };
 }

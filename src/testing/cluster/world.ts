@@ -80,3 +80,7 @@ export class World {
     });
   }
 }
+
+export function addressOf(id: NodeId): string {
+  return `node-${id}.test:7001`;
+}

@@ -8,11 +8,13 @@ import { Code, ConnectError, createClient, createRouterTransport } from "@connec
 import { describe, expect, onTestFinished, test } from "vitest";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/embed/embedded-node.js";
-import { StateCalls } from "../../../src/embed/group/state-calls.js";
+import { commandForwarder } from "../../../src/embed/group/command-forwarding.js";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
+import { SILENT } from "../../../src/node/options.js";
+import { LeaderRouter } from "../../../src/routing/leader-router.js";
+import { LocalClient } from "../../../src/routing/local-client.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
-import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { addressesFor, leaderOf, startGroup, startWords, transportTo } from "../../services/nodes.js";
 import { errorOf, Group } from "../../support/node-harness.js";
@@ -50,7 +52,7 @@ describe("a group of three", () => {
     expect(await one.read(async ({ text }) => text, { deadlineMs })).toBe("one two new new three");
     await closing;
     const late = await errorOf(leader.write("late"));
-    expect([late.code, late.mayBeApplied]).toEqual(["nodeStopped", false]);
+    expect(late).toMatchObject({ code: "nodeStopped", outcome: "notApplied" });
   });
 
   test("accepts forwarded commands only from the same cluster", async () => {
@@ -86,17 +88,21 @@ test.each([
   "a leader's error code %i for a forwarded command becomes %s",
   async (code, expected, message) => {
     const group = await Group.led([1n, 2n, 3n]);
-    const { node, machine } = group.stations.find(({ node }) => !node.isLeader) ?? group.at(1n);
+    const { node } = group.stations.find(({ node }) => !node.isLeader) ?? group.at(1n);
     const transport = createRouterTransport((router) =>
       router.rpc(PlacementCenterService.method.sendRaftCommand, () => {
         throw new ConnectError("the leader's message", code);
       }),
     );
     const clock = new ManualClock();
-    const calls = new LeaderCalls({ node, clock, dialer: { dial: () => transport, neverSent: () => false } });
-    const written = errorOf(
-      new StateCalls({ node, calls, stateMachine: machine }).write("x", { deadlineMs }),
-    );
+    const forward = commandForwarder(node, { dial: () => transport, neverSent: () => false }, undefined);
+    const client = new LocalClient({
+      router: new LeaderRouter({ node, clock }),
+      node,
+      logger: SILENT,
+      forward,
+    });
+    const written = errorOf(client.write(Buffer.from("x"), { deadlineMs }));
     if (expected === "noLeader")
       await expect.poll(() => clock.timerCount, { interval: 5 }).toBeGreaterThan(0);
     await clock.advance(expected === "noLeader" ? deadlineMs : 0);
@@ -108,7 +114,7 @@ test.each([
 );
 
 test("results, status, metrics and events can be serialised as JSON", async () => {
-  const { leader } = await startGroup(3);
+  const { nodes, leader } = await startGroup(3);
   const events: string[] = [];
   leader.node.on("membership", (event) => events.push(JSON.stringify(event)));
   const written = await leader.write("word", { deadlineMs });
@@ -121,7 +127,7 @@ test("results, status, metrics and events can be serialised as JSON", async () =
   const [port] = await freePorts(1);
   await leader.node.addLearner(9n, `127.0.0.1:${port}`, { deadlineMs });
   expect(JSON.parse(events[0] ?? "").membership.learners).toEqual(["9"]);
-  const { cause } = await errorOf(leader.write(""));
+  const { cause } = await errorOf(followersOf(nodes, leader)[0].write("", { deadlineMs }));
   expect(JSON.stringify(cause)).toContain("ErrorDetail");
 });
 
@@ -131,7 +137,7 @@ test("a command too large for a message is rejected without blocking later ones"
   const nodes = await Promise.all(members.map((at) => startWords(at, { members, transportLimits })));
   const leader = await leaderOf(nodes);
   const large = await errorOf(leader.write(Buffer.alloc(300_000), { deadlineMs }));
-  expect([large.code, large.mayBeApplied]).toEqual(["tooLarge", false]);
+  expect(large).toMatchObject({ code: "tooLarge", outcome: "notApplied" });
   const { result } = await leader.write(Buffer.alloc(298_000), { deadlineMs });
   expect(result).toHaveLength(298_000);
 });
@@ -147,7 +153,7 @@ test("a failed node rejects writes and reads at once", async () => {
   const { leader } = await startGroup(1);
   leader.node.fail(new Error("the disk failed"));
   for (const error of await Promise.all([leader.write("x"), leader.read(() => 1)].map(errorOf))) {
-    expect([error.code, error.mayBeApplied]).toEqual(["nodeStopped", false]);
+    expect(error).toMatchObject({ code: "nodeStopped", outcome: "notApplied" });
     expect(error.message).toContain("the disk failed");
   }
 });
@@ -168,9 +174,9 @@ test("without a majority, a call fails at its deadline and is safe to retry", as
   if (at === undefined || away === undefined) throw new Error("expected two addresses");
   const isolated = await startWords(at, { members: [at, away] });
   const write = await errorOf(isolated.write("x", { deadlineMs: 300 }));
-  expect([write.code, write.mayBeApplied]).toEqual(["noLeader", false]);
+  expect(write).toMatchObject({ code: "noLeader", outcome: "notApplied" });
   const read = await errorOf(isolated.read(() => 1, { deadlineMs: 300 }));
-  expect([read.code, read.mayBeApplied]).toEqual(["noLeader", false]);
+  expect(read).toMatchObject({ code: "noLeader", outcome: "notApplied" });
   expect(await isolated.read(({ text }) => text, { consistency: "serializable" })).toBe("");
   // A staleness of 0 needs a majority too.
   const strict = { consistency: "serializable", maxStalenessMs: 0, deadlineMs: 300 } as const;
@@ -195,7 +201,7 @@ test("cancelling a command that is in the log reports mayBeApplied", async () =>
   };
   const { signal } = controller;
   const error = await errorOf(leader.write("x", { deadlineMs, signal }));
-  expect([error.code, error.mayBeApplied]).toEqual(["aborted", true]);
+  expect(error).toMatchObject({ code: "aborted", outcome: "unknown" });
   // An already aborted signal starts no call.
   const late = [leader.write("y", { signal }), leader.read(() => 1, { signal, consistency: "serializable" })];
   for (const refused of await Promise.all(late.map(errorOf))) {
@@ -262,7 +268,7 @@ describe("MemoryStateMachine", () => {
     const first = await start(dataDir);
     await first.write("2", { deadlineMs });
     const poisoned = await errorOf(first.write("poison", { deadlineMs }));
-    expect([poisoned.code, poisoned.mayBeApplied]).toEqual(["outcomeUnknown", true]);
+    expect(poisoned).toMatchObject({ code: "outcomeUnknown", outcome: "unknown" });
     expect((await first.node.fatal).message).toMatch(/threw at the command with index \d+: cannot bear it/);
     await first.close();
     const fixed = new Tally();

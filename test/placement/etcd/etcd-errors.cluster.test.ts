@@ -8,14 +8,14 @@ import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Watch } from "../../../src/gen/etcd/rpc_pb.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
+import type { ErrorReason } from "../../../src/node/outcomes.js";
 import { etcdRefusal, withEtcdErrors } from "../../../src/placement/etcd/etcd-errors.js";
 import { AUTH_PROBLEMS } from "../../../src/placement/users/auth.js";
+import { ServiceError } from "../../../src/routing/errors.js";
 import {
   ERROR_TABLE,
-  type ErrorReason,
   errorDetail,
   RulesChanged,
-  ServiceError,
   toConnectError,
 } from "../../../src/services/connect-errors.js";
 

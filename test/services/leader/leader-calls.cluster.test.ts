@@ -2,17 +2,13 @@
 // real HTTP/2 servers.
 
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../../src/node/errors.js";
 import { systemClock } from "../../../src/node/loop/system-clock.js";
-import {
-  ERROR_TABLE,
-  errorDetail,
-  SERVICE_REASONS,
-  toConnectError,
-} from "../../../src/services/connect-errors.js";
+import { SERVICE_REASONS } from "../../../src/node/outcomes.js";
+import { ERROR_TABLE, errorDetail, toConnectError } from "../../../src/services/connect-errors.js";
 import { FORWARDED_HEADER, type LeaderOperation } from "../../../src/services/leader/forwarding.js";
 import { LeaderCalls, type LeaderCallsOptions } from "../../../src/services/leader/leader-calls.js";
 import { contextOf, FakeNode } from "../fakes.js";
@@ -280,6 +276,18 @@ describe("a write", () => {
       const expected = passes ? ["there, revision 5", 2] : ["failed", 1];
       expect([reason, response, leader.seen.length]).toEqual([reason, ...expected]);
     }
+  });
+
+  test.each([
+    ["backpressure", new RaftNodeError("proposalDropped", "too much", { reason: "uncommittedLimit" })],
+    ["the stop of its own node", new RaftNodeError("nodeStopped", "stopped", { outcome: "notApplied" })],
+    ["the error of another server", new ConnectError("from a proxy", Code.Unavailable)],
+  ])("is not retried after %s", async (_, error) => {
+    const { node, calls } = setUp();
+    node.lead(1n);
+    const here = vi.fn(() => Promise.reject(error));
+    await expect(calls.write(contextOf(), { ...operation(here), repeatable: true })).rejects.toThrow();
+    expect(here).toHaveBeenCalledOnce();
   });
 
   test("is refused at once when too many calls are waiting for a leader", async () => {

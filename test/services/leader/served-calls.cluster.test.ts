@@ -6,13 +6,11 @@ import { expect, test } from "vitest";
 import { ReadConsistency } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import type { CallOptions } from "../../../src/node/requests/calls.js";
-import { errorDetail, ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
+import { ServiceError } from "../../../src/routing/errors.js";
+import type { RoutedNode } from "../../../src/routing/leader-router.js";
+import { errorDetail, toConnectError } from "../../../src/services/connect-errors.js";
 import type { ForwardOptions } from "../../../src/services/leader/forwarding.js";
-import {
-  LeaderCalls,
-  type LeaderCallsOptions,
-  type RoutedNode,
-} from "../../../src/services/leader/leader-calls.js";
+import { LeaderCalls, type LeaderCallsOptions } from "../../../src/services/leader/leader-calls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import { FAKE_DIALER, FakeNode, contextOf as newContext } from "../fakes.js";

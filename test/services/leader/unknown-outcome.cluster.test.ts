@@ -4,7 +4,8 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/service_pb.js";
-import { ERROR_TABLE, errorDetail, isKnownReason } from "../../../src/services/connect-errors.js";
+import { isKnownReason } from "../../../src/node/outcomes.js";
+import { ERROR_TABLE, errorDetail } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { contextOf, FAKE_DIALER, FakeNode } from "../fakes.js";
@@ -82,7 +83,7 @@ test.each<[string, number | undefined, (parts: Parts) => unknown]>([
   expect(parts.attempts()).toBe(1);
 });
 
-/** Excludes `leaseNotFound`, which comes from the state machine. That knows the outcome of the first attempt. */
+/** Excludes `leaseNotFound`, which keeps its reason. */
 const REFUSALS = Object.entries(ERROR_TABLE)
   .filter(
     ([reason, { outcome }]) => outcome === ErrorDetail_Outcome.NOT_APPLIED && reason !== "leaseNotFound",
@@ -105,6 +106,7 @@ test.each([
   const { clock, outcome } = setUp(refusalFor(reason));
   await clock.advance(DEADLINE_MS);
   expect(await outcome).toMatchObject({ reason: expected });
+  expect(await outcome).not.toMatchObject({ outcome: ErrorDetail_Outcome.NOT_APPLIED });
 });
 
 test("a write that a stopping leader had not started runs on the next leader", async () => {

@@ -102,7 +102,7 @@ async function refuse({ splits }: HostProcess, { parent, id }: Split, problem: s
  * A command that is applied again may meet other members than the first time, and a new group that has since been restored from a
  * backup. So it cannot recognize the group that it has created.
  */
-function isFirstApplication({ node, lastIndexAtStart }: StartedNode<StateMachine>): boolean {
+function isFirstApplication({ node, lastIndexAtStart }: StartedNode): boolean {
   return node.applied >= lastIndexAtStart && node.applied >= node.membership.index;
 }
 

@@ -6,7 +6,7 @@ import { maxOf, minOf } from "../../../core/types.js";
 import type { KvRecord } from "../../../gen/records_pb.js";
 import { systemClock } from "../../../node/loop/system-clock.js";
 import type { Cancel, Clock } from "../../../node/ports.js";
-import { ServiceError } from "../../../services/connect-errors.js";
+import { ServiceError } from "../../../routing/errors.js";
 import { ValueArena } from "../disk/value-arena.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { type Change, positionAfter, withoutPrevious } from "../tables/change-pages.js";

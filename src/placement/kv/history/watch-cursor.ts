@@ -6,7 +6,7 @@ import { maxOf } from "../../../core/types.js";
 import { type WatchResponse, WatchResponseSchema } from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
 import type { Cancel, Clock } from "../../../node/ports.js";
-import { ServiceError } from "../../../services/connect-errors.js";
+import { ServiceError } from "../../../routing/errors.js";
 import { MemoryShortage } from "../ranges/read-memory.js";
 import { readPart, type WatchPosition, type WatchQuery } from "./watch-reads.js";
 

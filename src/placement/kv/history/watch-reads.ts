@@ -2,8 +2,8 @@
 
 import { minOf } from "../../../core/types.js";
 import type { WatchEvent } from "../../../gen/service_pb.js";
+import { ServiceError } from "../../../routing/errors.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
-import { ServiceError } from "../../../services/connect-errors.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { MESSAGE_COPIES, MemoryShortage } from "../ranges/read-memory.js";
 import type { KvHistory } from "./kv-history.js";

@@ -1,10 +1,9 @@
 // The deadlines of all leases during one term of this node as leader, and the commands that follow from them.
 
 import type { Term } from "../../../core/types.js";
-import { ErrorDetail_Outcome } from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
+import type { WriteOutcome } from "../../../node/outcomes.js";
 import type { ProposeOptions } from "../../../node/requests/proposals.js";
-import { ERROR_TABLE } from "../../../services/connect-errors.js";
 import { encodeCheckpointLeases, encodeExpireLease } from "../commands/kv-command.js";
 import type { KvLease } from "./kv-leases.js";
 import { TICK_MS } from "./lease-clock.js";
@@ -214,13 +213,12 @@ export class LeaseTerm {
     return this.#reopening.applied;
   }
 
-  async #propose(command: Uint8Array): Promise<"applied" | "notApplied" | "unknown"> {
+  async #propose(command: Uint8Array): Promise<WriteOutcome> {
     try {
       await this.#options.propose(command, PROPOSAL);
       return "applied";
     } catch (error) {
-      const outcome = error instanceof RaftNodeError ? ERROR_TABLE[error.code].outcome : undefined;
-      return outcome === ErrorDetail_Outcome.NOT_APPLIED ? "notApplied" : "unknown";
+      return error instanceof RaftNodeError ? error.outcome : "unknown";
     }
   }
 }

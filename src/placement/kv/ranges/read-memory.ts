@@ -103,5 +103,7 @@ export async function waitForMemory(
 ): Promise<void> {
   await memory.reserve(bytes, signal);
   if (signal.aborted)
-    throw new RaftNodeError("aborted", "the call ended while it waited for memory", { mayBeApplied: false });
+    throw new RaftNodeError("aborted", "the call ended while it waited for memory", {
+      outcome: "notApplied",
+    });
 }

@@ -15,7 +15,7 @@ import {
 import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { Lessor, type LessorNode } from "../../../../src/placement/kv/leases/kv-lessor.js";
 import { LeaseKeys } from "../../../../src/placement/kv/leases/lease-keys.js";
-import { ServiceError } from "../../../../src/services/connect-errors.js";
+import { ServiceError } from "../../../../src/routing/errors.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../../support/property.js";
 import { memoryStore } from "../support.js";

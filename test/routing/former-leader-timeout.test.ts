@@ -1,9 +1,9 @@
 // Tests how long a forwarded call waits for a leader that has been replaced.
 
 import { expect, test } from "vitest";
-import { FormerLeaderTimeout } from "../../../src/services/leader/former-leader-timeout.js";
-import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { FakeNode } from "../fakes.js";
+import { FormerLeaderTimeout } from "../../src/routing/former-leader-timeout.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
+import { FakeNode } from "../services/fakes.js";
 
 /** Starts a repeatable and a non-repeatable call to each of h2 and h3. None gets a response. */
 function setUp() {

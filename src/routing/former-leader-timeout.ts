@@ -1,9 +1,10 @@
 // Limits the wait for forwarded calls once another node has become the leader. A former leader that is alive soon reports their
 // outcome, but one that is frozen or partitioned would keep them waiting for seconds.
 
-import type { NodeEvents } from "../../node/events.js";
-import type { Cancel, Clock } from "../../node/ports.js";
-import { Bag } from "../../util/ring-map.js";
+import { RaftNodeError } from "../node/errors.js";
+import type { NodeEvents } from "../node/events.js";
+import type { Cancel, Clock } from "../node/ports.js";
+import { Bag } from "../util/ring-map.js";
 
 /** How long a former leader may take to respond. A call that cannot be repeated waits longer. */
 const TIMEOUT_MS = 500;
@@ -14,7 +15,7 @@ interface LeaderView {
   on(event: "leader", listener: (event: NodeEvents["leader"]) => void): Cancel;
 }
 
-interface PendingCall {
+interface ForwardedAttempt {
   readonly address: string;
   readonly timeoutMs: number;
   readonly onTimeout: () => void;
@@ -22,7 +23,7 @@ interface PendingCall {
 }
 
 export class FormerLeaderTimeout {
-  readonly #pending = new Bag<PendingCall>();
+  readonly #pending = new Bag<ForwardedAttempt>();
   #stopWatching: Cancel = () => {};
 
   constructor(
@@ -32,25 +33,39 @@ export class FormerLeaderTimeout {
 
   /**
    * Settles as the call to the leader at this address does.
-   * @throws Error if another node becomes the leader and the call gets no response in time
+   * @throws RaftNodeError `outcomeUnknown` if another node becomes the leader and the call gets no response in time
    */
   apply<T>(call: Promise<T>, address: string, isRepeatable = false): Promise<T> {
     return new Promise((resolve, reject) => {
-      const waiting: PendingCall = {
+      const waiting: ForwardedAttempt = {
         address,
         timeoutMs: isRepeatable ? REPEATABLE_TIMEOUT_MS : TIMEOUT_MS,
         onTimeout: () => {
           remove();
-          reject(new Error("another node leads, and the former leader does not respond"));
+          reject(
+            new RaftNodeError(
+              "outcomeUnknown",
+              `the call to the leader at ${address} was lost: another node leads`,
+            ),
+          );
         },
         cancel: undefined,
       };
       const remove = this.#add(waiting);
-      call.finally(remove).then(resolve, reject);
+      call.then(
+        (response) => {
+          remove();
+          resolve(response);
+        },
+        (error: unknown) => {
+          remove();
+          reject(error);
+        },
+      );
     });
   }
 
-  #add(waiting: PendingCall): Cancel {
+  #add(waiting: ForwardedAttempt): Cancel {
     if (this.#pending.size === 0) {
       this.#stopWatching = this.node.on("leader", ({ leaderId }) => {
         if (leaderId !== undefined) this.#startTimers();

@@ -1,0 +1,145 @@
+// Answers "was it applied, and may I retry?" for the runtime, the router and the clients. docs/errors.md has the same table.
+
+import type { RaftNodeErrorCode } from "./errors.js";
+
+/**
+ * Whether a failed write took effect.
+ *
+ * - `notApplied`: nothing was changed and nothing will be. It is safe to retry.
+ * - `unknown`: the write was sent and may or may not take effect, now or later.
+ * - `applied`: the write took effect exactly once, but its response was lost.
+ */
+export type WriteOutcome = "notApplied" | "unknown" | "applied";
+
+/**
+ * The reasons that originate in the services rather than in the node.
+ * - `compacted`: the requested revision or index is no longer retained.
+ * - `watcherTooSlow`: the stream was ended, and can be resumed.
+ * - `sessionExpired`: this attempt was not applied, but an earlier one may have been.
+ * - `answerLost`: the write was applied, but its response was too large to keep or to send.
+ * - `txnAnswerLost`: the same for a transaction, whose comparisons may have failed.
+ * - `leaseNotFound`: the lease has expired or was revoked.
+ * - `unsupported`: this node or cluster does not support the call.
+ * - `shuttingDown`: the call arrived during shutdown, and had no effect.
+ * - `unknownGroup`: the process does not have this group, or not yet.
+ * - `unauthenticated`: the caller is unknown.
+ * - `permissionDenied`: the caller is known, but lacks the permission.
+ */
+export const SERVICE_REASONS = [
+  "compacted",
+  "watcherTooSlow",
+  "sessionExpired",
+  "answerLost",
+  "txnAnswerLost",
+  "leaseNotFound",
+  "unsupported",
+  "shuttingDown",
+  "unknownGroup",
+  "unauthenticated",
+  "permissionDenied",
+] as const;
+
+/** The reason of a `ServiceError`. docs/errors.md describes each one. */
+export type ServiceReason = (typeof SERVICE_REASONS)[number] | "notMember";
+
+/** The values of `ErrorDetail.reason`. `internal` stands for every unexpected error. */
+export type ErrorReason = RaftNodeErrorCode | ServiceReason | "internal";
+
+export interface ReasonRow {
+  /** The outcome of a write, unless the error states one. */
+  readonly outcome: WriteOutcome;
+  /**
+   * Who retries, if the outcome allows it.
+   * - `router`: the leader may soon accept the call, so the node retries it. A client does too.
+   * - `client`: only a client retries, later or on another node.
+   * - `never`: every node would respond the same at any time.
+   */
+  readonly retry: "router" | "client" | "never";
+  /** How long a client should wait first. An election takes a few hundred milliseconds, and freeing disk space a few seconds. */
+  readonly retryAfterMs?: number;
+  /** This node keeps failing until an operator intervenes, although another node may succeed. */
+  readonly isPermanentThere?: boolean;
+}
+
+export const REASONS: Readonly<Record<ErrorReason, ReasonRow>> = {
+  notLeader: { outcome: "notApplied", retry: "router" },
+  proposalDropped: { outcome: "notApplied", retry: "router", retryAfterMs: 50 },
+  outcomeUnknown: { outcome: "unknown", retry: "router" },
+  deadlineExceeded: { outcome: "unknown", retry: "client" },
+  aborted: { outcome: "unknown", retry: "client" },
+  nodeStopped: { outcome: "unknown", retry: "router" },
+  inboxFull: { outcome: "notApplied", retry: "client", retryAfterMs: 100 },
+  noSpace: { outcome: "notApplied", retry: "client", retryAfterMs: 5_000 },
+  tooLarge: { outcome: "notApplied", retry: "never" },
+  invalidArgument: { outcome: "notApplied", retry: "never" },
+  membershipRefused: { outcome: "notApplied", retry: "never" },
+  noLeader: { outcome: "notApplied", retry: "router", retryAfterMs: 250 },
+  readDropped: { outcome: "notApplied", retry: "router", retryAfterMs: 50 },
+  compacted: { outcome: "notApplied", retry: "never" },
+  watcherTooSlow: { outcome: "notApplied", retry: "client" },
+  sessionExpired: { outcome: "unknown", retry: "never" },
+  answerLost: { outcome: "applied", retry: "never" },
+  txnAnswerLost: { outcome: "unknown", retry: "never" },
+  leaseNotFound: { outcome: "notApplied", retry: "never" },
+  unsupported: { outcome: "notApplied", retry: "never" },
+  shuttingDown: { outcome: "notApplied", retry: "router" },
+  notMember: { outcome: "notApplied", retry: "client", isPermanentThere: true },
+  unknownGroup: { outcome: "notApplied", retry: "router", isPermanentThere: true },
+  unauthenticated: { outcome: "notApplied", retry: "never" },
+  permissionDenied: { outcome: "notApplied", retry: "never" },
+  internal: { outcome: "unknown", retry: "client" },
+};
+
+export function isKnownReason(reason: string): reason is ErrorReason {
+  return Object.hasOwn(REASONS, reason);
+}
+
+/** What one failed attempt says about itself. */
+export interface Failure {
+  readonly reason: string;
+  readonly message: string;
+  readonly outcome: WriteOutcome;
+  /** Whether another attempt may succeed. `Attempts` decides whether it is safe. */
+  readonly isTransient: boolean;
+  /** The leader's address, if a response named it. */
+  readonly leaderAddress?: string | undefined;
+}
+
+/** Returns the outcome of the one attempt that failed with this reason. That of `sessionExpired` refers to earlier attempts. */
+export function outcomeOfAttempt(reason: string, stated: WriteOutcome): WriteOutcome {
+  return reason === "sessionExpired" ? "notApplied" : stated;
+}
+
+/** Accumulates the failed attempts of one call. */
+export class Attempts {
+  #outcome: WriteOutcome = "notApplied";
+  #count = 0;
+  #last: Failure | undefined;
+
+  /** @param isRepeatable whether the call is applied only once however often it is sent, like a write with an id */
+  constructor(readonly isRepeatable: boolean) {}
+
+  /** The outcome of all attempts together. It never returns to `notApplied`. */
+  get outcome(): WriteOutcome {
+    return this.#outcome;
+  }
+
+  get count(): number {
+    return this.#count;
+  }
+
+  get last(): Failure | undefined {
+    return this.#last;
+  }
+
+  /** Records a failure, and returns whether another attempt is both useful and safe. */
+  add(failure: Failure): boolean {
+    const { outcome, isTransient } = failure;
+    this.#last = failure;
+    this.#count += 1;
+    if (outcome !== "notApplied" && this.#outcome !== "applied") this.#outcome = outcome;
+    return (
+      isTransient && (this.#outcome === "notApplied" || (this.#outcome === "unknown" && this.isRepeatable))
+    );
+  }
+}

@@ -1,0 +1,25 @@
+// Carries a command from one node of a test cluster to another, in place of the RPC that does this in production.
+
+import { RaftNodeError } from "../../node/errors.js";
+import type { RaftNode } from "../../node/raft-node.js";
+import { LeaderError } from "../../routing/errors.js";
+import type { LocalClientOptions } from "../../routing/local-client.js";
+import { addressOf, type World } from "./world.js";
+
+export function memoryForwarder({ running, network }: World, from: RaftNode): LocalClientOptions["forward"] {
+  return async (address, { command, essential }, request) => {
+    const leader = [...running.values()].find(({ id }) => addressOf(id) === address);
+    if (leader === undefined || !network.connects(from.id, leader.id)) {
+      throw new RaftNodeError("noLeader", `the leader at ${address} cannot be reached`);
+    }
+    const { signal, ending } = request;
+    const options = { essential, signal, ending, deadlineMs: request.requireTime() };
+    const [response] = await Promise.allSettled([leader.propose(command, options)]);
+    if (!running.has(leader.id) || !network.connects(leader.id, from.id))
+      throw request.lost(address, undefined);
+    if (response.status === "fulfilled") return response.value;
+    const error: unknown = response.reason;
+    if (!(error instanceof RaftNodeError)) throw error;
+    throw new LeaderError(error.code, error.message, error, leader.leaderAddress);
+  };
+}
