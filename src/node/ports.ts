@@ -93,6 +93,8 @@ export interface DurableLog {
   readonly membership: MembershipRecord;
   /** The snapshot that last replaced the log. It shows whether a group started from an initial state. */
   readonly installedSnapshot?: Snapshot | undefined;
+  /** True if the write in flight waits for Node's thread pool. The node then reports that instead of a slow disk. Default false. */
+  readonly isWaitingForThread?: boolean | undefined;
 
   /**
    * Queues a write, in call order. Resolves when it and all earlier writes are on disk. Writes that arrive while the disk is busy

@@ -119,11 +119,10 @@ export class Runtime implements NodeContext {
       log: this.#node.raft.log,
       automaticTransfer,
       writes: () => this.#loop.inFlight,
+      isWaitingForThread: () => options.log.isWaitingForThread === true,
       applyStartedMs: () => this.#applier.applyStartedMs,
-      operations: () => [
-        options.applyGuard?.hold?.operation ?? this.#applier.operation,
-        this.snapshotting.operation,
-      ],
+      applying: () => options.applyGuard?.hold?.operation ?? this.#applier.operation,
+      snapshotting: () => this.snapshotting.operation,
     });
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();

@@ -140,6 +140,10 @@ export class GroupLog implements DurableLog {
     return this.#file.guard;
   }
 
+  get isWaitingForThread(): boolean {
+    return this.#file.environment.isWaitingForThread;
+  }
+
   get membership(): MembershipRecord {
     return this.#membership;
   }
@@ -176,9 +180,9 @@ export class GroupLog implements DurableLog {
     const closed = this.#whyClosed();
     if (closed !== undefined) return Promise.reject(closed);
     try {
-      const lazily = this.#mayBeWrittenLater(write);
-      const change = this.#applyToMemory(write);
-      return lazily ? this.#writer.enqueueLazily(this.#hardState) : this.#writer.enqueue(change);
+      if (!this.#mayBeWrittenLater(write)) return this.#writer.enqueue(this.#applyToMemory(write));
+      this.#hardState = this.#nextHardState(write) ?? this.#hardState;
+      return this.#writer.enqueueLazily(this.#hardState);
     } catch (error) {
       return Promise.reject(this.#fail(toError(error)));
     }

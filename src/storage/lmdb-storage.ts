@@ -54,6 +54,10 @@ export class LmdbStorage implements DurableLog {
     return this.log.space;
   }
 
+  get isWaitingForThread(): boolean {
+    return this.log.isWaitingForThread;
+  }
+
   get membership(): MembershipRecord {
     return this.log.membership;
   }

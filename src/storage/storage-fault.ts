@@ -18,7 +18,7 @@ import { adviceOf, remedy, withRemedy } from "../util/remedies/remedy.js";
  * | `foreignCluster`, `foreignNode` | the folder belongs to another cluster or node |
  * | `foreignData` | the folder holds the data of another product, such as etcd |
  * | `locked` | another process, or another instance in this one, has the folder open |
- * | `unreachable` | the file is a dangling link, or the file system cannot report whether it exists |
+ * | `unreachable` | the file is a dangling link, was deleted or replaced while in use, or the file system cannot report whether it exists |
  * | `writeFailed`, `writeStalled` | a write did not reach the disk; nothing after it was acknowledged |
  * | `closed` | used after `close` |
  * | `tooLarge` | a configured limit would be exceeded |

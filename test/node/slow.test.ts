@@ -48,6 +48,22 @@ test("a hanging disk is reported while it hangs and when it recovers", async () 
   await group.stop();
 });
 
+test("a write that waits for the thread pool is not blamed on the disk", async () => {
+  const { group, node, log, warningsAbout } = await alone();
+  const release = holdDisk({ log: Object.assign(log, { isWaitingForThread: true }) });
+  const response = node.propose(bytesOf("a"), { deadlineMs: 60_000 });
+  await group.clock.advance(6_000);
+  expect(node.impairment).toEqual({ kind: "logWriteHangs", message: expect.stringContaining("thread pool") });
+  Object.assign(log, { isWaitingForThread: false });
+  release();
+  await group.settled(response);
+  await group.clock.advance(TICK_MS);
+  expect(node.impairment).toBeUndefined();
+  expect(warningsAbout("disk")).toEqual([]);
+  expect(warningsAbout("busy thread pool")).toHaveLength(2);
+  await group.stop();
+});
+
 test.each([
   ["one Ready", 128, 1],
   ["maxReadysInFlight Readys", 8, 8],

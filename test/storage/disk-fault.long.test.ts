@@ -107,7 +107,12 @@ test("a stalled write times out, and all later writes fail too", async ({ skip }
     process.execPath,
     ["--input-type=module", "-e", STALLED_WRITER, STORAGE_MODULE, dir],
     {
-      env: shimEnvironment(library, dir, { SHIM_SLOW_MS: "60000", SHIM_ARM: `${folder}/armed` }),
+      // The write fills the thread pool, which must not be taken for the cause.
+      env: shimEnvironment(library, dir, {
+        SHIM_SLOW_MS: "60000",
+        SHIM_ARM: `${folder}/armed`,
+        UV_THREADPOOL_SIZE: "1",
+      }),
       encoding: "utf8",
       timeout: 60_000,
     },

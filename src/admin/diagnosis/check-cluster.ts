@@ -298,7 +298,7 @@ export function checkDisks(responses: readonly NodeResponse[]): Finding[] {
   return responses
     .filter(({ metrics }) => metrics.slowWriteMs > 0)
     .map((response) => {
-      const says = `its disk is slow: the latest write to the log has taken ${response.metrics.slowWriteMs} ms`;
+      const says = `its disk is slow or its thread pool is busy: the latest write to the log has taken ${response.metrics.slowWriteMs} ms`;
       return warning("disk", nodeName(response), says, remedy("fasterDisk"));
     });
 }

@@ -7,7 +7,13 @@ import type { NodeContext } from "../node-context.js";
 import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
 import type { NodeSettings } from "../settings.js";
 import { DiskLag, type PendingWrite } from "./disk-lag.js";
-import { type Impairment, type ImpairmentKind, impairmentOf, type Operation } from "./impairment.js";
+import {
+  type Impairment,
+  type ImpairmentKind,
+  impairmentOf,
+  type Operation,
+  WAITING_FOR_THREAD,
+} from "./impairment.js";
 import { SlownessMonitor } from "./slowness-monitor.js";
 
 /** A bulk operation may pause for this many hang timeouts. */
@@ -30,10 +36,12 @@ export interface HealthParts {
   readonly automaticTransfer: Pick<AutomaticTransfer, "consider">;
   /** The writes to the log that are in flight, oldest first. */
   readonly writes: () => readonly PendingWrite[];
+  /** See `DurableLog.isWaitingForThread`. */
+  readonly isWaitingForThread: () => boolean;
   /** When the `apply` call in flight started. */
   readonly applyStartedMs: () => number | undefined;
-  /** What the state machine and the snapshots have in flight. */
-  readonly operations: () => readonly (Operation | undefined)[];
+  readonly applying: () => Operation | undefined;
+  readonly snapshotting: () => Operation | undefined;
 }
 
 export class Health {
@@ -54,7 +62,7 @@ export class Health {
     this.appends = new SlownessMonitor(context, {
       counter: "slowAppends",
       slowMs: settings.limits.slowAppendMs,
-      describe: () => "slow disk: a write to the log",
+      describe: () => `${parts.isWaitingForThread() ? "busy thread pool" : "slow disk"}: a write to the log`,
     });
     this.applies = new SlownessMonitor(context, {
       counter: "slowApplies",
@@ -96,7 +104,8 @@ export class Health {
       progressMs: write.startedMs,
       isBulk: false,
     };
-    this.#update(this.#findHang([...this.parts.operations(), logWrite], nowMs) ?? this.#stateProblem);
+    const operations = [this.parts.applying(), logWrite, this.parts.snapshotting()];
+    this.#update(this.#findHang(operations, nowMs) ?? this.#stateProblem);
     const isBehind = this.#diskLag.check(writes, nowMs);
     if (this.#impairment !== undefined) automaticTransfer.consider(this.#impairment.kind);
     if (isBehind) automaticTransfer.consider("diskLags");
@@ -139,9 +148,11 @@ export class Health {
 
   #update(kind: ImpairmentKind | undefined): void {
     const before = this.#impairment;
-    if (kind === before?.kind) return;
+    const isStarved = kind === "logWriteHangs" && this.parts.isWaitingForThread();
+    const after = isStarved ? WAITING_FOR_THREAD : kind && impairmentOf(kind);
+    if (after?.message === before?.message) return;
     const { logger } = this.context;
-    this.#impairment = kind === undefined ? undefined : impairmentOf(kind);
+    this.#impairment = after;
     if (this.#impairment === undefined) logger.info({ was: before?.kind }, "this node can serve again");
     else logger.error({ kind }, `this node cannot serve: ${this.#impairment.message}`);
   }

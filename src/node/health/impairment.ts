@@ -8,7 +8,7 @@ import type { LogIndex } from "../../core/types.js";
  * - `applyHangs`: a call of the state machine's `apply` neither returns nor makes progress.
  * - `snapshotHangs`: a call of its `snapshot` does not return, or writing the snapshot makes no progress.
  * - `restoreHangs`: its `restore` makes no progress.
- * - `logWriteHangs`: a write to the log does not complete.
+ * - `logWriteHangs`: a write to the log does not complete, because the disk hangs or Node's thread pool is busy.
  * - `poisonEntry`: the process has died repeatedly while it applied one entry, and now waits in front of it.
  * - `stateLost`: the state could not be rebuilt at startup, and the node waits for a snapshot from its leader.
  * - `diverged`: the state differs from that of a majority of the members.
@@ -40,6 +40,13 @@ const MESSAGES: Readonly<Record<ImpairmentKind, string>> = {
   stateLost: "this node has lost its state and waits for a snapshot from the leader",
   diverged: "the state of this replica differs from that of the majority",
 };
+
+export const WAITING_FOR_THREAD: Impairment = Object.freeze({
+  kind: "logWriteHangs",
+  message:
+    "a write to the log waits for Node's thread pool, which other work of this process keeps busy: limit that work, or raise " +
+    "UV_THREADPOOL_SIZE",
+});
 
 export function impairmentOf(kind: ImpairmentKind): Impairment {
   return { kind, message: MESSAGES[kind] };

@@ -59,6 +59,6 @@ export class AutomaticTransfer {
 
 function describe(reason: TransferReason): string {
   if (reason === "outOfSpace") return "this node has no disk space for writes";
-  if (reason === "diskLags") return "the disk of this node is much slower than those of a majority";
+  if (reason === "diskLags") return "this node writes its log much more slowly than a majority";
   return impairmentOf(reason).message;
 }

@@ -155,7 +155,7 @@ export class Proposals {
   giveUpAfter(persisted: LogIndex): void {
     if (this.count === 0) return;
     const problem =
-      "this node gave up leadership because its disk is slow; the command may or may not be applied";
+      "this node gave up leadership because it writes its log slowly; the command may or may not be applied";
     this.#entries.giveUp((index) => index > persisted, problem);
   }
 

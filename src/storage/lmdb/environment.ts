@@ -34,6 +34,7 @@ import { environmentOptions } from "./environment-options.js";
 import { type FileUsage, fileUsage } from "./file-usage.js";
 import type { GroupChange, PreparedChange } from "./group-change.js";
 import { GroupStore, type StoredItem } from "./group-store.js";
+import { WrittenFile } from "./written-file.js";
 
 const INITIAL_MAP_BYTES = 1024 ** 3;
 const PAGE_BYTES = 4096;
@@ -51,12 +52,13 @@ const BINARY = { encoding: "binary", keyEncoding: "binary", cache: false } as co
 export class LogEnvironment {
   #isClosed = false;
   #lastStats: FileUsage = { fileBytes: 0, usedBytes: 0, freeBytes: 0 };
-  /** The reused buffer for encoding entry records. Undefined while lmdb is reading it. */
+  /** The reused buffer for encoding entry records. */
   #memory: RecordMemory | undefined;
 
   private constructor(
     readonly file: string,
     private readonly root: RootDatabase<Buffer, Buffer>,
+    private readonly written: WrittenFile,
     private readonly entries: Database<Buffer, Buffer>,
     /** Undefined while the file holds only group 0. */
     private groups?: GroupStore | undefined,
@@ -69,7 +71,7 @@ export class LogEnvironment {
   static open(file: string, shared?: SharedLog): LogEnvironment {
     const root = openRoot(file);
     const entries = root.openDB<Buffer, Buffer>({ ...BINARY, name: ENTRIES_DATABASE });
-    const environment = new LogEnvironment(file, root, entries);
+    const environment = new LogEnvironment(file, root, new WrittenFile(root, file), entries);
     if (shared !== undefined)
       environment.groups = new GroupStore(root.openDB({ ...BINARY, name: GROUPS_DATABASE }), shared);
     return environment;
@@ -79,7 +81,8 @@ export class LogEnvironment {
   static async create(file: string): Promise<LogEnvironment> {
     const root = openRoot(file);
     try {
-      return new LogEnvironment(file, root, await createDatabase(root, ENTRIES_DATABASE));
+      const entries = await createDatabase(root, ENTRIES_DATABASE);
+      return new LogEnvironment(file, root, new WrittenFile(root, file), entries);
     } catch (error) {
       // After a failed write, LMDB may never finish closing.
       root.close().catch(() => {});
@@ -109,45 +112,55 @@ export class LogEnvironment {
     return this.groups?.isCollecting ?? false;
   }
 
-  /** Writes the changes and deletes up to `garbageLimit` dead entries in one batch. Resolves when the batch is on disk. */
-  async write(changes: readonly GroupChange[], garbageLimit = 0): Promise<void> {
-    const memory = this.#takeMemory(changes);
-    const first = changes.find(({ groupId }) => groupId === 0n);
-    const others = first === undefined ? changes : changes.filter((change) => change !== first);
+  /** Whether the work in flight waits for Node's thread pool. */
+  get isWaitingForThread(): boolean {
+    return this.written.isWaitingForThread;
+  }
+
+  /**
+   * Writes the changes and deletes up to `garbageLimit` dead entries in one batch. Resolves with true when the batch is on disk. Do
+   * not call it again until then, because lmdb reads the entries from a reused buffer. See `commitCause` for a rejection.
+   * @throws synchronously if nothing was written
+   */
+  write(changes: readonly GroupChange[], garbageLimit = 0): Promise<boolean> {
+    const memory = this.#memoryFor(changes);
+    const first = changes.find(isOfFirstGroup);
     // Encode everything before the batch begins: throwing inside it would not undo earlier puts.
     const own = first && this.#prepare(first, memory);
-    const shared = others.length > 0 ? this.#groups.prepare(others, memory, own?.end ?? 0) : undefined;
+    const shared = changes.every(isOfFirstGroup)
+      ? undefined
+      : this.#groups.prepare(
+          changes.filter((change) => change !== first),
+          memory,
+          own?.end ?? 0,
+        );
     const dead = this.groups?.collect(garbageLimit) ?? [];
-    if (dead.length === 0 && changes.every(isEmpty)) return;
-    await this.#commit(() => {
+    if (dead.length === 0 && changes.every(isEmpty)) return Promise.resolve(true);
+    return this.#batch(() => {
       own?.put();
       shared?.put();
       for (const key of dead) this.#groups.remove(key);
     });
-    // The buffer is not reused after a failure, because lmdb may still be reading it.
-    if (memory.bytes.length === KEPT_MEMORY_BYTES) this.#memory = memory;
   }
 
   /** Encodes the change to group 0. */
   #prepare({ records, entries, removals }: GroupChange, memory: RecordMemory): PreparedChange {
-    const sealed = [...records].map(([key, payload]) => [key, sealRecord(key, payload)] as const);
+    const sealed: StoredItem[] = [];
+    records.forEach(
+      (payload, key) => void sealed.push({ key: recordKeyBytes(key), value: sealRecord(key, payload) }),
+    );
     let end = 0;
-    const ends = entries.map((entry) => {
-      end = writeEntryRecord(entry, memory, end);
-      return end;
-    });
+    for (const entry of entries) end = writeEntryRecord(entry, memory, end);
     const put = (): void => {
       const { bytes } = memory;
-      let next = entries[0]?.index ?? 0n;
-      bytes.start = 0;
-      for (const end of ends) {
-        bytes.end = end;
-        this.entries.put(transientEntryKey(next), bytes);
-        bytes.start = end;
-        next += 1n;
+      bytes.end = 0;
+      for (const entry of entries) {
+        bytes.start = bytes.end;
+        bytes.end += entryRecordBytes(entry);
+        this.entries.put(transientEntryKey(entry.index), bytes);
       }
       for (const index of removals) this.entries.remove(transientEntryKey(index));
-      for (const [key, record] of sealed) this.root.put(recordKeyBytes(key), record);
+      for (const { key, value } of sealed) this.root.put(key, value);
     };
     return { end, put };
   }
@@ -157,16 +170,15 @@ export class LogEnvironment {
     return this.groups;
   }
 
-  #takeMemory(changes: readonly GroupChange[]): RecordMemory {
+  #memoryFor(changes: readonly GroupChange[]): RecordMemory {
     let bytes = 0;
     for (const { entries } of changes) {
       bytes += HARD_STATE_BYTES;
       for (const entry of entries) bytes += entryRecordBytes(entry);
     }
     if (bytes > KEPT_MEMORY_BYTES) return newRecordMemory(bytes);
-    const kept = this.#memory ?? newRecordMemory(KEPT_MEMORY_BYTES);
-    this.#memory = undefined;
-    return kept;
+    this.#memory ??= newRecordMemory(KEPT_MEMORY_BYTES);
+    return this.#memory;
   }
 
   /** Writes metadata records of group 0. */
@@ -197,7 +209,11 @@ export class LogEnvironment {
   }
 
   async #commit(change: () => void): Promise<void> {
-    if (!(await committed(this.root.batch(change)))) throw new Error("lmdb did not accept the batch");
+    if (!(await committed(this.#batch(change)))) throw new Error("lmdb did not accept the batch");
+  }
+
+  #batch(change: () => void): Promise<boolean> {
+    return this.written.commit(this.file, () => this.root.batch(change));
   }
 
   /**
@@ -250,7 +266,7 @@ export class LogEnvironment {
 
   /** Returns the same environment under the new name of its file. */
   named(file: string): LogEnvironment {
-    return new LogEnvironment(file, this.root, this.entries, this.groups);
+    return new LogEnvironment(file, this.root, this.written, this.entries, this.groups);
   }
 
   /**
@@ -323,6 +339,10 @@ async function committed<T>(done: Promise<T>): Promise<T> {
     if (error instanceof Error && "commitError" in error) Promise.resolve(error.commitError).catch(() => {});
     throw error;
   }
+}
+
+function isOfFirstGroup({ groupId }: GroupChange): boolean {
+  return groupId === 0n;
 }
 
 function isEmpty({ records, entries, removals, hasNewState, tombstone }: GroupChange): boolean {

@@ -3,7 +3,7 @@
 import type { GroupId, LogIndex } from "../../core/types.js";
 import type { HardState } from "../../gen/eraftpb_pb.js";
 import type { GroupChange } from "../lmdb/group-change.js";
-import { type LogChange, planBatch, type StoredLog } from "./batch-plan.js";
+import type { LogChange, StoredLog } from "./batch-plan.js";
 import type { Garbage } from "./garbage.js";
 import type { LogWriter } from "./log-writer.js";
 import type { LogExtent } from "./records/record-values.js";
@@ -16,10 +16,6 @@ export class GroupWriter implements StoredLog {
   onDurable: ((index: LogIndex) => void) | undefined;
   #extent: LogExtent;
   #hardState: HardState;
-  /** Changes waiting for a batch. */
-  readonly #waiting: LogChange[] = [];
-  /** Number of waiting changes in the batch being formed. */
-  #taken = 0;
   /** A hard state that may wait for the next batch. */
   #lazyHardState: HardState | undefined;
   /** The promise of the change that was queued last. */
@@ -51,7 +47,6 @@ export class GroupWriter implements StoredLog {
     this.#lazyHardState = undefined;
     const full =
       lazy === undefined || change.hardState !== undefined ? change : { ...change, hardState: lazy };
-    this.#waiting.push(full);
     this.#tail = this.writer.enqueue(this, full);
     return this.#tail;
   }
@@ -72,25 +67,12 @@ export class GroupWriter implements StoredLog {
     await written.catch(() => {});
   }
 
-  /** Adds a change to the batch being formed. Returns true if it is this group's first. */
-  take(): boolean {
-    this.#taken += 1;
-    return this.#taken === 1;
-  }
-
-  /** Plans this group's part of the batch being formed. */
-  plan(garbageLimit: number): GroupChange {
-    const changes = this.#waiting.splice(0, this.#taken);
-    this.#taken = 0;
-    return planBatch(this, changes, garbageLimit);
-  }
-
-  /** Records that a batch is on disk. Entries that a waiting change will replace do not count as durable. */
-  written({ extent, hardState }: GroupChange): void {
+  /** Records that a batch is on disk. Entries that a `waiting` change will replace do not count as durable. */
+  written({ extent, hardState }: GroupChange, waiting: readonly LogChange[]): void {
     this.#extent = extent;
     this.#hardState = hardState;
     let durable = extent.last;
-    for (const { reset, entries } of this.#waiting) {
+    for (const { reset, entries } of waiting) {
       if (reset !== undefined) return;
       const first = entries?.[0];
       if (first !== undefined && first.index <= durable) durable = first.index - 1n;

@@ -22,7 +22,7 @@ export interface LogFileOptions {
   readonly dir: string;
   readonly clusterId: string;
   readonly nodeId: NodeId;
-  /** A write that takes longer than this stops the node. Default 30,000. */
+  /** A write that takes longer than this stops the node. Time spent waiting for Node's thread pool does not count. Default 30,000. */
   readonly watchdogMs?: number | undefined;
   readonly logger?: Logger | undefined;
   /** Called once if a write fails. The log accepts no more writes after that, and the process should exit. */
@@ -238,6 +238,7 @@ export class LogFile {
         this.#compaction.batchBegins(changes);
         return this.#environment.write(changes, garbageLimit);
       },
+      isWaitingForThread: () => this.#environment.isWaitingForThread,
       isCollecting: () => this.#environment.isCollecting,
       // Not earlier: the file and the extents disagree until the writer has recorded the batch.
       onBatch: (bytes) => {

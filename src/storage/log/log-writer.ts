@@ -1,12 +1,12 @@
-// Writes the changes of all groups to the environment, one batch at a time. Each batch takes the changes that are waiting, so
-// that many callers share one disk flush. The first failure is final.
+// Writes the changes of all groups to the environment, one batch at a time. A change joins the last batch of the queue, so that many
+// callers share one disk flush and one promise. The first failure is final.
 
 import type { Clock } from "../../node/ports.js";
 import { messageOf } from "../../util/thrown.js";
 import { commitCause } from "../lmdb/commit-cause.js";
 import type { GroupChange } from "../lmdb/group-change.js";
 import { StorageFault } from "../storage-fault.js";
-import type { LogChange } from "./batch-plan.js";
+import { type LogChange, planBatch } from "./batch-plan.js";
 import type { GroupWriter } from "./group-writer.js";
 import { entryRecordBytes } from "./records/record-codec.js";
 import { WriteWatchdog } from "./write-watchdog.js";
@@ -20,24 +20,42 @@ const BUSY_GARBAGE_LIMIT = 256;
 
 export interface LogWriterOptions {
   readonly file: string;
-  /** Writes the changes and deletes up to `garbageLimit` dead entries of the shared database. Resolves when that is on disk. */
-  readonly commit: (changes: readonly GroupChange[], garbageLimit: number) => Promise<void>;
-  /** Whether the shared database has dead entries waiting to be deleted. Default: it has none. */
-  readonly isCollecting?: (() => boolean) | undefined;
+  /** See `LogEnvironment.write`. */
+  readonly commit: (changes: readonly GroupChange[], garbageLimit: number) => Promise<boolean>;
+  /** Whether the work in flight waits for Node's thread pool. */
+  readonly isWaitingForThread: () => boolean;
+  /** Whether the shared database has dead entries waiting to be deleted. */
+  readonly isCollecting: () => boolean;
   /** Called with a batch's approximate size once it is on disk and its groups' extents are updated. Not called for a failed batch. */
-  readonly onBatch?: ((bytes: number) => void) | undefined;
+  readonly onBatch: (bytes: number) => void;
   /** Called once, before the promises of the failed changes are rejected. */
   readonly onFatal: (error: Error) => void;
   readonly watchdogMs: number;
   readonly clock: Pick<Clock, "nowMs" | "after" | "soon">;
 }
 
-interface QueuedChange {
-  readonly group: GroupWriter;
-  readonly change: LogChange;
-  readonly bytes: number;
-  readonly resolve: () => void;
-  readonly reject: (error: Error) => void;
+class Batch {
+  readonly changes = new Map<GroupWriter, LogChange[]>();
+  count = 0;
+  bytes = 0;
+  resolve!: () => void;
+  reject!: (error: Error) => void;
+  readonly written = new Promise<void>((resolve, reject) => {
+    this.resolve = resolve;
+    this.reject = reject;
+  });
+
+  hasCapacityFor(bytes: number): boolean {
+    return this.count < MAX_BATCH_CHANGES && this.bytes + bytes <= MAX_BATCH_BYTES;
+  }
+
+  add(group: GroupWriter, change: LogChange, bytes: number): void {
+    const earlier = this.changes.get(group);
+    if (earlier === undefined) this.changes.set(group, [change]);
+    else earlier.push(change);
+    this.count += 1;
+    this.bytes += bytes;
+  }
 }
 
 interface ExclusiveTask {
@@ -49,13 +67,14 @@ export class LogWriter {
   readonly #options: LogWriterOptions;
   /** The only group whose dead entries are deleted individually. */
   #collected: GroupWriter | undefined;
-  #queue: QueuedChange[] = [];
+  /** The batches that have not begun. */
+  readonly #queue: Batch[] = [];
   #running = false;
   #failure: Error | undefined;
   #stopping = false;
-  #exclusiveTasks: ExclusiveTask[] = [];
-  /** The batch in flight, or the running exclusive task. */
-  #inFlight: readonly (QueuedChange | ExclusiveTask)[] = [];
+  readonly #exclusiveTasks: ExclusiveTask[] = [];
+  /** Undefined if nothing is in flight, or only a deletion of dead entries. */
+  #inFlight: Batch | ExclusiveTask | undefined;
   readonly #watchdog: WriteWatchdog;
   readonly #garbageWaiters: (() => void)[] = [];
   readonly #idleWaiters: (() => void)[] = [];
@@ -64,7 +83,9 @@ export class LogWriter {
 
   constructor(options: LogWriterOptions) {
     this.#options = options;
-    this.#watchdog = new WriteWatchdog(options.clock, options.watchdogMs, () => this.fail(this.#stalled()));
+    const { clock, watchdogMs: limitMs, isWaitingForThread } = options;
+    const onStalled = (): void => this.fail(this.#stalled());
+    this.#watchdog = new WriteWatchdog({ clock, limitMs, isWaitingForThread, onStalled });
   }
 
   get failure(): Error | undefined {
@@ -83,11 +104,16 @@ export class LogWriter {
 
   /** Resolves when the change and all before it are on disk. */
   enqueue(group: GroupWriter, change: LogChange): Promise<void> {
+    const bytes = changeBytes(change);
+    let batch = this.#queue.at(-1);
+    if (batch === undefined || !batch.hasCapacityFor(bytes)) {
+      batch = new Batch();
+      this.#queue.push(batch);
+    }
+    batch.add(group, change, bytes);
     this.#changes += 1;
-    return new Promise<void>((resolve, reject) => {
-      this.#queue.push({ group, change, bytes: changeBytes(change), resolve, reject });
-      this.#wake();
-    });
+    this.#wake();
+    return batch.written;
   }
 
   /**
@@ -121,7 +147,7 @@ export class LogWriter {
     return new Promise((resolve) => this.#garbageWaiters.push(resolve));
   }
 
-  /** Called after the file was replaced, which may have left nothing to delete. */
+  /** Called after a batch or a replacement of the file, which may have left nothing to delete. */
   garbageChanged(): void {
     if (!this.#hasGarbage) this.#releaseGarbageWaiters();
   }
@@ -138,6 +164,7 @@ export class LogWriter {
     if (this.#running && this.#failure === undefined) {
       await new Promise<void>((resolve) => this.#idleWaiters.push(resolve));
     }
+    this.#watchdog.stop();
   }
 
   /** Rejects all pending and future writes. Only the first call has an effect. */
@@ -145,14 +172,11 @@ export class LogWriter {
     if (this.#failure !== undefined) return;
     this.#failure = error;
     this.#watchdog.stop();
-    const waiting = [...this.#inFlight, ...this.#queue, ...this.#exclusiveTasks];
-    this.#inFlight = [];
-    this.#queue = [];
-    this.#exclusiveTasks = [];
+    const waiting = [this.#inFlight, ...this.#queue.splice(0), ...this.#exclusiveTasks.splice(0)];
     try {
       this.#options.onFatal(error);
     } finally {
-      for (const { reject } of waiting) reject(error);
+      for (const each of waiting) each?.reject(error);
       this.#releaseGarbageWaiters();
       this.#releaseIdleWaiters();
     }
@@ -162,85 +186,84 @@ export class LogWriter {
     if (this.#running) return;
     this.#running = true;
     // Wait only for the current callers to queue their writes. lmdb itself waits for a turn of the event loop.
-    queueMicrotask(() => {
-      // Disk errors are handled in `#writeBatch`, so this is a bug in the writer.
-      this.#run().catch((error: Error) => this.fail(error));
-    });
+    queueMicrotask(this.#next);
   }
 
-  async #run(): Promise<void> {
-    while (this.#failure === undefined && this.#hasWork()) {
-      const exclusiveTask = this.#exclusiveTasks.shift();
-      if (exclusiveTask === undefined) await this.#writeBatch();
-      else await this.#runExclusiveTask(exclusiveTask);
-      // Callers whose writes just completed write again at once. Without this pause, they would miss the next batch.
-      if (this.#failure === undefined)
-        await new Promise<void>((resolve) => this.#options.clock.soon(resolve));
+  readonly #next = (): void => {
+    if (this.#failure !== undefined) return;
+    const task = this.#exclusiveTasks.shift();
+    try {
+      if (task !== undefined) this.#runExclusively(task);
+      else if (this.#queue.length > 0 || this.#hasGarbage) this.#write(this.#queue.shift());
+      else this.#rest();
+    } catch (error) {
+      this.#failed(error);
     }
+  };
+
+  #runExclusively(task: ExclusiveTask): void {
+    this.#inFlight = task;
+    this.#watchdog.begin();
+    void task.run().then(() => this.#ended(false));
+  }
+
+  /** Without a batch, only dead entries are deleted. */
+  #write(batch: Batch | undefined): void {
+    this.#inFlight = batch;
+    const limit = this.#stopping ? 0 : batch === undefined ? IDLE_GARBAGE_LIMIT : BUSY_GARBAGE_LIMIT;
+    const changes = batch?.changes ?? new Map<GroupWriter, LogChange[]>();
+    const collected = this.#collected;
+    if (collected?.garbage?.isEmpty === false && !changes.has(collected)) changes.set(collected, []);
+    const groups = [...changes.keys()];
+    const planned = groups.map((group) => planBatch(group, changes.get(group) ?? [], limit));
+    this.#watchdog.begin();
+    this.#options.commit(planned, limit).then((isAccepted) => {
+      // A write that completes after a failure must not be acknowledged.
+      if (this.#failure !== undefined) return;
+      try {
+        if (!isAccepted) throw new Error("lmdb did not accept the batch");
+        this.#acknowledge(batch, groups, planned);
+      } catch (error) {
+        this.#failed(error);
+      }
+    }, this.#failed);
+  }
+
+  #acknowledge(
+    batch: Batch | undefined,
+    groups: readonly GroupWriter[],
+    planned: readonly GroupChange[],
+  ): void {
+    this.#batches += 1;
+    planned.forEach((change, at) => {
+      const group = groups[at];
+      group?.written(
+        change,
+        this.#queue.flatMap(({ changes }) => changes.get(group) ?? []),
+      );
+    });
+    this.#options.onBatch(batch?.bytes ?? 0);
+    batch?.resolve();
+    this.garbageChanged();
+    this.#ended(batch !== undefined && batch.count > 1);
+  }
+
+  /** Callers whose writes just completed write again at once. Without a pause, all but the first would miss the next batch. */
+  #ended(hadSeveralCallers: boolean): void {
+    this.#watchdog.end();
+    this.#inFlight = undefined;
+    const hasWork = this.#exclusiveTasks.length > 0 || this.#queue.length > 0 || this.#hasGarbage;
+    if (hasWork || hadSeveralCallers) this.#options.clock.soon(this.#next);
+    else this.#rest();
+  }
+
+  #rest(): void {
     this.#running = false;
-    this.#watchdog.stop();
     this.#releaseIdleWaiters();
   }
 
-  async #runExclusiveTask(exclusiveTask: ExclusiveTask): Promise<void> {
-    this.#inFlight = [exclusiveTask];
-    this.#watchdog.begin();
-    await exclusiveTask.run();
-    this.#watchdog.end();
-    this.#inFlight = [];
-  }
-
-  async #writeBatch(): Promise<void> {
-    const batch = this.#takeBatch();
-    this.#inFlight = batch;
-    const limit = this.#stopping ? 0 : batch.length > 0 ? BUSY_GARBAGE_LIMIT : IDLE_GARBAGE_LIMIT;
-    const groups = this.#groupsOf(batch);
-    const changes = groups.map((group) => group.plan(limit));
-    this.#watchdog.begin();
-    try {
-      await this.#options.commit(changes, limit);
-      this.#watchdog.end();
-    } catch (error) {
-      this.#watchdog.end();
-      await this.#failOf(error);
-    }
-    // The writer may have failed meanwhile. A write that completes after that must not be acknowledged.
-    if (this.#failure !== undefined) return;
-    this.#batches += 1;
-    for (const [at, change] of changes.entries()) groups[at]?.written(change);
-    this.#options.onBatch?.(batch.reduce((bytes, queued) => bytes + queued.bytes, 0));
-    for (const { resolve } of batch) resolve();
-    this.#inFlight = [];
-    if (!this.#hasGarbage) this.#releaseGarbageWaiters();
-  }
-
-  #groupsOf(batch: readonly QueuedChange[]): GroupWriter[] {
-    const groups: GroupWriter[] = [];
-    for (const { group } of batch) if (group.take()) groups.push(group);
-    // Include the group with garbage even if it has nothing else to write.
-    if (this.#collected?.garbage?.isEmpty === false && !groups.includes(this.#collected))
-      groups.push(this.#collected);
-    return groups;
-  }
-
   get #hasGarbage(): boolean {
-    if (this.#stopping) return false;
-    return this.#collected?.garbage?.isEmpty === false || this.#options.isCollecting?.() === true;
-  }
-
-  #hasWork(): boolean {
-    return this.#exclusiveTasks.length > 0 || this.#queue.length > 0 || this.#hasGarbage;
-  }
-
-  #takeBatch(): QueuedChange[] {
-    let bytes = 0;
-    let count = 0;
-    for (const queued of this.#queue) {
-      bytes += queued.bytes;
-      if (count > 0 && (bytes > MAX_BATCH_BYTES || count >= MAX_BATCH_CHANGES)) break;
-      count += 1;
-    }
-    return this.#queue.splice(0, count);
+    return !this.#stopping && (this.#collected?.garbage?.isEmpty === false || this.#options.isCollecting());
   }
 
   #stalled(): StorageFault {
@@ -251,8 +274,15 @@ export class LogWriter {
     });
   }
 
+  readonly #failed = (error: unknown): void => {
+    this.#watchdog.end();
+    // Only `onFatal` can throw, and the callers have been rejected by then.
+    this.#failOf(error).catch(() => {});
+  };
+
   async #failOf(error: unknown): Promise<StorageFault> {
-    const failure = this.#writeFailed(await commitCause(error, this.#options.clock));
+    const cause = await commitCause(error, this.#options.clock);
+    const failure = cause instanceof StorageFault ? cause : this.#writeFailed(cause);
     this.fail(failure);
     return failure;
   }
@@ -268,11 +298,11 @@ export class LogWriter {
   }
 
   #releaseGarbageWaiters(): void {
-    for (const release of this.#garbageWaiters.splice(0)) release();
+    while (this.#garbageWaiters.length > 0) this.#garbageWaiters.shift()?.();
   }
 
   #releaseIdleWaiters(): void {
-    for (const release of this.#idleWaiters.splice(0)) release();
+    while (this.#idleWaiters.length > 0) this.#idleWaiters.shift()?.();
   }
 }
 

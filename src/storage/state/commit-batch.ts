@@ -4,6 +4,7 @@ import type { RootDatabase } from "lmdb";
 import type { Clock } from "../../node/ports.js";
 import { messageOf } from "../../util/thrown.js";
 import { commitCause } from "../lmdb/commit-cause.js";
+import type { WrittenFile } from "../lmdb/written-file.js";
 import { WriteWatchdog } from "../log/write-watchdog.js";
 import { StorageFault } from "../storage-fault.js";
 
@@ -36,11 +37,12 @@ export function inTransaction(root: Pick<RootDatabase, "transaction" | "resetRea
 
 /**
  * Resolves when the writes of `change` are on disk and visible to reads.
- * @throws StorageFault `writeFailed` or `writeStalled`. The file must not be written again: LMDB would report later writes as
- *   successful, or never respond.
+ * @throws StorageFault `writeFailed`, `writeStalled` or `unreachable`. The file must not be written again: LMDB would report later
+ *   writes as successful, or never respond.
  */
 export async function commitBatch(
   root: BatchWriter,
+  written: Pick<WrittenFile, "commit" | "isWaitingForThread">,
   file: string,
   change: () => void,
   stallMs: number = STALL_MS,
@@ -52,17 +54,22 @@ export async function commitBatch(
   };
   let watchdog: WriteWatchdog | undefined;
   await new Promise<void>((resolve, reject) => {
-    watchdog = new WriteWatchdog(clock, stallMs, () =>
-      reject(fault("writeStalled", `a write has not finished within ${stallMs} ms`)),
-    );
+    watchdog = new WriteWatchdog({
+      clock,
+      limitMs: stallMs,
+      isWaitingForThread: () => written.isWaitingForThread,
+      onStalled: () => reject(fault("writeStalled", `a write has not finished within ${stallMs} ms`)),
+    });
     watchdog.begin();
-    root.batch(change).then(
-      (isAccepted) => (isAccepted ? resolve() : reject(fault("writeFailed", "LMDB refused a transaction"))),
-      async (error: unknown) => {
-        const cause = await commitCause(error, clock);
-        reject(fault("writeFailed", `a write failed (${messageOf(cause)})`, cause));
-      },
-    );
+    written
+      .commit(file, () => root.batch(change))
+      .then(
+        (isAccepted) => (isAccepted ? resolve() : reject(fault("writeFailed", "LMDB refused a transaction"))),
+        async (error: unknown) => {
+          const cause = await commitCause(error, clock);
+          reject(fault("writeFailed", `a write failed (${messageOf(cause)})`, cause));
+        },
+      );
   }).finally(() => watchdog?.stop());
   // A read earlier in this turn of the event loop may have opened a transaction on the previous contents.
   root.resetReadTxn();

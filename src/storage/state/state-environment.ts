@@ -6,6 +6,7 @@ import { environmentOptions } from "../lmdb/environment-options.js";
 import { type FileUsage, fileUsage } from "../lmdb/file-usage.js";
 import { corrupt, LmdbFile } from "../lmdb/lmdb-file.js";
 import { findDatabase, readTree } from "../lmdb/lmdb-tree.js";
+import { WrittenFile } from "../lmdb/written-file.js";
 import { quotedKey } from "../storage-fault.js";
 import { type BatchWriter, commitBatch } from "./commit-batch.js";
 import { type StateTable, TABLE_OPTIONS } from "./state-table.js";
@@ -26,6 +27,7 @@ export class StateEnvironment {
   readonly root: RootDatabase<Uint8Array, RowKey>;
   /** Pins read through this descriptor, because a rebuild gives the name to another file. */
   readonly #file: LmdbFile;
+  readonly #written: WrittenFile;
   readonly #pins = new Set<Pin>();
   #onUnpinned: () => void = () => {};
   #hasFailed = false;
@@ -36,9 +38,10 @@ export class StateEnvironment {
     const { keyEncoding: _, ...common } = environmentOptions(path);
     this.root = open({ ...common, ...TABLE_OPTIONS, ...options, pageSize: PAGE_BYTES });
     this.#file = LmdbFile.open(path);
+    this.#written = new WrittenFile(this.root, path);
   }
 
-  /** See `commitBatch`. @param path the current name of the file, for errors */
+  /** See `commitBatch`. @param path the current name of the file */
   async commit(
     path: string,
     change: () => void,
@@ -46,7 +49,7 @@ export class StateEnvironment {
     writer: BatchWriter = this.root,
   ): Promise<void> {
     try {
-      await commitBatch(writer, path, change, stallMs);
+      await commitBatch(writer, this.#written, path, change, stallMs);
     } catch (error) {
       this.#hasFailed = true;
       throw error;

@@ -68,6 +68,7 @@ export const RUNNING_REMEDIES = {
     see: "metrics.md#what-to-watch",
     options: () => [
       option`give the data folder a faster disk, or a disk of its own: writes wait for the disks of a majority`,
+      option`if the node logs "busy thread pool", raise UV_THREADPOOL_SIZE, or run less other work in its process`,
     ],
   },
   moreCpu: {

@@ -25,6 +25,7 @@ const PAGE_BYTES = 4_096;
 export class LogEnvironment {
   readonly groupStore = undefined;
   readonly isCollecting = false;
+  readonly isWaitingForThread = false;
 
   constructor(
     readonly file: string,
@@ -42,7 +43,7 @@ export class LogEnvironment {
     return new LogEnvironment(file, this.disk, this.image);
   }
 
-  write(changes: readonly GroupChange[]): Promise<void> {
+  write(changes: readonly GroupChange[]): Promise<boolean> {
     const { image } = this;
     const entries = changes.flatMap((change) =>
       change.entries.map((entry) => [entry.index, encode(entry)] as const),
@@ -70,7 +71,7 @@ export class LogEnvironment {
       finish();
     };
     const what = `${entries.length} entries`;
-    return this.disk.write(what, perform, entries.length > 0 ? tear : undefined, "log");
+    return this.disk.write(what, perform, entries.length > 0 ? tear : undefined, "log").then(() => true);
   }
 
   readEntries(_: GroupId, low: LogIndex, high: LogIndex, maxBytes: number): Entry[] {

@@ -8,7 +8,8 @@ test("a failed commit is reported within a second, even if lmdb never gives its 
   onTestFinished(() => void vi.useRealTimers());
   const failed = Object.assign(new Error("Commit failed"), { commitError: new Promise(() => {}) });
   const root = { batch: () => Promise.reject(failed), resetReadTxn: () => {} };
-  const outcome = commitBatch(root, "state.mdb", () => {}).catch((error: unknown) => error);
+  const written = { commit: <T>(_: string, start: () => Promise<T>) => start(), isWaitingForThread: false };
+  const outcome = commitBatch(root, written, "state.mdb", () => {}).catch((error: unknown) => error);
   await vi.advanceTimersByTimeAsync(1_000);
   expect(await Promise.race([outcome, "still waiting"])).toMatchObject({
     code: "writeFailed",

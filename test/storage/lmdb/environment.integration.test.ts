@@ -7,7 +7,6 @@ import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
 import { FIRST_ENTRY, groupEntryKey } from "../../../src/storage/log/records/group-keys.js";
 import { SharedLog } from "../../../src/storage/log/shared-log.js";
-import { places } from "../../support/entries.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { recordOf } from "../stored-records.js";
 import { changeOf, entriesOf } from "../support.js";
@@ -61,14 +60,6 @@ test("reading records for a copy stops at the byte limit or the first gap", asyn
   expect(read(5n, Infinity)).toBe(2);
 });
 
-test("concurrent writes do not share an encoding buffer", async () => {
-  const environment = await filled();
-  await Promise.all(
-    [6, 7].map((index) => environment.write([changeOf({ entries: entriesOf(index, index, 1) })])),
-  );
-  expect(places(environment.readEntries(0n, 6n, 8n, Infinity))).toEqual(["6/1", "7/1"]);
-});
-
 test("a batch needs a transaction only if it changes something", async () => {
   const environment = await filled();
   const transaction = (): bigint => {
@@ -102,7 +93,7 @@ test("nothing is written when part of a batch cannot be encoded", async () => {
   const environment = LogEnvironment.open(join(temporaryFolder(), "raft.mdb"));
   onTestFinished(() => environment.close());
   const changes = [0n, 7n].map((groupId) => changeOf({ groupId, entries: ENTRIES, extent: EXTENT }));
-  await expect(environment.write(changes)).rejects.toThrow("not prepared for other groups");
+  expect(() => environment.write(changes)).toThrow("not prepared for other groups");
   await environment.write([changeOf({ entries: entriesOf(9, 9, 1) })]);
   expect(environment.readRecords(1n, 5n, Infinity).records).toEqual([]);
 });

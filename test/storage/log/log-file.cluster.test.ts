@@ -241,8 +241,9 @@ test("close() flushes deferred writes before closing the file", async () => {
     this: LogEnvironment,
     ...args
   ) {
-    await Reflect.apply(write, this, args);
+    const isAccepted = await write.apply(this, args);
     steps.push("written");
+    return isAccepted;
   });
   vi.spyOn(LogEnvironment.prototype, "close").mockImplementation(function (this: LogEnvironment) {
     steps.push("closing");
@@ -274,6 +275,8 @@ test.each([
   const log = await openGroup(logs, 0n);
   const steps = new Steps("write", 0, "hangs");
   onTestFinished(() => steps.end());
+  const isWaiting = vi.spyOn(LogEnvironment.prototype, "isWaitingForThread", "get").mockReturnValue(false);
+  onTestFinished(() => isWaiting.mockRestore());
   const startedMs = clock.nowMs();
   const written = log.append(writeOf(entriesOf(2, 5, 1))).catch((error: unknown) => error);
   await steps.isHit;

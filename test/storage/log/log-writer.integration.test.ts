@@ -247,7 +247,6 @@ describe("exclusive tasks", () => {
     await disk.settle();
     await ran;
     expect(order).toEqual(["first", "second", "third"]);
-    expect(disk.timers).toBe(0);
   });
 
   test("run before queued changes, and may fail without stopping the writer", async () => {
@@ -303,6 +302,7 @@ test("stop() resolves only after all queued changes are written", async () => {
   await disk.settle();
   expect(isStopped).toBe(true);
   await Promise.all([...writes, stopped]);
+  expect(disk.timers).toBe(0);
 });
 
 describe("write failures", () => {

@@ -35,9 +35,10 @@ export class Disk {
         this.commits.push(...changes);
         this.garbageLimits.push(garbageLimit);
         return new Promise((resolve, reject) => {
-          this.#inFlight = { resolve, reject };
+          this.#inFlight = { resolve: () => resolve(true), reject };
         });
       },
+      isWaitingForThread: () => false,
       isCollecting: () => this.isCollecting,
       onBatch: (bytes) => this.reports.push({ bytes, last: this.log.extent.last }),
       onFatal: (error) => this.fatal.push(error),
@@ -73,12 +74,15 @@ export class Disk {
   }
 
   passTime(ms: number): void {
-    this.#nowMs += ms;
-    for (const timer of [...this.#timers]) {
-      if (timer.dueMs > this.#nowMs) continue;
-      this.#timers.delete(timer);
-      timer.run();
+    const endMs = this.#nowMs + ms;
+    for (;;) {
+      const [next] = [...this.#timers].sort((a, b) => a.dueMs - b.dueMs);
+      if (next === undefined || next.dueMs > endMs) break;
+      this.#timers.delete(next);
+      this.#nowMs = next.dueMs;
+      next.run();
     }
+    this.#nowMs = endMs;
   }
 
   #runSoon(): void {

@@ -396,7 +396,7 @@ test("a report lists the newest terms and the first problems, and counts all pro
     { place: RECORD_KEYS.confState, problem: expect.stringContaining("the log ends at 2101") },
   ]);
   const removals = entries.flatMap(({ index }) => (index % 2n === 0n ? [index] : []));
-  await change(dir, (environment) => environment.write([changeOf({ removals })]));
+  await change(dir, async (environment) => void (await environment.write([changeOf({ removals })])));
   const damaged = await reportOf(dir);
   expect([damaged.problemCount, damaged.problems.length]).toEqual([1_051, MAX_PROBLEMS]);
 });
