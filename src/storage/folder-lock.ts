@@ -1,12 +1,13 @@
 // Restricts a folder to one process. The lock is a listening socket in the folder. The kernel closes it however the process ends,
 // so a connection attempt detects a stale lock after a crash. This also works with reused process ids and with containers that
-// cannot see each other's processes.
+// cannot see each other's processes. Windows has no sockets in folders, so there the claim is a file that stands for a named pipe.
 
 import { randomBytes } from "node:crypto";
-import { closeSync, openSync } from "node:fs";
+import { closeSync, openSync, symlinkSync, unlinkSync } from "node:fs";
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { createConnection, createServer, type Server } from "node:net";
-import { basename, dirname, join } from "node:path";
+import { tmpdir } from "node:os";
+import { basename, dirname, join, resolve } from "node:path";
 import { OWN_FOLDER_REMEDY, StorageFault } from "./storage-fault.js";
 
 const PREFIX = "lock-";
@@ -18,7 +19,7 @@ const CLAIM_NAME = /^lock-\d+-[0-9a-f]{12}(\.pid)?$/;
 const MAX_SOCKET_PATH_BYTES = 100;
 const CONNECT_TIMEOUT_MS = 5_000;
 
-/** How a claim is held. Where sockets are unavailable, a file is used, which relies on process ids. */
+/** How a claim is held. Where neither sockets nor named pipes are available, a file relies on process ids. */
 export type LockKind = "socket" | "file";
 
 export class FolderLock {
@@ -60,9 +61,15 @@ export class FolderLock {
     const file = join(dir, `${PREFIX}${process.pid}-${randomBytes(6).toString("hex")}`);
     const server = kind === "socket" ? await listen(file) : undefined;
     if (server !== undefined) return new FolderLock(file, server);
-    const description = JSON.stringify(await describeProcess(process.pid));
-    await writeFile(file + FILE_ENDING, description, { flag: "wx" });
-    return new FolderLock(file + FILE_ENDING, undefined);
+    const claim = file + FILE_ENDING;
+    const pipe = process.platform === "win32" ? await listen(pipeOf(claim)) : undefined;
+    // Earlier versions read only the description of the process.
+    const description = { ...(await describeProcess(process.pid)), ...(pipe && { hasPipe: true }) };
+    await writeFile(claim, JSON.stringify(description), { flag: "wx" }).catch((error: unknown) => {
+      pipe?.close();
+      throw error;
+    });
+    return new FolderLock(claim, pipe);
   }
 
   release(): Promise<void> {
@@ -72,7 +79,7 @@ export class FolderLock {
 
   async #release(): Promise<void> {
     const server = this.#server;
-    if (server !== undefined) await new Promise<void>((resolve) => server.close(() => resolve()));
+    if (server !== undefined) await new Promise<void>((settle) => server.close(() => settle()));
     await rm(this.#file, { force: true });
   }
 }
@@ -94,15 +101,19 @@ function defaultKind(): LockKind {
   return process.platform === "win32" ? "file" : "socket";
 }
 
+function pipeOf(claim: string): string {
+  return `\\\\.\\pipe\\raft-node-${basename(claim)}`;
+}
+
 /** Listens on a socket at `file`. Returns undefined if the file system does not support sockets. */
 async function listen(file: string): Promise<Server | undefined> {
   const server = createServer((socket) => socket.destroy());
   const listening = await withShortPath(file, (path) => {
-    return new Promise<boolean>((resolve) => {
-      server.once("error", () => resolve(false));
+    return new Promise<boolean>((settle) => {
+      server.once("error", () => settle(false));
       // `exclusive`: otherwise the primary process of `node:cluster` would hold the socket for its workers. `writableAll`: a user
       // with read-only access to the folder must be able to check whether the holder is alive.
-      server.listen({ path, exclusive: true, writableAll: true }, () => resolve(true));
+      server.listen({ path, exclusive: true, writableAll: true }, () => settle(true));
     });
   });
   if (listening !== true) return undefined;
@@ -118,13 +129,13 @@ async function isAlive(file: string): Promise<boolean> {
 
 async function isListening(file: string): Promise<boolean> {
   const outcome = await withShortPath(file, (path) => {
-    return new Promise<boolean>((resolve) => {
+    return new Promise<boolean>((settle) => {
       const socket = createConnection({ path });
       // A suspended process still has its socket, so anything but a clear refusal counts as alive.
       socket.setTimeout(CONNECT_TIMEOUT_MS, () => done(true));
       const done = (alive: boolean): void => {
         socket.destroy();
-        resolve(alive);
+        settle(alive);
       };
       socket.once("connect", () => done(true));
       socket.once("error", (error: NodeJS.ErrnoException) => {
@@ -138,13 +149,26 @@ async function isListening(file: string): Promise<boolean> {
 /** Calls `use` with a path that fits into a socket address. Returns undefined if there is no such path. */
 async function withShortPath<T>(file: string, use: (path: string) => Promise<T>): Promise<T | undefined> {
   if (Buffer.byteLength(file) <= MAX_SOCKET_PATH_BYTES) return use(file);
-  if (process.platform !== "linux") return undefined;
+  if (process.platform !== "linux") return withLinkedFolder(file, use);
   const descriptor = openSync(dirname(file), "r");
   try {
     return await use(`/proc/self/fd/${descriptor}/${basename(file)}`);
   } finally {
     closeSync(descriptor);
   }
+}
+
+/** Reaches the file through a temporary link to its folder. */
+async function withLinkedFolder<T>(file: string, use: (path: string) => Promise<T>): Promise<T | undefined> {
+  const link = join(tmpdir(), `lock-${randomBytes(6).toString("hex")}`);
+  const path = join(link, basename(file));
+  if (Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES) return undefined;
+  try {
+    symlinkSync(resolve(dirname(file)), link);
+  } catch {
+    return undefined;
+  }
+  return use(path).finally(() => unlinkSync(link));
 }
 
 interface ProcessDescription {
@@ -163,6 +187,7 @@ async function isProcessAlive(file: string): Promise<boolean> {
     return false;
   }
   if (!isProcessDescription(owner)) return false;
+  if ("hasPipe" in owner) return isListening(pipeOf(file));
   const now = await describeProcess(owner.pid);
   if (now.boot !== owner.boot || now.start !== owner.start) return false;
   try {
@@ -199,9 +224,12 @@ function locked(dir: string, claimName: string): StorageFault {
   // A process in another container may have the same id.
   const self = "this process itself, or by another container's process with the same process id";
   const owner = Number(pid) === process.pid ? self : `process ${pid}`;
+  const reused = claimName.endsWith(FILE_ENDING)
+    ? "if it is a program without a node, delete this file; "
+    : "";
   return new StorageFault("locked", {
     file: join(dir, claimName),
     problem: `the folder is in use by ${owner}`,
-    remedy: `if that process is this node, stop it first; otherwise ${OWN_FOLDER_REMEDY}`,
+    remedy: `if that process is this node, stop it first; ${reused}otherwise ${OWN_FOLDER_REMEDY}`,
   });
 }

@@ -1,6 +1,7 @@
 // Warns early when the disk or the log's quota fills up, and detects when space is free again. The thresholds have hysteresis, so
 // that usage near a limit does not make a node alternate between refusing and accepting commands.
 
+import type { StatsFs } from "node:fs";
 import { statfs } from "node:fs/promises";
 import { defined } from "../core/defined.js";
 import type { Cancel, SpaceState, SpaceWatch } from "../node/ports.js";
@@ -175,10 +176,18 @@ export class SpaceGuard implements SpaceWatch {
   }
 }
 
-/** Returns the bytes that an unprivileged process may still write to the file system of `folder`. */
+/** Returns the size of the file system of `folder`, and the bytes that an unprivileged process may still write to it. */
+export async function diskSpaceOf(
+  folder: string,
+): Promise<{ readonly freeBytes: number; readonly totalBytes: number }> {
+  const stats: StatsFs & { readonly frsize?: number } = await statfs(folder);
+  // Blocks are counted in `frsize`, which Node.js 22 does not report. On virtiofs it is 1/256 of `bsize`.
+  const blockBytes = stats.frsize || stats.bsize;
+  return { freeBytes: stats.bavail * blockBytes, totalBytes: stats.blocks * blockBytes };
+}
+
 export async function freeBytesOf(folder: string): Promise<number> {
-  const { bavail, bsize } = await statfs(folder);
-  return bavail * bsize;
+  return (await diskSpaceOf(folder)).freeBytes;
 }
 
 /** Like `freeBytesOf`, but returns infinity if the free space cannot be determined. */

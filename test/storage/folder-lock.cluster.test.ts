@@ -11,7 +11,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { FolderLock, findHolder, type LockKind } from "../../src/storage/folder-lock.js";
 import { beforeFileOperations } from "../support/failing-files.js";
 import { openFiles } from "../support/open-files.js";
-import { temporaryFolder } from "../support/temporary-folder.js";
+import { inFolder, temporaryFolder } from "../support/temporary-folder.js";
 import { onPlatform } from "./support.js";
 
 const LOCK_MODULE = new URL("../../dist/storage/folder-lock.js", import.meta.url).href;
@@ -19,6 +19,7 @@ const LOCK_MODULE = new URL("../../dist/storage/folder-lock.js", import.meta.url
 const NO_PROCESS = 2 ** 30;
 const HOLDER = `
   const { FolderLock } = await import(process.argv[1]);
+  Object.defineProperty(process, "platform", { value: process.argv[4] });
   await FolderLock.acquire(process.argv[2], process.argv[3]);
   setInterval(() => {}, 1000);
   process.send("locked");
@@ -212,17 +213,24 @@ test("falls back to a file if the file system does not support sockets", async (
   expect(await readdir(dir)).toEqual([]);
 });
 
-test.each([
+test.skipIf(process.platform === "win32").each([
   { platform: "win32", folder: "short" },
   { platform: "darwin", folder: "x".repeat(120) },
 ] as const)(
-  "falls back to a file if $platform cannot create a socket in the folder",
+  "on $platform, a lock ends with its holder although the ID is in use again",
   async ({ platform, folder }) => {
     const dir = join(temporaryFolder(), folder);
     await mkdir(dir);
-    const lock = await onPlatform(platform, () => FolderLock.acquire(dir));
-    expect(await readdir(dir)).toEqual([expect.stringMatching(/\.pid$/)]);
+    // Elsewhere than on Windows, the name of a pipe is that of a socket in the working directory.
+    inFolder(temporaryFolder());
+    const holder = await hold(dir, platform === "win32" ? "file" : "socket", platform);
+    const acquire = () => onPlatform(platform, () => FolderLock.acquire(dir));
+    await expect(acquire()).rejects.toMatchObject({ code: "locked" });
+    await holder.kill();
+    const kill = vi.spyOn(process, "kill").mockReturnValue(true);
+    const lock = await acquire().finally(() => kill.mockRestore());
     await lock.release();
+    expect(await readdir(dir)).toEqual([]);
   },
 );
 
@@ -231,6 +239,8 @@ test("a socket whose path is too long to probe counts as live, and the error nam
   const file = join(dir, `lock-${NO_PROCESS}-0123456789ab`);
   await mkdir(dir);
   await writeFile(file, "");
+  vi.stubEnv("TMPDIR", dir);
+  onTestFinished(() => void vi.unstubAllEnvs());
   await expect(onPlatform("darwin", () => FolderLock.acquire(dir))).rejects.toMatchObject({
     code: "locked",
     file,
@@ -403,10 +413,14 @@ interface Holder {
   kill(): Promise<void>;
 }
 
-async function hold(dir: string, kind: LockKind): Promise<Holder> {
-  const child = spawn(process.execPath, ["--input-type=module", "-e", HOLDER, LOCK_MODULE, dir, kind], {
-    stdio: ["ignore", "inherit", "inherit", "ipc"],
-  });
+async function hold(dir: string, kind: LockKind, platform = process.platform): Promise<Holder> {
+  const child = spawn(
+    process.execPath,
+    ["--input-type=module", "-e", HOLDER, LOCK_MODULE, dir, kind, platform],
+    {
+      stdio: ["ignore", "inherit", "inherit", "ipc"],
+    },
+  );
   const exited = once(child, "exit");
   const kill = async (): Promise<void> => {
     child.kill("SIGKILL");

@@ -198,9 +198,12 @@ test("a listener added during a notification is first called at the next check",
   expect(late.mock.calls).toEqual([["exhausted"]]);
 });
 
-test("free space excludes the blocks reserved for root", async () => {
+test.each([
+  { bsize: 512, frsize: undefined },
+  { bsize: MIB, frsize: 512 },
+])("free space counts fragments of $frsize or blocks of $bsize, without those of root", async (sizes) => {
   const folder = temporaryFolder();
-  const found = Object.assign(await fileSystem.statfs(folder), { bsize: 512, bfree: 9, bavail: 7 });
+  const found = Object.assign(await fileSystem.statfs(folder), { ...sizes, bfree: 9, bavail: 7 });
   const statfs = vi.spyOn(fileSystem, "statfs").mockResolvedValue(found);
   syncBuiltinESMExports();
   onTestFinished(() => {

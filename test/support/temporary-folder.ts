@@ -11,3 +11,10 @@ export function temporaryFolder(onEnd: (remove: () => void) => void = onTestFini
   onEnd(() => rmSync(folder, { recursive: true, force: true, maxRetries: 10 }));
   return folder;
 }
+
+/** Changes the working directory until the test ends. */
+export function inFolder(folder: string): void {
+  const before = process.cwd();
+  process.chdir(folder);
+  onTestFinished(() => process.chdir(before));
+}

@@ -1,7 +1,7 @@
 // Checks the data folder of a node. If the node is running, checks only the parts that are safe to read.
 
 import { constants } from "node:fs";
-import { access, open, readdir, stat, statfs } from "node:fs/promises";
+import { access, open, readdir, stat } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { suspendedNode } from "../../admin/diagnosis/check-identity.js";
 import { countOf, type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
@@ -18,6 +18,7 @@ import { FolderLock, findHolder } from "../../storage/folder-lock.js";
 import { findForeignData } from "../../storage/foreign-data.js";
 import type { LogIdentity } from "../../storage/log/records/record-values.js";
 import { checksumOfFile, descriptorOf, readTrailer } from "../../storage/snapshots/snapshot-file.js";
+import { diskSpaceOf } from "../../storage/space-guard.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { LOG_FILE } from "../../storage/storage-files.js";
 import { LogInspector } from "../../storage/tools/inspect-log.js";
@@ -126,9 +127,8 @@ async function folderProblem(folder: string): Promise<Finding | undefined> {
 }
 
 async function checkDisk(folder: string): Promise<Finding> {
-  const { bavail, blocks, bsize } = await statfs(folder);
-  const free = bavail * bsize;
-  const share = blocks === 0 ? 1 : bavail / blocks;
+  const { freeBytes: free, totalBytes } = await diskSpaceOf(folder);
+  const share = totalBytes === 0 ? 1 : free / totalBytes;
   const says = `${Math.floor(free / MIB)} MiB are free, ${Math.floor(share * 100)} % of the disk`;
   const advice = remedy("freeSpace");
   if (free < LOW_SPACE_BYTES) return problem("disk", folder, says, advice);
