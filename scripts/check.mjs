@@ -1,17 +1,21 @@
 // `npm run check` runs all checks in order without changing any source. CI runs it too. Every step runs even if an earlier one
 // failed, so that one run shows everything that needs fixing. The last line gives the totals.
+// `--no-tests` leaves out the tests. If NEWEST_NODE names another Node.js executable, `npm test` is repeated with it.
 
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { delimiter, dirname, join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
+import { parseArgs } from "node:util";
 import { gzipSync } from "node:zlib";
 import { checkApi } from "./api.mjs";
 import { checkDocs } from "./docs.mjs";
 import { readTestReport } from "./test-report.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
+const { values: flags } = parseArgs({ options: { "no-tests": { type: "boolean" } } });
+const { NEWEST_NODE } = process.env;
 const scratch = mkdtempSync(join(tmpdir(), "raft-node-check-"));
 /** The size limit of the core's browser bundle, minified and gzipped, without the protobuf runtime. */
 const coreLimitBytes = 40_000;
@@ -19,13 +23,14 @@ const MAX_FAILURES_SHOWN = 10;
 /** Maps each folder with a buf.gen.yaml to its output folder. */
 const GENERATED = { ".": "src/gen", "examples/placement-center": "gen" };
 
-/** Maps the steps that run tests to their npm scripts. */
+/** Maps the steps that run tests to their npm scripts, and to the executable if it is not this one. */
 const TEST_SCRIPTS = {
-  tests: "test",
-  "tests of clusters": "test:cluster",
-  "end-to-end tests": "test:e2e",
-  "tests in a browser": "test:browser",
-  "long tests": "test:long",
+  tests: { script: "test" },
+  ...(NEWEST_NODE && { "tests on the newest Node.js": { script: "test", node: NEWEST_NODE } }),
+  "tests of clusters": { script: "test:cluster" },
+  "end-to-end tests": { script: "test:e2e" },
+  "tests in a browser": { script: "test:browser" },
+  "long tests": { script: "test:long" },
 };
 
 /** Each step returns true if it passed. Otherwise it prints what is needed to fix the failure. */
@@ -41,7 +46,7 @@ const steps = [
   ["the core runs in a browser", coreBundlesForBrowsers],
   ["the API report is up to date", checkApi],
   ["documents agree with the program", checkDocs],
-  ...Object.keys(TEST_SCRIPTS).map((title) => [title, () => runTests(title)]),
+  ...(flags["no-tests"] ? [] : Object.keys(TEST_SCRIPTS)).map((title) => [title, () => runTests(title)]),
 ];
 
 try {
@@ -97,9 +102,10 @@ function hasRightTypes(config) {
 /** Runs the command of the npm script, and adds a JSON report for the totals. */
 function runTests(title) {
   const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
-  const [, ...args] = scripts[TEST_SCRIPTS[title]].split(" ");
+  const { script, node } = TEST_SCRIPTS[title];
+  const [, ...args] = scripts[script].split(" ");
   const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportOf(title)}`];
-  return runTool("vitest/vitest.mjs", [...args, ...reporters]);
+  return runTool("vitest/vitest.mjs", [...args, ...reporters], { node });
 }
 
 function generatedCodeIsUpToDate() {
@@ -107,7 +113,7 @@ function generatedCodeIsUpToDate() {
   const stale = [];
   for (const [project, folder] of Object.entries(GENERATED)) {
     const args = ["generate", "--output", join(fresh, project)];
-    if (!runTool("@bufbuild/buf/bin/buf", args, join(root, project))) return false;
+    if (!runTool("@bufbuild/buf/bin/buf", args, { cwd: join(root, project) })) return false;
     const committed = readTree(join(root, project, folder));
     const expected = readTree(join(fresh, project, folder));
     for (const name of new Set([...committed.keys(), ...expected.keys()])) {
@@ -162,9 +168,9 @@ function readTree(dir) {
   );
 }
 
-function runTool(script, args, cwd = root) {
+function runTool(script, args, { cwd = root, node = process.execPath } = {}) {
   const localTools = join(root, "node_modules", ".bin");
-  const { status } = spawnSync(process.execPath, [join(root, "node_modules", script), ...args], {
+  const { status } = spawnSync(node, [join(root, "node_modules", script), ...args], {
     cwd,
     stdio: "inherit",
     env: { ...process.env, PATH: `${localTools}${delimiter}${process.env.PATH ?? ""}` },

@@ -13,15 +13,33 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  check:
-    name: Node ${{ matrix.node }}
+  lint:
+    name: Types, lint, generated files and docs
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: lts/*
+          cache: npm
+      - run: npm ci
+      - run: npm run check -- --no-tests
+
+  test:
+    name: npm test (${{ matrix.os }}, Node ${{ matrix.node }})
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 20
     strategy:
       fail-fast: false
       matrix:
-        # The oldest supported version, and the current LTS.
-        node: ["20", "lts/*"]
+        os: [ubuntu-latest]
+        node: ["20", "22", "24", "26"]
+        include:
+          - { os: macos-latest, node: lts/* }
+          - { os: windows-latest, node: lts/* }
     steps:
       - uses: actions/checkout@v5
         with:
@@ -30,7 +48,43 @@ jobs:
         with:
           node-version: ${{ matrix.node }}
           cache: npm
-      - run: .ci/run
+      - run: npm ci
+      - run: npm test
+
+  suite:
+    name: ${{ matrix.script }} (Node ${{ matrix.node }})
+    runs-on: ubuntu-latest
+    timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        script: ["test:cluster", "test:e2e", "test:browser", "test:long"]
+        # The oldest supported version, and the current LTS.
+        node: ["20", lts/*]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: ${{ matrix.node }}
+          cache: npm
+      - run: npm ci
+      - run: npm run ${{ matrix.script }}
         env:
-          # The runner has Chrome, so the script needs no root to install a browser.
           CHROMIUM: /usr/bin/google-chrome
+
+  site:
+    name: Site
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: lts/*
+          cache: npm
+      - run: npm ci
+      - run: npm run site
