@@ -576,7 +576,7 @@ describe("restoring a backup", () => {
     const needed = 3 * (await servedFrom(file)).body.length;
     const real = await fileSystem.statfs(folder);
     // Later steps check the free space again.
-    const free = [needed - 1, needed].map((bavail) => ({ ...real, bsize: 1, bavail }));
+    const free = [needed - 1, needed].map((bavail) => ({ ...real, bsize: 1, frsize: 1, bavail }));
     const disk = join(folder, "disk");
     replace(fileSystem, "statfs", async (path: string) => (path.startsWith(disk) && free.shift()) || real);
     const restore = () => restoreBackup(file, restoreOptions(join(disk, "node")));

@@ -98,7 +98,7 @@ test("corruption or truncation at any byte is detected", async () => {
     await refused(bytes.subarray(0, length), `cut off at ${length}`);
   }
   await refused(Buffer.concat([bytes, Buffer.alloc(1)]), "one byte more");
-  if (process.platform === "linux") expect(openFiles(folder)).toEqual([]);
+  expect(openFiles(folder)).toEqual([]);
 });
 
 test("a large body is read in stable chunks, the last only if the checksum matches", async () => {

@@ -163,7 +163,7 @@ test("each unusable folder is rejected with a specific error and left unchanged"
     if (key !== undefined) expect(fault, what).toHaveProperty("key", key);
     expect(readFileSync(file).equals(before), what).toBe(true);
     expect(await findHolder(dir), what).toBeUndefined();
-    if (process.platform === "linux") expect(openFiles(dir), what).toEqual([]);
+    expect(openFiles(dir), what).toEqual([]);
   }
   writeFileSync(file, intact);
   expect(contents(await openLog(dir))).toEqual(numbered(11, 30, 1));
@@ -289,6 +289,6 @@ test("an entry with an overlong context is rejected, and reported by the inspect
 test("invalid options leave the folder unlocked", async () => {
   const dir = temporaryFolder();
   await expect(openLog(dir, { space: { quotaBytes: -1 } })).rejects.toThrow(RangeError);
-  if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);
+  expect(openFiles(dir)).toEqual([]);
   await openLog(dir);
 });

@@ -269,7 +269,7 @@ test("reports every part of a stopped node and leaves nothing open or locked", a
   ]);
   expect(steps).toEqual(["reading the log", "reading snapshots", "reading the state"]);
   expect(readdirSync(data)).toEqual(before);
-  if (process.platform === "linux") expect(openFiles(data)).toEqual([]);
+  expect(openFiles(data)).toEqual([]);
 });
 
 /** Runs `step` when the check has reached the state, before it reads the file. */
@@ -376,7 +376,7 @@ test("an unreadable log does not hide the other findings and their advice", asyn
     },
     { severity: "ok", check: "state", says: expect.stringMatching(/^5 keys/) },
   ]);
-  if (process.platform === "linux") expect(openFiles(data)).toEqual([]);
+  expect(openFiles(data)).toEqual([]);
   rmSync(join(data, "kv"), { recursive: true });
   expect((await allFindingsOf(data)).at(-1)).toBe(
     "ok state: there is none yet: it will be built from the log",
@@ -517,7 +517,12 @@ test.each([
 ])("%d MiB free of %d MiB has severity %s", async (free, size, severity, says) => {
   const data = temporaryFolder();
   mkdirSync(join(data, "log"));
-  const found = Object.assign(await fileSystem.statfs(data), { bsize: MIB, bavail: free, blocks: size });
+  const found = Object.assign(await fileSystem.statfs(data), {
+    bsize: MIB,
+    frsize: MIB,
+    bavail: free,
+    blocks: size,
+  });
   replace(fileSystem, "statfs", async () => found);
   const disk = (await checkFolder(data, quiet)).find(({ check }) => check === "disk");
   expect(disk).toMatchObject({ severity, says });

@@ -73,7 +73,7 @@ test("disposal closes processes, their groups and their clients", async () => {
 
   const more = () => Object.entries(openHandles()).filter(([kind, count]) => count > (before[kind] ?? 0));
   await expect.poll(more).toEqual([]);
-  if (process.platform === "linux") expect(openFiles(dataDir)).toEqual([]);
+  expect(openFiles(dataDir)).toEqual([]);
 });
 
 test("close ends a lease, a lock, a placement center and a node", async () => {

@@ -65,7 +65,7 @@ describe("an audit", () => {
     expect(await verdictOn(path, [])).toBe('corrupt at "letters": there should be no such database');
     expect(await verdictOn(path, ["letters", "more"])).toBe('corrupt at "more": the database is missing');
     expect(await verdictOn(path, ["letters", "more"], new Set(["more"]))).toBe("sound");
-    if (process.platform === "linux") expect(openFiles(path)).toEqual([]);
+    expect(openFiles(path)).toEqual([]);
   });
 
   test.each<[string, Damage]>([

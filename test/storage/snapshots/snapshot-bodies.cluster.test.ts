@@ -126,7 +126,7 @@ describe("a receiver", () => {
     await expect(receiver.write(bytes.length, Buffer.alloc(0))).rejects.toMatchObject({
       code: "superseded",
     });
-    if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);
+    expect(openFiles(dir)).toEqual([]);
     await (await files.receive(described("other").descriptor)).suspend();
   });
 

@@ -62,7 +62,7 @@ async function logFolder(): Promise<string> {
 
 async function rewriteTo(dir: string, options: RecoverOptions): Promise<void> {
   await recoverNode(dirname(dir), options);
-  if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);
+  expect(openFiles(dir)).toEqual([]);
 }
 
 describe("a single survivor", () => {

@@ -68,7 +68,7 @@ test.each<[string, Partial<KvStoreState>, string, RegExp[]]>([
   const fault: unknown = await KvStateMachine.open({ dir: copy }).catch((error: unknown) => error);
   expect(fault).toMatchObject({ code, file: join(copy, FILE) });
   for (const word of words) expect(fault).toHaveProperty("message", expect.stringMatching(word));
-  if (process.platform === "linux") expect(openFiles(copy)).toEqual([]);
+  expect(openFiles(copy)).toEqual([]);
 });
 
 function encodedState(state: MessageInitShape<typeof KvStoreStateSchema>): Buffer {
