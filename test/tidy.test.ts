@@ -41,6 +41,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "placement",
     "admin",
     "embed",
+    "machine",
     "storage",
     "services",
     "routing",

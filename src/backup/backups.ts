@@ -83,7 +83,7 @@ export interface RestoreOptions extends BackupOptions {
   readonly members: MembersOption;
   /** Allow the id of the cluster that the backup came from, because all its nodes are gone for good. Default false. */
   readonly reuseClusterId?: boolean | undefined;
-  /** The number of restores since the backup was made. The built-in store needs it to use no revision twice. Default 0. */
+  /** The number of restores since the backup was made. It keeps revisions and feed positions from being used twice. Default 0. */
   readonly restoredBefore?: number | undefined;
   /** Check the backups and the folder, but write nothing. Default false. */
   readonly dryRun?: boolean | undefined;

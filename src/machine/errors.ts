@@ -53,10 +53,10 @@ export class ChangesCompacted extends Error {
     readonly after: LogIndex,
     /** The lowest value of `after` from which this node can resume. */
     readonly compactedIndex: LogIndex,
+    problem = `this node retains only the changes after index ${compactedIndex}`,
   ) {
     super(
-      `cannot resume after index ${after}: this node retains only the changes after index ${compactedIndex}. ` +
-        "Read the state again, and resume from its appliedIndex",
+      `cannot resume after index ${after}: ${problem}. Read the state again, and resume from its appliedIndex`,
     );
   }
 }

@@ -28,6 +28,11 @@ const LENGTHS_BYTES = 6;
 const CHUNK_BYTES = 256 * 1024;
 const RECORD_WEIGHT = 128;
 
+/** Whether these are the first bytes of a typed machine's snapshot. */
+export function startsAsRecords(bytes: Uint8Array): boolean {
+  return MAGIC.equals(bytes.subarray(0, MAGIC.length));
+}
+
 export async function writeRecords(records: Iterable<StateRecord>, sink: SnapshotSink): Promise<void> {
   let chunk = Buffer.allocUnsafe(CHUNK_BYTES);
   let length = MAGIC.copy(chunk);
@@ -125,7 +130,7 @@ class RecordReader {
   }
 
   #checkMagic(bytes: Buffer): number {
-    this.#hasMagic = bytes.subarray(0, MAGIC.length).equals(MAGIC);
+    this.#hasMagic = startsAsRecords(bytes);
     if (this.#hasMagic) return MAGIC.length;
     throw new Error(
       "the snapshot was not written by a typed machine: check that the data folder belongs to this program",

@@ -8,6 +8,7 @@ import { saveClusterBackup } from "../../src/backup/cluster/cluster-backup.js";
 import { restoreIntoCluster } from "../../src/backup/cluster/restore-into-cluster.js";
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
 import { RaftHostService } from "../../src/gen/service_pb.js";
+import { defineMachine } from "../../src/machine/index.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { crc32 } from "../../src/util/checksum.js";
 import { runInProcess } from "../cli/recorded-output.js";
@@ -60,6 +61,37 @@ test("a group is rolled back to a backup, repeatedly, also on a process that mis
     expect(first.host.groups()).toMatchObject([{ state: "running", voters: [1n, 2n] }]);
   }
   expect(await restore("1", backup)).toMatch(/^1: .*restored from this backup before/s);
+});
+
+test("a change feed does not resume across any of several restores of a typed group", async () => {
+  const [at = expect.fail("there is one address")] = await addressesFor(1);
+  const machine = defineMachine({
+    initial: { count: 0 },
+    commands: { add: { apply: (state) => ++state.count } },
+  });
+  const host = await startRaftHost({
+    id: 1,
+    clusterId: "t",
+    dataDir: temporaryFolder(),
+    listen: at.address,
+    machine,
+  });
+  closeAfterTest(host);
+  const patient = { deadlineMs: 20_000 };
+  const group = () => host.group(7) ?? expect.fail("the group is not open");
+  await (await host.createGroup({ id: 7, members: [at] })).commands.add(undefined, patient);
+  const file = join(temporaryFolder(), "backup");
+  await saveBackup(group(), file);
+  for (const round of ["first", "second"]) {
+    await group().commands.add(undefined, patient);
+    const after = group().node.applied;
+    await host.deleteGroup(7);
+    await restoreIntoCluster({ endpoints: at.address, ...patient }, file, { id: 7 });
+    await expect(group().changes({ after }).next(), round).rejects.toMatchObject({
+      name: "ChangesCompacted",
+    });
+    expect(await group().commands.add(undefined, patient), round).toBe(2);
+  }
 });
 
 test("an interrupted restore resumes, and keeps the writes made meanwhile", async () => {

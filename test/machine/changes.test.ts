@@ -55,6 +55,17 @@ test("the feed resumes from a retained or future index, but not a compacted one"
   await expect(changes({ after: 4n }).next()).rejects.toMatchObject({ compactedIndex: 5n });
 });
 
+test("the feed resumes after a change only in the history that contains it", async () => {
+  const { commands, changes } = await standalone(machine);
+  await commands.add(1);
+  await commands.add(2);
+  const next = (index: bigint, now: number) => changes({ after: { index, now } }).next();
+
+  expect((await next(1n, 1_000)).value?.index).toBe(2n);
+  await expect(next(1n, 999), "another command has the index").rejects.toThrow("belongs to another cluster");
+  await expect(next(9n, 1_000), "the index was never reached").rejects.toThrow("belongs to another cluster");
+});
+
 test("a waiting feed continues with the changes in a snapshot, and reports those that are gone", async () => {
   const [leader, follower] = [await standalone(machine), await standalone(machine)];
   const gone = expect(follower.changes().next()).rejects.toMatchObject({ compactedIndex: 1n });

@@ -9,7 +9,8 @@ import { runTask } from "../../admin/hosts/group-task.js";
 import { ProcessCalls } from "../../admin/hosts/process-calls.js";
 import { parseEndpoints } from "../../client/endpoints.js";
 import { withJson } from "../../core/json-view.js";
-import { type GroupId, maxOf, type NodeId, type Term } from "../../core/types.js";
+import type { EntryId } from "../../core/log/raft-log.js";
+import { type GroupId, maxOf, type NodeId } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
 import { type IdOption, readGroupId } from "../../embed/process/node-options.js";
 import {
@@ -26,6 +27,7 @@ import { remedy } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError, refusal } from "../backup-error.js";
 import type { RestoreOptions } from "../backups.js";
+import { restoredIndex } from "../restored-index.js";
 import { type BackupBody, progressOf } from "../state-format.js";
 import { type ClusterAccess, DEFAULT_DEADLINE_MS, surveyCluster, withConnections } from "./cluster-access.js";
 import { withGroupState } from "./group-state.js";
@@ -104,8 +106,10 @@ export async function restoreIntoCluster(
             restore,
             survey.directory?.deletions.find((record) => record.group === group),
           );
-          const term = await lastTerm(restore);
-          for (const id of holders) await upload(restore, id, file, maxOf(term, file.info.term) + 1n);
+          const last = await lastPosition(restore);
+          const index = await restoredIndex(file, options.restoredBefore, last.index);
+          const term = maxOf(last.term, file.info.term) + 1n;
+          for (const id of holders) await upload(restore, id, file, { index, term });
         }
         const moves = plan.voters.flatMap((to) =>
           holders.includes(to) ? [] : { group, from: 0n, to, learner: false },
@@ -122,14 +126,17 @@ export async function restoreIntoCluster(
   );
 }
 
-/** A process ignores the invitations of a leader whose term is older than the replica that it has deleted. */
-async function lastTerm(restore: Restore): Promise<Term> {
+/** Returns how far the deleted replicas had come. A process ignores the invitations of a leader with an older term. */
+async function lastPosition(restore: Restore): Promise<EntryId> {
   const probes = await callAll(restore, (client, recipient, call) =>
     client.probeGroup({ recipient, group: restore.group }, call),
   );
   if (probes.some(({ exists, deleted }) => exists && !deleted))
     throw new Error("a replica of it has appeared");
-  return probes.reduce((term, { deletedTerm }) => maxOf(term, deletedTerm), 0n);
+  return {
+    index: probes.reduce((index, { deletedIndex }) => maxOf(index, deletedIndex), 0n),
+    term: probes.reduce((term, { deletedTerm }) => maxOf(term, deletedTerm), 0n),
+  };
 }
 
 /** Every process must know before the group exists again, or it would delete its new replica. */
@@ -171,12 +178,12 @@ async function upload(
   { group, dialer, state, signal, onProgress = () => {} }: Restore,
   processId: NodeId,
   file: BackupBody,
-  term: Term,
+  position: EntryId,
 ): Promise<void> {
   const address = state.processes.get(processId)?.address ?? "";
   const recipient = { clusterId: state.clusterId, processId };
   async function* parts(): AsyncGenerator<MessageInitShape<typeof RestoreReplicaRequestSchema>> {
-    yield { part: { case: "start", value: { recipient, group, address, backup: file.info, term } } };
+    yield { part: { case: "start", value: { recipient, group, address, backup: file.info, ...position } } };
     for await (const piece of file.body(progressOf("copied", file.info, onProgress))) {
       for (let at = 0; at < piece.length; at += CHUNK_BYTES)
         yield { part: { case: "data", value: piece.subarray(at, at + CHUNK_BYTES) } };

@@ -1,5 +1,5 @@
 // Creates the data folder for one member of a new cluster from backups, offline. The folder looks as if the node had received
-// each backup as a snapshot, so every member continues at the backup's index.
+// each backup as a snapshot, so every member continues at the same index.
 
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
@@ -14,6 +14,7 @@ import { SnapshotFiles } from "../../storage/snapshots/snapshot-files.js";
 import { freeSpaceIn } from "../../storage/space-guard.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";
 import { BackupError } from "../backup-error.js";
+import { restoredIndex } from "../restored-index.js";
 import { type BackupBody, type OnProgress, progressOf, type StateFormat } from "../state-format.js";
 import { BackupFile } from "./backup-file.js";
 import { buildFolder, emptyTarget } from "./target-folder.js";
@@ -98,7 +99,8 @@ export async function withRestoredLog(
 ): Promise<void> {
   const logs = await GroupLogs.open({ dir: logFolder(folder), clusterId, nodeId });
   const restoreGroup: RestoreGroup = async (id, backup, format, onProgress) => {
-    const { index, term, checksum } = backup.info;
+    const { term, checksum } = backup.info;
+    const index = await restoredIndex(backup, restoredBefore);
     const own = [...members].filter(([member]) => voters?.get(id)?.includes(member) ?? true);
     const confState = newConfState({ voters: own.map(([member]) => member) });
     const addresses = own.map(([member, address]) => ({ id: member, address }));

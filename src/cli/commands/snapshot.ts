@@ -186,7 +186,7 @@ function restoreCommand(output: Output): Command {
     .option("--reuse-cluster-id", "allow reusing the id of the old cluster, which must be permanently gone")
     .option(
       "--restored-before <count>",
-      "how many times the store was restored, from any file, since this backup was taken. Revisions and fencing " +
+      "how many times the cluster was restored, from any file, since this backup was taken. Revisions, feed positions and fencing " +
         "tokens of those clusters are not reused. Must be the same on all nodes (default: 0)",
       (text: string) => parseCount(text, 0, MAX_RESTORED_BEFORE),
     )

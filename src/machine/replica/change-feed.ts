@@ -8,6 +8,7 @@ import { quarantined } from "../../node/requests/request-errors.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import type { AppliedCommand } from "../change-history.js";
 import { outcomeText } from "../entry-format.js";
+import { ChangesCompacted } from "../errors.js";
 import type { Machine } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
@@ -15,7 +16,7 @@ import type { TypedStateMachine } from "../typed-state-machine.js";
 /** A command that was applied, as `Change<typeof machine>`. Rejected and repeated commands change nothing, and do not appear. */
 export type Change<M extends Machine = Machine> = {
   [Name in keyof M["types"]["commands"]]: {
-    /** The log index, which is the same on every node. Pass it as `after` to resume. */
+    /** The log index, which is the same on every node. Pass it, or the change, as `after` to resume. */
     readonly index: LogIndex;
     /** The value of `context.now` in the handler. */
     readonly now: number;
@@ -28,8 +29,11 @@ export type Change<M extends Machine = Machine> = {
 
 /** Options of `replica.changes`. */
 export interface ChangesOptions {
-  /** Starts with the first change after this index. Default: this node's applied index at the time of the call. */
-  readonly after?: LogIndex | undefined;
+  /**
+   * Starts with the first change after this index or change. Store a change's `index` and `now` to resume later: together they
+   * also reveal that the index belongs to another cluster or history. Default: this node's applied index at the time of the call.
+   */
+  readonly after?: LogIndex | { readonly index: LogIndex; readonly now: number } | undefined;
   /** Ends the iteration without an error. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -39,6 +43,10 @@ const DONE = { done: true, value: undefined } as const;
 /** It is not a generator, because `return` must also end a `next` that is waiting. */
 export class ChangeFeed implements AsyncIterableIterator<Change> {
   #after: LogIndex;
+  /** The time of the change at `#after`, until it has been compared with the history. */
+  #expectedNow: number | undefined;
+  /** The leader's commit index, which includes every change that any node has yielded. */
+  #committed: LogIndex | undefined;
   #isDone = false;
   #stopWatching: Cancel | undefined;
   #waiting: (() => void)[] = [];
@@ -47,17 +55,20 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   /** @param stopped is aborted with an error when the node stops */
   constructor(
     private readonly stateMachine: TypedStateMachine,
-    private readonly node: Partial<Pick<RaftNode, "isQuarantined">>,
+    private readonly node: Partial<Pick<RaftNode, "isQuarantined" | "readIndex">>,
     private readonly stopped: AbortSignal,
     { after = stateMachine.appliedIndex, signal }: ChangesOptions,
   ) {
-    if (typeof after !== "bigint" || after < 0n) {
+    const isChange = typeof after === "object" && after !== null;
+    const index = isChange ? after.index : after;
+    if (typeof index !== "bigint" || index < 0n || (isChange && typeof after.now !== "number")) {
       throw new RaftNodeError(
         "invalidArgument",
-        `after must be a log index such as 12n, but is ${String(after)}`,
+        `after must be a log index such as 12n, or the index and now of a change, but is ${String(after)}`,
       );
     }
-    this.#after = after;
+    this.#after = index;
+    this.#expectedNow = isChange ? after.now : undefined;
     this.#signal = signal;
   }
 
@@ -70,6 +81,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
       while (!this.#isDone && this.#signal?.aborted !== true) {
         if (this.node.isQuarantined === true) throw quarantined("readDropped");
         this.#stopWatching ??= this.#watch();
+        if (this.#expectedNow !== undefined) this.#requireSameHistory();
         const applied = this.stateMachine.history.next(this.#after);
         if (applied !== undefined) {
           this.#after = applied.index;
@@ -88,6 +100,33 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   async return(): Promise<IteratorResult<Change, undefined>> {
     this.#end();
     return DONE;
+  }
+
+  /** A cluster that was rebuilt or recovered uses indexes again, but at other times. @throws ChangesCompacted */
+  #requireSameHistory(): void {
+    const { history, appliedIndex } = this.stateMachine;
+    const after = this.#after;
+    if (after > appliedIndex && after <= (this.#committed ?? after)) {
+      if (this.#committed === undefined) this.#askLeader();
+      return;
+    }
+    const found = after > history.compactedIndex ? history.next(after - 1n) : "compacted";
+    if (found !== "compacted" && (found?.index !== after || found.now !== this.#expectedNow)) {
+      const problem = "the change belongs to another cluster, or was lost";
+      throw new ChangesCompacted(after, history.compactedIndex, problem);
+    }
+    this.#expectedNow = undefined;
+  }
+
+  /** Either this node lags, or its group has never reached the index. Without a leader, the next applied entry asks again. */
+  #askLeader(): void {
+    this.node.readIndex?.().then(
+      (committed) => {
+        this.#committed = committed;
+        this.#wake();
+      },
+      () => {},
+    );
   }
 
   #watch(): Cancel {

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { z } from "zod";
 import {
+  ChangesCompacted,
   defineDurableMachine,
   embedRaftNode,
   restoreBackup,
@@ -79,7 +80,7 @@ test("without a leader, a backup requires allowStale", async () => {
   expect((await saveBackup(leader, file, { allowStale: true })).sizeBytes).toBe(4n);
 });
 
-test("the command saves and restores a durable machine, with its idempotency keys", async () => {
+test("the command saves and restores a durable machine, with its idempotency keys but not its feed positions", async () => {
   const machine = defineDurableMachine({
     tables: { sums: table<string, number>() },
     commands: {
@@ -121,10 +122,13 @@ test("the command saves and restores a durable machine, with its idempotency key
     const { status, lines, notes } = await runInProcess("snapshot", ...args);
     expect([status, notes, lines.join()]).toEqual([0, "", expect.stringContaining("an application's state")]);
   }
+  await old.commands.add(1, PATIENT);
+  const lostIndex = old.node.applied;
   await old.close();
   const restored = await start("new");
   expect(await restored.commands.add(5, { ...PATIENT, idempotencyKey: "first" })).toBe(5);
   expect(await restored.commands.add(2, PATIENT)).toBe(7);
+  await expect(restored.changes({ after: lostIndex }).next()).rejects.toThrow(ChangesCompacted);
 });
 
 test("the command restores the groups of a process from one backup each", async () => {

@@ -38,6 +38,7 @@ export class ReplicaRequests {
       exists: deleted || logs.hasStarted(group) || replica?.state === "opening",
       deleted,
       deletedTerm: logs.tombstoneOf(group)?.term ?? 0n,
+      deletedIndex: logs.tombstoneOf(group)?.lastIndex ?? 0n,
       membership: membership?.voters.length ? membershipMessage(membership) : undefined,
       hasInitialState: hasInitialState(membership?.bootstrapId ?? NO_BOOTSTRAP_ID),
     });

@@ -1,6 +1,6 @@
 // Creates the only replica of a group from a backup that an operator uploads. It never replaces a replica that has data.
 
-import type { GroupId } from "../../../core/types.js";
+import { type GroupId, maxOf } from "../../../core/types.js";
 import type { RestoreReplicaRequest, RestoreReplicaStart, SnapshotInfo } from "../../../gen/service_pb.js";
 import { invalid } from "../../../node/errors.js";
 import { restoredStateId } from "../../../node/membership/bootstrap-id.js";
@@ -51,7 +51,7 @@ export class ReplicaRestores {
     }
   }
 
-  #check({ group, address, backup, term }: RestoreReplicaStart): SnapshotInfo {
+  #check({ group, address, backup, index, term }: RestoreReplicaStart): SnapshotInfo {
     const { host, groups } = this;
     if (group === 0n) throw invalid("group 0 can only be restored into a new cluster");
     requireDialable(address, "address", invalid);
@@ -60,7 +60,7 @@ export class ReplicaRestores {
       backup.index < BOOTSTRAP_INDEX ||
       backup.term < BOOTSTRAP_TERM ||
       term < backup.term ||
-      backup.index + term > MAX_POSITION
+      maxOf(index, backup.index) + term > MAX_POSITION
     )
       throw invalid("the backup's index and term, or the new term, are out of range");
     if (groups.isOpening || this.#inFlight.has(group) || groups.find(group)?.state === "opening")
@@ -71,7 +71,7 @@ export class ReplicaRestores {
   }
 
   async #create(
-    { group, address, term }: RestoreReplicaStart,
+    { group, address, index, term }: RestoreReplicaStart,
     backup: SnapshotInfo,
     parts: Parts,
   ): Promise<void> {
@@ -87,7 +87,7 @@ export class ReplicaRestores {
         members: [{ id: host.options.id, address }],
         state: body(),
         stateId: restoredStateId(backup),
-        position: { index: backup.index, term: backup.term, currentTerm: term },
+        position: { index: maxOf(index, backup.index), term: backup.term, currentTerm: term },
       });
     } catch (error) {
       // The replica holds nothing but the backup.

@@ -1,0 +1,26 @@
+// Chooses the log index at which a restored group continues. The positions of a typed machine's change feed are log indexes, so
+// those of the lost history must not be used again. Other state machines may have stored the backup's index in their state.
+
+import { type LogIndex, maxOf } from "../core/types.js";
+import { startsAsRecords } from "../machine/records.js";
+import type { BackupBody } from "./state-format.js";
+
+/** More than a group is expected to have written since its backup. */
+const SKIPPED_INDEXES = 1_000_000_000n;
+
+/**
+ * @param restoredBefore the number of restores since the backup was made
+ * @param usedIndex the highest index that the group is known to have reached
+ */
+export async function restoredIndex(
+  backup: BackupBody,
+  restoredBefore = 0,
+  usedIndex = 0n,
+): Promise<LogIndex> {
+  const { index } = backup.info;
+  for await (const chunk of backup.body()) {
+    if (!startsAsRecords(chunk)) break;
+    return maxOf(index, usedIndex) + BigInt(restoredBefore + 1) * SKIPPED_INDEXES;
+  }
+  return index;
+}
