@@ -121,6 +121,7 @@ export async function startRaftHost<M extends StateMachine>(
           id: readGroupId(id, invalid),
           state,
           deletion: () => directory.deletionOf(readGroupId(id, invalid)),
+          openMachine: (group, dir) => settingsOf(group).stateMachine(dir),
         });
       },
       group: (id) => groups.find(readGroupId(id, invalid))?.open?.group,

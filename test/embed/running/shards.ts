@@ -9,7 +9,10 @@ import { temporaryFolder } from "../../support/temporary-folder.js";
 
 type ShardHost = RaftHost<MemoryStateMachine<Shard>>;
 
-/** A set of words. The command `split` moves those from "m" on to the group with the next id. */
+/** The new group for each part, as a corrected program would choose it. */
+export const splitIds = new Map<string, bigint>();
+
+/** A set of words. The command `split` moves those from "m" on to the group with the next id, or the one that `splitIds` names. */
 class Shard implements MemoryState {
   words: string[] = [];
 
@@ -24,9 +27,14 @@ class Shard implements MemoryState {
       return;
     }
     // Each process pads its snapshots differently.
-    const upper = JSON.stringify(this.words.filter((word) => word >= "m")) + " ".repeat(Number(this.host.id));
+    const part = this.words.filter((word) => word >= "m");
+    const upper = JSON.stringify(part) + " ".repeat(Number(this.host.id) * part.length);
     this.words = this.words.filter((word) => word < "m");
-    void this.host.splitGroup({ parent: this.id, id: this.id + 1n, state: Buffer.from(upper) });
+    void this.host.splitGroup({
+      parent: this.id,
+      id: splitIds.get(part.join()) ?? this.id + 1n,
+      state: Buffer.from(upper),
+    });
   }
 
   snapshot(): string {

@@ -2,10 +2,10 @@
 
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor } from "../../services/nodes.js";
-import { type Process, start, wordsOf } from "./shards.js";
+import { type Process, splitIds, start, wordsOf } from "./shards.js";
 
 /** Starts group 1 with the first process as its only voter and the others as learners. */
 async function parentWithLearners(learners: number): Promise<{ voter: Process; others: Process[] }> {
@@ -92,7 +92,7 @@ test.each(["exists", "was removed"])(
   },
 );
 
-test("a retried split has no effect, and a second part for the same id fails the parent, also after a restart", async () => {
+test("a retried split has no effect, and a second part for the same id fails the parent until the program is corrected", async () => {
   const { voter } = await parentWithLearners(0);
   for (const command of ["split", "split", "y"]) await voter.host.group(1)?.write(command);
   const problem = "an earlier command has given another part to this id";
@@ -100,6 +100,11 @@ test("a retried split has no effect, and a second part for the same id fails the
   await voter.host.close();
   const { host } = await start(voter.at, voter.dataDir);
   await expect.poll(() => host.groups()[0]?.error?.message).toContain(problem);
+  await host.close();
+  splitIds.set("y", 3n);
+  onTestFinished(() => splitIds.clear());
+  const corrected = await start(voter.at, voter.dataDir);
+  await expect.poll(() => wordsOf(corrected)).toEqual([["a"], ["z"], ["y"]]);
 });
 
 test("a split into the id of a deleted group that lived on other processes fails the parent", async () => {

@@ -1,6 +1,8 @@
 // Splits a group: the parent's `apply` hands a part of its state to a new group with the same members.
 
 import { createHash } from "node:crypto";
+import { rm } from "node:fs/promises";
+import { join } from "node:path";
 import type { GroupId, NodeId } from "../../../core/types.js";
 import { invalid, RaftNodeError } from "../../../node/errors.js";
 import { bootstrapIdOf, splitStateId } from "../../../node/membership/bootstrap-id.js";
@@ -10,6 +12,7 @@ import type { StateMachine } from "../../../node/ports.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { SnapshotBody } from "../../group/group-startup.js";
 import type { StartedNode } from "../../group/start-node.js";
+import { groupFolder } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
@@ -19,9 +22,12 @@ export interface Split {
   readonly state: SnapshotBody;
   /** Returns the record of the new group's id, if a group with that id is deleted in the whole cluster. */
   readonly deletion?: () => { readonly bootstrapId: bigint } | undefined;
+  /** Opens a new state machine in a folder. */
+  readonly openMachine?: (id: GroupId, dir: string) => StateMachine | Promise<StateMachine>;
 }
 
-const MAX_EMPTY_BYTES = 64;
+/** A program may keep its state machines by group id, so the one that only shows an empty state does not get a real group's. */
+const SCRATCH_GROUP = 2n ** 64n - 1n;
 
 /** Fails a parent whose new group could not be created. Its own files are intact, whatever the cause says. */
 class SplitFailed extends Error {
@@ -66,7 +72,7 @@ export function splitGroup<M extends StateMachine>(
     const digest = await part.digest();
     const isSecond = (await host.splits.firstPart(parent, id, digest)) !== digest;
     // A command that a client has retried finds nothing left to move.
-    if (isSecond && !isEmpty(split.state))
+    if (isSecond && !(await isEmptyPart(host, split, digest)))
       await refuse(host, split, "an earlier command has given another part to this id");
   });
 }
@@ -88,14 +94,38 @@ function digested(state: SnapshotBody): { readonly body: SnapshotBody; digest():
   return { body, digest };
 }
 
-function isEmpty(state: SnapshotBody): boolean {
-  if (!(state instanceof Uint8Array) || state.length > MAX_EMPTY_BYTES) return false;
-  return ["", "[]", "{}"].includes(Buffer.from(state).toString().trim());
+/** Only the state machine knows how it writes an empty state, so a new one is asked. If that fails, the part counts as data. */
+async function isEmptyPart(
+  host: HostProcess,
+  { parent, id, openMachine }: Split,
+  digest: string,
+): Promise<boolean> {
+  const hash = createHash("sha256");
+  if (hash.copy().digest("hex") === digest) return true;
+  const dir = join(groupFolder(host.options.dataDir, parent), `empty-state-${id}`);
+  try {
+    const machine = await openMachine?.(SCRATCH_GROUP, dir);
+    try {
+      const snapshot = await machine?.snapshot();
+      await snapshot?.write(async (chunk) => void hash.update(chunk)).finally(() => snapshot.release());
+    } finally {
+      await machine?.close();
+    }
+    return hash.digest("hex") === digest;
+  } catch (error) {
+    host.groupLoggers.of(parent).warn({ error }, "a part could not be compared with an empty state");
+    return false;
+  } finally {
+    await rm(dir, { recursive: true, force: true });
+  }
 }
 
 async function refuse({ splits }: HostProcess, { parent, id }: Split, problem: string): Promise<never> {
   await splits.refuse(parent, id);
-  throw new SplitFailed(id, `${problem}, so the part that moves would be lost`);
+  throw new SplitFailed(
+    id,
+    `${problem}, so the part that moves would be lost: make apply choose an unused id for this command, and restart every node`,
+  );
 }
 
 /**
