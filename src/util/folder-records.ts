@@ -18,6 +18,11 @@ export interface FolderRecords {
   readonly folders: Folders;
 }
 
+/** The records of the node `from`. */
+export interface Report extends FolderRecords {
+  readonly from: bigint;
+}
+
 const RECORD = /^([0-9]{1,20})=([0-9a-f]{16})\.([0-9]{1,20})$/;
 
 /** Formats the membership index and each node's folder id and term, as in `57;1=0011223344556677.9,2=8899aabbccddeeff.9`. */
@@ -37,6 +42,11 @@ export function parseRecords(text: string): FolderRecords | undefined {
     folders.set(BigInt(node), { id, term: BigInt(term) });
   }
   return { asOf: BigInt(asOf), folders };
+}
+
+/** Group 0 begins in term 1. A node without it has no membership index, and its term counts only elections. */
+export function hasSeenElection({ from, asOf, folders }: Report): boolean {
+  return (folders.get(from)?.term ?? 0n) > (asOf === 0n ? 0n : 1n);
 }
 
 export function shareFolder(one: Folders, other: Folders): boolean {

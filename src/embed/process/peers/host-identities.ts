@@ -11,7 +11,7 @@ import {
   membershipOf,
 } from "../../../node/membership/membership.js";
 import type { Clock, Logger } from "../../../node/ports.js";
-import type { Folders } from "../../../util/folder-records.js";
+import type { Report } from "../../../util/folder-records.js";
 import { FolderEpoch } from "./folder-epoch.js";
 import { MemberIdentities, type Rejection } from "./member-identities.js";
 
@@ -72,9 +72,9 @@ export class HostIdentities {
     return this.#groupsOf.has(id);
   }
 
-  /** The folders that this process knows, including its own. */
-  get folders(): Folders {
-    return this.#identities.folders;
+  /** What this process knows, including its own folder. */
+  get report(): Report {
+    return this.#identities.report;
   }
 
   /** The peer whose report has suspended this process, if any. */

@@ -9,15 +9,15 @@ import { type Membership, memberIds } from "../../../node/membership/membership.
 import { SILENT } from "../../../node/options.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
 import {
-  areDifferentClusters,
-  disputedNodes,
   type FolderRecord,
   type Folders,
   formatRecords,
   parseRecords,
+  type Report,
 } from "../../../util/folder-records.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
-import { hasSeenElection, overrules, type Report, Suspension, type SuspensionOptions } from "./suspension.js";
+import { disputeBetween } from "./disputes.js";
+import { Suspension, type SuspensionOptions } from "./suspension.js";
 
 export interface Rejection {
   /**
@@ -91,9 +91,9 @@ export class MemberIdentities {
     return this.#members;
   }
 
-  /** The folders that this node knows, including its own. */
-  get folders(): Folders {
-    return this.#current().report.folders;
+  /** What this node knows, including its own folder. */
+  get report(): Report {
+    return this.#current().report;
   }
 
   /** The peer whose report has suspended this node, if any. */
@@ -171,33 +171,31 @@ export class MemberIdentities {
     };
   }
 
-  /** Rejects a sender that disagrees about its own folder, about this node's, or about all that both know. */
   #rejectDisputed(report: Report): Rejection | undefined {
     const { self } = this.#options;
-    const { from, asOf, folders } = report;
-    const own = this.#current().report;
-    const disputed = disputedNodes(own.folders, folders);
-    const isStranger = areDifferentClusters(own.folders, folders);
-    // A newer membership of this cluster may have given the id of a removed node to the sender.
-    if (disputed.includes(from) && (isStranger || asOf <= own.asOf)) {
-      const problem = `node ${from} runs with another data folder than the one that it joined with, so it has forgotten its votes, or belongs to another cluster with the same id`;
-      return { kind: "unknownPeer", problem };
+    const { from } = report;
+    switch (disputeBetween(this.report, report)) {
+      case "sender":
+        return {
+          kind: "unknownPeer",
+          problem: `node ${from} runs with another data folder than the one that it joined with, so it has forgotten its votes, or belongs to another cluster with the same id`,
+        };
+      case "cluster":
+        return {
+          kind: "unknownPeer",
+          problem: `this is node ${self} of another cluster with the same id: check the addresses of node ${from}`,
+        };
+      case "receiver": {
+        const problem = `node ${from} knows node ${self} with another data folder`;
+        if (!this.#listensTo(from)) return { kind: "unknownPeer", problem };
+        this.#suspension.begin(report);
+        this.#lastHeaders.clear();
+        return { kind: this.#suspension.isPersistent ? "suspectedLoss" : "suspended", problem };
+      }
+      default:
+        if ((report.folders.get(self)?.id ?? this.#id) === this.#id) this.#suspension.reconsider(report);
+        return undefined;
     }
-    const isDisputed = disputed.includes(self);
-    if (isDisputed && !overrules(own, report, self)) {
-      const problem = `node ${from} knows node ${self} with another data folder`;
-      if (!this.#listensTo(from)) return { kind: "unknownPeer", problem };
-      this.#suspension.begin(report);
-      this.#lastHeaders.clear();
-      return { kind: this.#suspension.isPersistent ? "suspectedLoss" : "suspended", problem };
-    }
-    // A member that starts late may have met only a node that has lost its folder.
-    if (isStranger && (isDisputed || (hasSeenElection(own) && hasSeenElection(report)))) {
-      const problem = `this is node ${self} of another cluster with the same id: check the addresses of node ${from}`;
-      return { kind: "unknownPeer", problem };
-    }
-    if (!isDisputed) this.#suspension.reconsider(report);
-    return undefined;
   }
 
   /** A node that joins has applied no membership yet; one with an older membership than this node's was removed. */

@@ -4,22 +4,11 @@
 
 import { join } from "node:path";
 import type { NodeId } from "../../../core/types.js";
-import { BOOTSTRAP_TERM } from "../../../node/membership/membership.js";
 import type { Clock, Logger } from "../../../node/ports.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
-import {
-  disputedNodes,
-  type FolderRecords,
-  formatRecords,
-  parseRecords,
-  shareFolder,
-} from "../../../util/folder-records.js";
+import { formatRecords, parseRecords, type Report } from "../../../util/folder-records.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
-
-/** The records of one node. */
-export interface Report extends FolderRecords {
-  readonly from: NodeId;
-}
+import { overrules } from "./disputes.js";
 
 export interface SuspensionOptions {
   /** The log's folder. */
@@ -110,22 +99,4 @@ export class Suspension {
         "replace it. If that peer is out of date or belongs to another cluster, the leader ends the suspension",
     );
   }
-}
-
-/**
- * Whether a witness knows better than a report about `node`. A newer membership may have given the id to a new node. A cluster that
- * has other folders than the report names is a different one, unless it has never held an election: several nodes may have lost
- * their folders together.
- */
-export function overrules(witness: Report, report: Report, node: NodeId): boolean {
-  if (witness.asOf > report.asOf) return true;
-  const isOtherCluster =
-    !shareFolder(witness.folders, report.folders) &&
-    disputedNodes(witness.folders, report.folders).some((id) => id !== node);
-  return isOtherCluster && hasSeenElection(witness);
-}
-
-export function hasSeenElection({ from, asOf, folders }: Report): boolean {
-  // A node without group 0 has no membership index, and its term counts only elections.
-  return (folders.get(from)?.term ?? 0n) > (asOf === 0n ? 0n : BOOTSTRAP_TERM);
 }
