@@ -33,7 +33,10 @@ export function defineMachine<
   definition: MemoryStateOptions<State, Saved> &
     MigrationOptions<NoInfer<State>, Previous> &
     MachineOptions<NoInfer<State>, ReadonlyState<NoInfer<State>>, Schemas, Commands, Queries>,
-): Machine<InferredTypes<ReadonlyState<State> | NoInfer<Previous>["types"]["state"], Commands, Queries>> {
+): Machine<
+  InferredTypes<ReadonlyState<State> | NoInfer<Previous>["types"]["state"], Commands, Queries>,
+  ReadonlyState<State>
+> {
   if (definition?.initial === undefined) {
     throw new TypeError(
       "defineMachine needs an initial state, as in { initial: () => ({ count: 0 }), commands }",
@@ -82,7 +85,10 @@ export function defineDurableMachine<
       Commands,
       Queries
     >,
-): Machine<InferredTypes<ReadTransaction<Tables> | NoInfer<Previous>["types"]["state"], Commands, Queries>> {
+): Machine<
+  InferredTypes<ReadTransaction<Tables> | NoInfer<Previous>["types"]["state"], Commands, Queries>,
+  ReadTransaction<Tables>
+> {
   const names = entriesOf(definition?.tables, "tables", "an object such as { topics: table() }").map(
     ([name]) => name,
   );

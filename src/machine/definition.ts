@@ -111,7 +111,7 @@ export interface MachineOptions<Writable, Readable, Schemas, Commands, Queries> 
 }
 
 /** The options with which a release changes the shape of the state. */
-export interface MigrationOptions<Writable, Previous extends { readonly types: MachineTypes }> {
+export interface MigrationOptions<Writable, Previous extends { readonly ownState: unknown }> {
   /** The machine of the previous release, unchanged. Its handlers and queries run until all members have been upgraded. */
   readonly previous?: Previous;
   /**
@@ -121,7 +121,7 @@ export interface MigrationOptions<Writable, Previous extends { readonly types: M
    */
   readonly migrate?: (
     state: Writable,
-    old: NoInfer<Previous>["types"]["state"],
+    old: NoInfer<Previous>["ownState"],
     context: Pick<CommandContext, "now">,
   ) => void;
 }

@@ -44,6 +44,23 @@ export class CommandFailed extends Error {
   }
 }
 
+/** This program cannot apply the log, and the message says which release can. It is not the fault of an entry. */
+export class WrongRelease extends Error {}
+
+/**
+ * A command has met a limit of this process, such as the size of its call stack. Another replica may have applied it, so the
+ * failure is not its outcome. The state is that before the command.
+ */
+export class RuntimeLimitExceeded extends Error {
+  constructor(
+    readonly index: LogIndex,
+    command: string,
+    override readonly cause: Error,
+  ) {
+    super(`command ${command} at index ${index} has exceeded a limit of this process: ${cause.message}`);
+  }
+}
+
 /** The change feed cannot continue, because this node no longer has the changes that come next. */
 export class ChangesCompacted extends Error {
   override readonly name = "ChangesCompacted";

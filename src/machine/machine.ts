@@ -39,9 +39,11 @@ interface UncheckedDefinition {
 }
 
 /** The result of `defineMachine` or `defineDurableMachine`. Pass it as the `machine` option of `embedRaftNode`, `testCluster` or `simulate`. */
-export class Machine<Types extends MachineTypes = MachineTypes> {
+export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types["state"]> {
   /** Carries the inferred types. It has no value at run time. */
   declare readonly types: Types;
+  /** Carries the type of the state without the shapes that it has before the migrations. It has no value at run time. */
+  declare readonly ownState: OwnState;
   /** The version of the machine in this program. */
   readonly version: number;
   /** The first version in which this definition applies. Before it, `previous` does. */

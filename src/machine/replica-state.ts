@@ -4,14 +4,23 @@ import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { LogIndex } from "../core/types.js";
+import type { Logger } from "../node/ports.js";
 import type { StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";
 import { DurableBackend } from "./durable/durable-backend.js";
 import { MemoryRecordStore } from "./durable/memory-record-store.js";
-import type { RecordBatches, RecordStore } from "./durable/record-store.js";
+import { MACHINE_FILE, type RecordBatches, type RecordStore } from "./durable/record-store.js";
 import { Ledger } from "./ledger/ledger.js";
 import type { Machine } from "./machine.js";
 import { inBatches, RecordKind, type StateRecord } from "./records.js";
+import {
+  type ProgramFile,
+  parseProgram,
+  programOf,
+  type RequiredProgram,
+  requireProgram,
+  requireProgramFor,
+} from "./required-program.js";
 
 export class ReplicaState {
   /** It stays open once it exists, because all definitions with tables share one file. */
@@ -21,23 +30,43 @@ export class ReplicaState {
     readonly machine: Machine,
     readonly dir: string | undefined,
     public backend: StateBackend<unknown>,
+    private readonly programFile: ProgramFile | undefined,
+    private recorded: RequiredProgram | undefined,
   ) {
     if (backend instanceof DurableBackend) this.#durable = backend;
   }
 
-  static async open(machine: Machine, dir: string | undefined): Promise<ReplicaState> {
-    const history = new ChangeHistory(machine.changeHistory);
-    const { openMemory, openCustom } = machine.at(1).storage;
-    if (openCustom !== undefined)
-      return new ReplicaState(machine, dir, await openCustom(() => openStore(dir)));
-    const mayHaveFile = machine.storage.tables !== undefined && dir !== undefined && existsSync(dir);
-    if (mayHaveFile) await rm(draftFolder(dir), { recursive: true, force: true });
-    if (openMemory !== undefined && !mayHaveFile) return new ReplicaState(machine, dir, openMemory(history));
-    const durable = await openDurable(machine, dir, history);
-    if (openMemory === undefined || durable.appliedIndex > 0n) return new ReplicaState(machine, dir, durable);
-    // The move from memory to tables was interrupted.
-    await durable.close();
-    return new ReplicaState(machine, dir, openMemory(history));
+  /** @throws WrongRelease */
+  static async open(
+    machine: Machine,
+    dir: string | undefined,
+    programFile: ProgramFile | undefined,
+  ): Promise<ReplicaState> {
+    const recorded = parseProgram(programFile?.read());
+    if (recorded !== undefined) requireProgram(machine, recorded);
+    const backend = await openBackend(machine, dir);
+    try {
+      requireProgramFor(machine, backend.ledger);
+    } catch (error) {
+      await backend.close();
+      throw error;
+    }
+    return new ReplicaState(machine, dir, backend, programFile, recorded);
+  }
+
+  /** Records which program the state needs, unless it is still being replayed up to an earlier record. */
+  recordProgram(logger: Logger): void {
+    const { ledger } = this.backend;
+    const { format = 1, version = 1 } = this.recorded ?? {};
+    // In format 1, nothing may have confirmed that this program has the right kind of storage.
+    if (!ledger.isExact || ledger.version < version) return;
+    if (ledger.version === version && ledger.format <= format) return;
+    this.recorded = programOf(this.machine, ledger);
+    try {
+      this.programFile?.write(`${JSON.stringify(this.recorded)}\n`);
+    } catch (error) {
+      logger.warn({ dir: this.dir, error }, "the version of the machine could not be recorded");
+    }
   }
 
   /** The definition whose handlers and queries fit the state. */
@@ -49,8 +78,9 @@ export class ReplicaState {
   async restore(appliedIndex: LogIndex, records: RecordBatches): Promise<void> {
     const iterator = records[Symbol.asyncIterator]();
     try {
-      const { version, batches } = await peekVersion(iterator);
-      const backend = await this.#backendFor(this.machine.at(version));
+      const { ledger, batches } = await peekLedger(iterator);
+      requireProgramFor(this.machine, ledger);
+      const backend = await this.#backendFor(this.machine.at(ledger.version));
       backend.owner = this.backend.owner;
       await backend.restore(appliedIndex, batches);
       this.backend = backend;
@@ -89,6 +119,22 @@ export async function openStore(dir: string | undefined): Promise<RecordStore> {
   return LmdbRecordStore.open(dir);
 }
 
+async function openBackend(machine: Machine, dir: string | undefined): Promise<StateBackend<unknown>> {
+  const history = new ChangeHistory(machine.changeHistory);
+  const { openMemory, openCustom } = machine.at(1).storage;
+  if (openCustom !== undefined) return openCustom(() => openStore(dir));
+  const mayHaveTables = machine.storage.tables !== undefined && dir !== undefined;
+  if (mayHaveTables) await rm(draftFolder(dir), { recursive: true, force: true });
+  if (openMemory !== undefined && !(mayHaveTables && existsSync(join(dir, MACHINE_FILE))))
+    return openMemory(history);
+  const durable = await openDurable(machine, dir, history);
+  if (openMemory === undefined || machine.at(durable.ledger.version).storage.tables !== undefined)
+    return durable;
+  // No migration has filled the file: it was interrupted, or a release without `previous` has created the file.
+  await durable.close();
+  return openMemory(new ChangeHistory(machine.changeHistory));
+}
+
 async function openDurable(
   machine: Machine,
   dir: string | undefined,
@@ -102,9 +148,9 @@ async function openDurable(
 }
 
 /** Reads up to the header, which only the change history precedes. The returned batches start at the beginning. */
-async function peekVersion(
+async function peekLedger(
   iterator: AsyncIterator<readonly StateRecord[]>,
-): Promise<{ readonly version: number; readonly batches: RecordBatches }> {
+): Promise<{ readonly ledger: Ledger; readonly batches: RecordBatches }> {
   const seen: (readonly StateRecord[])[] = [];
   for (let next = await iterator.next(); next.done !== true; next = await iterator.next()) {
     seen.push(next.value);
@@ -116,5 +162,5 @@ async function peekVersion(
     yield* seen.splice(0);
     yield* { [Symbol.asyncIterator]: () => iterator };
   }
-  return { version: ledger.version, batches: batches() };
+  return { ledger, batches: batches() };
 }

@@ -29,7 +29,7 @@ import {
   Outcome,
   type SetupEntry,
 } from "./entry-format.js";
-import { Rejection } from "./errors.js";
+import { Rejection, RuntimeLimitExceeded, WrongRelease } from "./errors.js";
 import type { CommandMetrics } from "./inspection/command-metrics.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
@@ -37,10 +37,12 @@ import { Migrator, type SliceClock } from "./migration/migrator.js";
 import { copyValue, encodeValue } from "./plain-data.js";
 import { readRecords, writeRecords } from "./records.js";
 import { ReplicaState } from "./replica-state.js";
+import { otherStorage, programFileIn, requireProgramFor } from "./required-program.js";
+import { runtimeLimitIn } from "./runtime-limits.js";
 
 /** The options of `openMachine`. */
 export interface OpenMachineOptions {
-  /** The folder for the LMDB file of a durable machine. Without it, the tables are kept in memory, as in tests. */
+  /** The folder for the machine's version, and for the LMDB file of a durable one. Without it, tables are kept in memory, as in tests. */
   readonly dir?: string | undefined;
   /** Receives the exceptions of handlers. */
   readonly logger?: Logger | undefined;
@@ -53,13 +55,8 @@ export async function openMachine<Types extends MachineTypes>(
   machine: Machine<Types>,
   { dir, logger = SILENT, clock = systemClock }: OpenMachineOptions = {},
 ): Promise<TypedStateMachine<Types>> {
-  const state = await ReplicaState.open(machine, dir);
-  try {
-    return new TypedStateMachine(machine, state, clock, safeLogger(logger));
-  } catch (error) {
-    await state.close();
-    throw error;
-  }
+  const state = await ReplicaState.open(machine, dir, dir === undefined ? undefined : programFileIn(dir));
+  return new TypedStateMachine(machine, state, clock, safeLogger(logger));
 }
 
 const NOT_A_COMMAND = `${Outcome.invalid}the bytes are not a typed command: use replica.commands instead of write`;
@@ -106,7 +103,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.#state = state;
     this.#migrator = new Migrator(state, clock, logger);
     this.#logger = logger;
-    this.#requireKnownState();
+    state.recordProgram(logger);
     this.needsSnapshot = new Promise((resolve) => {
       this.#requestSnapshot = resolve;
     });
@@ -197,17 +194,19 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     const writable = this.#backend.whenWritable();
     if (writable !== undefined)
       return writable.then(() => this.apply(commands, appliedIndex, maxResultBytes));
+    const outcomes: Uint8Array[] = [];
     try {
-      const outcomes: Uint8Array[] = [];
       let bytes = 0;
       for (const command of commands) {
         const entry = decodeEntry(command.data);
         if (entry?.kind === "migration") {
           const rest = commands.slice(outcomes.length + 1);
+          // If a later command threw, these outcomes would be lost.
+          const returnsEarly = rest.length > 0 && maxResultBytes !== undefined;
           return this.#migrate(entry, command.index).then(async (outcome) => [
             ...outcomes,
             outcome,
-            ...(await this.apply(rest, appliedIndex, maxResultBytes)),
+            ...(returnsEarly ? [] : await this.apply(rest, appliedIndex)),
           ]);
         }
         const outcome = this.#applyEntry(entry, command);
@@ -215,14 +214,17 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
         bytes += outcome.length;
         if (maxResultBytes !== undefined && (bytes >= maxResultBytes || this.#backend.isFull === true)) break;
       }
-      const last = outcomes.length < commands.length ? commands[outcomes.length - 1] : undefined;
-      this.#backend.advance(last?.index ?? appliedIndex);
-      this.history.notify();
-      return outcomes;
     } catch (error) {
-      this.#backend.fail?.(error);
-      throw error;
+      const isIntact = error instanceof RuntimeLimitExceeded && maxResultBytes !== undefined;
+      if (!isIntact) this.#backend.fail?.(error);
+      // The earlier commands get their outcomes first, and the next call begins with this one.
+      if (!isIntact || outcomes.length === 0) throw error;
     }
+    const last = outcomes.length < commands.length ? commands[outcomes.length - 1] : undefined;
+    this.#backend.advance(last?.index ?? appliedIndex);
+    this.#state.recordProgram(this.#logger);
+    this.history.notify();
+    return outcomes;
   }
 
   /** Raw bytes can look like any entry, and the caller may run a newer program. */
@@ -231,6 +233,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     if (entry === undefined) return;
     this.#migrator.check(entry);
     if (entry.kind === "migration") return;
+    if (entry.kind === "setup" && this.#isOfOtherStorage(entry.payload))
+      throw invalid("the caller's machine and the leader's keep their state in different kinds of storage");
     if (entry.kind !== "command") {
       if (entry.kind === "setup" ? entry.format <= NEWEST_FORMAT : entry.version <= this.definition.version)
         return;
@@ -263,7 +267,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
     await this.#state.restore(appliedIndex, readRecords(body));
-    this.#requireKnownState();
+    this.#state.recordProgram(this.#logger);
     this.history.notify();
   }
 
@@ -287,6 +291,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     // The earlier commands of the batch may be flushed while the migration runs.
     this.#backend.advance(index - 1n);
     await this.#migrator.apply(entry, index);
+    this.#state.recordProgram(this.#logger);
     return Buffer.from(Outcome.applied);
   }
 
@@ -297,9 +302,9 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     const { ledger } = this.#backend;
     if (entry === undefined) return Buffer.from(NOT_A_COMMAND);
     if (entry.kind === "enableVersion") {
-      this.#requireKnown({ version: entry.version, format: ledger.format });
-      this.#requireMigrated(Math.max(ledger.version, entry.version));
-      ledger.version = Math.max(ledger.version, entry.version);
+      const version = Math.max(ledger.version, entry.version);
+      requireProgramFor(this.machine, { format: ledger.format, version, migratedTo: ledger.migratedTo });
+      ledger.version = version;
       return Buffer.from(Outcome.applied);
     }
     if (entry.kind === "setup") return this.#setUp(entry);
@@ -309,7 +314,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     const command = this.definition.commands.get(entry.name);
     // Skipping the entry would leave this node with a different state from the nodes that know the command.
     if (command === undefined && this.machine.findCommand(entry.name) === undefined) {
-      throw new Error(
+      throw new WrongRelease(
         `the log contains the command ${entry.name} at index ${index}, which this program does not define. ` +
           "Start this node with a program that does. To add a command during a rolling upgrade, give it a `since` version",
       );
@@ -330,7 +335,9 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   #setUp({ format, payload }: SetupEntry): Uint8Array {
     const { ledger, initial } = this.#backend;
-    this.#requireKnown({ version: ledger.version, format });
+    requireProgramFor(this.machine, { format, version: ledger.version, migratedTo: ledger.migratedTo });
+    if (this.#isOfOtherStorage(payload))
+      throw otherStorage(ledger.version, initial === undefined ? "memory" : "tables");
     // A node that did not know of the newer format yet has nothing to add.
     if (format < ledger.format) return Buffer.from(Outcome.applied);
     const isUpgrade = format > ledger.format;
@@ -339,6 +346,12 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     ledger.format = format;
     record?.(isUpgrade);
     return Buffer.from(Outcome.applied);
+  }
+
+  /** Only a machine in memory describes an initial state. Later setup entries may come from before a migration. */
+  #isOfOtherStorage(setup: Buffer): boolean {
+    const { ledger, initial } = this.#backend;
+    return ledger.isBlank && (setup.length === 0) !== (initial === undefined);
   }
 
   #execute(command: CompiledCommand, payload: Buffer, index: LogIndex): string {
@@ -363,7 +376,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     }
   }
 
-  /** Whatever a handler throws fails only its command. Input can provoke any exception, and must not be able to stop the nodes. */
+  /** An exception fails only its command, because input can provoke one, unless other replicas may not have met it. */
   #abort(name: string, index: LogIndex, reason: unknown): string {
     this.#backend.rollback();
     if (reason instanceof Rejection) {
@@ -373,6 +386,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
         return this.#abort(name, index, error);
       }
     }
+    const limit = this.#backend.ledger.format >= FORMAT_3 ? runtimeLimitIn(reason) : undefined;
+    if (limit !== undefined) throw new RuntimeLimitExceeded(index, name, limit);
     const message = describeThrown(reason);
     const start = message.slice(0, MAX_MESSAGE_LENGTH);
     // A message may repeat the input, and a logger makes several copies of it.
@@ -386,28 +401,5 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   #encodeResult(result: unknown): string {
     return encodeValue(result, this.#backend.ledger.isExact ? { maxLength: MAX_RESULT_LENGTH } : {});
-  }
-
-  #requireKnownState(): void {
-    this.#requireKnown(this.#backend.ledger);
-    this.#requireMigrated(this.#backend.ledger.version);
-  }
-
-  #requireMigrated(version: number): void {
-    const { previous, since } = this.machine.at(version);
-    if (previous === undefined || since === this.#backend.ledger.migratedTo) return;
-    throw new Error(
-      `the cluster has enabled version ${version} without this program's migration to version ${since}: \`previous\` must be the machine of the last deployed release`,
-    );
-  }
-
-  #requireKnown({ version, format }: Pick<Ledger, "version" | "format">): void {
-    if (format > NEWEST_FORMAT) {
-      throw new Error(`the cluster uses format ${format} of typed machines: upgrade raft-node on this node`);
-    }
-    if (version <= this.machine.version) return;
-    throw new Error(
-      `the cluster uses version ${version} of the machine, but this program has version ${this.machine.version}: upgrade this node`,
-    );
   }
 }

@@ -126,7 +126,9 @@ class Skip {
     const held = idsWith(round, EntryStanding.HELD);
     if (!isSkipped && held.length === 0) {
       this.#requireAll(round);
-      throw invalid(`entry ${index} has been applied, and no replica waits in front of it`);
+      throw invalid(
+        `entry ${index} has been applied, so it cannot be skipped: a replica that waits in front of it fetches the state of a leader that has it, or needs the release that applied it`,
+      );
     }
     if (!dryRun) this.#requireAll(await this.#ask(isSkipped ? Step.SKIP : Step.FETCH_STATE), true);
     return this.#response(isSkipped, isSkipped ? memberIds(this.#membership) : held);

@@ -61,19 +61,13 @@ test("raw bytes that look like entries of the library stop no node", async () =>
   const id = { session: "s".repeat(16), sequence: 1n, finishedBelow: 1n, knownRevision: 0n };
   const propose = (data: Uint8Array) => cluster.run(leader.raft.propose(data));
   for (const data of [
-    encodeSetup(99, ""),
+    encodeSetup(99, "{}"),
+    encodeSetup(2, ""),
     encodeEnableVersion(0xffff),
     encodeCommand(id, 0, "", "unknown", ""),
   ])
     await expect(propose(data)).rejects.toMatchObject({ code: "invalidArgument" });
-  const texts = [
-    "",
-    "{",
-    "null",
-    '{"names":[1]}',
-    '{"names":[],"values":5}',
-    '{"$":"map","v":{"length":4e9}}',
-  ];
+  const texts = ["{", "null", '{"names":[1]}', '{"names":[],"values":5}', '{"$":"map","v":{"length":4e9}}'];
   for (const text of texts) {
     for (const format of [1, 2])
       expect(String((await propose(encodeSetup(format, text))).result)).toMatch(/^I/);

@@ -13,7 +13,7 @@ import {
 import { RaftNodeError } from "../../src/node/errors.js";
 import { SILENT } from "../../src/node/options.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { applyEntry, copyState, standalone } from "./support.js";
+import { applyEntry, copyState, snapshotOf, standalone } from "./support.js";
 
 function check(total: number, { reject }: CommandContext) {
   if (total === 13) throw new Error("unlucky");
@@ -497,4 +497,46 @@ test("only the beginning of a long exception is logged", async () => {
   const { commands } = await standalone(machine, { logger: { ...SILENT, error } });
   await expect(commands.run()).rejects.toThrow("xxx");
   expect(error.mock.calls[0]?.[0].error.message).toMatch(/^x{100,10000}$/);
+});
+
+describe("a command that overflows the call stack", () => {
+  const descend = (): number => descend() + 1;
+  const machine = defineDurableMachine({
+    tables: { times: table<bigint, number>() },
+    commands: {
+      note: {
+        input: z.enum(["fits", "overflows", "wraps"]),
+        apply({ times }, how, { index, now }) {
+          times.put(index, now);
+          try {
+            return how === "fits" ? now : descend();
+          } catch (cause) {
+            throw how === "wraps" ? new Error("too deep", { cause }) : cause;
+          }
+        },
+      },
+    },
+  });
+
+  test("fails in format 2, whose logs contain such failures", async () => {
+    const { commands } = await standalone(machine, { format: 2 });
+    await expect(commands.note("overflows")).rejects.toMatchObject({ name: "CommandFailed" });
+  });
+
+  test.each(["overflows", "wraps"] as const)("has no outcome and leaves no trace if it %s", async (how) => {
+    const [source, replica] = [await standalone(machine), await standalone(machine)];
+    await source.commands.note("fits");
+    source.world.timeMs += 60_000;
+    await expect(source.commands.note(how)).rejects.toThrow("exceeded a limit");
+    const batch = source.log.map((data, at) => ({ index: BigInt(at + 1), term: 1n, data }));
+    expect(await replica.stateMachine.apply(batch, 2n, 1_000)).toHaveLength(1);
+    expect(() => replica.stateMachine.apply(batch.slice(1), 2n, 1_000)).toThrow("exceeded a limit");
+    await applyEntry(replica.stateMachine, Buffer.from("skipped"));
+    const expected = await standalone(machine);
+    await expected.stateMachine.apply(batch.slice(0, 1), 1n);
+    await applyEntry(expected.stateMachine, Buffer.from("skipped"));
+    expect(String(await snapshotOf(replica.stateMachine))).toBe(
+      String(await snapshotOf(expected.stateMachine)),
+    );
+  });
 });

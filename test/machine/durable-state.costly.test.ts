@@ -297,7 +297,10 @@ test("a restore that fails leaves the previous state and no temporary file", asy
   await expect(copyState(stateMachine, inMemory.stateMachine)).rejects.toThrow(
     "written by a durable machine",
   );
-  expect([await queries.names(""), readdirSync(dir)]).toEqual([["kept"], [FILE, `${FILE}-lock`]]);
+  expect({ names: await queries.names(""), files: readdirSync(dir) }).toEqual({
+    names: ["kept"],
+    files: ["machine.mdb", "machine.mdb-lock", "program.json"],
+  });
 });
 
 test("a damaged record stops a running node, and is found at the next start", async () => {

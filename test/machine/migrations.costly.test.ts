@@ -2,7 +2,7 @@
 
 import { cpSync, readdirSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, expectTypeOf, onTestFinished, test } from "vitest";
 import { encodeEnableVersion, encodeMigration } from "../../src/machine/entry-format.js";
 import { defineMachine, type Machine, openMachine, type TypedStateMachine } from "../../src/machine/index.js";
 import { type TestCluster, type TestReplica, testCluster } from "../../src/testing.js";
@@ -46,7 +46,9 @@ test.each([
       expect(await node.queries.balance("ada")).toBe(10);
       expect((await node.changes({ after: 1n }).next()).value).toMatchObject({ input: deposit });
     }
-    await expect(cluster.downgrade(1).then(() => cluster.tick(30))).rejects.toThrow("migration to version 2");
+    await expect(cluster.downgrade(1).then(() => cluster.tick(30))).rejects.toThrow(
+      `version ${machine.version} or later`,
+    );
   },
 );
 
@@ -87,6 +89,20 @@ test("a new cluster migrates the first initial state, and its first command does
   const leader = await cluster.leader();
   await leader.commands.deposit(deposit);
   expect(leader.state).toEqual({ cents: new Map([["ada", 500]]), bank: "first", currency: "EUR" });
+});
+
+test("a second migration receives the state of the release before it", async () => {
+  const machine = defineMachine({
+    previous: inCents(),
+    initial: { currencies: [""] },
+    migrate(state, old) {
+      expectTypeOf(old.cents).toEqualTypeOf<ReadonlyMap<string, number>>();
+      state.currencies = [old.currency];
+    },
+    commands: {},
+  });
+  await using cluster = await testCluster({ machine });
+  expect(cluster.node(1).state).toEqual({ currencies: ["EUR"] });
 });
 
 test("a replayed migration uses the initial values of its first run", async () => {

@@ -12,7 +12,9 @@ export function cannotServe(
   group: GroupId,
   { impairment, heldIndex }: Pick<MetricsResponse, "impairment" | "heldIndex">,
 ): Finding {
-  const fix = heldIndex === 0n ? remedy("impaired") : remedy("poisonEntry", heldIndex, group);
+  const applied = remedy("appliedEntry");
+  const held = impairment.endsWith(adviceOf(applied)) ? applied : remedy("poisonEntry", heldIndex, group);
+  const fix = heldIndex === 0n ? remedy("impaired") : held;
   // The node's message may end with the same advice.
   return problem(
     "serving",

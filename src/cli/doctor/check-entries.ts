@@ -2,6 +2,7 @@
 
 import { type Finding, ok, problem } from "../../admin/diagnosis/finding.js";
 import type { GroupId } from "../../core/types.js";
+import { readAppliedMark } from "../../embed/group/poison/applied-mark.js";
 import { poisonOf, readSuspects } from "../../embed/group/poison/attempts.js";
 import { SkipRecords } from "../../embed/group/poison/skip-records.js";
 import { groupFolder } from "../../embed/process/host-folder.js";
@@ -22,5 +23,6 @@ export async function checkEntries(folder: string, id: GroupId, isRunning: boole
   const index = isRunning ? undefined : poisonOf(readSuspects(dir));
   if (index === undefined) return findings;
   const says = `the node has died repeatedly while it applied ${entry(index)}, and will wait in front of it at its next start`;
-  return [...findings, problem("entries", folder, says, remedy("poisonEntry", index, id))];
+  const fix = index <= readAppliedMark(dir) ? remedy("appliedEntry") : remedy("poisonEntry", index, id);
+  return [...findings, problem("entries", folder, says, fix)];
 }

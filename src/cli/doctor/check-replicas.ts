@@ -7,7 +7,9 @@ import type { GroupId, LogIndex } from "../../core/types.js";
 import { openDivergenceFile } from "../../embed/group/divergence-file.js";
 import { requireOwnState } from "../../embed/group/state-owner.js";
 import { groupFolder, logFolder } from "../../embed/process/host-folder.js";
-import { MACHINE_FILE, verifyMachineFile } from "../../machine/durable/lmdb-record-store.js";
+import { verifyMachineFile } from "../../machine/durable/lmdb-record-store.js";
+import { MACHINE_FILE } from "../../machine/durable/record-store.js";
+import { PROGRAM_FILE } from "../../machine/required-program.js";
 import { fromRecord, wasRemoved } from "../../node/membership/membership.js";
 import { SILENT } from "../../node/options.js";
 import type { StateOwner } from "../../node/ports.js";
@@ -173,7 +175,8 @@ async function checkMissingState(
 ): Promise<Finding> {
   const { folder } = checked;
   const dir = groupFolder(folder, id);
-  if (await exists(join(dir, "state")))
+  const names = await readdir(join(dir, "state")).catch((): string[] => []);
+  if (names.some((name) => name !== PROGRAM_FILE))
     return ok("state", folder, "only the program that writes it can read it");
   if (log === undefined || positionOf(checked, id, log, 0n) !== "lost")
     return ok("state", folder, "there is none yet: it will be built from the log");

@@ -15,9 +15,8 @@ import { isMissing, makeFolderDurable, requireSpaceFor } from "../../storage/sto
 import { type Bounds, binaryString, type RowKey } from "../../util/rows.js";
 import type { PinnedRecords } from "../backend.js";
 import { type StateRecord, weightOf } from "../records.js";
-import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
+import { MACHINE_FILE, type RecordBatches, type RecordChange, type RecordStore } from "./record-store.js";
 
-export const MACHINE_FILE = "machine.mdb";
 const INCOMING_PREFIX = "incoming";
 const FILE_FORMAT = 1;
 /** This record describes the file, sorts before all others, and is not part of snapshots. */

@@ -6,6 +6,8 @@ import type { Bounds } from "../../util/rows.js";
 import type { PinnedRecords } from "../backend.js";
 import type { StateRecord } from "../records.js";
 
+export const MACHINE_FILE = "machine.mdb";
+
 /** The value undefined deletes the record. */
 export type RecordChange = readonly [key: string, value: string | undefined];
 

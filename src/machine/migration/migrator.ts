@@ -20,6 +20,7 @@ import {
   type MachineEntry,
   type MigrationEntry,
 } from "../entry-format.js";
+import { WrongRelease } from "../errors.js";
 import type { Machine } from "../machine.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
 import type { ReplicaState } from "../replica-state.js";
@@ -103,8 +104,8 @@ export class Migrator implements CommandFormats {
     if (!this.#isCurrent(entry)) return backend.advance(index);
     const target = machine.at(version);
     if (target.since !== version || target.previous !== definition) {
-      throw new Error(
-        `the log contains the migration to version ${version} at index ${index}, which this program does not define. Start this node with a program that does`,
+      throw new WrongRelease(
+        `the log contains the migration to version ${version} at index ${index}, which this program does not define. Start this node with the release that has it, or a later one that keeps it in \`previous\``,
       );
     }
     let draft = this.#wasTried(entry) ? this.#takeTrial() : undefined;

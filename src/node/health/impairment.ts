@@ -9,7 +9,7 @@ import type { LogIndex } from "../../core/types.js";
  * - `snapshotHangs`: a call of its `snapshot` does not return, or writing the snapshot makes no progress.
  * - `restoreHangs`: its `restore` makes no progress.
  * - `logWriteHangs`: a write to the log does not complete, because the disk hangs or Node's thread pool is busy.
- * - `poisonEntry`: the process has died repeatedly while it applied one entry, and now waits in front of it.
+ * - `poisonEntry`: the process has died repeatedly or exceeded a limit while it applied one entry, and now waits in front of it.
  * - `stateLost`: the state could not be rebuilt at startup, and the node waits for a snapshot from its leader.
  * - `diverged`: the state differs from that of a majority of the members.
  */

@@ -207,6 +207,12 @@ export class Applier {
   };
 
   readonly #fail = (error: unknown): void => {
+    if (this.parts.guard?.holdsAfter?.(error) === true) {
+      this.#applyStartedMs = undefined;
+      this.#operation = undefined;
+      this.#work();
+      return;
+    }
     this.context.fail(error);
     this.#rest();
   };
@@ -300,6 +306,7 @@ export class Applier {
     const applied =
       results.length === commands.length ? batch : batch.filter(({ index }) => index <= reached);
     queue.splice(0, applied.length);
+    if (results.length > 0) this.parts.guard?.applied?.(reached);
     let commandIndex = 0;
     for (const entry of applied) {
       const isCommand = entry === commands[commandIndex];

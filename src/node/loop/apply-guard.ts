@@ -1,5 +1,6 @@
 // The interface through which a node lets its host watch, hold back and skip entries that kill the process.
 
+import type { LogIndex } from "../../core/types.js";
 import type { Impairment, Operation } from "../health/impairment.js";
 import type { Entry } from "../ports.js";
 
@@ -19,6 +20,10 @@ export interface ApplyGuard {
     apply: (entries: readonly Entry[]) => Promise<number>,
     isSuperseded: () => boolean,
   ): Promise<number>;
+  /** Called when the state machine has applied the commands up to this index, before their results are handed out. */
+  applied?(index: LogIndex): void;
+  /** Called if `StateMachine.apply` fails. If it returns true, the node does not fail, and the batch is offered again. */
+  holdsAfter?(error: unknown): boolean;
   /** Called when `isSuperseded` may have become true. */
   wake(): void;
   /** Empties the entries that were skipped, so that no replica receives their commands. */

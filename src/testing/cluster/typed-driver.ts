@@ -7,8 +7,12 @@ import { decodeEntry, Outcome } from "../../machine/entry-format.js";
 import { CommandRejected } from "../../machine/errors.js";
 import type { Machine } from "../../machine/machine.js";
 import { decodeValue } from "../../machine/plain-data.js";
-import { openMachine } from "../../machine/typed-state-machine.js";
+import { ReplicaState } from "../../machine/replica-state.js";
+import { PROGRAM_FILE, type ProgramFile } from "../../machine/required-program.js";
+import { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { SILENT } from "../../node/options.js";
 import type { Logger } from "../../node/ports.js";
+import { safeLogger } from "../../node/safe-logger.js";
 import { describeBytes, type MachineDriver } from "./machine-driver.js";
 import { TestReplica } from "./test-replica.js";
 
@@ -22,8 +26,9 @@ export function typedDriver(
   next: Machine = machine,
 ): MachineDriver<TestReplica> {
   return {
-    open: async () => {
-      const stateMachine = await openMachine(machine, { logger, clock: STOPPED_CLOCK });
+    open: async ({ storage }) => {
+      const state = await ReplicaState.open(machine, undefined, programFileOn(storage));
+      const stateMachine = new TypedStateMachine(machine, state, STOPPED_CLOCK, safeLogger(logger ?? SILENT));
       return {
         stateMachine,
         isStateComplete: true,
@@ -48,6 +53,13 @@ export function typedDriver(
     },
     exceptionIn: (result) => (result.startsWith(Outcome.failed) ? detailOf(result) : undefined),
     isRejection: (error) => error instanceof CommandRejected,
+  };
+}
+
+function programFileOn(storage: Map<string, Uint8Array>): ProgramFile {
+  return {
+    read: () => (storage.has(PROGRAM_FILE) ? new TextDecoder().decode(storage.get(PROGRAM_FILE)) : undefined),
+    write: (text) => void storage.set(PROGRAM_FILE, Buffer.from(text)),
   };
 }
 

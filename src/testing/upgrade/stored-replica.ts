@@ -9,7 +9,7 @@ import type { GroupId, LogIndex } from "../../core/types.js";
 import { SkipRecords } from "../../embed/group/poison/skip-records.js";
 import { groupFolder } from "../../embed/process/host-folder.js";
 import { EntryType } from "../../gen/eraftpb_pb.js";
-import { MACHINE_FILE } from "../../machine/durable/lmdb-record-store.js";
+import { MACHINE_FILE } from "../../machine/durable/record-store.js";
 import type { Machine } from "../../machine/machine.js";
 import {
   type OpenMachineOptions,

@@ -70,11 +70,18 @@ export const DATA_REMEDIES = {
     ],
   },
   poisonEntry: {
-    when: "a node `has died repeatedly while it applied` an entry",
+    when: "a node `has died repeatedly` or `has exceeded a limit` while it applied an entry",
     see: "operations.md#an-entry-that-kills-nodes",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
-      option`restart the node to try again, with more memory or a corrected program`,
+      option`restart the node to try again, with more memory, a larger stack or a corrected program`,
       option`or stop the client that sent the command, and give up its write with ${run("skip-entry", index, "--group", group)}`,
+    ],
+  },
+  appliedEntry: {
+    when: "that node has applied the same entry in an earlier run",
+    see: "operations.md#an-entry-that-kills-nodes",
+    options: () => [
+      option`the node has applied it before, so its write may have been acknowledged: restart it with the release that it had then, or with more memory or a larger stack`,
     ],
   },
   finishSkip: {

@@ -1,18 +1,25 @@
 // Entries that stop a replica at every start, in real hosts with real files: how they are reported, and how operators get past
 // them without making the replicas differ.
 
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
+import { z } from "zod";
 import { groupDialer } from "../../../src/client/connections/group-dialer.js";
 import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import type { RaftHost } from "../../../src/embed/host/raft-host.js";
-import { RaftAdminService, SkipEntryStepRequest_Step as Step } from "../../../src/gen/service_pb.js";
+import {
+  EntryStanding,
+  RaftAdminService,
+  SkipEntryStepRequest_Step as Step,
+} from "../../../src/gen/service_pb.js";
+import { defineMachine, embedRaftNode } from "../../../src/index.js";
 import type { RaftNodeError } from "../../../src/node/errors.js";
 import type { Command } from "../../../src/node/ports.js";
 import { callUnary } from "../../../src/services/unary.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";
+import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { SHARD, start } from "./hosts.js";
@@ -23,6 +30,8 @@ const POISONED = new Error("poisoned");
 
 class Member {
   readonly dataDir = temporaryFolder();
+  /** If it is set, the command "poison" calls it, and waits for the result. */
+  whileApplying: ((index: bigint) => Promise<void>) | undefined;
   #host: RaftHost<TextStateMachine> | undefined;
 
   constructor(
@@ -52,10 +61,13 @@ class Member {
 
   async restart(): Promise<void> {
     await this.stop();
-    const { error } = this;
+    const { error, whileApplying } = this;
     class Machine extends TextStateMachine {
       override apply(commands: readonly Command[], index: bigint): ReturnType<TextStateMachine["apply"]> {
-        if (error && commands.some(({ data }) => Buffer.from(data).toString() === "poison")) throw error;
+        const poison = commands.find(({ data }) => Buffer.from(data).toString() === "poison");
+        if (poison && error) throw error;
+        if (poison && whileApplying)
+          return whileApplying(poison.index).then(() => super.apply(commands, index));
         return super.apply(commands, index);
       }
     }
@@ -69,15 +81,21 @@ class Member {
   }
 }
 
-/** Starts the nodes of two groups. The first one has the commands "a" and "poison", which it cannot get past. */
-async function poisoned(errors: readonly (Error | undefined)[]): Promise<Member[]> {
+/** Starts the nodes of two groups. The first one has the command "a". */
+async function started(errors: readonly (Error | undefined)[]): Promise<Member[]> {
   const addresses = await addressesFor(errors.length);
   const members = addresses.map((at, n) => new Member(at, errors[n]));
   await Promise.all(members.map((member) => member.restart()));
   for (const id of [GROUP, OTHER_GROUP])
     await Promise.all(members.map(({ host }) => host.createGroup({ id, members: addresses })));
-  const leaderOf = (): Member | undefined => members.find(({ host }) => host.group(GROUP)?.node.isLeader);
   await members[0]?.write("a");
+  return members;
+}
+
+/** Adds the command "poison", which the group cannot get past. */
+async function poisoned(errors: readonly (Error | undefined)[]): Promise<Member[]> {
+  const members = await started(errors);
+  const leaderOf = (): Member | undefined => members.find(({ host }) => host.group(GROUP)?.node.isLeader);
   const isPoisoned = (): boolean => members.some(({ standing }) => standing === "failed");
   // A proposal is lost if the leader changes first.
   while (!isPoisoned()) {
@@ -123,6 +141,14 @@ function skip(
     member?.at.address ?? "",
     ...flags,
   );
+}
+
+async function askToPromise({ at }: Member, index: bigint): Promise<EntryStanding> {
+  const dialer = new ConnectDialer({});
+  onTestFinished(() => dialer.close());
+  const transport = groupDialer(dialer, BigInt(GROUP)).dial(at.address);
+  const request = { step: Step.PROMISE, nodeId: at.id, clusterId: "broker", index };
+  return (await callUnary(transport, RaftAdminService.method.skipEntryStep, request, {})).standing;
 }
 
 async function expectTexts(members: readonly Member[], text: string): Promise<void> {
@@ -196,11 +222,7 @@ test("a restart tries the entry again, unless the replica has promised not to", 
   const members = await poisoned([POISONED, POISONED, POISONED]);
   const [first = expect.fail(), second = expect.fail(), third = expect.fail()] = members;
   const index = await untilHeld(members);
-  const dialer = new ConnectDialer({});
-  onTestFinished(() => dialer.close());
-  const transport = groupDialer(dialer, BigInt(GROUP)).dial(first.at.address);
-  const request = { step: Step.PROMISE, nodeId: first.at.id, clusterId: "broker", index: BigInt(index) };
-  await callUnary(transport, RaftAdminService.method.skipEntryStep, request, {});
+  await askToPromise(first, BigInt(index));
   for (const member of members) {
     member.error = undefined;
     await member.restart();
@@ -214,6 +236,39 @@ test("a restart tries the entry again, unless the replica has promised not to", 
   await expectTexts(members, "apoison");
 });
 
+test("a replica that is applying an entry does not promise to skip it", async () => {
+  const [member = expect.fail()] = await started([undefined]);
+  const standings: EntryStanding[] = [];
+  member.whileApplying = async (index) => void standings.push(await askToPromise(member, index));
+  // The entry is new in the first run, and replayed in the second.
+  await member.restart();
+  await member.write("poison");
+  await member.stop();
+  rmSync(join(member.dataDir, "groups", `${GROUP}`, "applied"));
+  await member.restart();
+  await member.write("b");
+  expect(new Set(standings)).toEqual(new Set([EntryStanding.APPLYING]));
+  expect(existsSync(join(member.dataDir, "groups", `${GROUP}`, "skipped-entries.json"))).toBe(false);
+});
+
+test("an entry that was applied before a restart cannot be skipped", async () => {
+  const [member = expect.fail()] = await started([undefined]);
+  await member.write("poison");
+  member.error = POISONED;
+  await member.restart();
+  const index = await untilHeld([member]);
+  const advice = (await runInProcess("doctor", "--endpoints", member.at.address)).lines.join("\n");
+  expect(advice).toContain("has applied it before");
+  expect(advice).not.toContain("skip-entry");
+  expect(await skip(member, index)).toMatchObject({
+    status: 2,
+    notes: expect.stringContaining("has been applied"),
+  });
+  member.error = undefined;
+  await member.restart();
+  await expectTexts([member], "apoison");
+});
+
 test("a full disk is not blamed on the entry", async () => {
   const [member = expect.fail()] = await poisoned([
     Object.assign(new Error("no space"), { code: "ENOSPC", syscall: "write" }),
@@ -223,4 +278,58 @@ test("a full disk is not blamed on the entry", async () => {
     await expect.poll(() => member.standing).not.toBe("running");
     expect(member.standing).toBe("failed");
   }
+});
+
+test("a write that overflows the stack on some replicas is kept, and one that does on all can be skipped", async () => {
+  const members = await addressesFor(3);
+  const descend = (): number => descend() + 1;
+  const replicas = await Promise.all(
+    members.map(async ({ id }) => {
+      const machine = defineMachine({
+        initial: { writes: 0 },
+        commands: {
+          write: {
+            input: z.array(z.bigint()),
+            apply: (state, tooDeepFor) => (tooDeepFor.includes(id) ? descend() : ++state.writes),
+          },
+        },
+        queries: { writes: ({ writes }) => writes },
+      });
+      const callBudget = { defaultDeadlineMs: 60_000 };
+      const options = { id, clusterId: "deep", dataDir: temporaryFolder(), members, machine, callBudget };
+      const replica = await embedRaftNode({ ...options, tickIntervalMs: 30 });
+      closeAfterTest(replica);
+      return replica;
+    }),
+  );
+  const [one = expect.fail()] = replicas;
+  const expectWrites = (count: number) =>
+    expect
+      .poll(() => Promise.all(replicas.map(({ queries }) => queries.writes())))
+      .toEqual([count, count, count]);
+  await one.commands.write([]);
+  const ids = members.map(({ id }) => id);
+  await one.commands.write(ids.filter((id) => id !== one.node.leaderId));
+  await expectWrites(2);
+  await one.commands.write([one.node.leaderId ?? 1n]);
+  await expectWrites(3);
+
+  const caller = new AbortController();
+  const hopeless = one.commands.write(ids, { signal: caller.signal }).catch((error: unknown) => error);
+  await expect
+    .poll(() => replicas.map(({ node }) => node.impairment?.kind))
+    .toEqual(ids.map(() => "poisonEntry"));
+  caller.abort();
+  expect(await hopeless).toMatchObject({ mayBeApplied: true });
+  expect(one.node.impairment?.message).toMatch(/call stack size exceeded.*skip-entry/);
+  // Each retry of the command is another entry.
+  await expect
+    .poll(async () => {
+      const index = one.node.impairment?.index;
+      if (index !== undefined)
+        await runInProcess("skip-entry", `${index}`, "--endpoints", members[0]?.address ?? "");
+      return one.commands.write([], { idempotencyKey: "last", deadlineMs: 1_000 });
+    })
+    .toBe(4);
+  await expectWrites(4);
 });

@@ -2,14 +2,25 @@
 
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
+import fc from "fast-check";
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { defineMachine, embedRaftNode, type Machine, restoreBackup, saveBackup } from "../../../src/index.js";
 import { replay } from "../../../src/testing.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { broken, durableFromTheStart, first, inMemory, inTables, rescaled } from "../../machine/releases.js";
+import {
+  broken,
+  durableFromTheStart,
+  first,
+  inCents,
+  inMemory,
+  inTables,
+  rescaled,
+} from "../../machine/releases.js";
 import { freePorts } from "../../support/ports.js";
+import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { releasedFolder } from "./released-folders.js";
 
 const members = (await freePorts(1)).map((port) => ({ id: 1, address: `127.0.0.1:${port}` }));
 const PATIENT = { deadlineMs: 60_000 };
@@ -92,6 +103,61 @@ test("replay migrates a copy of the tables if the log is compacted, and refuses 
   await expect(replay(dir, { machine: first, upgradeFrom: first })).rejects.toThrow(
     "no state of this machine",
   );
+});
+
+/** Deposits 1 once the release has migrated the state, and returns the balance. */
+async function depositWith(machine: Machine, dataDir: string, clusterId?: string): Promise<unknown> {
+  await using replica = await start(machine, dataDir, clusterId);
+  await replica
+    .read(() => {}, PATIENT)
+    .catch((error: unknown) => Promise.reject(replica.node.failure ?? error));
+  await expect.poll(() => replica.stateMachine.commandFormats?.allowed ?? 1).toBe(machine.version);
+  await replica.commands["deposit"]?.({ name: "ada", amount: 1 }, PATIENT);
+  return await Reflect.get(replica.queries, "balance")("ada", PATIENT);
+}
+
+test("releases that start in any order keep every deposit, or refuse the folder and leave the state alone", async () => {
+  // A release may follow those whose history is the beginning of its own.
+  const releases: [history: string, Machine][] = [
+    ["memory", first],
+    ["memory, unchanged", inMemory(undefined, 2)],
+    ["memory, memory", inCents()],
+    ["memory, tables", inTables()],
+    ["memory, tables, tables", rescaled()],
+    ["tables", durableFromTheStart()],
+    ["tables, tables", rescaled(durableFromTheStart())],
+  ];
+  const orders = fc.array(fc.constantFrom(...releases.keys()), { minLength: 5, maxLength: 5 });
+  const property = fc.asyncProperty(orders, async (order) => {
+    const dir = temporaryFolder();
+    let [deployed, balance] = ["", 0];
+    for (const [history, machine] of order.map((at) => releases[at] ?? expect.fail())) {
+      if (history.startsWith(deployed)) {
+        [deployed, balance] = [history, balance + 1];
+        expect(await depositWith(machine, dir)).toBe(balance);
+        continue;
+      }
+      const before = filesIn(dir).filter(([path]) => !path?.startsWith(join(dir, "log")));
+      await expect(start(machine, dir)).rejects.toThrow(/release/);
+      expect(filesIn(dir).filter(([path]) => !path?.startsWith(join(dir, "log")))).toEqual(before);
+    }
+  });
+  const examples: [number[]][] = [[[0, 5, 3, 0, 2, 4, 3, 4]], [[0, 2, 1, 2]], [[0, 1, 2, 1]]];
+  await fc.assert(property, { ...propertyRuns(5), examples });
+});
+
+test.each<[string, Machine, Machine]>([
+  ["memory", durableFromTheStart(), inTables()],
+  ["durable", inTables(), durableFromTheStart()],
+  ["migrated-in-memory", first, inCents()],
+  ["migrated-to-tables", first, inTables()],
+  ["migrated-to-tables", durableFromTheStart(), rescaled()],
+])("the folder %s of format 2 survives a wrong release (case %#)", async (name, wrong, right) => {
+  const dir = releasedFolder(2, name);
+  // After this many deaths, a node would advise to skip the entry.
+  for (let starts = 0; starts < 5; starts += 1)
+    await expect(depositWith(wrong, dir, "typed")).rejects.toThrow(/release|previous|this machine keeps/);
+  expect(await depositWith(right, dir, "typed")).toBe(8);
 });
 
 test("status and doctor report a failed migration", async () => {

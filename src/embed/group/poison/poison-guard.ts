@@ -1,11 +1,13 @@
 // Keeps one entry from killing a node at every start. After repeated deaths, the replica waits in front of that entry, while it
-// keeps voting and the other groups of its node keep running. Entries that arrive after the start are not watched.
+// keeps voting and the other groups of its node keep running. Entries that arrive after the start are not watched. It waits in the
+// same way, but at once, in front of a command that has exceeded a limit of this process.
 
 import { withJson } from "../../../core/json-view.js";
 import { NO_BYTES } from "../../../core/messages.js";
 import { type GroupId, type LogIndex, maxOf } from "../../../core/types.js";
 import { EntryType } from "../../../gen/eraftpb_pb.js";
 import { EntryStanding } from "../../../gen/service_pb.js";
+import { RuntimeLimitExceeded, WrongRelease } from "../../../machine/errors.js";
 import type { ApplyGuard } from "../../../node/loop/apply-guard.js";
 import type {
   Cancel,
@@ -21,6 +23,7 @@ import { StorageFault } from "../../../storage/storage-fault.js";
 import { endsWithin } from "../../../util/delay.js";
 import { adviceOf, remedy } from "../../../util/remedies/remedy.js";
 import { Wakeup } from "../../../util/wakeup.js";
+import { AppliedMark } from "./applied-mark.js";
 import { Attempts, poisonOf } from "./attempts.js";
 import { type SkipRecord, SkipRecords } from "./skip-records.js";
 
@@ -47,6 +50,8 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   whileHeld: ((index: LogIndex) => void) | undefined;
   #stopChecking: Cancel | undefined;
   readonly #attempts: Attempts;
+  readonly #mark: AppliedMark;
+  #exceeded: RuntimeLimitExceeded | undefined;
   readonly #wakeup = new Wakeup();
   /** An entry that killed the previous process is in the log by now. */
   readonly #lastIndexAtStart: LogIndex;
@@ -61,6 +66,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     private readonly records: SkipRecords,
   ) {
     this.#attempts = new Attempts(parts.folder, parts.logger);
+    this.#mark = new AppliedMark(parts.folder, parts.clock, parts.logger);
     this.#lastIndexAtStart = parts.log.storage.lastIndex();
     this.#guardedUpTo = [...records.all.keys()].reduce(maxOf, this.#lastIndexAtStart);
     if (this.#attempts.suspects.deaths > 0) this.#attempts.end(this.#reachedIndex);
@@ -79,7 +85,20 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   }
 
   close(): Promise<void> {
+    this.#mark.close();
     return this.records.idle();
+  }
+
+  applied(index: LogIndex): void {
+    this.#mark.raise(index);
+  }
+
+  holdsAfter(error: unknown): boolean {
+    if (!(error instanceof RuntimeLimitExceeded)) return false;
+    this.#exceeded = error;
+    this.#guardedUpTo = maxOf(this.#guardedUpTo, error.index);
+    this.#admittedUpTo = error.index - 1n;
+    return true;
   }
 
   admits(batch: readonly Entry[]): boolean {
@@ -146,7 +165,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     this.wake();
   }
 
-  /** A state in memory may have been further before this start. */
+  /** The replica does not apply the entries up to this index again. */
   get #reachedIndex(): LogIndex {
     const { stateMachine, snapshots } = this.parts;
     return maxOf(stateMachine.appliedIndex, snapshots.latest()?.metadata?.index ?? 0n);
@@ -154,7 +173,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
 
   #standingOf(index: LogIndex): EntryStanding {
     if (this.#stateOf(index) === "skipped") return EntryStanding.SKIPPED;
-    if (index <= this.#reachedIndex) return EntryStanding.APPLIED;
+    if (index <= maxOf(this.#reachedIndex, this.#mark.index)) return EntryStanding.APPLIED;
     if (index === this.#held?.index) return EntryStanding.HELD;
     return index <= this.#admittedUpTo ? EntryStanding.APPLYING : EntryStanding.NOT_REACHED;
   }
@@ -176,10 +195,8 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
 
   #mustHold(entry: Entry): boolean {
     const { index } = entry;
-    return (
-      (this.#stateOf(index) === "promised" || index === poisonOf(this.#attempts.suspects)) &&
-      this.#isCommand(entry)
-    );
+    const hasFailed = index === poisonOf(this.#attempts.suspects) || index === this.#exceeded?.index;
+    return (hasFailed || this.#stateOf(index) === "promised") && this.#isCommand(entry);
   }
 
   #holdAt(entry: Entry): void {
@@ -187,10 +204,15 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     const { groupId, clock, logger } = this.parts;
     const { index } = entry;
     const command = this.#describe(entry);
+    const error = index === this.#exceeded?.index ? this.#exceeded.cause : undefined;
+    const event =
+      error === undefined
+        ? `has died repeatedly while it applied entry ${index} (${command})`
+        : `has exceeded a limit while it applied entry ${index} (${command}; ${error.message})`;
     const message =
       this.#stateOf(index) === "promised"
         ? `skipping entry ${index} (${command}) has begun: ${adviceOf(remedy("finishSkip", index, groupId))}`
-        : `the node has died repeatedly while it applied entry ${index} (${command}), and waits in front of it: ${adviceOf(remedy("poisonEntry", index, groupId))}`;
+        : `the node ${event}, and waits in front of it: ${adviceOf(index <= this.#mark.index ? remedy("appliedEntry") : remedy("poisonEntry", index, groupId))}`;
     this.#held = entry;
     this.#stopChecking = clock.every(HELD_CHECK_MS, () => {
       if (this.#stateOf(index) === undefined) this.whileHeld?.(index);
@@ -200,7 +222,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
       operation: { hangsAs: "poisonEntry", progressMs: clock.nowMs(), isBulk: false },
     };
     if (index === poisonOf(this.#attempts.suspects)) this.#attempts.allowRetry();
-    logger.error({ index, command }, message);
+    logger.error({ index, command, error }, message);
   }
 
   #release(): void {
@@ -244,7 +266,8 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   }
 }
 
-/** A full or broken disk, or a version that is too old, is not the fault of the command. */
+/** A full or broken disk, a wrong release or a limit of this process does not count as a death in the command. */
 function isFaultOfNode(error: unknown): boolean {
-  return error instanceof StorageFault || (error instanceof Error && "syscall" in error);
+  const isKnown = [StorageFault, WrongRelease, RuntimeLimitExceeded].some((kind) => error instanceof kind);
+  return isKnown || (error instanceof Error && "syscall" in error);
 }
