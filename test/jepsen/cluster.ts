@@ -1,13 +1,15 @@
-// A cluster of real nodes, each with its own proxy, ports and folder. Members can join and leave.
+// A cluster of real nodes, each with its own name, proxy, ports and folder. Members can join and leave.
 
 import { join } from "node:path";
 import { PlacementClient } from "../../src/client/client.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { freePorts } from "../support/ports.js";
 import { words } from "../support/words.js";
+import { fakeLookups } from "./guest.mjs";
 import { Links, type Party } from "./links.js";
 import { Member } from "./member.js";
-import { SocketOwners } from "./socket-owner.js";
+import { Names } from "./names.js";
+import { type Endpoint, SocketOwners } from "./socket-owner.js";
 
 const CLUSTER_ID = "jepsen";
 const LISTEN_MS = 30_000;
@@ -25,16 +27,18 @@ export interface ClusterOptions {
 export class Cluster {
   readonly members = new Map<number, Member>();
   readonly links: Links;
+  readonly names: Names;
+  readonly #restoreLookups: () => void;
+  #proxyPort = 0;
   readonly #options: ClusterOptions;
   readonly #owners = new SocketOwners();
   #lastId = 0;
 
   constructor(options: ClusterOptions) {
     this.#options = options;
-    this.links = new Links(
-      (port, proxyPort) => this.#identifyCaller(port, proxyPort),
-      options.random.fork("links"),
-    );
+    this.names = new Names(join(options.dir, "names.json"));
+    this.#restoreLookups = fakeLookups(this.names.file);
+    this.links = new Links((port, proxy) => this.#identifyCaller(port, proxy), options.random.fork("links"));
   }
 
   get all(): readonly Member[] {
@@ -50,6 +54,7 @@ export class Cluster {
   }
 
   async start(size: number): Promise<void> {
+    [this.#proxyPort = 0] = await freePorts(1);
     const places = await Promise.all(Array.from({ length: size }, () => this.#place()));
     const members = places.map(({ id, address }) => `${id}=${address}`).join(",");
     for (const place of places) this.#add(place, ["--members", members]).start();
@@ -88,14 +93,15 @@ export class Cluster {
     await Promise.all(this.all.map((member) => member.stop()));
     await this.links.close();
     await this.#owners.close();
+    this.#restoreLookups();
   }
 
   async #place() {
     this.#lastId += 1;
     const id = this.#lastId;
     const [listenPort = 0, httpPort = 0] = await freePorts(2);
-    const proxyPort = await this.links.openBefore(id, listenPort);
-    return { id, listenPort, httpPort, address: `127.0.0.1:${proxyPort}` };
+    await this.links.openBefore(id, listenPort, { host: this.names.assign(id), port: this.#proxyPort });
+    return { id, listenPort, httpPort, address: `${Names.of(id)}:${this.#proxyPort}` };
   }
 
   #add(
@@ -106,20 +112,20 @@ export class Cluster {
     const args = [
       ...words`--id ${place.id} --cluster-id ${CLUSTER_ID} --data ${dir}`,
       ...words`--listen 127.0.0.1:${place.listenPort} --http 127.0.0.1:${place.httpPort}`,
-      ...words`--advertise ${place.address} --lease-reads`,
+      ...words`--advertise ${place.address} --insecure-peers --lease-reads`,
       // Members with different settings must not look diverged.
       ...words`--compact-after-entries ${COMPACT_AFTER_ENTRIES + 10 * place.id}`,
       ...words`--compact-keep-entries ${COMPACT_KEEP_ENTRIES}`,
       ...how,
     ];
-    const member = new Member({ ...place, main: this.#options.main, dir, args });
+    const member = new Member({ ...place, main: this.#options.main, dir, args, namesFile: this.names.file });
     this.members.set(place.id, member);
     return member;
   }
 
-  async #identifyCaller(port: number, proxyPort: number): Promise<Party | undefined> {
+  async #identifyCaller(port: number, proxy: Endpoint): Promise<Party | undefined> {
     const pids = this.all.flatMap(({ pid }) => pid ?? []);
-    const owner = await this.#owners.ownerOf(port, proxyPort, [process.pid, ...pids]);
+    const owner = await this.#owners.ownerOf(port, proxy, [process.pid, ...pids]);
     if (owner === process.pid) return "client";
     return this.all.find(({ pid }) => pid !== undefined && pid === owner)?.id;
   }

@@ -1,8 +1,10 @@
 // The network between the nodes: a TCP proxy in front of each one can hold, delay or break traffic. Held data is delivered late
 // when the link heals, or never, as on a real network.
 
+import { once } from "node:events";
 import { createConnection, createServer, type Server, type Socket } from "node:net";
 import type { Random } from "../../src/testing/time/random.js";
+import type { Endpoint } from "./socket-owner.js";
 
 /** The origin of a connection: a node by its id, or the clients, which share one process. */
 export type Party = number | "client";
@@ -20,21 +22,29 @@ export class Links {
   readonly #rules = new Map<string, LinkRule>();
 
   constructor(
-    /** Identifies the party that connected from `port` to the proxy's port. */
-    private readonly identifyCaller: (port: number, proxyPort: number) => Promise<Party | undefined>,
+    /** Identifies the party that connected from `port` to the proxy. */
+    private readonly identifyCaller: (port: number, proxy: Endpoint) => Promise<Party | undefined>,
     private readonly random: Random,
   ) {}
 
-  /** Puts a proxy in front of the node, and resolves with the proxy's port. */
-  async openBefore(node: number, realPort: number): Promise<number> {
+  /** Puts a proxy in front of the node. */
+  async openBefore(node: number, realPort: number, at: Endpoint): Promise<void> {
     const proxy = new NodeProxy(
       realPort,
-      (port, proxyPort) => this.identifyCaller(port, proxyPort),
+      at.port,
+      this.identifyCaller,
       (from) => this.#rules.get(linkName(from, node)),
       this.random,
     );
     this.#proxies.set(node, proxy);
-    return proxy.listen();
+    await proxy.listen(at.host);
+  }
+
+  /** Gives the node's proxy another address, which ends its connections. */
+  async move(node: number, host: string): Promise<void> {
+    const proxy = this.#proxies.get(node);
+    await proxy?.close();
+    await proxy?.listen(host);
   }
 
   /** Applies a rule to both directions of the connections that `from` opens to `to`. */
@@ -50,8 +60,8 @@ export class Links {
   }
 
   /** Resets some of the connections to the node. */
-  reset(to: number): void {
-    this.#proxies.get(to)?.breakSome(0.7);
+  reset(to: number, share = 0.7): void {
+    this.#proxies.get(to)?.breakSome(share);
   }
 
   async close(): Promise<void> {
@@ -69,13 +79,14 @@ class NodeProxy {
 
   constructor(
     private readonly realPort: number,
-    identifyCaller: (port: number, proxyPort: number) => Promise<Party | undefined>,
+    private readonly port: number,
+    identifyCaller: (port: number, proxy: Endpoint) => Promise<Party | undefined>,
     ruleFor: (from: Party) => LinkRule | undefined,
     private readonly random: Random,
   ) {
     this.#server = createServer(async (caller) => {
       caller.on("error", () => caller.destroy());
-      const from = await identifyCaller(caller.remotePort ?? 0, caller.localPort ?? 0);
+      const from = await identifyCaller(caller.remotePort ?? 0, { host: caller.localAddress ?? "", port });
       if (caller.destroyed || !this.#server.listening) return void caller.destroy();
       // An unknown caller's process has exited in the meantime.
       if (from === undefined || ruleFor(from)?.kind === "reject") return void caller.destroy();
@@ -86,15 +97,8 @@ class NodeProxy {
     });
   }
 
-  listen(): Promise<number> {
-    return new Promise((resolve, reject) => {
-      this.#server.once("error", reject);
-      this.#server.listen({ host: "127.0.0.1", port: 0 }, () => {
-        const address = this.#server.address();
-        if (address === null || typeof address === "string") reject(new Error("the proxy has no port"));
-        else resolve(address.port);
-      });
-    });
+  async listen(host: string): Promise<void> {
+    await once(this.#server.listen({ host, port: this.port }), "listening");
   }
 
   wake(): void {

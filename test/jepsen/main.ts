@@ -7,7 +7,8 @@ import { parseArgs } from "node:util";
 import { runOnce } from "./run.js";
 import { canFindOwners } from "./socket-owner.js";
 
-const USAGE = "usage: npm run test:jepsen -- [--minutes N] [--seed N] [--size N] [--json]";
+const USAGE =
+  "usage: npm run test:jepsen -- [--minutes N] [--seed N] [--size N] [--only-surroundings] [--json]";
 const RUN_SECONDS = 120;
 const MAX_SEED = 2 ** 31;
 
@@ -33,6 +34,7 @@ export async function main(args: readonly string[], commandMain: string): Promis
       seed,
       seconds,
       size: settings.size,
+      onlySurroundings: settings.onlySurroundings,
       main: commandMain,
       dir,
       log: (line) => console.error(line),
@@ -58,6 +60,7 @@ function parse(args: readonly string[]) {
         minutes: { type: "string", default: "2" },
         seed: { type: "string" },
         size: { type: "string", default: "5" },
+        "only-surroundings": { type: "boolean", default: false },
         json: { type: "boolean", default: false },
       },
     });
@@ -67,7 +70,7 @@ function parse(args: readonly string[]) {
     if (!(minutes > 0)) return "--minutes must be a number above 0";
     if (!Number.isSafeInteger(seed)) return "--seed must be an integer";
     if (!Number.isInteger(size) || size < 3 || size > 7) return "--size must be 3 to 7";
-    return { minutes, seed, size, json: values.json };
+    return { minutes, seed, size, onlySurroundings: values["only-surroundings"], json: values.json };
   } catch (error) {
     return error instanceof Error ? error.message : String(error);
   }

@@ -1,6 +1,9 @@
-import { mkdirSync, readdirSync, rmSync, statSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import { mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { pathToFileURL } from "node:url";
 import { TestProcess } from "../support/test-process.js";
+import { POOL_THREADS } from "./guest.mjs";
 
 export interface MemberOptions {
   readonly id: number;
@@ -12,6 +15,7 @@ export interface MemberOptions {
   readonly httpPort: number;
   /** `host:port` of its proxy. */
   readonly address: string;
+  readonly namesFile: string;
 }
 
 export type MemberState = "down" | "up" | "frozen";
@@ -50,12 +54,19 @@ export class Member {
     return `${this.#options.dir}.log`;
   }
 
+  get #pipe(): string {
+    return `${this.#options.dir}.pipe`;
+  }
+
   /** With `freeBytes`, no file may exceed the largest existing one by more than that many bytes, which simulates a nearly full disk. */
   start(freeBytes?: number): void {
     if (this.state !== "down") return;
-    const { dir, main, args } = this.#options;
+    const { dir, main, args, namesFile } = this.#options;
     mkdirSync(dir, { recursive: true });
-    const command = [process.execPath, main, "start", ...args];
+    rmSync(this.#pipe, { force: true });
+    execFileSync("mkfifo", [this.#pipe]);
+    const guest = pathToFileURL(join(main, "../../../test/jepsen/guest.mjs"));
+    const command = [process.execPath, `--import=${guest}`, main, "start", ...args];
     // SIGXFSZ is ignored, so the limit causes a write error like a full disk instead of killing the process.
     const limited = [
       "sh",
@@ -68,6 +79,7 @@ export class Member {
     this.#process = new TestProcess(program, rest, {
       logFile: this.logFile,
       ipc: true,
+      env: { JEPSEN_NAMES: namesFile, JEPSEN_PIPE: this.#pipe, UV_THREADPOOL_SIZE: String(POOL_THREADS) },
     });
     const { child } = this.#process;
     this.state = "up";
@@ -104,6 +116,17 @@ export class Member {
     if (this.state !== "frozen") return;
     this.#process?.signal("SIGCONT");
     this.state = "up";
+  }
+
+  /** Blocks all threads of the node's pool. Returns a function that releases them. */
+  occupyPool(): () => void {
+    const { pid } = this;
+    // The signal would end a process that has not installed its handler yet.
+    if (pid === undefined || !this.isListening) return () => {};
+    this.#process?.signal("SIGUSR2");
+    return () => {
+      if (this.pid === pid) writeFileSync(this.#pipe, Buffer.alloc(POOL_THREADS), { flag: "r+" });
+    };
   }
 
   /** Allows the process to exit from now on, as a removed node does by itself. */

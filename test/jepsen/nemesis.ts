@@ -1,5 +1,5 @@
-// Injects process faults, network faults and membership changes, chosen from the seed. Each fault lasts a while and is then
-// repaired. Two faults may be active at a time.
+// Injects faults of processes, of the network and of the surroundings, and membership changes, chosen from the seed. Each fault
+// lasts a while and is then repaired. One of each kind may be active at a time.
 
 import type { PlacementClient } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
@@ -8,6 +8,7 @@ import type { Cluster } from "./cluster.js";
 import type { Party } from "./links.js";
 import type { Member } from "./member.js";
 import { reasonFrom } from "./register-client.js";
+import { Surroundings } from "./surroundings.js";
 
 export interface NemesisContext {
   readonly cluster: Cluster;
@@ -31,7 +32,9 @@ export class Nemesis {
 
   /** Resolves when the time is up and all faults are repaired. */
   async run(): Promise<void> {
+    const surroundings = new Surroundings(this.context);
     await Promise.all([
+      this.#repeat(8_000, [...surroundings.nameFaults, () => surroundings.occupyPools()]),
       this.#repeat(4_000, this.#processFaults),
       this.#repeat(4_000, this.#networkFaults),
       this.#repeat(3_000, [() => this.#changeMembership(), () => this.#transfer()]),
@@ -40,6 +43,22 @@ export class Nemesis {
     for (const member of this.context.cluster.all) {
       member.resume();
       member.start();
+    }
+  }
+
+  /**
+   * Injects faults of the surroundings alone, at least once, so that no restart can help with the recovery.
+   * @param recover resolves when the cluster is whole again
+   */
+  async disturbSurroundings(recover: () => Promise<void>): Promise<void> {
+    const { random, stop } = this.context;
+    const surroundings = new Surroundings(this.context);
+    for (;;) {
+      for (const fault of random.shuffled(surroundings.nameFaults)) {
+        await Promise.all([fault(), surroundings.occupyPools()]);
+        await recover();
+        if (stop.aborted) return;
+      }
     }
   }
 

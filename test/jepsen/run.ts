@@ -6,7 +6,7 @@ import { mkdirSync, readFileSync } from "node:fs";
 import { createClient } from "@connectrpc/connect";
 import { PlacementClient } from "../../src/client/client.js";
 import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
-import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import { KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { Random } from "../../src/testing/time/random.js";
 import { type CheckResult, checkRecord, type FinalState } from "./checker.js";
 import { Cluster } from "./cluster.js";
@@ -29,6 +29,8 @@ export interface RunOptions {
   /** The duration of fault injection, excluding startup, repair and checking. */
   readonly seconds: number;
   readonly size: number;
+  /** Injects only faults of names and thread pools. Default false. */
+  readonly onlySurroundings?: boolean;
   /** The path of the built command. */
   readonly main: string;
   /** The folder for data and logs. The caller removes it. */
@@ -41,6 +43,8 @@ export interface Report extends CheckResult {
   readonly seconds: number;
   readonly faults: Readonly<{ [fault: string]: number }>;
   readonly counts: Readonly<{ [event: string]: number }>;
+  /** How long it took after each fault of the surroundings alone until every member served again. */
+  readonly recoveriesMs: readonly number[];
   readonly latencyMs: { readonly p50: number; readonly p99: number; readonly max: number };
 }
 
@@ -106,9 +110,11 @@ export async function runOnce(options: RunOptions): Promise<Report> {
         log(`${at.padStart(7)} s  ${fault}${details === "" ? "" : `: ${details}`}`);
       },
     });
-    await nemesis.run();
-    log("all faults have ended; waiting for the members to converge");
+    if (options.onlySurroundings !== true) await nemesis.run();
     await cluster.listening();
+    const recoveriesMs: number[] = [];
+    await nemesis.disturbSurroundings(async () => void recoveriesMs.push(await untilWhole(cluster, record)));
+    log("all faults have ended; waiting for the members to converge");
     // The workers continue briefly on the repaired cluster, which must serve again.
     await serveAgain(newClient(), record);
     workOver.abort();
@@ -127,6 +133,7 @@ export async function runOnce(options: RunOptions): Promise<Report> {
       seconds,
       faults: sorted(faults),
       counts: sorted(record.counts),
+      recoveriesMs,
       latencyMs: percentiles(record.latenciesMs),
     };
   } finally {
@@ -172,6 +179,32 @@ function registersOf(
       CALL_DEADLINE_MS,
     ),
   ];
+}
+
+/** Waits until every member accepts a write, which a follower must forward, and a linearizable read. Returns how long that took. */
+async function untilWhole(cluster: Cluster, record: Record): Promise<number> {
+  const startedMs = performance.now();
+  const deadline = AbortSignal.timeout(CONVERGE_MS);
+  const dialer = new ConnectDialer({});
+  const serve = async (address: string): Promise<void> => {
+    const store = createClient(KvService, dialer.dial(address));
+    await store.set({ key: "end/whole" }, { timeoutMs: CALL_DEADLINE_MS });
+    await store.get({ key: "end/whole" }, { timeoutMs: CALL_DEADLINE_MS });
+  };
+  for (; ; await pause(RETRY_MS, deadline)) {
+    try {
+      await Promise.all((await currentMembers(cluster)).map(serve));
+      break;
+    } catch (error) {
+      if (!deadline.aborted) continue;
+      record.problem(
+        `a member does not serve ${CONVERGE_MS} ms after the surroundings healed: ${String(error)}`,
+      );
+      break;
+    }
+  }
+  await dialer.close();
+  return Math.round(performance.now() - startedMs);
 }
 
 /** Checks that a write and a read succeed within the deadline. */

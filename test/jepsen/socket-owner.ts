@@ -5,6 +5,11 @@ import { once } from "node:events";
 import { existsSync, readdirSync, readlinkSync } from "node:fs";
 import { Worker } from "node:worker_threads";
 
+export interface Endpoint {
+  readonly host: string;
+  readonly port: number;
+}
+
 /** The proxies listen on IPv4 only. */
 const TABLE = "/proc/net/tcp";
 
@@ -27,9 +32,9 @@ export class SocketOwners {
   #lastRead: Promise<unknown> = Promise.resolve();
   #nextRead: Promise<ReadonlyMap<string, string>> | undefined;
 
-  /** Returns the one of `pids` that owns the socket bound to `port` and connected to `peerPort`, if any. */
-  async ownerOf(port: number, peerPort: number, pids: readonly number[]): Promise<number | undefined> {
-    const inode = (await this.#inodes()).get(`${port} ${peerPort}`);
+  /** Returns the one of `pids` that owns the socket bound to `port` and connected to `peer`, if any. */
+  async ownerOf(port: number, peer: Endpoint, pids: readonly number[]): Promise<number | undefined> {
+    const inode = (await this.#inodes()).get(`${port} ${peer.host}:${peer.port}`);
     return inode === undefined ? undefined : pids.find((pid) => holds(pid, `socket:[${inode}]`));
   }
 
@@ -56,9 +61,14 @@ function inodesByPorts(table: string): ReadonlyMap<string, string> {
   for (const line of table.split("\n").slice(1)) {
     const [, local = "", remote = "", , , , , , , inode = "0"] = line.trim().split(/\s+/);
     // A closed socket has inode 0.
-    if (inode !== "0") inodes.set(`${portOf(local)} ${portOf(remote)}`, inode);
+    if (inode !== "0") inodes.set(`${portOf(local)} ${hostOf(remote)}:${portOf(remote)}`, inode);
   }
   return inodes;
+}
+
+/** The table has the bytes of an address in the order of the machine. */
+function hostOf(address: string): string {
+  return new Uint8Array(Uint32Array.of(Number.parseInt(address, 16)).buffer).join(".");
 }
 
 function portOf(address: string): number {
