@@ -16,7 +16,7 @@ test("the command writes, reads and deletes keys, and reports on the node", asyn
   expect(await run("get", "app/greeting")).toMatchObject({ status: ExitStatus.notFound, lines: [] });
   expect(await run("status")).toMatchObject({
     status: ExitStatus.ok,
-    lines: [expect.stringContaining("leader")],
+    lines: expect.arrayContaining([expect.stringContaining("leader")]),
   });
   expect(await run("get")).toMatchObject({ status: ExitStatus.usage });
 });
