@@ -21,6 +21,7 @@ async function sendHeartbeats(): Promise<never> {
 }
 
 async function followPlacements(): Promise<void> {
+  // Without `after`, the stream begins with all placements, so nothing is missed if a node fails before it responds.
   for await (const { placements } of resumeStream(client.watch, {}, ({ index }) => ({ after: index }))) {
     for (const { topic, partition, brokerId } of placements)
       console.log(`${topic}/${partition} is on broker ${brokerId}`);

@@ -27,7 +27,7 @@ export const PARTS = [
   {
     sources: "src/client",
     // They need real connections.
-    notMutated: ["src/client/credentials.ts", "src/client/connections/idle-connections.ts"],
+    notMutated: ["src/client/connections"],
     tests: ["test/client"],
     notRun: [],
     env: { PROPERTY_RUNS: "20" },

@@ -1,8 +1,8 @@
 // Runs a command with a client, and turns each failure into a message and an exit status.
 
 import { PlacementClient } from "../client/client.js";
+import { authorizationHeader } from "../client/connections/client-dialer.js";
 import { ConnectDialer } from "../client/connections/peer-dialer.js";
-import { authorizationHeader } from "../client/credentials.js";
 import { PlacementConfigInvalid } from "../client/endpoints.js";
 import { PlacementError } from "../client/error.js";
 import { isTlsMismatch } from "../rpc/transport-errors.js";

@@ -1,4 +1,4 @@
-// A client's connections to the nodes, the calls over them, and the ids of its writes. Shared by a client and its namespaces.
+// Sends a PlacementClient's reads and writes, and numbers the writes. Shared by a client and its namespaces.
 
 import type {
   DescMessage,
@@ -8,85 +8,48 @@ import type {
   MessageShape,
 } from "@bufbuild/protobuf";
 import type { GenMessage } from "@bufbuild/protobuf/codegenv2";
-import type { Transport } from "@connectrpc/connect";
-import PQueue from "p-queue";
+import type { Transport, UnaryResponse } from "@connectrpc/connect";
 import { KvService, ReadConsistency } from "../gen/service_pb.js";
-import type { PeerDialer } from "../services/leader/forwarding.js";
-import { callUnary } from "../services/unary.js";
-import { type CallLimits, type CallPlan, ClientCalls, memberAddresses } from "./calls.js";
-import { groupDialer } from "./connections/group-dialer.js";
-import { IdleConnections } from "./connections/idle-connections.js";
-import { ConnectDialer, type ConnectDialerOptions } from "./connections/peer-dialer.js";
-import { authorizationHeader, tlsForConnections } from "./credentials.js";
+import { clientDialer } from "./connections/client-dialer.js";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "./endpoints.js";
-import { failureOf, PlacementError } from "./error.js";
-import type { ClientDialer, PlacementClientOptions, RequestOptions } from "./options.js";
+import { clientError, failureOf, PlacementError } from "./error.js";
+import { type CallLimits, type CallPlan, Failover } from "./failover.js";
+import { KnownNodes } from "./known-nodes.js";
+import type { PlacementClientOptions, RequestOptions } from "./options.js";
 import { SnapshotStreamInvalid } from "./snapshot.js";
-import type { WatchContext } from "./watch.js";
+import { OpeningWatches } from "./watch.js";
 import { WriteIds } from "./write-ids.js";
 
 /** The longest that a first write waits for the store's revision, in milliseconds and as a share of its deadline. */
 const REVISION_TIMEOUT_MS = 500;
 const REVISION_TIMEOUT_SHARE = 0.5;
-/** Maximum number of watches waiting for their first response at the same time. */
-const MAX_OPENING_WATCHES = 64;
+
+const READ: CallPlan = { changes: false, retryUnknown: false };
+const REPEATABLE_WRITE: CallPlan = { changes: true, retryUnknown: true };
+const ONE_SHOT_WRITE: CallPlan = { changes: true, retryUnknown: false };
 
 /** Sends a call to this node only. */
 type OneNode = { readonly endpoint: string };
 type StoreResponse = Message & { readonly revision: bigint };
 
 export class ClientChannel {
-  readonly calls: ClientCalls;
-  readonly random: () => number;
-  /** The default deadline, for calls that do not set one. */
-  readonly deadlineMs: number;
-  readonly #connections: ClientDialer;
-  /** Dials a single group over `#connections`. */
-  readonly #dialer: PeerDialer;
+  readonly nodes: KnownNodes;
+  readonly failover: Failover;
+  readonly openingWatches = new OpeningWatches();
   readonly #retryUnknown: boolean;
   readonly #writeIds = new WriteIds();
-  readonly #openingWatches = new PQueue({ concurrency: MAX_OPENING_WATCHES });
-  #watchRespondedMs = Number.NEGATIVE_INFINITY;
 
   /** @throws PlacementConfigInvalid, TlsConfigInvalid */
   constructor(options: PlacementClientOptions) {
     const endpoints = parseEndpoints(options.endpoints);
-    const { deadlineMs = 5_000 } = options;
+    const { deadlineMs = 5_000, group = 0n, random = Math.random } = options;
     if (!(deadlineMs > 0)) {
       throw new PlacementConfigInvalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
     }
-    this.#connections = options.dialer ?? newConnections(options);
-    this.#dialer = groupDialer(this.#connections, options.group ?? 0n);
+    const dialer = options.dialer ?? clientDialer(options);
+    this.nodes = new KnownNodes({ endpoints, dialer, group, random, learnsMembers: true });
+    this.failover = new Failover(this.nodes, deadlineMs);
     this.#retryUnknown = options.retryUnknown ?? true;
-    this.random = options.random ?? Math.random;
-    this.deadlineMs = deadlineMs;
-    this.calls = new ClientCalls({
-      endpoints,
-      dialer: this.#dialer,
-      deadlineMs,
-      random: this.random,
-      membersOf: memberAddresses,
-    });
-  }
-
-  get watchContext(): Omit<WatchContext, "space"> {
-    return {
-      endpoints: () => this.calls.endpoints,
-      dialer: this.#dialer,
-      opening: this.#openingWatches,
-      respondedMs: () => this.#watchRespondedMs,
-      random: this.random,
-      isClosed: () => this.calls.closed,
-      onResponse: (endpoint, isFirst) => {
-        if (isFirst) this.#watchRespondedMs = performance.now();
-        this.calls.refreshMembersWhenDue(endpoint, isFirst);
-      },
-    };
-  }
-
-  async close(): Promise<void> {
-    this.calls.close();
-    await this.#connections.close();
   }
 
   read<I extends DescMessage, O extends DescMessage>(
@@ -95,7 +58,7 @@ export class ClientChannel {
     options: CallLimits | undefined,
     node?: OneNode,
   ): Promise<MessageShape<O>> {
-    return this.#call({ changes: false, retryUnknown: false, ...node }, method, request, options);
+    return this.#call({ ...READ, ...node }, method, request, options);
   }
 
   /** Runs a read whose response carries the store's revision, and remembers that revision. */
@@ -115,42 +78,29 @@ export class ClientChannel {
     request: MessageInitShape<I>,
     options: RequestOptions | undefined,
   ): Promise<R> {
+    const ids = this.#writeIds;
+    const plan = (options?.retryUnknown ?? this.#retryUnknown) ? REPEATABLE_WRITE : ONE_SHOT_WRITE;
     // All steps of the write share one deadline.
-    const limited = { ...options, startedMs: performance.now() };
-    if (this.#writeIds.knownRevision === 0n) await this.#learnAnyRevision(limited);
-    let refusal: PlacementError;
-    try {
-      return await this.#writeNumbered(method, request, limited);
-    } catch (error) {
-      const isForgotten = error instanceof PlacementError && error.reason === "sessionExpired";
-      if (!isForgotten || error.outcome !== "notApplied") throw error;
-      refusal = error;
-    }
-    // No earlier attempt can have been applied, so it is safe to resend with a new write id and the newest revision.
-    // An empty transaction is ordered after the rejected write, and needs only write permission.
-    await this.readStore(KvService.method.txn, {}, limited);
-    if (!this.calls.hasTimeToRepeatChange(limited)) throw refusal;
-    return await this.#writeNumbered(method, request, limited);
-  }
-
-  async #writeNumbered<I extends DescMessage, R extends StoreResponse>(
-    method: DescMethodUnary<I, GenMessage<R>>,
-    request: MessageInitShape<I>,
-    options: RequestOptions & CallLimits,
-  ): Promise<R> {
-    const retryUnknown = options.retryUnknown ?? this.#retryUnknown;
-    const { writeId, end } = this.#writeIds.begin();
-    try {
-      const response = await this.#call(
-        { changes: true, retryUnknown },
-        method,
-        { ...request, writeId },
-        options,
-      );
-      this.#writeIds.learnWriteRevision(writeId, response.revision);
-      return response;
-    } finally {
-      end();
+    const limits = { deadlineMs: options?.deadlineMs, signal: options?.signal, startedMs: performance.now() };
+    if (ids.knownRevision === 0n) await this.#learnAnyRevision(limits);
+    for (let isRenumbered = false; ; isRenumbered = true) {
+      const writeId = ids.begin();
+      let refusal: PlacementError;
+      try {
+        const { message } = await this.#send(plan, method, { ...request, writeId }, limits);
+        ids.learnWriteRevision(writeId, message.revision);
+        return message;
+      } catch (error) {
+        const isForgotten = error instanceof PlacementError && error.reason === "sessionExpired";
+        if (isRenumbered || !isForgotten || error.outcome !== "notApplied") throw error;
+        refusal = error;
+      } finally {
+        ids.end(writeId);
+      }
+      // No attempt can have been applied, so it is safe to resend with a new write id and the newest revision.
+      // An empty transaction is ordered after the rejected write, and needs only write permission.
+      await this.readStore(KvService.method.txn, {}, limits);
+      if (!this.failover.hasTimeToRepeatChange(limits)) throw refusal;
     }
   }
 
@@ -159,9 +109,9 @@ export class ClientChannel {
    * recognise this client as new. A failure or a lagging node does no harm.
    */
   async #learnAnyRevision(options: CallLimits): Promise<void> {
-    const wholeMs = options.deadlineMs ?? this.deadlineMs;
+    const wholeMs = options.deadlineMs ?? this.failover.deadlineMs;
     const deadlineMs = Math.min(wholeMs * REVISION_TIMEOUT_SHARE, REVISION_TIMEOUT_MS);
-    const plan = { changes: false, retryUnknown: false, once: true };
+    const plan = { ...READ, once: true };
     // Nodes of older versions check the key.
     const request = { key: "-", revisionOnly: true, consistency: ReadConsistency.SERIALIZABLE };
     try {
@@ -182,7 +132,7 @@ export class ClientChannel {
     options: RequestOptions | undefined,
     node?: OneNode,
   ): Promise<MessageShape<O>> {
-    return this.#call({ changes: true, retryUnknown: false, ...node }, method, request, options);
+    return this.#call({ ...ONE_SHOT_WRITE, ...node }, method, request, options);
   }
 
   #call<I extends DescMessage, O extends DescMessage>(
@@ -192,38 +142,40 @@ export class ClientChannel {
     options: CallLimits | undefined,
   ): Promise<MessageShape<O>> {
     if (isForOneNode(plan)) parseAddress(plan.endpoint, "endpoint");
-    return this.calls.run(plan, options, (transport, call) => callUnary(transport, method, request, call));
+    return this.#send(plan, method, request, options).then(({ message }) => message);
+  }
+
+  #send<I extends DescMessage, O extends DescMessage>(
+    plan: CallPlan,
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    limits: CallLimits | undefined,
+  ): Promise<UnaryResponse<I, O>> {
+    return this.failover.run(plan, limits, (transport, { signal, timeoutMs, headers }) =>
+      transport.unary(method, signal, timeoutMs, headers, request),
+    );
   }
 
   /** @param signal the caller's signal, which `open` listens to */
   async *stream<T>(
     endpoint: string,
     signal: AbortSignal | undefined,
-    open: (transport: Transport) => AsyncIterable<T>,
+    open: (transport: Transport, headers: KnownNodes["headers"]) => AsyncIterable<T>,
   ): AsyncGenerator<T> {
     parseAddress(endpoint, "endpoint");
     try {
-      yield* open(this.#dialer.dial(endpoint));
+      yield* open(this.nodes.dial(endpoint), this.nodes.headers);
     } catch (error) {
-      if (this.calls.closed || signal?.aborted === true) {
-        const why = this.calls.closed ? "the client was closed" : "the caller cancelled the call";
+      if (this.nodes.isClosed || signal?.aborted === true) {
+        const why = this.nodes.isClosed ? "the client was closed" : "the caller cancelled the call";
         throw new PlacementError(why, "aborted", "notApplied", endpoint, error);
       }
       if (error instanceof SnapshotStreamInvalid) {
         throw new PlacementError(error.message, "snapshotDamaged", "notApplied", endpoint, error);
       }
-      const failure = failureOf(error, endpoint, false, (failed) => this.#dialer.neverSent(failed));
-      throw new PlacementError(failure.message, failure.reason, "notApplied", endpoint, error);
+      throw clientError("", failureOf(error, endpoint, false, this.nodes.neverSent), "notApplied");
     }
   }
-}
-
-export function newConnections(
-  { tls, token }: Pick<PlacementClientOptions, "endpoints" | "tls" | "token">,
-  more?: ConnectDialerOptions,
-): ClientDialer {
-  const options = { ...more, tls: tlsForConnections(tls), authorization: authorizationHeader(token) };
-  return new IdleConnections(() => new ConnectDialer(options));
 }
 
 /** Also true for an endpoint that a JavaScript caller omitted, so that the call is rejected instead of sent to any node. */

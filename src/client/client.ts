@@ -104,7 +104,7 @@ export class PlacementClient implements AsyncDisposable {
 
   /** The addresses that this client uses: the configured endpoints, plus the members that it has discovered. */
   get endpoints(): readonly string[] {
-    return this.#channel.calls.endpoints;
+    return this.#channel.nodes.endpoints;
   }
 
   /**
@@ -245,7 +245,8 @@ export class PlacementClient implements AsyncDisposable {
    * @throws PlacementError `compacted` if the changes since `fromRevision` are no longer kept.
    */
   watch(keys: KeySelection, options: WatchClientOptions = {}): AsyncGenerator<WatchUpdate> {
-    const context = { ...this.#channel.watchContext, space: this.#space };
+    const { nodes, openingWatches: opening } = this.#channel;
+    const context = { nodes, opening, space: this.#space };
     return cancellable(options.signal, ({ signal }) => watchKeys(context, keys, options, signal));
   }
 
@@ -288,12 +289,12 @@ export class PlacementClient implements AsyncDisposable {
    * @throws PlacementError, or the abort reason of `signal`
    */
   lock(name: string, options: LockOptions = {}): Promise<Lock> {
-    return acquireLock(this, name, "", options, this.#channel.calls.closing);
+    return acquireLock(this, name, "", options, this.#channel.nodes.closing);
   }
 
   /** Waits until this candidate wins the election. It works like `lock`, with a value that `observe` returns. */
   campaign(name: string, value: ValueInput, options: LockOptions = {}): Promise<Lock> {
-    return acquireLock(this, name, value, options, this.#channel.calls.closing);
+    return acquireLock(this, name, value, options, this.#channel.nodes.closing);
   }
 
   /**
@@ -447,7 +448,7 @@ export class PlacementClient implements AsyncDisposable {
    */
   async close(): Promise<void> {
     this.#leases.close();
-    if (this.#parent === undefined) await this.#channel.close();
+    if (this.#parent === undefined) await this.#channel.nodes.close();
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -60,8 +60,8 @@ export class ClusterAdministration {
       // Watches have no deadline, which a timeout of 0 expresses.
       const call = { timeoutMs: 0, signal: ending.signal };
       try {
-        const responses = channel.stream(endpoint, signal, (transport) =>
-          createClient(RaftMetricsService, transport).watchMetrics({ intervalMs }, call),
+        const responses = channel.stream(endpoint, signal, (transport, headers) =>
+          createClient(RaftMetricsService, transport).watchMetrics({ intervalMs }, { headers, ...call }),
         );
         for await (const response of responses) yield withJson(response);
       } catch (error) {
@@ -114,8 +114,8 @@ export class ClusterAdministration {
     { take = false, linearizable = false, signal }: DownloadSnapshotOptions = {},
   ): AsyncGenerator<SnapshotPart> {
     return cancellable(signal, (ending) =>
-      this.channel.stream(endpoint, signal, (transport) =>
-        downloadSnapshot(transport, { take, linearizable }, ending),
+      this.channel.stream(endpoint, signal, (transport, headers) =>
+        downloadSnapshot(transport, { take, linearizable }, ending, headers),
       ),
     );
   }

@@ -1,11 +1,15 @@
 // The error that a PlacementClient throws, and the classification of failed attempts.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { ErrorDetail_Outcome } from "../gen/service_pb.js";
-import type { WriteOutcome } from "../node/outcomes.js";
-import { type ErrorReason, isKnownReason } from "../node/outcomes.js";
+import {
+  type Failure,
+  isKnownReason,
+  outcomeOfAttempt,
+  REASONS,
+  type WriteOutcome,
+} from "../node/outcomes.js";
 import { isTlsMismatch, TransportError } from "../rpc/transport-errors.js";
-import { errorDetail } from "../services/connect-errors.js";
+import { errorDetail, statedOutcome } from "../services/connect-errors.js";
 
 /** The error that a `PlacementClient` call throws. `reason` gives the cause, and `outcome` says whether a write took effect. */
 export class PlacementError extends Error {
@@ -35,91 +39,71 @@ export function invalidArgument(message: string, cause?: unknown): PlacementErro
   return new PlacementError(message, "invalidArgument", "notApplied", undefined, cause);
 }
 
-/** A failed attempt. */
-export interface Failure {
+export function clientError(prefix: string, failure: AttemptFailure, outcome: WriteOutcome): PlacementError {
+  const { message, reason, endpoint, cause } = failure;
+  return new PlacementError(`${prefix}${message}`, reason, outcome, endpoint, cause);
+}
+
+/** A failed attempt of a client. */
+export interface AttemptFailure extends Failure {
   readonly endpoint: string;
-  readonly reason: string;
-  readonly message: string;
-  /** True if the attempt certainly changed nothing. */
-  readonly notApplied: boolean;
-  /** True if this attempt or an earlier one was certainly applied. */
-  readonly applied: boolean;
-  /** Whether a retry, on this node or another, may succeed. */
-  readonly isRetryable: boolean;
   /** True if this node will keep failing until an operator intervenes. Another node may succeed. */
   readonly isPermanentThere: boolean;
-  /** The leader's address, if the response included it. */
-  readonly leaderAddress: string | undefined;
   /** The minimum delay before a retry. */
   readonly retryAfterMs: number;
   readonly cause: unknown;
 }
 
-/** Reasons that would be the same on every node and at any time. */
-const FINAL_REASONS: ReadonlySet<string> = new Set<ErrorReason>([
-  "invalidArgument",
-  "tooLarge",
-  "membershipRefused",
-  "compacted",
-  "sessionExpired",
-  "answerLost",
-  "txnAnswerLost",
-  "leaseNotFound",
-  "unsupported",
-  "unauthenticated",
-  "permissionDenied",
-]);
-
+/** @param changes whether the call is a write. The outcome of a read is always `notApplied`. */
 export function failureOf(
   error: unknown,
   endpoint: string,
   changes: boolean,
   neverSent: (error: unknown) => boolean,
-): Failure {
+): AttemptFailure {
   const detail = errorDetail(error);
-  const cause = error;
   const message = error instanceof ConnectError ? error.rawMessage : String(error);
   if (detail !== undefined) {
-    const notApplied = !changes || detail.outcome === ErrorDetail_Outcome.NOT_APPLIED;
+    const { reason, leaderAddress, retryAfterMs } = detail;
+    const row = isKnownReason(reason) ? REASONS[reason] : undefined;
     return {
       endpoint,
-      reason: detail.reason,
+      reason,
       message,
-      notApplied,
-      applied: detail.outcome === ErrorDetail_Outcome.APPLIED,
-      isRetryable: isKnownReason(detail.reason) && !FINAL_REASONS.has(detail.reason),
-      // A node outside any cluster, or outside this group, does not join by itself.
-      isPermanentThere: detail.reason === "notMember" || detail.reason === "unknownGroup",
-      leaderAddress: detail.leaderAddress === "" ? undefined : detail.leaderAddress,
-      retryAfterMs: detail.retryAfterMs,
-      cause,
+      outcome: changes ? outcomeOfAttempt(reason, statedOutcome(detail) ?? "unknown") : "notApplied",
+      isTransient: row !== undefined && row.retry !== "never",
+      isPermanentThere: row?.isPermanentThere === true,
+      leaderAddress: leaderAddress || undefined,
+      retryAfterMs,
+      cause: error,
     };
   }
-  const common = {
-    endpoint,
-    message: message.includes(endpoint) ? message : `${endpoint}: ${message}`,
-    applied: false,
-    isPermanentThere: isTlsMismatch(error),
-    leaderAddress: undefined,
-    retryAfterMs: 0,
-    cause,
-  };
   const code = error instanceof ConnectError ? error.code : Code.Unknown;
   const isLate = code === Code.DeadlineExceeded;
-  if (neverSent(error)) {
-    const reason = isLate ? "deadlineExceeded" : "unreachable";
-    return { ...common, reason, notApplied: true, isRetryable: true };
-  }
-  if (REFUSING_CODES.has(code) && !isCutShort(error)) {
-    // A response that is too large for the client does not mean that the server rejected the call.
-    const hasResponse = error instanceof ConnectError && error.cause instanceof TransportError;
-    const refused = { ...common, reason: Code[code].toLowerCase(), notApplied: !changes || !hasResponse };
-    // During a rolling upgrade, another node may already support the call.
-    if (code === Code.Unimplemented) return { ...refused, isRetryable: true, isPermanentThere: true };
-    return { ...refused, isRetryable: false };
-  }
-  const reason = isLate ? "deadlineExceeded" : "connectionLost";
-  return { ...common, reason, notApplied: !changes, isRetryable: true };
+  const lost: AttemptFailure = {
+    endpoint,
+    reason: isLate ? "deadlineExceeded" : "connectionLost",
+    message: message.includes(endpoint) ? message : `${endpoint}: ${message}`,
+    outcome: changes ? "unknown" : "notApplied",
+    isTransient: true,
+    isPermanentThere: isTlsMismatch(error),
+    retryAfterMs: 0,
+    cause: error,
+  };
+  if (neverSent(error))
+    return { ...lost, reason: isLate ? lost.reason : "unreachable", outcome: "notApplied" };
+  if (!REFUSING_CODES.has(code) || isCutShort(error)) return lost;
+  // A response that is too large for the client does not mean that the server rejected the call.
+  const hasResponse = error instanceof ConnectError && error.cause instanceof TransportError;
+  // During a rolling upgrade, another node may already support the call.
+  const isUnimplemented = code === Code.Unimplemented;
+  return {
+    ...lost,
+    reason: Code[code].toLowerCase(),
+    outcome: hasResponse ? lost.outcome : "notApplied",
+    isTransient: isUnimplemented,
+    isPermanentThere: isUnimplemented || lost.isPermanentThere,
+  };
 }
 
 /** connect-es reports a response that ends too early as an invalid argument. Proxies end one like that when their node dies. */

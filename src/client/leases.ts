@@ -78,7 +78,7 @@ export class ClientLeases {
     const lease = new Lease(term, {
       keep: (id, call) => this.#renew(id, call),
       revoke: (id) => this.revoke(id),
-      random: this.channel.random,
+      random: this.channel.nodes.random,
     });
     // The response may have arrived while this client was closing.
     if (this.#isClosed) lease.abandon();
@@ -102,7 +102,7 @@ export class ClientLeases {
    * itself.
    */
   async #renewGranted(term: LeaseTerm, options: RequestOptions): Promise<LeaseTerm> {
-    const { deadlineMs = this.channel.deadlineMs, signal } = options;
+    const { deadlineMs = this.channel.failover.deadlineMs, signal } = options;
     const leftMs = deadlineMs - elapsedMs(term.sent);
     try {
       return await this.#renew(term.id, { ...options, deadlineMs: Math.max(1, leftMs) });
@@ -118,7 +118,7 @@ export class ClientLeases {
 
   /** The TTL counts from the successful attempt, not from earlier ones. */
   #renew(id: bigint, options: RequestOptions | undefined): Promise<LeaseTerm> {
-    return this.channel.calls.run(
+    return this.channel.failover.run(
       { changes: false, retryUnknown: false },
       options,
       async (transport, call) => {

@@ -27,6 +27,7 @@ export async function* downloadSnapshot(
   transport: Transport,
   request: { readonly take: boolean; readonly linearizable: boolean },
   ending: AbortController,
+  headers: HeadersInit = {},
 ): AsyncGenerator<SnapshotPart> {
   let silence: ConnectError | undefined;
   const abort = () => {
@@ -37,7 +38,7 @@ export async function* downloadSnapshot(
   let timer = setTimeout(abort, IDLE_TIMEOUT_MS);
   try {
     // A large body takes long, so disable the deadline with a timeout of 0.
-    const call = { signal: ending.signal, timeoutMs: 0 };
+    const call = { signal: ending.signal, timeoutMs: 0, headers };
     const body = new SnapshotVerifier();
     for await (const response of createClient(RaftAdminService, transport).downloadSnapshot(request, call)) {
       // Time spent in the caller does not count towards the idle timeout.

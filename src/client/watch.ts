@@ -1,7 +1,7 @@
 // A watch that resumes on another node after a failure, from the last revision received. Every event is delivered once, in order.
 
 import { type CallOptions, createClient } from "@connectrpc/connect";
-import type PQueue from "p-queue";
+import PQueue from "p-queue";
 import { withShallowJson } from "../core/json-view.js";
 import {
   KvService,
@@ -13,12 +13,12 @@ import {
 import { systemClock } from "../node/loop/system-clock.js";
 import { isTlsMismatch } from "../rpc/transport-errors.js";
 import { encodeInput } from "../rpc/wire/encode-input.js";
-import type { PeerDialer } from "../services/leader/forwarding.js";
 import { type Backoff, backoffMs } from "../util/backoff.js";
 import { delay } from "../util/delay.js";
 import { abortedWith } from "./abort.js";
-import { type Failure, failureOf, PlacementError } from "./error.js";
+import { type AttemptFailure, failureOf, PlacementError } from "./error.js";
 import type { KeySpace } from "./key-space.js";
+import type { KnownNodes } from "./known-nodes.js";
 import { type KeyedEntry, type KeySelection, keyedEntry } from "./kv.js";
 
 /** Options of `PlacementClient.watch`. */
@@ -58,18 +58,16 @@ export interface WatchUpdate {
 }
 
 export interface WatchContext {
-  /** The endpoints may change during the watch. */
-  readonly endpoints: () => readonly string[];
-  readonly dialer: PeerDialer;
-  /** Limits the watches that wait for their first response, because a failed node can leave thousands to reconnect at once. */
-  readonly opening: PQueue;
-  /** The `performance.now()` time at which a watch of this client last got its first response. */
-  readonly respondedMs: () => number;
+  readonly nodes: KnownNodes;
+  readonly opening: OpeningWatches;
   readonly space: KeySpace;
-  readonly random: () => number;
-  readonly isClosed: () => boolean;
-  /** Called with every response, because a client that only watches has no other chance to discover new members. */
-  readonly onResponse: (endpoint: string, isFirst: boolean) => void;
+}
+
+/** Limits a client's watches that wait for their first response, because a failed node can leave thousands to reconnect at once. */
+export class OpeningWatches {
+  readonly queue = new PQueue({ concurrency: 64 });
+  /** The `performance.now()` time at which a watch last got its first response. */
+  respondedMs = Number.NEGATIVE_INFINITY;
 }
 
 /** The interval that nodes use when the request says 0. */
@@ -80,8 +78,6 @@ const MIN_SILENCE_MS = 2_000;
 const BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
 /** Unresponsive nodes may still have changes that the others have compacted, so they are retried for this many rounds. */
 const ROUNDS_BEFORE_COMPACTED = 4;
-/** Reasons, besides the retryable ones, for which another node may succeed. */
-const RESUMABLE: ReadonlySet<string> = new Set(["compacted", "watcherTooSlow"]);
 
 /**
  * Watches keys until the signal aborts or the client is closed.
@@ -94,22 +90,22 @@ export async function* watchKeys(
   options: Omit<WatchClientOptions, "signal">,
   signal: AbortSignal,
 ): AsyncGenerator<WatchUpdate> {
-  const { random } = context;
+  const { nodes, opening } = context;
   const range = context.space.range(keys);
   let next = options.fromRevision ?? 0n;
   let storeId = 0n;
-  let at = Math.floor(random() * context.endpoints().length);
+  let at = Math.floor(nodes.random() * nodes.endpoints.length);
   const failures = new WatchFailures();
   let retry = { failedMs: 0, waitMs: 0 };
-  const isOver = () => signal.aborted || context.isClosed();
+  const isOver = () => signal.aborted || nodes.isClosed;
   while (!isOver()) {
-    const endpoints = context.endpoints();
+    const { endpoints } = nodes;
     const endpoint = endpoints[at % endpoints.length] ?? "";
     const stream = new WatchStream(options.progressIntervalMs || DEFAULT_PROGRESS_MS, signal);
     /** The events received so far of a revision that spans several responses. */
     const pendingEvents: WatchEvent[] = [];
     let isReached = false;
-    let failure: Failure;
+    let failure: AttemptFailure;
     try {
       const request = {
         range,
@@ -121,11 +117,16 @@ export async function* watchKeys(
       // Validate first: a watch has no deadline, so it would retry an unencodable request forever.
       encodeInput(WatchRequestSchema, request);
       for await (const response of inTurn(context, stream, retry, () =>
-        createClient(KvService, context.dialer.dial(endpoint)).watch(request, stream.callOptions),
+        createClient(KvService, nodes.dial(endpoint)).watch(request, {
+          headers: nodes.headers,
+          ...stream.callOptions,
+        }),
       )) {
         // Time spent in the caller does not count towards the idle timeout.
         stream.stopTimer();
-        context.onResponse(endpoint, !isReached);
+        if (!isReached) opening.respondedMs = performance.now();
+        // A client that only watches has no other chance to discover new members.
+        nodes.refreshWhenDue(endpoint, !isReached);
         isReached = true;
         failures.clear();
         storeId ||= response.storeId;
@@ -138,14 +139,14 @@ export async function* watchKeys(
       }
       failure = failureOf(new Error("the node ended the watch"), endpoint, false, () => true);
     } catch (error) {
-      failure = failureOf(error, endpoint, false, (failed) => context.dialer.neverSent(failed));
+      failure = failureOf(error, endpoint, false, nodes.neverSent);
     } finally {
       stream.close();
     }
     if (isOver()) return;
     at += 1;
     failures.add(failure, endpoints);
-    retry = { failedMs: performance.now(), waitMs: failures.waitMs(endpoints, random) };
+    retry = { failedMs: performance.now(), waitMs: failures.waitMs(endpoints, nodes.random) };
   }
 }
 
@@ -167,7 +168,7 @@ class WatchFailures {
   }
 
   /** @throws PlacementError if trying another node would not help */
-  add({ endpoint, reason, message, isRetryable, cause }: Failure, endpoints: readonly string[]): void {
+  add({ endpoint, reason, message, isTransient, cause }: AttemptFailure, endpoints: readonly string[]): void {
     this.#count += 1;
     const isCompactedHere = reason === "compacted";
     if (isCompactedHere) this.#compactedAt.add(endpoint);
@@ -176,7 +177,7 @@ class WatchFailures {
       (isCompactedHere && this.#count >= ROUNDS_BEFORE_COMPACTED * endpoints.length);
     if (isTlsMismatch(cause)) this.#mismatchedAt?.add(endpoint);
     const isMisconfigured = endpoints.every((known) => this.#mismatchedAt?.has(known) === true);
-    if (!isCompacted && !isMisconfigured && (RESUMABLE.has(reason) || isRetryable)) return;
+    if (!isCompacted && !isMisconfigured && (isCompactedHere || isTransient)) return;
     throw new PlacementError(message, reason, "notApplied", endpoint, cause);
   }
 
@@ -192,14 +193,14 @@ class WatchFailures {
  * node responds, thousands of watches retry no more often than a few would. Once one gets a response, all of them continue.
  */
 async function* inTurn(
-  { opening, respondedMs, isClosed }: WatchContext,
+  { opening, nodes }: WatchContext,
   stream: WatchStream,
   { failedMs, waitMs }: { readonly failedMs: number; readonly waitMs: number },
   watch: () => AsyncIterable<WatchResponse>,
 ): AsyncGenerator<WatchResponse> {
-  const { responses, first } = await opening.add(
+  const { responses, first } = await opening.queue.add(
     async () => {
-      const isDelayed = waitMs > 0 && respondedMs() <= failedMs && !isClosed();
+      const isDelayed = waitMs > 0 && opening.respondedMs <= failedMs && !nodes.isClosed;
       if (isDelayed) await delay(systemClock, waitMs, stream.signal);
       stream.signal.throwIfAborted();
       stream.startTimer();

@@ -1,8 +1,7 @@
 // Generates ids for a client's writes, so that the store applies each write once, however often it is sent.
 
 import { randomBytes } from "node:crypto";
-import { create } from "@bufbuild/protobuf";
-import { type WriteId, WriteIdSchema } from "../gen/service_pb.js";
+import type { WriteId } from "../gen/service_pb.js";
 import { WriteSequence } from "../util/write-sequence.js";
 
 const CLIENT_ID_BYTES = 16;
@@ -28,14 +27,18 @@ export class WriteIds {
   }
 
   /** Returns the id that all attempts of one write share. Call `end` when the write finishes, whatever its outcome. */
-  begin(): { readonly writeId: WriteId; readonly end: () => void } {
+  begin(): WriteId {
     const sequence = this.#sequence.begin();
-    const writeId = create(WriteIdSchema, {
+    return {
+      $typeName: "raftnode.v1.WriteId",
       clientId: this.#clientId,
       sequence,
       finishedBelow: this.#sequence.finishedBelow,
       knownRevision: this.#knownRevision,
-    });
-    return { writeId, end: () => this.#sequence.end(sequence) };
+    };
+  }
+
+  end({ sequence }: WriteId): void {
+    this.#sequence.end(sequence);
   }
 }

@@ -92,8 +92,8 @@ test.each(["missing EndStreamResponse", "incomplete envelope", "promised 9 bytes
     const error = new ConnectError(`protocol error: ${problem}`, Code.InvalidArgument);
     expect(failureOf(error, "a:1", true, () => false)).toMatchObject({
       reason: "connectionLost",
-      notApplied: false,
-      isRetryable: true,
+      outcome: "unknown",
+      isTransient: true,
     });
   },
 );
@@ -131,9 +131,12 @@ describe("transport errors", () => {
     ]);
     const error = new ConnectError("why", codes.get(reason) ?? Code.Unavailable, undefined, undefined, cause);
     const failure = (changes: boolean) => failureOf(error, "a:1", changes, () => !wasSent);
-    const always = { reason, isRetryable, applied: false, isPermanentThere: false };
-    expect(failure(true), "write").toMatchObject({ ...always, notApplied });
-    expect(failure(false), "read").toMatchObject({ ...always, notApplied: true });
+    const always = { reason, isTransient: isRetryable, isPermanentThere: false };
+    expect(failure(true), "write").toMatchObject({
+      ...always,
+      outcome: notApplied ? "notApplied" : "unknown",
+    });
+    expect(failure(false), "read").toMatchObject({ ...always, outcome: "notApplied" });
   });
 
   test("the message names the node once", () => {

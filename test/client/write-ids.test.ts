@@ -20,9 +20,9 @@ test("a write id carries the oldest write in flight and the newest known revisio
       } else if (typeof step === "number") {
         for (const { end } of open.splice(step, 1)) end();
       } else {
-        const { writeId, end } = ids.begin();
+        const writeId = ids.begin();
         last += 1n;
-        open.push({ sequence: last, end });
+        open.push({ sequence: last, end: () => ids.end(writeId) });
         const finishedBelow = open[0]?.sequence;
         expect(writeId).toMatchObject({ sequence: last, finishedBelow, knownRevision: known });
       }
@@ -34,7 +34,7 @@ test("a write id carries the oldest write in flight and the newest known revisio
 
 test("all writes of a client share a client id that is unique to it", () => {
   const [one, other] = [new WriteIds(), new WriteIds()];
-  const [first, second, foreign] = [one, one, other].map((ids) => ids.begin().writeId.clientId);
+  const [first, second, foreign] = [one, one, other].map((ids) => ids.begin().clientId);
   expect(first).toHaveLength(16);
   expect(second).toEqual(first);
   expect(foreign).not.toEqual(first);

@@ -33,6 +33,6 @@ test("a listing or watch can be resumed only in the store where it began", async
 test("write ids drop the old store's revision, which would hide an expired session", () => {
   const ids = new WriteIds();
   ids.learnRevision(1_000n);
-  ids.learnWriteRevision(ids.begin().writeId, 3n);
-  expect(ids.begin().writeId.knownRevision).toBe(3n);
+  ids.learnWriteRevision(ids.begin(), 3n);
+  expect(ids.begin().knownRevision).toBe(3n);
 });

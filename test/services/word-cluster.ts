@@ -51,6 +51,8 @@ export async function startWordCluster({
   const members = await addressesFor(3);
   /** The node of each run of `create` and `touch`. */
   const runs: bigint[] = [];
+  /** The position at which each stream was opened. */
+  const watches: bigint[] = [];
   const serviceOf = (replica: WordReplica): Partial<ServiceImpl<typeof Topics>> => {
     const addWords = async ({ value }: { value: string }, context: HandlerContext) => {
       runs.push(replica.node.id);
@@ -64,6 +66,7 @@ export async function startWordCluster({
       create: addWords,
       touch: addWords,
       async *watch({ value }, { signal }) {
+        watches.push(BigInt(value));
         for await (const { index, input } of replica.changes({ after: BigInt(value), signal }))
           yield { value: `${index} ${input}` };
       },
@@ -100,7 +103,7 @@ export async function startWordCluster({
     (a, b) => Number(b.replica.node.isLeader) - Number(a.replica.node.isLeader),
   );
   if (leader === undefined || follower === undefined) throw new Error("there are three nodes");
-  return { nodes, leader, follower, runs, endpoints: nodes.map(({ link }) => link.address) };
+  return { nodes, leader, follower, runs, watches, endpoints: nodes.map(({ link }) => link.address) };
 }
 
 async function linkTo(target: number) {

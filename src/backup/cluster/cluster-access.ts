@@ -2,7 +2,7 @@
 
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { type GroupSelection, problemOf, surveyHosts } from "../../admin/hosts/survey.js";
-import { newConnections } from "../../client/channel.js";
+import { clientDialer } from "../../client/connections/client-dialer.js";
 import type { PlacementClientOptions } from "../../client/options.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { messageOf } from "../../util/thrown.js";
@@ -18,7 +18,7 @@ export function withConnections<T>(
   cluster: ClusterAccess,
   work: (dialer: PeerDialer) => Promise<T>,
 ): Promise<T> {
-  const connections = newConnections(cluster);
+  const connections = clientDialer(cluster);
   const dialer: PeerDialer = {
     dial: (address) => connections.dial(address),
     neverSent: (error) => connections.neverSent(error),

@@ -2,7 +2,7 @@
 
 import { Command, Option } from "commander";
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
-import { authorizationHeader } from "../../client/credentials.js";
+import { authorizationHeader } from "../../client/connections/client-dialer.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import {

@@ -109,10 +109,9 @@ async function withGroup(
   )
     .catch((error: unknown) => {
       if (!(error instanceof ConnectError)) throw error;
-      const { message, reason, notApplied } = failureOf(error, "a member", changes, () => false);
+      const { message, reason, outcome } = failureOf(error, "a member", changes, () => false);
       // The arguments of these calls are valid, so a refusal is about the state of the cluster.
       if (reason === "invalidArgument") throw new CommandError(ExitStatus.failed, message);
-      const outcome = notApplied ? "notApplied" : "unknown";
       throw describeFailure(new PlacementError(message, reason, outcome, undefined, undefined), options);
     })
     .finally(() => progress.clear());

@@ -17,6 +17,7 @@ import {
   type StreamRequest,
   type StreamResponse,
   type Transport,
+  type UnaryRequest,
   type UnaryResponse,
 } from "@connectrpc/connect";
 import {
@@ -28,17 +29,16 @@ import {
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import { MAX_DELAY_MS, systemClock } from "../../node/loop/system-clock.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
-import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { ensureIdempotencyKey, isIdempotent } from "../../services/leader/retry-safety.js";
-import { callUnary } from "../../services/unary.js";
 import { GROUP_HEADER, parseGroupId } from "../../transport/headers.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { abortedWith } from "../abort.js";
-import { type CallPlan, ClientCalls, clientError, memberAddresses } from "../calls.js";
-import { groupDialer } from "../connections/group-dialer.js";
-import { type Failure, PlacementError } from "../error.js";
+import { type AttemptFailure, clientError, PlacementError } from "../error.js";
+import { type CallLimits, type CallPlan, Failover } from "../failover.js";
+import { KnownNodes } from "../known-nodes.js";
 import type { ClientDialer } from "../options.js";
 import { attemptFailure, callError, NotSent } from "./failures.js";
+import { InterceptorDeadline } from "./interceptor-deadline.js";
 import { NodeMonitor } from "./node-monitor.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 
@@ -58,6 +58,7 @@ interface Attempt {
   readonly endpoint: string;
   readonly transport: Transport;
   readonly signal: AbortSignal;
+  readonly headers: Headers;
   /** The time until the call's deadline. */
   readonly remainingMs: number | undefined;
 }
@@ -65,47 +66,37 @@ interface Attempt {
 const DEFAULT_DEADLINE_MS = 10_000;
 
 export class FailoverTransport implements ClusterTransport {
-  readonly #network: Network;
-  readonly #dialer: PeerDialer;
-  readonly #calls: ClientCalls;
+  readonly #isBrowser: boolean;
+  readonly #nodes: KnownNodes;
+  readonly #failover: Failover;
   readonly #monitor: NodeMonitor;
   readonly #interceptors: NonNullable<ClusterTransportOptions["interceptors"]>;
-  /** Probes use the credentials of the latest call, which may come from an interceptor. */
-  #credentials: Record<string, string> = {};
   #lastEndpoint: string | undefined;
 
   /** @throws TypeError for an invalid option */
-  constructor(network: Network, options: ClusterTransportOptions) {
+  constructor({ endpoints, dialer, isBrowser }: Network, options: ClusterTransportOptions) {
     const { group = 0, deadlineMs = DEFAULT_DEADLINE_MS, interceptors = [] } = options;
     const groupId = parseGroupId(String(group));
     if (groupId === undefined) throw new TypeError(`group must be a group's id, as in 7 or 7n, got ${group}`);
     if (!(deadlineMs > 0)) throw new TypeError(`deadlineMs must be greater than 0, got ${deadlineMs}`);
-    const dialer = groupDialer(network.dialer, groupId);
-    this.#network = network;
-    this.#dialer = dialer;
-    this.#interceptors = interceptors;
-    this.#calls = new ClientCalls({
-      endpoints: network.endpoints,
+    const nodes = new KnownNodes({
+      endpoints,
       dialer,
-      deadlineMs,
+      group: groupId,
       random: Math.random,
-      membersOf: network.isBrowser
-        ? undefined
-        : (transport, call) => memberAddresses(transport, { ...call, headers: this.#credentials }),
+      learnsMembers: !isBrowser,
     });
+    this.#isBrowser = isBrowser;
+    this.#nodes = nodes;
+    this.#failover = new Failover(nodes, deadlineMs);
     this.#monitor = new NodeMonitor((endpoint, timeoutMs) =>
-      callUnary(
-        dialer.dial(endpoint),
-        RaftMetricsService.method.leader,
-        {},
-        { timeoutMs, headers: this.#credentials },
-      ),
+      nodes.query(endpoint, RaftMetricsService.method.leader, timeoutMs),
     );
+    this.#interceptors = interceptors;
   }
 
   close(): void {
-    this.#calls.close();
-    void this.#network.dialer.close();
+    void this.#nodes.close();
   }
 
   async unary<I extends DescMessage, O extends DescMessage>(
@@ -117,20 +108,28 @@ export class FailoverTransport implements ClusterTransport {
     values?: ContextValues,
   ): Promise<UnaryResponse<I, O>> {
     // In Connect, a timeout of 0 means no deadline.
-    const deadlineMs = timeoutMs !== undefined && timeoutMs <= 0 ? MAX_DELAY_MS : timeoutMs;
-    const ending = abortedWith(signal, this.#calls.closing);
+    const deadlineMs =
+      timeoutMs !== undefined && timeoutMs <= 0 ? MAX_DELAY_MS : (timeoutMs ?? this.#failover.deadlineMs);
+    const startedMs = performance.now();
+    const ending = abortedWith(signal, this.#nodes.closing);
+    const deadline = this.#interceptors.length > 0 ? new InterceptorDeadline(deadlineMs, ending) : undefined;
+    const send = async (request: UnaryRequest<I, O>): Promise<UnaryResponse<I, O>> => {
+      const message = snapshotOf(method.input, request.message);
+      return await this.#run(
+        request,
+        { deadlineMs, startedMs },
+        ({ transport, signal, remainingMs, headers }) =>
+          transport.unary(method, signal, remainingMs, headers, message),
+      );
+    };
     try {
-      return await runUnaryCall<I, O>({
+      const response = runUnaryCall<I, O>({
         req: { ...requestOf(method, headers, values), stream: false, message: input },
         signal: ending.signal,
         interceptors: this.#interceptors,
-        next: async (request) => {
-          const message = snapshotOf(method.input, request.message);
-          return await this.#run(request, deadlineMs, ({ transport, signal, remainingMs }) =>
-            transport.unary(method, signal, remainingMs, request.header, message),
-          );
-        },
+        next: deadline === undefined ? send : (request) => deadline.whileSending(() => send(request)),
       });
+      return await (deadline === undefined ? response : Promise.race([response, deadline.expired]));
     } finally {
       ending.abort();
     }
@@ -145,26 +144,33 @@ export class FailoverTransport implements ClusterTransport {
     values?: ContextValues,
   ): Promise<StreamResponse<I, O>> {
     const deadlineMs = timeoutMs !== undefined && timeoutMs > 0 ? timeoutMs : undefined;
+    const limits = deadlineMs === undefined ? {} : { deadlineMs, startedMs: performance.now() };
     return runStreamingCall<I, O>({
       req: { ...requestOf(method, headers, values), stream: true, message: input },
       ...(signal && { signal }),
       ...(deadlineMs && { timeoutMs: deadlineMs }),
       interceptors: this.#interceptors,
-      next: (request) => this.#openStream(request, deadlineMs),
+      next: (request) => this.#openStream(request, limits),
     });
   }
 
   async #openStream<I extends DescMessage, O extends DescMessage>(
     request: StreamRequest<I, O>,
-    deadlineMs: number | undefined,
+    limits: CallLimits,
   ): Promise<StreamResponse<I, O>> {
-    const { method, header } = request;
+    const { method } = request;
     const single: MessageInitShape<I>[] = [];
     if (hasOneRequest(method))
       for await (const message of request.message) single.push(snapshotOf(method.input, message));
-    return this.#run(request, deadlineMs, async ({ endpoint, transport, signal, remainingMs }) => {
+    return this.#run(request, limits, async ({ endpoint, transport, signal, remainingMs, headers }) => {
       const input = hasOneRequest(method) ? createAsyncIterable(single) : request.message;
-      const response = await transport.stream(method, signal, deadlineMs && remainingMs, header, input);
+      const response = await transport.stream(
+        method,
+        signal,
+        limits.deadlineMs && remainingMs,
+        headers,
+        input,
+      );
       const messages = response.message[Symbol.asyncIterator]();
       // A refusal arrives in place of the first message.
       const first = hasOneRequest(method) ? await messages.next() : undefined;
@@ -185,16 +191,14 @@ export class FailoverTransport implements ClusterTransport {
       this.#requireOpen();
       // Other nodes have not been tried, so no failure of this one is permanent.
       const failure = { ...this.#classify(method, error, endpoint), isPermanentThere: false };
-      throw callError(method, clientError("", failure, failure.notApplied ? "notApplied" : "unknown"), [
-        failure,
-      ]);
+      throw callError(method, clientError("", failure, failure.outcome), [failure]);
     }
   }
 
   /** @param request its signal aborts when the call ends, which releases the last attempt */
   async #run<T>(
     { method, header, signal }: Request<DescMethod> & { readonly signal: AbortSignal },
-    deadlineMs: number | undefined,
+    limits: CallLimits,
     send: (attempt: Attempt) => Promise<T>,
   ): Promise<T> {
     this.#requireOpen();
@@ -205,11 +209,12 @@ export class FailoverTransport implements ClusterTransport {
       );
     }
     const authorization = header.get("authorization");
-    this.#credentials = authorization === null ? {} : { authorization };
+    // Probes use the credentials of the latest call, which may come from an interceptor.
+    this.#nodes.credentials = authorization === null ? {} : { authorization };
     const isRepeatable = isIdempotent(method) && hasOneRequest(method);
     // Without a new probe, a node that has just died would cause an unknown outcome.
-    if (this.#network.isBrowser && !isRepeatable) this.#monitor.invalidate();
-    const failures: Failure[] = [];
+    if (this.#isBrowser && !isRepeatable) this.#monitor.invalidate();
+    const failures: AttemptFailure[] = [];
     let ending: AbortController | undefined;
     const plan: CallPlan = {
       changes: true,
@@ -220,21 +225,27 @@ export class FailoverTransport implements ClusterTransport {
         const failure = this.#classify(method, error, endpoint);
         failures.push(failure);
         // The messages that a request stream has handed over cannot be sent again.
-        return hasOneRequest(method) || ending === undefined ? failure : { ...failure, isRetryable: false };
+        return hasOneRequest(method) || ending === undefined ? failure : { ...failure, isTransient: false };
       },
     };
     try {
-      return await this.#calls.run(plan, { deadlineMs, signal }, (transport, { timeoutMs }, endpoint) => {
-        this.#monitor.requireReachable(endpoint);
-        this.#calls.refreshMembersWhenDue(endpoint, endpoint !== this.#lastEndpoint);
-        this.#lastEndpoint = endpoint;
-        ending = this.#beginAttempt(
-          endpoint,
-          signal,
-          isRepeatable || method.methodKind === "server_streaming",
-        );
-        return send({ endpoint, transport, signal: ending.signal, remainingMs: timeoutMs });
-      });
+      return await this.#failover.run(
+        plan,
+        { ...limits, signal },
+        (transport, { timeoutMs, headers: own }, endpoint) => {
+          this.#monitor.requireReachable(endpoint);
+          this.#nodes.refreshWhenDue(endpoint, endpoint !== this.#lastEndpoint);
+          this.#lastEndpoint = endpoint;
+          ending = this.#beginAttempt(
+            endpoint,
+            signal,
+            isRepeatable || method.methodKind === "server_streaming",
+          );
+          const headers = new Headers(header);
+          for (const [name, value] of Object.entries(own)) headers.set(name, value);
+          return send({ endpoint, transport, headers, signal: ending.signal, remainingMs: timeoutMs });
+        },
+      );
     } catch (error) {
       this.#requireOpen();
       throw error instanceof PlacementError ? callError(method, error, failures) : error;
@@ -243,25 +254,25 @@ export class FailoverTransport implements ClusterTransport {
 
   /** Returns the controller that ends an attempt. Until then, a timer keeps the process alive, which the connections do not. */
   #beginAttempt(endpoint: string, signal: AbortSignal, mayAbandon: boolean): AbortController {
-    const ending = abortedWith(signal, this.#calls.closing);
+    const ending = abortedWith(signal, this.#nodes.closing);
     ending.signal.throwIfAborted();
     const abandon = (): void =>
       ending.abort(new ConnectError("the node does not respond, or has lost its leader", Code.Unavailable));
     const stop = mayAbandon
-      ? this.#monitor.watch(endpoint, () => this.#calls.endpoints, abandon)
+      ? this.#monitor.watch(endpoint, () => this.#nodes.endpoints, abandon)
       : systemClock.every(MAX_DELAY_MS, () => {});
     onAbortOf(ending.signal, stop);
     return ending;
   }
 
-  #classify(method: DescMethod, error: unknown, endpoint: string): Failure {
-    const failure = attemptFailure(method, error, endpoint, (failed) => this.#dialer.neverSent(failed));
-    if (failure.isRetryable && !(error instanceof NotSent)) this.#monitor.invalidate();
-    return this.#network.isBrowser ? { ...failure, leaderAddress: undefined } : failure;
+  #classify(method: DescMethod, error: unknown, endpoint: string): AttemptFailure {
+    const failure = attemptFailure(method, error, endpoint, this.#nodes.neverSent);
+    if (failure.isTransient && !(error instanceof NotSent)) this.#monitor.invalidate();
+    return this.#isBrowser ? { ...failure, leaderAddress: undefined } : failure;
   }
 
   #requireOpen(): void {
-    if (this.#calls.closed) throw new ConnectError("the transport was closed", Code.Canceled);
+    if (this.#nodes.isClosed) throw new ConnectError("the transport was closed", Code.Canceled);
   }
 }
 

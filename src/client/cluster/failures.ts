@@ -2,12 +2,14 @@
 
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import { hasSideEffects, isIdempotent, wasNotStarted } from "../../services/leader/retry-safety.js";
 import { rejectionOf } from "../../services/rejections.js";
-import { RetriesExhausted } from "../calls.js";
-import { type Failure, failureOf, type PlacementError } from "../error.js";
+import { type AttemptFailure, failureOf, type PlacementError } from "../error.js";
+import { RetriesExhausted } from "../failover.js";
+
+const { NOT_APPLIED, UNKNOWN } = ErrorDetail_Outcome;
 
 /** The call was not sent, because its node failed the probe. */
 export class NotSent extends Error {
@@ -29,53 +31,70 @@ export function attemptFailure(
   error: unknown,
   endpoint: string,
   neverSent: (error: unknown) => boolean,
-): Failure {
+): AttemptFailure {
   if (error instanceof NotSent) return failureOf(error.cause, endpoint, false, () => true);
   const failure = failureOf(error, endpoint, hasSideEffects(method), neverSent);
   // The outcome in a handler's error describes only its last operation, so it does not prove that the call had no effect.
-  const notApplied = !hasSideEffects(method) || neverSent(error) || wasNotStarted(error, method);
+  const isHarmless = !hasSideEffects(method) || neverSent(error) || wasNotStarted(error, method);
   const isHandlerError = isResponse(error) && errorDetail(error) === undefined;
-  return { ...failure, notApplied, isRetryable: failure.isRetryable && !isHandlerError };
+  return {
+    ...failure,
+    outcome: isHarmless ? "notApplied" : "unknown",
+    isTransient: failure.isTransient && !isHandlerError,
+  };
 }
 
 /** Returns a node's final response unchanged. Any other failure gets an ErrorDetail with the outcome of the whole call. */
 export function callError(
   method: DescMethod,
   error: PlacementError,
-  failures: readonly Failure[],
+  failures: readonly AttemptFailure[],
 ): ConnectError {
   const cause = ConnectError.from(error.cause);
   const last = failures.at(-1);
   const code = codeOf(method, error, last);
   const detail = errorDetail(cause);
   const hidesEarlierAttempt =
-    detail !== undefined && failures.slice(0, -1).some(({ notApplied }) => !notApplied);
+    detail !== undefined && failures.slice(0, -1).some(({ outcome }) => outcome !== "notApplied");
   if (code === undefined && !hidesEarlierAttempt) return cause;
-  const { NOT_APPLIED, UNKNOWN } = ErrorDetail_Outcome;
   const outcome = error.outcome === "notApplied" ? NOT_APPLIED : UNKNOWN;
   const isUnsafe = code === Code.Unavailable && outcome === UNKNOWN && !isIdempotent(method);
   const note = isUnsafe
     ? `; the handler may have run, and ${method.name} declares no idempotency_level, so it was not retried`
     : "";
   const result = new ConnectError(error.message + note, code ?? cause.code, cause.metadata, undefined, cause);
-  const value = toBinary(ErrorDetailSchema, {
-    ...create(ErrorDetailSchema, detail),
-    reason: error.reason,
-    outcome,
-  });
   result.details = [
-    { type: ErrorDetailSchema.typeName, value },
+    encoded({ ...create(ErrorDetailSchema, detail), reason: error.reason, outcome }),
     ...(detail === undefined ? cause.details : []),
   ];
   return result;
 }
 
+/** The error of a call whose deadline has passed in an interceptor. */
+export function interceptorTimeout(deadlineMs: number, hasBeenSent: boolean): ConnectError {
+  const error = new ConnectError(
+    `an interceptor did not finish within ${deadlineMs} ms`,
+    Code.DeadlineExceeded,
+  );
+  const outcome = hasBeenSent ? UNKNOWN : NOT_APPLIED;
+  error.details = [encoded(create(ErrorDetailSchema, { reason: "deadlineExceeded", outcome }))];
+  return error;
+}
+
+function encoded(detail: ErrorDetail): ConnectError["details"][number] {
+  return { type: ErrorDetailSchema.typeName, value: toBinary(ErrorDetailSchema, detail) };
+}
+
 /** Returns undefined if the last attempt's own code applies. `Unavailable` means that another call may succeed. */
-function codeOf(method: DescMethod, error: PlacementError, last: Failure | undefined): Code | undefined {
-  if (error instanceof RetriesExhausted || (last?.reason === "deadlineExceeded" && last.isRetryable)) {
+function codeOf(
+  method: DescMethod,
+  error: PlacementError,
+  last: AttemptFailure | undefined,
+): Code | undefined {
+  if (error instanceof RetriesExhausted || (last?.reason === "deadlineExceeded" && last.isTransient)) {
     // A stream has its own timer for the deadline of its caller.
     return method.methodKind === "unary" ? Code.DeadlineExceeded : Code.Unavailable;
   }
   if (last?.isPermanentThere === true) return isResponse(last.cause) ? undefined : Code.FailedPrecondition;
-  return last?.isRetryable === true ? Code.Unavailable : undefined;
+  return last?.isTransient === true ? Code.Unavailable : undefined;
 }

@@ -1,6 +1,6 @@
 // `clusterTransport` for Node.js, over HTTP/2.
 
-import { newConnections } from "../channel.js";
+import { clientDialer } from "../connections/client-dialer.js";
 import { parseEndpoints } from "../endpoints.js";
 import { FailoverTransport } from "./failover-transport.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
@@ -12,6 +12,6 @@ import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
  */
 export function clusterTransport(options: ClusterTransportOptions): ClusterTransport {
   const endpoints = parseEndpoints(options.endpoints);
-  const dialer = newConnections(options, { unref: true });
+  const dialer = clientDialer(options, { unref: true });
   return new FailoverTransport({ endpoints, dialer, isBrowser: false }, options);
 }

@@ -10,7 +10,7 @@ export interface ClusterTransportOptions extends Pick<PlacementClientOptions, "e
   readonly group?: GroupId | number | undefined;
   /** The deadline of a unary call that sets no `timeoutMs`, and how long a stream looks for a node. Default 10,000. */
   readonly deadlineMs?: number | undefined;
-  /** Connect's interceptors. They run once for each call, however many attempts it takes. */
+  /** Connect's interceptors. They run once for each call, however many attempts it takes, and within its deadline. */
   readonly interceptors?: Interceptor[] | undefined;
 }
 

@@ -13,8 +13,11 @@ const BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
  * Leaving the loop cancels the call.
  *
  * ```ts
- * for await (const change of resumeStream(client.watch, {}, ({ index }) => ({ after: index }))) apply(change);
+ * const { index } = await client.listTopics({});
+ * for await (const change of resumeStream(client.watch, { after: index }, ({ index }) => ({ after: index }))) apply(change);
  * ```
+ * @param request is sent again until the first response arrives, so it must name where to start. "From now on" would skip
+ *   whatever happens in between.
  * @param after returns the fields of the request that make the stream continue after this response
  * @param options `timeoutMs` covers all calls together
  */

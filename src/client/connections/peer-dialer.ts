@@ -6,7 +6,7 @@ import type { Transport } from "@connectrpc/connect";
 import { ConnectError } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { backgroundClock, systemClock } from "../../node/loop/system-clock.js";
-import type { Clock } from "../../node/ports.js";
+import type { Cancel, Clock } from "../../node/ports.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
 import { ExchangeBySize } from "../../rpc/exchange/exchange-by-size.js";
 import { ExchangeClient } from "../../rpc/exchange/exchange-client.js";
@@ -27,6 +27,7 @@ import { errorDetail } from "../../services/connect-errors.js";
 import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../../services/leader/forwarding.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "../../transport/limits.js";
 import { RpcMetrics, type RpcMetricsView } from "../../transport/transport-metrics.js";
+import { onAbortOf } from "../../util/shared-signal.js";
 
 /** The options of `ConnectDialer`. */
 export interface ConnectDialerOptions {
@@ -42,6 +43,8 @@ export interface ConnectDialerOptions {
   readonly maxSessions?: number | undefined;
   /** Neither the connections nor their timers keep the process alive. Default false. */
   readonly unref?: boolean | undefined;
+  /** @internal Closes the sessions of an address that has not been used for one or two of these periods. Default: never. */
+  readonly idleMs?: number | undefined;
 }
 
 /** Metrics of one RPC to one node since that node was dialled. A streaming call counts as finished once its response has started. */
@@ -58,6 +61,8 @@ interface Dialled {
   readonly uploads: Http2Session;
   readonly transport: Transport;
   readonly rpcs: ReadonlyMap<string, RpcMetrics>;
+  /** Whether the address was dialled since the last idle check, and how many streams are open. */
+  readonly usage: { isRecent: boolean; streams: number };
 }
 
 /** A `PeerDialer` that reaches other nodes with Connect over reused HTTP/2 sessions. */
@@ -70,6 +75,7 @@ export class ConnectDialer implements PeerDialer {
   #newest: string | undefined;
   readonly #closing = new Set<Promise<void>>();
   #closed = false;
+  #cancelIdleCheck: Cancel | undefined;
 
   constructor(options: ConnectDialerOptions = {}) {
     this.#options = options;
@@ -80,12 +86,14 @@ export class ConnectDialer implements PeerDialer {
   dial(address: string): Transport {
     if (this.#closed) throw new TransportError("refused", "the connections to other nodes were closed");
     const known = this.#dialled.get(address);
+    if (known !== undefined) known.usage.isRecent = true;
     if (known !== undefined && address === this.#newest) return known.transport;
     this.#dialled.delete(address);
     const dialled = known ?? this.#open(address);
     this.#dialled.set(address, dialled);
     this.#newest = address;
     this.#evict();
+    this.#cancelIdleCheck ??= this.#scheduleIdleCheck();
     return dialled.transport;
   }
 
@@ -117,6 +125,7 @@ export class ConnectDialer implements PeerDialer {
   /** Closes all sessions. Calls in flight have up to `limits.closeGraceMs` to finish. */
   async close(): Promise<void> {
     this.#closed = true;
+    this.#cancelIdleCheck?.();
     for (const dialled of this.#dialled.values()) this.#close(dialled);
     this.#dialled.clear();
     await Promise.all(this.#closing);
@@ -139,6 +148,7 @@ export class ConnectDialer implements PeerDialer {
     const streams = new SessionPool(session, createSession);
     const maxBytes = maxRequestBytes(this.#limits);
     const rpcs = new Map<string, RpcMetrics>();
+    const usage = { isRecent: true, streams: 0 };
     const uploads = createSession(true);
     const exchangeOn = (shared: Http2Session) =>
       new ExchangeClient({ source: sourceOf(shared), clock, maxResponseBytes: maxBytes });
@@ -168,13 +178,20 @@ export class ConnectDialer implements PeerDialer {
           const own = addHeaders(this.#authorization(), headers);
           return callByExchange(exchange, method, { signal, timeoutMs, headers: own, input });
         }),
-      stream: (method, ...call) => {
+      stream: (method, signal, ...call) => {
         // Its errors do not pass here, so a stream that is opened again must lead to a new lookup.
         session.recheckName();
-        return measure(method.name, () => plain.stream(method, ...call));
+        // Every stream of a client has a signal, which aborts however the stream ends.
+        if (signal?.aborted === false && this.#options.idleMs !== undefined) {
+          usage.streams += 1;
+          onAbortOf(signal, () => {
+            usage.streams -= 1;
+          });
+        }
+        return measure(method.name, () => plain.stream(method, signal, ...call));
       },
     };
-    return { session, streams, exchange, uploads, transport, rpcs };
+    return { session, streams, exchange, uploads, transport, rpcs, usage };
   }
 
   #plainTransport(baseUrl: string, sessions: SessionPool | Http2Session): Transport {
@@ -207,6 +224,23 @@ export class ConnectDialer implements PeerDialer {
         error,
       );
     }
+  }
+
+  #scheduleIdleCheck(): Cancel | undefined {
+    const { idleMs, clock = backgroundClock } = this.#options;
+    if (idleMs === undefined || this.#dialled.size === 0) return undefined;
+    return clock.after(idleMs, () => {
+      for (const [address, dialled] of this.#dialled) {
+        const { usage, rpcs } = dialled;
+        const isBusy = usage.streams > 0 || [...rpcs.values()].some((rpc) => rpc.view().inFlight > 0);
+        if (!usage.isRecent && !isBusy) {
+          this.#dialled.delete(address);
+          this.#close(dialled);
+        }
+        usage.isRecent = false;
+      }
+      this.#cancelIdleCheck = this.#scheduleIdleCheck();
+    });
   }
 
   #evict(): void {

@@ -92,7 +92,7 @@ test("requests with forged tokens use bounded memory while they await verificati
   const dialer = new ConnectDialer();
   expect(dialer.neverSent(evicted)).toBe(false);
   const failure = failureOf(evicted, "node", true, (error) => dialer.neverSent(error));
-  expect(failure).toMatchObject({ notApplied: false, isRetryable: true });
+  expect(failure).toMatchObject({ outcome: "unknown", isTransient: true });
   const page = await fetch(`http://127.0.0.1:${cluster.node(1n).httpAddress?.port}/metrics`);
   expect(await page.text()).toMatch(/^raftnode_rpc_evictions_total\{share="unauthenticated"\} [1-9]/m);
   catchUp();

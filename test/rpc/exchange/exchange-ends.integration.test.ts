@@ -104,8 +104,8 @@ async function write(dialer: ConnectDialer, address: string, bytes: number, time
     return "responded";
   } catch (error) {
     const failure = failureOf(error, address, true, (failed) => dialer.neverSent(failed));
-    if (!failure.notApplied) return "unknown";
-    return failure.isRetryable ? "notApplied" : "refused";
+    if (failure.outcome !== "notApplied") return "unknown";
+    return failure.isTransient ? "notApplied" : "refused";
   }
 }
 
@@ -280,8 +280,8 @@ test("a write that times out while connecting is not applied", async () => {
   const error = await call.catch((thrown: unknown) => thrown);
   expect(failureOf(error, address, true, (failed) => dialer.neverSent(failed))).toMatchObject({
     reason: "deadlineExceeded",
-    notApplied: true,
-    isRetryable: true,
+    outcome: "notApplied",
+    isTransient: true,
   });
 });
 

@@ -1,10 +1,11 @@
 // Tests `clusterTransport` against real nodes whose connections and handlers fail.
 
+import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, ConnectError, createClient, type Interceptor } from "@connectrpc/connect";
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import {
   type ClusterTransportOptions,
   clusterTransport,
@@ -97,6 +98,44 @@ describe.each<[string, WordClusterOptions]>([
       await stream.return(undefined);
     },
   );
+});
+
+test("a stream that starts at the index of a read misses nothing if its node freezes before the first response", async () => {
+  const { leader, follower, watches } = await startWordCluster();
+  await follower.replica.commands.add("old");
+  const index = await follower.replica.read(({ appliedIndex }) => appliedIndex);
+  const stream = resumeStream(clientOf([leader.link.address]).watch, { value: `${index}` }, ({ value }) => ({
+    value: `${Number.parseInt(value, 10)}`,
+  }));
+  const first = stream.next();
+  await expect.poll(() => watches).toEqual([index]);
+  leader.link.freeze();
+  for (const word of ["a", "b"]) await follower.replica.commands.add(word);
+  expect((await first).value.value).toMatch(/ a$/);
+  expect((await stream.next()).value.value).toMatch(/ b$/);
+  expect(watches.length).toBeGreaterThan(1);
+  await stream.return(undefined);
+});
+
+test.each<[string, Interceptor, ErrorDetail_Outcome]>([
+  ["ignores its signal", () => () => new Promise(() => {}), NOT_APPLIED],
+  [
+    "continues when its signal aborts",
+    (next) => (request) => once(request.signal, "abort").then(() => next(request)),
+    NOT_APPLIED,
+  ],
+  ["holds the response", (next) => (request) => next(request).then(() => new Promise(() => {})), UNKNOWN],
+])("a call ends at its deadline if an interceptor %s", async (_, interceptor, outcome) => {
+  const touch = vi.fn(() => ({}));
+  const { address } = await serve((router) => router.rpc(Topics.method.touch, touch));
+  const error = await errorOf(
+    clientOf([address], { interceptors: [interceptor], deadlineMs: 300 }).touch({}),
+  );
+  expect(error.code).toBe(Code.DeadlineExceeded);
+  // On a busy machine, the deadline may pass before the call is sent.
+  if (outcome === NOT_APPLIED || touch.mock.calls.length > 0)
+    expect(errorDetail(error)?.outcome).toBe(outcome);
+  if (outcome === NOT_APPLIED) expect(touch).not.toHaveBeenCalled();
 });
 
 test("calls skip a dead node, and follow the leader", async () => {

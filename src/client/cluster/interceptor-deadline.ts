@@ -1,0 +1,45 @@
+// Ends a unary call whose deadline passes in an interceptor. While the call is being sent, the retry loop keeps the deadline instead,
+// because it knows why the attempts have failed.
+
+import { systemClock } from "../../node/loop/system-clock.js";
+import { onAbortOf } from "../../util/shared-signal.js";
+import { interceptorTimeout } from "./failures.js";
+
+/** The time in which the retry loop's own error can pass back through the interceptors. */
+const GRACE_MS = 50;
+
+export class InterceptorDeadline {
+  /** Rejects at the deadline, even if an interceptor ignores its signal. */
+  readonly expired: Promise<never>;
+  #sending = 0;
+  #hasBeenSent = false;
+
+  /** @param ending is aborted at the deadline, and must be aborted when the call ends */
+  constructor(deadlineMs: number, ending: AbortController) {
+    this.expired = new Promise((_, reject) => {
+      const check = (wasSending: boolean): void => {
+        const isSending = this.#sending > 0;
+        if (isSending || wasSending) {
+          cancel = systemClock.after(GRACE_MS, () => check(isSending));
+          return;
+        }
+        const error = interceptorTimeout(deadlineMs, this.#hasBeenSent);
+        reject(error);
+        ending.abort(error);
+      };
+      let cancel = systemClock.after(deadlineMs, () => check(false));
+      if (ending.signal.aborted) cancel();
+      else onAbortOf(ending.signal, () => cancel());
+    });
+  }
+
+  async whileSending<T>(send: () => Promise<T>): Promise<T> {
+    this.#sending += 1;
+    this.#hasBeenSent = true;
+    try {
+      return await send();
+    } finally {
+      this.#sending -= 1;
+    }
+  }
+}

@@ -1,0 +1,216 @@
+// The only loop in which a client retries a call. It tries other nodes, while the deadline allows it and a retry is safe.
+
+import type { Transport } from "@connectrpc/connect";
+import { systemClock } from "../node/loop/system-clock.js";
+import { Attempts } from "../node/outcomes.js";
+import { type Backoff, backoffMs } from "../util/backoff.js";
+import { delay } from "../util/delay.js";
+import { abortedWith } from "./abort.js";
+import { type AttemptFailure, clientError, failureOf, invalidArgument, PlacementError } from "./error.js";
+import type { KnownNodes } from "./known-nodes.js";
+
+export interface CallPlan {
+  /** Whether the call is a write. An attempt that may have been applied is not retried, unless `retryUnknown` is set. */
+  readonly changes: boolean;
+  readonly retryUnknown: boolean;
+  /** Makes a single attempt, with no retries. */
+  readonly once?: boolean | undefined;
+  /** Restricts the call to this node. */
+  readonly endpoint?: string | undefined;
+  /** Selects the node of each attempt. The caller then detects silent nodes itself, so an attempt gets the whole deadline. */
+  readonly select?: (candidates: readonly string[], remainingMs: number) => Promise<string>;
+  /** Replaces `failureOf`, whose rules are those of the built-in services. */
+  readonly classify?: (error: unknown, endpoint: string) => AttemptFailure;
+}
+
+export interface CallLimits {
+  readonly deadlineMs?: number | undefined;
+  /** The `performance.now()` time at which the deadline started, if earlier steps share it. Default: now. */
+  readonly startedMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+export interface AttemptOptions {
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal | undefined;
+  readonly headers: Readonly<Record<string, string>>;
+}
+
+type Send<T> = (transport: Transport, options: AttemptOptions, endpoint: string) => Promise<T>;
+
+/** The deadline left no time for another attempt. */
+export class RetriesExhausted extends PlacementError {}
+
+const BACKOFF: Backoff = { firstMs: 20, longestMs: 500 };
+/** The minimum timeout of an attempt. Attempts get only part of the deadline, so that one silent node cannot use it all up. */
+const MIN_ATTEMPT_MS = 500;
+/** A write is not retried with less time left than this. A timeout would turn a certain "not applied" into "unknown". */
+const MIN_CHANGE_MS = 250;
+const MAX_DEADLINE_MS = 2 ** 31 - 1;
+/** Reasons that only mean that the node did not respond. */
+const NO_RESPONSE: ReadonlySet<string> = new Set(["unreachable", "deadlineExceeded"]);
+/** Reasons that a call fails with as a side effect of being cancelled. */
+const NO_CONNECTION: ReadonlySet<string> = new Set(["unreachable", "connectionLost"]);
+
+export class Failover {
+  /** @param deadlineMs the deadline of calls that do not set one */
+  constructor(
+    private readonly nodes: KnownNodes,
+    readonly deadlineMs: number,
+  ) {}
+
+  /** @throws PlacementError */
+  async run<T>(plan: CallPlan, limits: CallLimits | undefined, send: Send<T>): Promise<T> {
+    const { nodes } = this;
+    const signal = limits?.signal;
+    const deadlineMs = this.#deadlineOf(limits);
+    const deadlineAtMs = (limits?.startedMs ?? performance.now()) + deadlineMs;
+    let retries: Retries | undefined;
+    let endpoint = plan.endpoint ?? nodes.preferred ?? nodes.pick(nodes.endpoints);
+    for (;;) {
+      if (plan.select !== undefined) {
+        const candidates = [endpoint, ...(retries?.untried ?? nodes.endpoints)];
+        endpoint = await plan.select(candidates, deadlineAtMs - performance.now());
+      }
+      const timeoutMs = attemptMs(plan, deadlineAtMs - performance.now());
+      try {
+        const response = await send(
+          nodes.dial(endpoint),
+          { timeoutMs, signal, headers: nodes.headers },
+          endpoint,
+        );
+        if (plan.endpoint === undefined) nodes.preferred = endpoint;
+        nodes.refreshWhenDue(endpoint, retries !== undefined);
+        return response;
+      } catch (error) {
+        if (nodes.preferred === endpoint) nodes.preferred = undefined;
+        const failure =
+          plan.classify?.(error, endpoint) ?? failureOf(error, endpoint, plan.changes, nodes.neverSent);
+        retries ??= new Retries(nodes, plan, { deadlineMs, deadlineAtMs, signal });
+        endpoint = await retries.next(failure, timeoutMs);
+      }
+    }
+  }
+
+  /** Whether enough time is left to retry a rejected write. See `MIN_CHANGE_MS`. */
+  hasTimeToRepeatChange(limits: CallLimits & { readonly startedMs: number }): boolean {
+    return performance.now() + MIN_CHANGE_MS < limits.startedMs + this.#deadlineOf(limits);
+  }
+
+  /** @throws PlacementError if the deadline is invalid or the call is already cancelled */
+  #deadlineOf(limits: CallLimits | undefined): number {
+    const deadlineMs = Math.min(limits?.deadlineMs ?? this.deadlineMs, MAX_DEADLINE_MS);
+    if (!(deadlineMs > 0)) throw invalidArgument(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+    if (limits?.signal?.aborted !== true) return deadlineMs;
+    const problem = "the caller cancelled the call before anything was sent";
+    throw new PlacementError(problem, "aborted", "notApplied", undefined, limits.signal.reason);
+  }
+}
+
+/** The retries of a call whose first attempt has failed. They run in rounds, in each of which a node is tried once. */
+class Retries {
+  readonly #attempts: Attempts;
+  readonly #tried = new Set<string>();
+  #round = 0;
+  /** Whether a node of this round may succeed later, without an operator. */
+  #isWorthRepeating = false;
+  /** The last failure with a specific cause, such as a node's error or an untrusted certificate. It explains more than a timeout. */
+  #explained: AttemptFailure | undefined;
+  /** The last failure of an attempt that the deadline did not cut short, or else the first. */
+  #fallback: AttemptFailure | undefined;
+
+  constructor(
+    private readonly nodes: KnownNodes,
+    private readonly plan: CallPlan,
+    private readonly limits: {
+      readonly deadlineMs: number;
+      readonly deadlineAtMs: number;
+      readonly signal: AbortSignal | undefined;
+    },
+  ) {
+    this.#attempts = new Attempts(plan.retryUnknown);
+  }
+
+  get untried(): readonly string[] {
+    return this.nodes.endpoints.filter((endpoint) => !this.#tried.has(endpoint));
+  }
+
+  /**
+   * Resolves with the node for the next attempt, when that is due.
+   * @param timeoutMs the timeout of the attempt that has failed
+   * @throws PlacementError if there will be none
+   */
+  async next(failure: AttemptFailure, timeoutMs: number): Promise<string> {
+    const { nodes, plan } = this;
+    const mayRetry = this.#attempts.add(failure) && plan.once !== true;
+    if (failure.isPermanentThere || !NO_RESPONSE.has(failure.reason)) this.#explained = failure;
+    const isCutShort = failure.reason === "deadlineExceeded" && timeoutMs < MIN_ATTEMPT_MS;
+    if (this.#fallback === undefined || !isCutShort) this.#fallback = failure;
+    this.#requireWanted(failure);
+    this.#tried.add(failure.endpoint);
+    this.#isWorthRepeating ||= !failure.isPermanentThere;
+    const other = mayRetry && plan.endpoint === undefined ? this.#otherInRound(failure) : undefined;
+    if (other === undefined && !(mayRetry && this.#isWorthRepeating)) {
+      throw clientError("", failure, this.#attempts.outcome);
+    }
+    if (other !== undefined) {
+      this.#requireTime(0, failure);
+      return other;
+    }
+    const backoff = backoffMs(BACKOFF, this.#round, nodes.random);
+    // All clients were advised the same delay, so it needs jitter too.
+    const waitMs = Math.max(backoff, failure.retryAfterMs * (1 + nodes.random() / 4));
+    const first = plan.endpoint ?? failure.leaderAddress ?? nodes.pick(nodes.endpoints);
+    this.#tried.clear();
+    this.#isWorthRepeating = false;
+    this.#round += 1;
+    await this.#pause(waitMs, failure);
+    return first;
+  }
+
+  /** Returns the leader that the failure names, or else another node, unless it has been tried in this round. */
+  #otherInRound({ leaderAddress }: AttemptFailure): string | undefined {
+    if (leaderAddress !== undefined && !this.#tried.has(leaderAddress)) return leaderAddress;
+    const { untried } = this;
+    return untried.length === 0 ? undefined : this.nodes.pick(untried);
+  }
+
+  async #pause(waitMs: number, failure: AttemptFailure): Promise<void> {
+    this.#requireTime(waitMs, failure);
+    const end = abortedWith(this.limits.signal, this.nodes.closing);
+    await delay(systemClock, waitMs, end.signal);
+    end.abort();
+    this.#requireWanted(failure);
+    // The wait may have taken longer than requested.
+    this.#requireTime(0, failure);
+  }
+
+  #requireTime(waitMs: number, latest: AttemptFailure): void {
+    const { deadlineMs, deadlineAtMs } = this.limits;
+    if (performance.now() + waitMs + (isOneShot(this.plan) ? MIN_CHANGE_MS : 0) < deadlineAtMs) return;
+    const { message, reason, endpoint, cause } = this.#explained ?? this.#fallback ?? latest;
+    const problem = `the call did not succeed within ${deadlineMs} ms; last error: ${message}`;
+    throw new RetriesExhausted(problem, reason, this.#attempts.outcome, endpoint, cause);
+  }
+
+  /** @throws PlacementError if the caller has cancelled the call or closed the client */
+  #requireWanted(failure: AttemptFailure): void {
+    const { isClosed } = this.nodes;
+    const { outcome } = this.#attempts;
+    // A write that was applied is reported as applied, even after cancellation.
+    if (outcome === "applied" || (!isClosed && this.limits.signal?.aborted !== true)) return;
+    const why = isClosed ? "the client was closed" : "the caller cancelled the call";
+    const reason = NO_CONNECTION.has(failure.reason) ? "aborted" : failure.reason;
+    throw clientError(`${why}; last error: `, { ...failure, reason }, outcome);
+  }
+}
+
+function isOneShot({ changes, retryUnknown }: CallPlan): boolean {
+  return changes && !retryUnknown;
+}
+
+function attemptMs(plan: CallPlan, remainingMs: number): number {
+  const shareMs = Math.min(remainingMs, Math.max(MIN_ATTEMPT_MS, remainingMs / 2));
+  // A timeout of 0 would mean no deadline.
+  return Math.max(1, Math.ceil(isOneShot(plan) || plan.select !== undefined ? remainingMs : shareMs));
+}
