@@ -10,9 +10,9 @@ import {
 import type { MemoryAccount } from "../memory/memory-budget.js";
 import type { Codec } from "../protocols/codecs.js";
 import { describeError } from "../transport-errors.js";
-import { type Encoded, joined } from "../wire/byte-chain.js";
+import type { Encoded } from "../wire/byte-chain.js";
 import { compacted } from "../wire/pieces.js";
-import { type CallContext, CLIENT_LEFT } from "./call-context.js";
+import type { CallContext } from "./call-context.js";
 import type { Admission } from "./call-guard.js";
 import type { CallObserver, Route } from "./route-table.js";
 import type { CallSettings } from "./routing.js";
@@ -80,9 +80,12 @@ export class Call {
   async holding(requestBytes: number, admission: Promise<void>): Promise<void> {
     // If the reservation fails, nobody waits for the guard's refusal.
     admission.catch(() => {});
-    this.reserve(this.headerBytes + requestBytes);
-    await admission;
-    this.release();
+    try {
+      this.reserve(this.headerBytes + requestBytes);
+      await admission;
+    } finally {
+      this.release();
+    }
   }
 
   /** Decodes and authorizes a request message. Its memory stays charged until the next one, or until `release`. @throws ConnectError */
@@ -110,28 +113,35 @@ export class Call {
     return message;
   }
 
-  /** Takes a unary call, whose request is complete, through all steps. Never rejects. */
-  async serve(request: Uint8Array): Promise<Uint8Array | ConnectError> {
-    try {
-      this.observe();
-      const pending = this.admit(request.length);
-      if (pending !== undefined) await this.holding(request.length, pending);
-      const output = await this.handle(this.decode(request));
-      const encoded = this.context.isAbandoned ? NO_BYTES : this.encode(output, this.settings.maxBytes);
-      const response = joined(encoded instanceof Promise ? await encoded : encoded);
-      this.finish(this.context.isAbandoned ? CLIENT_LEFT : undefined);
-      return response;
-    } catch (thrown) {
-      const error = this.errorOf(thrown);
-      this.finish(error);
-      return error;
-    } finally {
+  /**
+   * Decodes, handles and encodes an admitted unary call, with one promise beside those of its handler.
+   * @param done is called once, when the handler has returned. It must not throw
+   */
+  serve(request: Uint8Array, maxBytes: number, done: (outcome: Encoded | ConnectError) => void): void {
+    const end = (outcome: Encoded | ConnectError): void => {
       this.release();
+      done(outcome);
+    };
+    const fail = (thrown: unknown): void => end(this.errorOf(thrown));
+    const respond = (output: Output): void => {
+      let encoded: Encoded | Promise<Encoded>;
+      try {
+        encoded = this.context.isAbandoned ? NO_BYTES : this.encode(output, maxBytes);
+      } catch (thrown) {
+        fail(thrown);
+        return;
+      }
+      if (encoded instanceof Promise) encoded.then(end, fail);
+      else end(encoded);
+    };
+    try {
+      Promise.resolve(this.#handle(this.decode(request))).then(respond, fail);
+    } catch (thrown) {
+      fail(thrown);
     }
   }
 
-  /** Runs the handler of a unary method. */
-  handle(input: Message): Output | Promise<Output> {
+  #handle(input: Message): Output | Promise<Output> {
     const { spec, options } = this.route;
     if (spec.kind !== "unary") throw new TypeError(`${spec.method.name} is not a unary method`);
     if (options.interceptors === undefined) return spec.impl(input, this.context);

@@ -117,7 +117,7 @@ export class HttpCall implements StreamReceiver {
     this.#hasRequestEnded = true;
     if (this.#handler !== undefined) this.#handleMessages(this.#handler);
     else if (takesRequestStream(this.route)) this.#reader.wake();
-    else if (this.#body !== undefined) void this.#serveSingle(this.#body);
+    else if (this.#body !== undefined) this.#takeSingle(this.#body);
   }
 
   drain(): void {
@@ -178,7 +178,7 @@ export class HttpCall implements StreamReceiver {
       context.signal.addEventListener("abort", () => this.#fail(context.signal.reason));
       this.#admittedAtMs = performance.now();
       this.#handler = handleMessages(context);
-    } else if (takesRequestStream(this.route)) void this.#serveStream(this.#requests());
+    } else if (takesRequestStream(this.route)) void this.#serveStream(() => this.#requests());
   }
 
   /** Passes the messages that have arrived to the handler. Returns false if it has to wait until the client reads a response. */
@@ -215,34 +215,52 @@ export class HttpCall implements StreamReceiver {
     return true;
   }
 
-  async #serveSingle(body: RequestBody): Promise<void> {
-    const call = this.#call;
-    const isUnary = this.route.spec.kind === "unary";
+  #takeSingle(body: RequestBody): void {
     try {
       const plain = body.decompress(body.takeSingle(this.route.spec.kind));
-      const bytes = plain instanceof Promise ? await plain : plain;
-      // The permission may have been withdrawn while the request arrived.
-      const pending =
-        isUnary && this.#admittedInTurn !== currentTurn() ? call.admit(bytes.length) : undefined;
-      if (pending !== undefined) await call.holding(bytes.length, pending);
-      if (this.#endedWith !== undefined) return;
-      const input = call.decode(bytes);
-      if (!isUnary) return await this.#serveStream(input);
-      const output = await call.handle(input);
-      if (this.#endedWith !== undefined) return;
-      const frame = this.#encode(output);
-      this.#end(frame instanceof Promise ? await frame : frame);
+      if (plain instanceof Promise)
+        plain.then((bytes) => this.#serveSingle(bytes)).catch((error: unknown) => this.#fail(error));
+      else this.#serveSingle(plain);
     } catch (error) {
       this.#fail(error);
-    } finally {
-      call.release();
-      this.#reservation.finish();
     }
   }
 
-  async #serveStream(input: Message | AsyncIterable<Message>): Promise<void> {
+  /** @throws ConnectError */
+  #serveSingle(request: Uint8Array): void {
+    const call = this.#call;
+    if (this.#endedWith !== undefined) return;
+    if (this.route.spec.kind !== "unary") {
+      void this.#serveStream(() => call.decode(request));
+      return;
+    }
+    // The permission may have been withdrawn while the request arrived.
+    const pending = this.#admittedInTurn === currentTurn() ? undefined : call.admit(request.length);
+    if (pending === undefined) this.#serveUnary(request);
+    else
+      call.holding(request.length, pending).then(
+        () => this.#serveUnary(request),
+        (error: unknown) => this.#fail(error),
+      );
+  }
+
+  #serveUnary(request: Uint8Array): void {
+    if (this.#endedWith !== undefined) return;
+    const end = (outcome: ResponseFrame | ConnectError): void => {
+      this.#end(outcome);
+      this.#reservation.finish();
+    };
+    this.#call.serve(request, this.#maxResponseBytes, (outcome) => {
+      const frame = outcome instanceof Error ? outcome : this.#response.frameOf(outcome);
+      if (frame instanceof Promise) frame.then(end, (error: unknown) => end(this.#call.errorOf(error)));
+      else end(frame);
+    });
+  }
+
+  async #serveStream(readInput: () => Message | AsyncIterable<Message>): Promise<void> {
     const call = this.#call;
     try {
+      const input = readInput();
       call.reserve(STREAM_BYTES);
       for await (const output of call.handleStream(input)) {
         // Errors are caught here, so that the signal aborts before the loop waits for the handler to clean up.
@@ -290,13 +308,12 @@ export class HttpCall implements StreamReceiver {
       if (this.#reservation.isRead) emptyMessage(output);
       return this.#response.write(frame, this.#reservation.isHeld);
     };
-    const frame = this.#encode(output);
+    const frame = this.#response.frameOf(this.#call.encode(output, this.#maxResponseBytes));
     return frame instanceof Promise ? frame.then(write) : write(frame);
   }
 
-  #encode(output: Output): ResponseFrame | Promise<ResponseFrame> {
-    const { maxBytes, maxResponseBytes = maxBytes } = this.settings;
-    return this.#response.frameOf(this.#call.encode(output, maxResponseBytes));
+  get #maxResponseBytes(): number {
+    return this.settings.maxResponseBytes ?? this.settings.maxBytes;
   }
 
   #fail(thrown: unknown): void {

@@ -59,6 +59,10 @@ export class CallStream {
     return !this.#isStuck && this.#messages.isUsable;
   }
 
+  get isIdle(): boolean {
+    return this.#inFlight.size === 0;
+  }
+
   /** Whether the peer reads more slowly than this side writes. */
   get isFull(): boolean {
     return this.stream.writableNeedDrain;

@@ -1,5 +1,5 @@
 // Sends unary calls on one long-lived CallService.Exchange stream, which costs a fraction of a stream per call. The stream is opened
-// on demand and replaced when it becomes unusable. The calls of one turn share a message. If the peer refuses the stream, the calls
+// on demand and replaced when it becomes unusable. While calls are in flight, those of one turn share a message. If the peer refuses the stream, the calls
 // are sent one by one.
 
 import { refusalOf, STREAM_HEADERS } from "../sessions/message-stream.js";
@@ -34,6 +34,7 @@ export class ExchangeClient {
     return new Promise((resolve, reject) => {
       this.#waiting.push(new PendingCall(id, call, this.#options.clock, resolve, reject));
       if (this.#isFlushing) return;
+      if (this.#callStream?.isIdle === true) return this.#flush();
       this.#isFlushing = true;
       this.#options.clock.soon(() => {
         this.#isFlushing = false;

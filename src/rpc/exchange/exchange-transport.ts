@@ -19,27 +19,37 @@ export interface ExchangedUnary<I extends DescMessage> {
 let noHeaders: Headers | undefined;
 
 /** @throws ConnectError, whose cause is a TransportError unless the peer sent it */
-export async function callByExchange<I extends DescMessage, O extends DescMessage>(
+export function callByExchange<I extends DescMessage, O extends DescMessage>(
   exchange: Pick<ExchangeClient, "call">,
   method: DescMethodUnary<I, O>,
   { input, headers, timeoutMs, signal }: ExchangedUnary<I>,
 ): Promise<UnaryResponse<I, O>> {
-  const body = encodeInput(method.input, input, encodeMessage);
+  let body: Uint8Array;
+  try {
+    body = encodeInput(method.input, input, encodeMessage);
+  } catch (error) {
+    return Promise.reject(error);
+  }
   const path = `/${method.parent.typeName}/${method.name}`;
   const deadlineMs = timeoutMs === undefined || timeoutMs <= 0 ? undefined : timeoutMs;
-  try {
-    const response = await exchange.call({ path, headers, body, deadlineMs, signal });
-    noHeaders ??= new Headers();
-    return {
-      stream: false,
-      service: method.parent,
-      method,
-      header: noHeaders,
-      trailer: noHeaders,
-      // The bytes are copied, so that a retained field does not keep the other responses of the message in memory.
-      message: decodeMessage(method.output, new Uint8Array(response)),
-    };
-  } catch (error) {
+  const fail = (error: unknown): never => {
     throw ConnectError.from(error, signal?.aborted === true ? Code.Canceled : codeOfFailure(error));
-  }
+  };
+  return exchange.call({ path, headers, body, deadlineMs, signal }).then((response) => {
+    noHeaders ??= new Headers();
+    try {
+      // The bytes are copied, so that a retained field does not keep the other responses of the message in memory.
+      const message = decodeMessage(method.output, new Uint8Array(response));
+      return {
+        stream: false,
+        service: method.parent,
+        method,
+        header: noHeaders,
+        trailer: noHeaders,
+        message,
+      };
+    } catch (error) {
+      return fail(error);
+    }
+  }, fail);
 }

@@ -8,13 +8,14 @@ import { EndListeners } from "../../util/end-listeners.js";
 import { RingMap } from "../../util/ring-map.js";
 import { isBuiltIn } from "../calls/built-in.js";
 import { Call } from "../calls/call.js";
-import { CallContext, type CallContextInit, webHeaders } from "../calls/call-context.js";
+import { CallContext, type CallContextInit, CLIENT_LEFT, webHeaders } from "../calls/call-context.js";
 import type { Connection } from "../calls/connection.js";
 import type { Routing } from "../calls/routing.js";
 import { headerBytes, type MemoryAccount } from "../memory/memory-budget.js";
 import { Reservation } from "../memory/reservation.js";
 import { BINARY } from "../protocols/codecs.js";
 import { describeError } from "../transport-errors.js";
+import { type Encoded, joined } from "../wire/byte-chain.js";
 import { callErrorOf } from "../wire/call-error.js";
 import {
   type CallResult,
@@ -187,13 +188,28 @@ export class Exchange {
     this.#inFlight.set(id, caller);
     this.#bytes += body.length;
     try {
-      const call = this.#callOf(incoming, caller);
-      void call.serve(body).then((result) => {
-        this.#respond(id, result);
-        call.context.reservation?.finish();
-      });
+      this.#serve(id, body, this.#callOf(incoming, caller));
     } catch (error) {
       this.#respond(id, ConnectError.from(error));
+    }
+  }
+
+  #serve(id: number, request: Uint8Array, call: Call): void {
+    const done = (outcome: Encoded | ConnectError): void => {
+      const failed = outcome instanceof Error;
+      call.finish(failed ? outcome : call.context.isAbandoned ? CLIENT_LEFT : undefined);
+      this.#respond(id, failed ? outcome : joined(outcome));
+      call.context.reservation?.finish();
+    };
+    const serve = (): void => call.serve(request, this.#options.routing.maxBytes, done);
+    const fail = (error: unknown): void => done(call.errorOf(error));
+    try {
+      call.observe();
+      const pending = call.admit(request.length);
+      if (pending === undefined) serve();
+      else call.holding(request.length, pending).then(serve, fail);
+    } catch (error) {
+      fail(error);
     }
   }
 
@@ -244,7 +260,9 @@ export class Exchange {
       this.#options.memory.queue(body.length + PART_BYTES);
       if (!this.#options.memory.enforce()) return;
     }
-    this.#flushSoon();
+    // No other response can join this one. A failure may come from within `#begin`, which must not be entered again.
+    if (!failed && this.isIdle) this.#flush();
+    else this.#flushSoon();
   }
 
   #flushSoon(): void {

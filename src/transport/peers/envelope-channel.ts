@@ -30,10 +30,10 @@ export const SEND_RAFT_MESSAGE_PATH = `/${PlacementCenterService.typeName}/SendR
 const STREAM_PATH = `/${PlacementCenterService.typeName}/StreamRaftMessages`;
 
 export type Outcome =
-  /** @property roundTripMs undefined if the envelope was confirmed together with a later one */
   | {
       readonly isDelivered: true;
       readonly rejected: readonly GroupRejection[];
+      /** Undefined if the peer was not asked to confirm this envelope at once. */
       readonly roundTripMs?: number | undefined;
     }
   | { readonly isDelivered: false; readonly error: unknown };

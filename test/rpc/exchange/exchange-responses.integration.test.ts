@@ -126,13 +126,13 @@ test("responses of one turn are batched up to the message size limit", async () 
 
 test("a response that is ready when the request ends is sent before the stream ends", async () => {
   const { stream, messages } = open();
-  stream.take(Buffer.concat(encodeRequest([callOf(1, "")], [])));
+  stream.take(Buffer.concat(encodeRequest([callOf(1, ""), callOf(2, "")], [])));
   // This resumes after the handler, but within the same turn.
   for (let ticks = 0; ticks < 2; ticks += 1) await new Promise((resolve) => process.nextTick(resolve));
   expect(messages()).toEqual([]);
   stream.requestEnded();
   await settle();
-  expect(messages()).toEqual([[1], { end: undefined }]);
+  expect(messages()).toEqual([[1, 2], { end: undefined }]);
 });
 
 test("on shutdown, responses queued for a slow client are sent before the stream ends", async () => {
