@@ -84,6 +84,12 @@ export type { WebFiles } from "./embed/http/web-files.js";
 export type { OpenFilesView } from "./embed/monitoring/open-files.js";
 export type { AdapterOptions, MountOptions } from "./embed/mount/adapter-options.js";
 export type { ServerRequest } from "./embed/mount/context-values.js";
+export {
+  type ConnectPeerTransport,
+  type ConnectTransportOptions,
+  createConnectTransport,
+} from "./embed/parts/connect-transport.js";
+export { type RaftServiceOptions, raftRoutes } from "./embed/parts/raft-service.js";
 export type { HostOptions } from "./embed/process/host-options.js";
 export type { AddressOption, IdOption, MembersOption } from "./embed/process/node-options.js";
 export type { StoreRules } from "./embed/security/access.js";
@@ -269,11 +275,6 @@ export { SnapshotFiles, type SnapshotFilesOptions } from "./storage/snapshots/sn
 export { SnapshotSpace, type SnapshotSpaceOptions } from "./storage/snapshots/snapshot-space.js";
 export type { SpaceLimits } from "./storage/space-guard.js";
 export { StorageFault, type StorageFaultCode } from "./storage/storage-fault.js";
-export {
-  type ConnectPeerTransport,
-  type ConnectTransportOptions,
-  createConnectTransport,
-} from "./transport/connect-transport.js";
 export type { RoutesOfGroup } from "./transport/group-routing.js";
 export type { TransportLimits } from "./transport/limits.js";
 export {
@@ -283,7 +284,6 @@ export {
   listenHttp2,
 } from "./transport/listeners.js";
 export type { InboundConnection } from "./transport/liveness/crash-detector.js";
-export { type RaftServiceOptions, raftRoutes } from "./transport/raft-service.js";
 export {
   type DurationHistogramView,
   type PeerMetricsView,

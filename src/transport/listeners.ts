@@ -1,5 +1,6 @@
 // The listeners of a node: those of `rpc`, with limits that fit Raft's messages, and with calls routed by group.
 
+import type { Logger } from "../node/ports.js";
 import * as http1 from "../rpc/listeners/http1-server.js";
 import * as http2 from "../rpc/listeners/http2-server.js";
 import type { ListenTarget } from "../rpc/listeners/listen.js";
@@ -9,9 +10,22 @@ import { type RoutesOfGroup, selectByGroup } from "./group-routing.js";
 import { FORWARDED_USER_HEADER } from "./headers.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";
 
-type Derived = "limits" | "maxRequestBytes" | "selectRoutes" | "forwardedUserHeader";
+export const DEFAULT_SHUTDOWN_GRACE_MS = 2_000;
+const NO_LOG: Logger = { debug() {}, info() {}, warn() {}, error() {} };
 
-interface NodeListenerOptions extends Pick<listener.ListenerOptions, "routes" | "logger"> {
+type Derived =
+  | "logger"
+  | "shutdownGraceMs"
+  | "limits"
+  | "maxRequestBytes"
+  | "selectRoutes"
+  | "forwardedUserHeader";
+
+interface NodeListenerOptions extends Pick<listener.ListenerOptions, "routes"> {
+  /** Default: logs nothing. */
+  readonly logger?: Logger | undefined;
+  /** How long open calls may take to end after `close`. Default 2,000. */
+  readonly shutdownGraceMs?: number | undefined;
   /** Serves calls that name a group in the header `raft-group`. Default: there are no groups. */
   readonly routesOfGroup?: RoutesOfGroup | undefined;
   readonly limits?: Partial<TransportLimits> | undefined;
@@ -49,7 +63,7 @@ export function http1OnSharedPort(
 export function createMemoryBudget({
   limits: given,
   logger,
-}: Pick<NodeListenerOptions, "limits" | "logger">): MemoryBudget {
+}: Pick<NodeListenerOptions, "limits"> & Pick<listener.ListenerOptions, "logger">): MemoryBudget {
   const limits = transportLimits(given);
   return listener.createMemoryBudget({ limits, maxRequestBytes: maxRequestBytes(limits), logger });
 }
@@ -58,9 +72,13 @@ function derived({
   routes,
   routesOfGroup,
   limits: given,
+  logger = NO_LOG,
+  shutdownGraceMs = DEFAULT_SHUTDOWN_GRACE_MS,
 }: NodeListenerOptions): Pick<listener.ListenerOptions, Derived> {
   const limits = transportLimits(given);
   return {
+    logger,
+    shutdownGraceMs,
     limits,
     maxRequestBytes: maxRequestBytes(limits),
     selectRoutes: selectByGroup(routes, routesOfGroup),

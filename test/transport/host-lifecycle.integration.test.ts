@@ -3,10 +3,10 @@
 import { connect, type Socket } from "node:net";
 import { describe, expect, it, onTestFinished } from "vitest";
 import type { NodeId } from "../../src/core/types.js";
+import { createConnectTransport } from "../../src/embed/parts/connect-transport.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
 import { RecordingInbox } from "../../src/testing/recording-inbox.js";
-import { createConnectTransport } from "../../src/transport/connect-transport.js";
 import { createHostTransport, type HostTransportOptions } from "../../src/transport/host-transport.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage } from "./support/doubles.js";
 import { startTestHost } from "./support/hosts.js";

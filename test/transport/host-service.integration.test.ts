@@ -10,6 +10,7 @@ import {
 } from "@connectrpc/connect";
 import { describe, expect, it } from "vitest";
 import type { GroupId } from "../../src/core/types.js";
+import { type RaftServiceOptions, raftRoutes } from "../../src/embed/parts/raft-service.js";
 import { ConfChangeV2Schema, type Message } from "../../src/gen/eraftpb_pb.js";
 import { PlacementCenterService, WriteResponseSchema } from "../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../src/node/errors.js";
@@ -20,7 +21,6 @@ import { type GroupRoutesOptions, groupRoutes } from "../../src/transport/group-
 import { type HostServiceOptions, hostRoutes } from "../../src/transport/host-service.js";
 import { maxRequestBytes, transportLimits } from "../../src/transport/limits.js";
 import type { GroupTask } from "../../src/transport/peers/open-groups.js";
-import { type RaftServiceOptions, raftRoutes } from "../../src/transport/raft-service.js";
 import { ReceivedMetrics } from "../../src/transport/transport-metrics.js";
 import { encodeMessages } from "../../src/transport/wire/envelope.js";
 import { append, heartbeat, NONE, RecordingLogger, snapshotMessage } from "./support/doubles.js";

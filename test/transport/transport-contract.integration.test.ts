@@ -4,12 +4,12 @@
 import type { ConnectRouter } from "@connectrpc/connect";
 import { describe, test } from "vitest";
 import { raftContextValues } from "../../src/embed/mount/context-values.js";
+import { createConnectTransport } from "../../src/embed/parts/connect-transport.js";
+import { raftRoutes } from "../../src/embed/parts/raft-service.js";
 import type { PeerInbox, SnapshotStore } from "../../src/node/ports.js";
 import { MemoryNetwork } from "../../src/testing/memory-network.js";
 import { type TransportEndpoint, transportContract } from "../../src/testing/transport-contract.js";
-import { createConnectTransport } from "../../src/transport/connect-transport.js";
 import { listenHttp2 } from "../../src/transport/listeners.js";
-import { raftRoutes } from "../../src/transport/raft-service.js";
 import { type OwnServer, SERVERS, type StartServer } from "../support/own-servers.js";
 import { RecordingLogger, systemClock } from "./support/doubles.js";
 

@@ -11,7 +11,12 @@ import type { HostAndPort } from "../../services/address.js";
 import { readAddress } from "../../services/address.js";
 import type { RoutesOfGroup } from "../../transport/group-routing.js";
 import { maxRequestBytes, transportLimits } from "../../transport/limits.js";
-import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../transport/listeners.js";
+import {
+  DEFAULT_SHUTDOWN_GRACE_MS,
+  http1OnSharedPort,
+  listenHttp1,
+  listenHttp2,
+} from "../../transport/listeners.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { probesOnly } from "../http/operator-http.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";
@@ -22,8 +27,6 @@ import { peerTls } from "../security/node-certificates.js";
 import type { Certificates, ServerTls } from "../security/tls.js";
 import { advertisedAddress } from "./addresses.js";
 import type { HostProcess } from "./host-process.js";
-
-const DEFAULT_SHUTDOWN_GRACE_MS = 2_000;
 
 /** The routes and pages that the listeners serve. */
 export interface ListenerServices {

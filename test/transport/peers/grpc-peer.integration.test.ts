@@ -3,14 +3,14 @@
 import { fromBinary } from "@bufbuild/protobuf";
 import { type Metadata, Server, ServerCredentials } from "@grpc/grpc-js";
 import { expect, onTestFinished, test } from "vitest";
+import { createConnectTransport } from "../../../src/embed/parts/connect-transport.js";
 import { MessageSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../src/gen/service_pb.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { RecordingInbox } from "../../../src/testing/recording-inbox.js";
-import { createConnectTransport } from "../../../src/transport/connect-transport.js";
 import { SEND_RAFT_MESSAGE_PATH } from "../../../src/transport/peers/envelope-channel.js";
 import { createAuthority, type Identity } from "../support/certificates.js";
-import { append, heartbeat, RecordingLogger, snapshotMessage, systemClock } from "../support/doubles.js";
+import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
 import { startTestNode } from "../support/pair.js";
 
 interface Received {
@@ -77,11 +77,8 @@ test("a gRPC peer gets headers, token and ordered appends, and can become a node
   const transport = createConnectTransport({
     id: 1n,
     clusterId: "test-cluster",
-    incarnation: "first",
     inbox,
     snapshots,
-    clock: systemClock,
-    logger: new RecordingLogger(),
     advertisedAddress: "127.0.0.1:1",
     tls: () => identity,
     authorization: () => "Bearer of-a-peer",

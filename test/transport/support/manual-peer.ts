@@ -6,12 +6,10 @@ import { onTestFinished } from "vitest";
 import { MessageSchema } from "../../../src/gen/eraftpb_pb.js";
 import { type GroupRejection, PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger } from "./doubles.js";
 
 /** Serves the routes until the test ends. Resolves with the address. */
 export async function serve(routes: (router: ConnectRouter) => void): Promise<string> {
-  const logger = new RecordingLogger();
-  const listener = await listenHttp2({ host: "127.0.0.1", port: 0, routes, logger, shutdownGraceMs: 1 });
+  const listener = await listenHttp2({ host: "127.0.0.1", port: 0, routes, shutdownGraceMs: 1 });
   onTestFinished(() => listener.close());
   return `127.0.0.1:${listener.address.port}`;
 }

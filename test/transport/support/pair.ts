@@ -1,18 +1,18 @@
 // Two nodes' transports over real HTTP/2 sockets on the loopback.
 
 import type { NodeId } from "../../../src/core/types.js";
-import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
-import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
-import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
-import { RecordingInbox } from "../../../src/testing/recording-inbox.js";
 import {
   type ConnectPeerTransport,
   type ConnectTransportOptions,
   createConnectTransport,
-} from "../../../src/transport/connect-transport.js";
+} from "../../../src/embed/parts/connect-transport.js";
+import { type RaftServiceOptions, raftRoutes } from "../../../src/embed/parts/raft-service.js";
+import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
+import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
+import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
+import { RecordingInbox } from "../../../src/testing/recording-inbox.js";
 import type { TransportLimits } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { type RaftServiceOptions, raftRoutes } from "../../../src/transport/raft-service.js";
 import { ReceivedMetrics } from "../../../src/transport/transport-metrics.js";
 import type { Identity } from "./certificates.js";
 import { RecordingLogger, systemClock } from "./doubles.js";

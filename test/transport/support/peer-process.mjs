@@ -1,8 +1,8 @@
 // Runs a node's receiving side in its own process. Prints its port, then one line per accepted message.
 
+import { raftRoutes } from "../../../dist/embed/parts/raft-service.js";
 import { systemClock } from "../../../dist/node/loop/system-clock.js";
 import { listenHttp2 } from "../../../dist/transport/listeners.js";
-import { raftRoutes } from "../../../dist/transport/raft-service.js";
 
 const silent = { debug() {}, info() {}, warn() {}, error() {} };
 

@@ -1,11 +1,25 @@
 // The sending side of the network for a process with one group.
 
-import type { PeerInbox, PeerTransport, SnapshotStore } from "../node/ports.js";
-import { addressProblem } from "./headers.js";
-import { createHostTransport, type HostTransport, type HostTransportOptions } from "./host-transport.js";
+import { randomBytes } from "node:crypto";
+import { systemClock } from "../../node/loop/system-clock.js";
+import { SILENT } from "../../node/options.js";
+import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "../../node/ports.js";
+import { addressProblem } from "../../transport/headers.js";
+import {
+  createHostTransport,
+  type HostTransport,
+  type HostTransportOptions,
+} from "../../transport/host-transport.js";
 
 /** Options for `createConnectTransport`. */
-export interface ConnectTransportOptions extends HostTransportOptions {
+export interface ConnectTransportOptions
+  extends Omit<HostTransportOptions, "incarnation" | "logger" | "clock"> {
+  /** A value that changes with every start of the process. Default: a random one. */
+  readonly incarnation?: string | undefined;
+  /** Default: logs nothing. */
+  readonly logger?: Logger | undefined;
+  /** Default: the system's clock. */
+  readonly clock?: Clock | undefined;
   readonly inbox: PeerInbox;
   readonly snapshots: SnapshotStore;
   /** @deprecated the old name of `identityHeader` */
@@ -23,7 +37,8 @@ export interface ConnectPeerTransport
  */
 export function createConnectTransport(options: ConnectTransportOptions): ConnectPeerTransport {
   const { inbox, snapshots, identityHeader = options.introduction } = options;
-  const host = createHostTransport({ ...options, identityHeader });
+  const { incarnation = randomBytes(8).toString("hex"), logger = SILENT, clock = systemClock } = options;
+  const host = createHostTransport({ ...options, identityHeader, incarnation, logger, clock });
   const group = host.group(0n, inbox, snapshots);
   return {
     maxCommandBytes: group.maxCommandBytes,

@@ -1,0 +1,41 @@
+// The receiving side of the network for a process with one group.
+
+import type { ConnectError, ConnectRouter } from "@connectrpc/connect";
+import type { NodeId } from "../../core/types.js";
+import { systemClock } from "../../node/loop/system-clock.js";
+import { SILENT } from "../../node/options.js";
+import type { Clock, Logger, SnapshotStore } from "../../node/ports.js";
+import { type GroupRoutesOptions, groupRoutes } from "../../transport/group-calls.js";
+import { type HostServiceOptions, hostRoutes } from "../../transport/host-service.js";
+import type { OpenGroup } from "../../transport/peers/open-groups.js";
+import { ReceivedMetrics } from "../../transport/transport-metrics.js";
+
+/** Options for `raftRoutes`. */
+export interface RaftServiceOptions
+  extends Omit<HostServiceOptions, "groups" | "onUnknownGroup" | "logger" | "clock">,
+    GroupRoutesOptions {
+  /** @deprecated It is not used. */
+  readonly incarnation?: string | undefined;
+  /** Default: logs nothing. */
+  readonly logger?: Logger | undefined;
+  /** Default: the system's clock. */
+  readonly clock?: Clock | undefined;
+  readonly snapshots: SnapshotStore;
+  /** @deprecated the old name of `verifyPeer` */
+  readonly objection?: ((id: NodeId, introduction: string) => string | ConnectError | undefined) | undefined;
+}
+
+/** Returns the routes that serve peers. Pass them to `listenHttp2`, which also serves the streams that peers prefer. */
+export function raftRoutes(options: RaftServiceOptions): (router: ConnectRouter) => void {
+  const { inbox, snapshots, verifyPeer = options.objection, logger = SILENT, clock = systemClock } = options;
+  const group: OpenGroup = { id: 0n, inbox, snapshots, tasks: new Set() };
+  const groups = { find: (id: bigint) => (id === 0n ? group : undefined) };
+  const received = options.received ?? new ReceivedMetrics();
+  const mounts = [
+    hostRoutes({ ...options, verifyPeer, received, groups, logger, clock }),
+    groupRoutes({ ...options, verifyPeer, received }),
+  ];
+  return (router) => {
+    for (const mount of mounts) mount(router);
+  };
+}
