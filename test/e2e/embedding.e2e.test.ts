@@ -1,7 +1,10 @@
-// Runs examples/seats.mjs unmodified as three processes, and calls it over HTTP.
+// Runs programs that embed a node as processes, among them examples/seats.mjs unmodified.
 
 import { join } from "node:path";
+import { createClient } from "@connectrpc/connect";
+import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
+import { RaftClientService } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -45,6 +48,21 @@ async function service() {
   await Promise.all([1, 2, 3].map(start));
   return { start, stop, request };
 }
+
+test("a node in a worker of node:cluster, as under pm2, serves its port", async () => {
+  const [port] = await freePorts(1);
+  const primary = `const cluster = require("node:cluster");
+    cluster.setupPrimary({ exec: "test/e2e/embedder.mjs", execArgv: [], args: process.argv.slice(1) });
+    cluster.fork().on("exit", (status) => process.exit(status));`;
+  const args = ["-e", primary, `${port}`, temporaryFolder()];
+  const node = new TestProcess(process.execPath, args, { cwd: PROJECT_ROOT, detached: true });
+  onTestFinished(() => node.kill());
+  await node.says(/listening/);
+  const transport = createConnectTransport({ baseUrl: `http://127.0.0.1:${port}`, httpVersion: "2" });
+  const client = createClient(RaftClientService, transport);
+  const { result } = await client.write({ command: Buffer.from("word") }, { timeoutMs: 60_000 });
+  expect(Buffer.from(result).toString()).toBe("4");
+});
 
 test("the seats example keeps its data through the loss of the leader and of quorum", async () => {
   const { start, stop, request } = await service();

@@ -1,5 +1,6 @@
 // Binds an address, with errors that say what to do.
 
+import cluster from "node:cluster";
 import { createServer, type Server } from "node:net";
 
 export interface ListenAddress {
@@ -44,14 +45,15 @@ export async function listenOn(
   server: Server,
   { host, port, reservation }: ListenTarget,
 ): Promise<ListenAddress> {
-  // Bun cannot take over the socket of another server, so the address is released and bound again.
-  const handle = "bun" in process.versions ? undefined : reservation;
+  // Bun and the workers of node:cluster cannot take over the socket of another server, so the address is released and bound again.
+  const handle = "bun" in process.versions || cluster.isWorker ? undefined : reservation;
   if (handle !== reservation) await new Promise((resolve) => reservation?.close(resolve));
   await new Promise<void>((resolve, reject) => {
     const onError = (error: Error): void => reject(listenError(error, host, port));
     server.once("error", onError);
     try {
-      server.listen(handle ?? { host, port }, () => {
+      // Otherwise node:cluster would share the port among its workers, and each of them is a different node.
+      server.listen(handle ?? { host, port, exclusive: true }, () => {
         server.off("error", onError);
         resolve();
       });
