@@ -115,6 +115,7 @@ export const NOTHING: Held = { timers: 0, watches: 0 };
 export async function startMemoryNode(
   onTestFinished: (run: () => void | Promise<void>) => void,
   history: Partial<KvHistoryLimits> = {},
+  rulesRevision?: () => bigint | undefined,
 ): Promise<MemoryNode> {
   const clock = new TimersByHand();
   const snapshots = new MemorySnapshots();
@@ -144,7 +145,7 @@ export async function startMemoryNode(
     neverSent: () => true,
   };
   const callTimers = new CountedTimers(clock);
-  const calls = new LeaderCalls({ node, dialer, clock: callTimers });
+  const calls = new LeaderCalls({ node, dialer, clock: callTimers, rulesRevision });
   const writer = new KvWriter({ node, machine, clock, formats: { require: async () => {} } });
   const parts: EtcdParts = {
     node,
