@@ -30,6 +30,8 @@ export interface HttpStream {
   receive(receiver: StreamReceiver): void;
   pause(): void;
   resume(): void;
+  /** Adds headers to the response, whether it comes from a call, a page or an eviction. */
+  addHeaders(fields: HeaderFields): void;
   /** @param isAll the response has no body and no trailers @throws TypeError for a header that HTTP cannot carry */
   respond(headers: HeaderList, isAll?: boolean): void;
   /** Returns false if the caller should wait for `drain`. The data must not be modified afterwards. */

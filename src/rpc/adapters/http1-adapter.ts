@@ -6,6 +6,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { EndListeners } from "../../util/end-listeners.js";
 import { type Connection, connectionOf } from "../calls/connection.js";
 import { isFromAllowedOrigin, type Pipeline, refuse, serveCall } from "../calls/pipeline.js";
+import type { HeaderFields } from "../http2/header-encoder.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { StreamReceiver } from "../http2/server-stream.js";
 import { isCrossSiteWrite } from "../listeners/cross-site.js";
@@ -118,9 +119,13 @@ class Http1Stream implements HttpStream {
     if (!this.#awaitsTurn) this.request.resume();
   }
 
+  addHeaders(fields: HeaderFields): void {
+    for (const [name, value] of fields) this.response.appendHeader(name, value);
+  }
+
   respond({ status, fields }: HeaderList, isAll = false): void {
     if (this.ending.hasEnded) return;
-    for (const [name, value] of fields) this.response.appendHeader(name, value);
+    this.addHeaders(fields);
     this.response.statusCode = status;
     if (isAll) this.end();
   }

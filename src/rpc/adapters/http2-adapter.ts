@@ -6,34 +6,40 @@ import type { CallEnding } from "../../node/ports.js";
 import { type Connection, connectionOf } from "../calls/connection.js";
 import { type Pipeline, serveCall } from "../calls/pipeline.js";
 import { ExchangeStream, isExchange } from "../exchange/exchange-server.js";
-import { encodeHeaders, encodeTrailers } from "../http2/header-encoder.js";
+import { encodeHeaders, encodeTrailers, type HeaderFields } from "../http2/header-encoder.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { ServerStream, StreamReceiver } from "../http2/server-stream.js";
 import type { MemoryAccount } from "../memory/memory-budget.js";
-import type { HeaderList, HttpStream } from "./http-stream.js";
+import { HeaderList, type HttpStream } from "./http-stream.js";
 import { nodeObjectsOf } from "./http2-pages.js";
 import { servePage } from "./pages.js";
 
 /** Never throws. */
 export function serveHttp2(stream: ServerStream, socket: Socket, pipeline: Pipeline): void {
   const connection = connectionOf(socket, () => socket);
-  if (isExchange(stream.headers)) stream.receive(new ExchangeStream(stream, connection, pipeline.routing));
-  else if (!serveCall(new Http2Stream(stream, connection), pipeline)) {
-    const { request, response } = nodeObjectsOf(stream, socket);
-    servePage(request, response, pipeline);
+  if (isExchange(stream.headers)) {
+    stream.receive(new ExchangeStream(stream, connection, pipeline.routing));
+    return;
   }
+  const http = new Http2Stream(stream, connection);
+  if (serveCall(http, pipeline)) return;
+  const { request, response } = nodeObjectsOf(stream, socket);
+  for (const [name, value] of http.addedHeaders ?? []) response.appendHeader(name, value);
+  servePage(request, response, pipeline);
 }
 
 /**
  * connect-node reports a reset stream as `Internal`, whatever its code. Every protocol maps this status to `Unavailable`, which unlike
  * `ResourceExhausted` does not suggest that the call had no effect.
  */
-const EVICTED = encodeHeaders(503, []);
+const EVICTED_STATUS = 503;
+const EVICTED = encodeHeaders(EVICTED_STATUS, []);
 
 class Http2Stream implements HttpStream {
   readonly httpVersion = 2;
   readonly headers: RequestHeaders;
   readonly memory: MemoryAccount;
+  addedHeaders: HeaderFields | undefined;
 
   constructor(
     private readonly stream: ServerStream,
@@ -60,7 +66,14 @@ class Http2Stream implements HttpStream {
     this.stream.resume();
   }
 
-  respond(headers: HeaderList, isAll?: boolean): void {
+  addHeaders(fields: HeaderFields): void {
+    this.addedHeaders = [...(this.addedHeaders ?? []), ...fields];
+    this.stream.evictionResponse = encodeHeaders(EVICTED_STATUS, this.addedHeaders);
+  }
+
+  respond(given: HeaderList, isAll?: boolean): void {
+    const added = this.addedHeaders;
+    const headers = added === undefined ? given : new HeaderList([...given.fields, ...added], given.status);
     headers.encoded ??= encodeHeaders(headers.status, headers.fields);
     this.stream.respond(headers.encoded, isAll);
   }

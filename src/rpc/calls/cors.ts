@@ -11,19 +11,18 @@ const PREFLIGHT_MAX_AGE_SECONDS = 600;
 export function serveCors(stream: HttpStream): boolean {
   const { origin = "", ":method": method, "access-control-request-headers": requested = "" } = stream.headers;
   const isPreflight = method === "OPTIONS";
-  const added = Object.entries({
-    "access-control-allow-origin": origin,
-    vary: "origin",
-    ...(isPreflight
-      ? {
-          "access-control-allow-headers": requested,
-          "access-control-max-age": `${PREFLIGHT_MAX_AGE_SECONDS}`,
-        }
-      : { "access-control-expose-headers": "*" }),
-  });
-  const respond = stream.respond.bind(stream);
-  stream.respond = ({ fields, status }, isAll) =>
-    respond(new HeaderList([...fields, ...added], status), isAll);
+  stream.addHeaders(
+    Object.entries({
+      "access-control-allow-origin": origin,
+      vary: "origin",
+      ...(isPreflight
+        ? {
+            "access-control-allow-headers": requested,
+            "access-control-max-age": `${PREFLIGHT_MAX_AGE_SECONDS}`,
+          }
+        : { "access-control-expose-headers": "*" }),
+    }),
+  );
   if (isPreflight) stream.respond(new HeaderList([], 204), true);
   return isPreflight;
 }

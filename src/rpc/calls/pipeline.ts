@@ -58,7 +58,7 @@ const PROTOCOLS: ReadonlyMap<string, Protocol> = new Map([
   ["application/connect+json", CONNECT_STREAM_JSON],
 ]);
 
-/** Serves a request if it is a call. Returns false, without touching the stream, if it is for a page. Never throws. */
+/** Serves a request if it is a call. Returns false, without reading or responding, if it is for a page. Never throws. */
 export function serveCall(stream: HttpStream, pipeline: Pipeline): boolean {
   const { headers } = stream;
   const { routing, gateway, logger } = pipeline;
@@ -93,9 +93,14 @@ export function serveCall(stream: HttpStream, pipeline: Pipeline): boolean {
   return true;
 }
 
-export function isFromAllowedOrigin(stream: HttpStream, { allowsOrigin }: Pipeline): boolean {
-  const { origin } = stream.headers;
-  return origin !== undefined && allowsOrigin?.(origin, pathOf(stream)) === true;
+/** Only calls are allowed. A page such as `/metrics` may trust every local caller, so other origins must not read it. */
+export function isFromAllowedOrigin(stream: HttpStream, { allowsOrigin, gateway }: Pipeline): boolean {
+  const { origin, ":method": method } = stream.headers;
+  if (origin === undefined) return false;
+  const path = pathOf(stream);
+  const isCall =
+    (method !== "GET" && method !== "HEAD") || METHOD_PATH.test(path) || gateway?.has(path) === true;
+  return isCall && allowsOrigin?.(origin, path) === true;
 }
 
 /** Sends an error in the protocol of the request. A request in no known protocol gets Connect's JSON. */
