@@ -19,11 +19,11 @@ const PARSED_BY_BYTES = 3;
  */
 export const EXACT_FORMAT = 2;
 /**
- * The format in which a command names the definition whose schema has parsed its input, idempotency keys do not age when the time
- * jumps, and a failure that depends on the runtime is not an outcome.
+ * The format in which a command means the same on every runtime and in every release: it names the definition whose schema has parsed
+ * its input, a stack overflow is not its outcome, and its idempotency key does not age when the time jumps.
  */
-export const FORMAT_3 = 3;
-export const NEWEST_FORMAT = FORMAT_3;
+export const PORTABLE_FORMAT = 3;
+export const NEWEST_FORMAT = PORTABLE_FORMAT;
 
 /** A setup entry that enables a format is a command without a session, so that earlier versions stop at it instead of diverging. */
 const SETUP_ID: WriteId = { session: "\0".repeat(16), sequence: 0n, finishedBelow: 0n, knownRevision: 0n };
@@ -79,15 +79,16 @@ export type MachineEntry =
   | SetupEntry
   | { readonly kind: "enableVersion"; readonly version: number };
 
+export type CommandId = WriteId & Partial<Pick<CommandEntry, "fingerprint" | "parsedBy">>;
+
 export function encodeCommand(
-  id: WriteId,
+  id: CommandId,
   timeMs: number,
   idempotencyKey: string,
   name: string,
   payload: Payload,
-  fingerprint?: string,
-  parsedBy?: number,
 ): Uint8Array {
+  const { fingerprint, parsedBy } = id;
   const keyLength = idempotencyKey === "" ? 0 : Buffer.byteLength(idempotencyKey);
   const nameLength = Buffer.byteLength(name);
   const nameEnd = HEADER_BYTES + keyLength + nameLength;
@@ -95,7 +96,7 @@ export function encodeCommand(
   const start = parsedBy === undefined ? 0 : PARSED_BY_BYTES;
   const entry = Buffer.allocUnsafe(start + payloadAt + Buffer.byteLength(payload));
   if (parsedBy !== undefined) entry.writeUInt16BE(parsedBy, entry.writeUInt8(PARSED_BY));
-  const bytes = entry.subarray(start);
+  const bytes = start === 0 ? entry : entry.subarray(start);
   const view = new DataView(bytes.buffer, bytes.byteOffset, HEADER_BYTES);
   bytes[0] = fingerprint === undefined ? COMMAND : COMMAND_WITH_FINGERPRINT;
   bytes.write(id.session, SESSION_AT, "latin1");

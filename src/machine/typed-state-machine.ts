@@ -22,11 +22,11 @@ import type { CommandContext, MachineTypes } from "./definition.js";
 import {
   decodeEntry,
   encodeSetup,
-  FORMAT_3,
   type MachineEntry,
   type MigrationEntry,
   NEWEST_FORMAT,
   Outcome,
+  PORTABLE_FORMAT,
   type SetupEntry,
 } from "./entry-format.js";
 import { Rejection, RuntimeLimitExceeded, WrongRelease } from "./errors.js";
@@ -309,7 +309,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     }
     if (entry.kind === "setup") return this.#setUp(entry);
     // Earlier versions of the library do not recognise such an entry.
-    if (entry.parsedBy !== undefined && ledger.format < FORMAT_3) return Buffer.from(NOT_A_COMMAND);
+    if (entry.parsedBy !== undefined && ledger.format < PORTABLE_FORMAT) return Buffer.from(NOT_A_COMMAND);
     if (this.#backend.initial?.isUnsaved() === true) this.#requestSnapshot();
     const command = this.definition.commands.get(entry.name);
     // Skipping the entry would leave this node with a different state from the nodes that know the command.
@@ -386,7 +386,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
         return this.#abort(name, index, error);
       }
     }
-    const limit = this.#backend.ledger.format >= FORMAT_3 ? runtimeLimitIn(reason) : undefined;
+    const limit = this.#backend.ledger.format >= PORTABLE_FORMAT ? runtimeLimitIn(reason) : undefined;
     if (limit !== undefined) throw new RuntimeLimitExceeded(index, name, limit);
     const message = describeThrown(reason);
     const start = message.slice(0, MAX_MESSAGE_LENGTH);

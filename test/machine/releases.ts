@@ -20,7 +20,7 @@ export function inMemory(credit = (amount: number, _version: number) => amount, 
       deposit: {
         input,
         apply({ balances }, { name, amount }, context) {
-          balances.set(name, (balances.get(name) ?? 0) + credit(amount, context.version));
+          balances.set(name, (balances.get(name) ?? 0) + credit(z.number().parse(amount), context.version));
         },
       },
       retired: { apply: () => {} },
@@ -93,7 +93,8 @@ export function transforming() {
         input: input
           .partial({ amount: true })
           .transform(({ name, amount = 1 }) => ({ name, cents: amount * 100 })),
-        apply: ({ balances }, { name, cents }) => balances.put(name, (balances.get(name) ?? 0) + cents),
+        apply: ({ balances }, { name, cents }) =>
+          balances.put(name, z.number().parse((balances.get(name) ?? 0) + cents)),
       },
     },
     queries: handlers(100).queries,

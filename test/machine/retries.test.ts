@@ -46,7 +46,13 @@ test("a retry matches a key for which an earlier version has hashed the parsed i
   const parsed = { currency: "EUR", a: 1, b: 2 };
   const id = { session: "s".repeat(16), sequence: 1n, finishedBelow: 1n, knownRevision: 0n };
   await world.apply(
-    encodeCommand(id, 0, "k", "pay", JSON.stringify(parsed), fingerprintOfInput("pay", parsed)),
+    encodeCommand(
+      { ...id, fingerprint: fingerprintOfInput("pay", parsed) },
+      0,
+      "k",
+      "pay",
+      JSON.stringify(parsed),
+    ),
   );
   expect(await commands.pay({ b: 2, a: 1 }, KEY)).toBe(1);
 });

@@ -1,6 +1,7 @@
 // Simulates rolling upgrades between correct releases, and between releases with a planted mistake.
 
 import { expect, test } from "vitest";
+import { z } from "zod";
 import { defineMachine, type Machine } from "../../src/machine/index.js";
 import { simulate } from "../../src/testing.js";
 import {
@@ -11,6 +12,7 @@ import {
   inMemory,
   inTables,
   rescaled,
+  transforming,
 } from "../machine/releases.js";
 
 function upgrade(upgradeFrom: Machine, machine: Machine) {
@@ -40,6 +42,23 @@ const counter = {
 };
 const counting = defineMachine(counter);
 
+const amounts = z.object({ amount: z.number() });
+
+/** From version 2 on, it also understands cents. */
+function summing(input: z.ZodType<{ amount?: number; cents?: number }>, version = 1) {
+  return defineMachine({
+    version,
+    initial: { total: 0 },
+    commands: {
+      deposit: {
+        input,
+        apply: (state, { amount, cents }) =>
+          (state.total += version > 1 ? (amount ?? Number(cents) / 100) : Number(amount)),
+      },
+    },
+  });
+}
+
 test.each<[string, Machine, Machine]>([
   ["a handler that checks the version", first, inMemory((amount, version) => amount * version, 2)],
   [
@@ -48,6 +67,7 @@ test.each<[string, Machine, Machine]>([
     defineMachine({ ...counter, initial: { count: 7, more: [] } }),
   ],
   ["a migration in memory", first, inCents()],
+  ["a schema that transforms", first, transforming()],
   ["two migrations at once", first, rescaled()],
 ])("an upgrade with %s passes", async (_, previous, next) => {
   expect((await upgrade(previous, next)).commands).toBeGreaterThan(10);
@@ -67,6 +87,16 @@ test.each<[string, Machine, Machine, string, RegExp]>([
     inMemory((amount) => amount * 2, 2),
     "upgrade",
     /context.version/,
+  ],
+  [
+    "a schema that transforms without a migration",
+    summing(amounts),
+    summing(
+      amounts.transform(({ amount }) => ({ cents: amount * 100 })),
+      2,
+    ),
+    "upgrade",
+    /NaN/,
   ],
   ["a changed durable handler", durableFromTheStart(1), durableFromTheStart(2), "upgrade", /command deposit/],
   [

@@ -1,7 +1,7 @@
 // The state that the library replicates next to the user's: sessions, idempotency keys, the time, and the enabled version and format.
 
 import { type LogIndex, maxOf } from "../../core/types.js";
-import { type CommandEntry, EXACT_FORMAT, FORMAT_3, MAX_VERSION, Outcome } from "../entry-format.js";
+import { type CommandEntry, EXACT_FORMAT, MAX_VERSION, Outcome, PORTABLE_FORMAT } from "../entry-format.js";
 import { fingerprintOfBytes } from "../fingerprint.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
@@ -93,9 +93,10 @@ export class Ledger {
     if (admission.kind === "known") return admission.result;
     if (admission.kind === "expired") return Outcome.expired;
     const { nowMs, migratedTo = 1 } = this;
-    if (this.format >= FORMAT_3 && (entry.parsedBy ?? 1) !== migratedTo) return Outcome.outdated + migratedTo;
+    if (this.format >= PORTABLE_FORMAT && (entry.parsedBy ?? 1) !== migratedTo)
+      return Outcome.outdated + migratedTo;
     if (entry.timeMs > nowMs || entry.timeMs < nowMs - MAX_CLOCK_SKEW_MS) this.nowMs = entry.timeMs;
-    if (this.format < FORMAT_3) this.#ageKeys();
+    if (this.format < PORTABLE_FORMAT) this.#ageKeys();
     let outcome: string;
     try {
       outcome = entry.idempotencyKey === "" ? apply() : this.#oncePerKey(entry, index, apply);
@@ -114,7 +115,7 @@ export class Ledger {
    * counts twice, however often `nowMs` goes back and forth.
    */
   #ageKeys(): void {
-    if (this.format < FORMAT_3) this.#keyClockMs = this.#latestMs = this.nowMs;
+    if (this.format < PORTABLE_FORMAT) this.#keyClockMs = this.#latestMs = this.nowMs;
     if (this.nowMs > this.#latestMs) {
       this.#keyClockMs += Math.min(this.nowMs - this.#latestMs, MAX_CLOCK_SKEW_MS);
       this.#latestMs = this.nowMs;
@@ -212,7 +213,7 @@ export class Ledger {
             format,
             machineVersion: version,
             ...(migratedTo && { migratedTo }),
-            ...(format >= FORMAT_3 && { latestMs: this.#latestMs, keyClockMs: this.#keyClockMs }),
+            ...(format >= PORTABLE_FORMAT && { latestMs: this.#latestMs, keyClockMs: this.#keyClockMs }),
           },
     );
   }

@@ -16,9 +16,9 @@ import {
   encodeEnableVersion,
   encodeMigration,
   encodeSetup,
-  FORMAT_3,
   type MachineEntry,
   type MigrationEntry,
+  PORTABLE_FORMAT,
 } from "../entry-format.js";
 import { WrongRelease } from "../errors.js";
 import type { Machine } from "../machine.js";
@@ -131,10 +131,10 @@ export class Migrator implements CommandFormats {
     const { backend } = this.state;
     if (this.failure !== undefined && backend.ledger.nowMs < this.#retryAtMs) throw this.failure;
     // In earlier formats, a command that was parsed before the migration could be applied after it.
-    if ((leader.typedMachineFormat ?? FORMAT_3) < FORMAT_3)
+    if ((leader.typedMachineFormat ?? PORTABLE_FORMAT) < PORTABLE_FORMAT)
       throw new RaftNodeError("proposalDropped", "a member runs an earlier version of raft-node");
     // When this entry has been applied, so have all commands that were accepted before it.
-    const barrier = leader.propose(encodeSetup(FORMAT_3, describeInitial(backend)));
+    const barrier = leader.propose(encodeSetup(PORTABLE_FORMAT, describeInitial(backend)));
     this.#isHoldingCommands = true;
     try {
       await barrier;

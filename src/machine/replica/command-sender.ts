@@ -8,17 +8,17 @@ import type { StateCallOptions } from "../../routing/local-client.js";
 import { tryAsync } from "../../util/try-async.js";
 import { WriteSequence } from "../../util/write-sequence.js";
 import {
+  type CommandId,
   EXACT_FORMAT,
   encodeCommand,
-  FORMAT_3,
   MAX_NAME_BYTES,
   Outcome,
   outcomeText,
+  PORTABLE_FORMAT,
   SESSION_ID_BYTES,
 } from "../entry-format.js";
 import { CommandFailed, CommandRejected } from "../errors.js";
 import type { Payload } from "../input.js";
-import type { WriteId } from "../ledger/sessions.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
@@ -64,7 +64,7 @@ class NumberedCommand extends CommandRequest {
   }
 
   /** @param knownIndex a committed index, after which the first attempt will be applied */
-  id(knownIndex: bigint): WriteId {
+  id(knownIndex: bigint, fingerprint: string | undefined, parsedBy: number | undefined): CommandId {
     const { session, sequences } = this;
     if (this.#sequence === undefined) {
       this.#sequence = sequences.begin();
@@ -75,6 +75,8 @@ class NumberedCommand extends CommandRequest {
       sequence: this.#sequence,
       finishedBelow: sequences.finishedBelow,
       knownRevision: this.#knownRevision,
+      fingerprint,
+      parsedBy,
     };
   }
 
@@ -143,16 +145,13 @@ export class CommandSender {
     const definition = this.#definition;
     const payload = definition === versions.machine ? contents.payload : contents.earlier?.get(definition);
     if (payload === undefined) throw this.#notEnabled(name, definition.version + 1);
-    const format = this.#knownVersion > 0 ? FORMAT_3 : setup.format;
-    const entry = encodeCommand(
-      request.id(maxOf(this.#knownIndex, port.node.commit)),
-      setup.nowMs(),
-      contents.key,
-      name,
-      payload,
+    const format = this.#knownVersion > 0 ? PORTABLE_FORMAT : setup.format;
+    const id = request.id(
+      maxOf(this.#knownIndex, port.node.commit),
       format >= EXACT_FORMAT ? contents.fingerprint : undefined,
-      format >= FORMAT_3 ? definition.since : undefined,
+      format >= PORTABLE_FORMAT ? definition.since : undefined,
     );
+    const entry = encodeCommand(id, setup.nowMs(), contents.key, name, payload);
     return this.route.attempt(entry, request).then((applied) => this.#resultOf(request, name, applied));
   }
 

@@ -21,7 +21,10 @@ export class GroupClock {
   }
 
   nowMs(): number {
-    return this.port.wallClockMs() + this.#correctionMs;
+    const { port } = this;
+    if (this.#epochMs === undefined || this.isCompared) return port.wallClockMs() + this.#correctionMs;
+    // The correction does not fit a clock that has been set since.
+    return this.#epochMs + port.clock.nowMs() + this.#correctionMs;
   }
 
   /**

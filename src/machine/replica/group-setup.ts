@@ -98,7 +98,7 @@ export class GroupSetup {
     const { port } = this;
     let reports = await this.#survey(false);
     while (reports === undefined) {
-      // This waits until a majority is reachable, and otherwise fails as a write would.
+      // This waits until a majority is reachable and this node has caught up, and otherwise fails as a write would.
       await port.read(() => {}, { deadlineMs });
       reports = await this.#survey(true);
     }
@@ -111,14 +111,18 @@ export class GroupSetup {
       this.#repeatAtMs = port.clock.nowMs() + REPEAT_MS;
   }
 
-  /** Returns undefined if no other member has responded, unless this is the last attempt. */
+  /** Returns undefined if no other member has responded or this node has to catch up, unless this is the last attempt. */
   async #survey(isLastAttempt: boolean): Promise<readonly (MemberReport | undefined)[] | undefined> {
     const { port } = this;
-    const endComparison = this.#clock.beginComparison(this.stateMachine.ledger.nowMs);
+    const { nowMs, isBlank: wasBlank } = this.stateMachine.ledger;
+    const endComparison = this.#clock.beginComparison(nowMs);
     const reports = port.surveyMembers === undefined ? [undefined] : await port.surveyMembers();
     const times = reports.flatMap((report) => report?.wallClockMs ?? []);
     const isAlone = port.surveyMembers !== undefined && reports.length > 0 && times.length === 0;
-    if (isAlone && !isLastAttempt) return undefined;
+    // The group's last command decides between an even number of clocks, and the ledger knows the format when a member does not.
+    const needsLedger = times.length % 2 === 1 || times.length < reports.length;
+    const isBehind = needsLedger && port.surveyMembers !== undefined && wasBlank;
+    if ((isAlone || isBehind) && !isLastAttempt) return undefined;
     // Without responses, an earlier comparison is better than none.
     if (!isAlone || !this.#clock.isCompared) endComparison(times);
     return reports;

@@ -2,11 +2,13 @@
 
 import type { Copied } from "../../machine/definition.js";
 import { detached } from "../../machine/detached.js";
+import { NEWEST_FORMAT } from "../../machine/entry-format.js";
 import type { Machine } from "../../machine/machine.js";
 import { readOnlyError } from "../../machine/memory/scope.js";
 import { encodeValue } from "../../machine/plain-data.js";
+import type { CommandOptions } from "../../machine/replica/command-sender.js";
 import { type Replica, routedReplica } from "../../machine/replica/replica.js";
-import type { ReplicaServices } from "../../machine/replica/replica-port.js";
+import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
@@ -17,6 +19,7 @@ import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
 import { messageOf } from "../../util/thrown.js";
 import type { NodeProcess } from "./node-process.js";
 import { TestNode } from "./test-node.js";
+import type { World } from "./world.js";
 
 /** A running node with the typed API of its machine. Commands and queries advance the simulated time as far as they need. */
 export class TestReplica<M extends Machine = Machine>
@@ -34,7 +37,7 @@ export class TestReplica<M extends Machine = Machine>
     const replica = routedReplica<M["types"]>(machine, portOf(process, raft), process.client);
     this.commands = {
       ...unavailable(next.commands, "proposalDropped"),
-      ...advancingTime(replica.commands, process),
+      ...advancingTime(observed(replica.commands, process.world), process),
     };
     this.queries = {
       ...unavailable(next.queries, "readDropped"),
@@ -82,6 +85,17 @@ function advancingTime<Calls extends object>(calls: Calls, process: NodeProcess)
   return { ...calls, ...Object.fromEntries(wrapped) };
 }
 
+function observed<Commands extends object>(commands: Commands, world: World): Commands {
+  const wrapped = Object.entries(commands).map(([name, send]) => [
+    name,
+    Object.assign(
+      (input: unknown, options?: CommandOptions) => world.aroundCommand(name, input, options, send),
+      send,
+    ),
+  ]);
+  return { ...commands, ...Object.fromEntries(wrapped) };
+}
+
 function reportingErrors(work: LeaderWork, { id, world }: NodeProcess): LeaderWork {
   if (typeof work !== "function") return work;
   return async (context) => {
@@ -103,10 +117,18 @@ function portOf({ world, clock, random, options, client }: NodeProcess, node: Ra
     clock,
     logger: options.logger ?? SILENT,
     ...DEFAULT_CALL_BUDGET,
-    wallClockMs: () => world.now,
+    wallClockMs: () => world.wallClockMs(node.id),
     random: () => random.float(),
-    // All nodes share one clock and one version of the library.
-    surveyMembers: async () => [],
+    surveyMembers: async () => survey(world, node),
     read: (reader, call) => client.read(reader, call),
   };
+}
+
+/** All nodes have one version of the library, so a member that does not respond matters only if none does and clocks differ. */
+function survey(world: World, { id }: RaftNode): (MemberReport | undefined)[] {
+  if (world.clockOffsetsMs.size === 0) return [];
+  const reports = [...world.running.keys()]
+    .filter((other) => other !== id && world.network.connects(id, other))
+    .map((other) => ({ wallClockMs: world.wallClockMs(other), format: NEWEST_FORMAT }));
+  return reports.length > 0 ? reports : [undefined];
 }

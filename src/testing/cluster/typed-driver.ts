@@ -49,6 +49,7 @@ export function typedDriver(
     describeResult: (result) => {
       const text = detailOf(result);
       if (result.startsWith(Outcome.applied)) return show(decodeValue(text));
+      if (result.startsWith(Outcome.outdated)) return "sent again after the migration";
       return result.startsWith(Outcome.rejected) ? `rejected ${show(decodeValue(text))}` : `failed: ${text}`;
     },
     exceptionIn: (result) => (result.startsWith(Outcome.failed) ? detailOf(result) : undefined),

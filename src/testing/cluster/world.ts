@@ -1,6 +1,7 @@
 // The environment that the nodes of a test cluster share: simulated time, a network and a source of randomness.
 
 import type { NodeId } from "../../core/types.js";
+import type { CommandOptions } from "../../machine/replica/command-sender.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { MemoryNetwork } from "../memory-network.js";
 import { ProcessClock } from "../time/process-clock.js";
@@ -13,6 +14,8 @@ import { VirtualTime } from "../time/virtual-time.js";
 export const START_TIME_MS = Date.UTC(2030, 0, 1);
 const DEFAULT_MAX_TICKS = 3_000;
 
+export type SendCommand = (input: unknown, options: CommandOptions | undefined) => Promise<unknown>;
+
 export class World {
   readonly time = new VirtualTime();
   /** Unlike the clock of a node, this one survives every crash. */
@@ -22,7 +25,16 @@ export class World {
   readonly running = new Map<NodeId, RaftNode>();
   /** The newest command format that each node could read when it last started. */
   readonly newestFormats = new Map<NodeId, number>();
+  /** How far the wall clock of a node is ahead, if it is wrong. */
+  readonly clockOffsetsMs = new Map<NodeId, number>();
   readonly random: Random;
+  /** Sends every typed command. */
+  aroundCommand = (
+    _name: string,
+    input: unknown,
+    options: CommandOptions | undefined,
+    send: SendCommand,
+  ): Promise<unknown> => send(input, options);
   /** Receives the exceptions of `whileLeader` tasks, which a node only logs. */
   onTaskError: (error: unknown) => void = () => {};
   onMigrationError: (error: unknown) => void = () => {};
@@ -37,6 +49,10 @@ export class World {
   /** The simulated wall-clock time, in milliseconds since 1970. */
   get now(): number {
     return START_TIME_MS + Math.floor(this.time.nowMs);
+  }
+
+  wallClockMs(id: NodeId): number {
+    return this.now + (this.clockOffsetsMs.get(id) ?? 0);
   }
 
   note(source: string, event: string): void {

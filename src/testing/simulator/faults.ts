@@ -5,21 +5,26 @@ import type { NodeId } from "../../core/types.js";
 import { NodeRemoved, RaftNodeError } from "../../node/errors.js";
 import type { TestCluster } from "../cluster/test-cluster.js";
 import type { TestNode } from "../cluster/test-node.js";
+import { TestReplica } from "../cluster/test-replica.js";
 import type { Random } from "../time/random.js";
+import type { Mistakes } from "./mistakes.js";
 
 type Fault = () => Promise<unknown>;
 
 export class Faults {
   readonly #size: number;
+  readonly #isTyped: boolean;
   /** The stages of a rolling upgrade that have not ended yet. */
   readonly #rollout: Fault[];
 
   constructor(
     private readonly cluster: TestCluster<TestNode>,
     private readonly random: Random,
+    private readonly mistakes: Mistakes,
     isUpgrade: boolean,
   ) {
     this.#size = cluster.nodes.length;
+    this.#isTyped = cluster.nodes[0] instanceof TestReplica;
     this.#rollout = isUpgrade ? this.#rolloutStages() : [];
   }
 
@@ -35,6 +40,9 @@ export class Faults {
         () => this.#crash(this.random.shuffled(this.cluster.nodes).slice(this.random.int(0, 2))),
         () => this.#restartFromSnapshot(),
         () => this.#replaceMember(),
+        ...(this.#isTyped
+          ? [() => this.#wrongClock(), () => this.mistakes.startWrongReleases(this.cluster, this.#victim())]
+          : []),
       ].map((fault) => () => (this.isUpgrading ? this.#advanceRollout().then(fault) : fault())),
       [
         () => this.#partition(),
@@ -43,6 +51,11 @@ export class Faults {
         () => this.#transferLeadership(),
       ],
     ];
+  }
+
+  /** Sometimes the first commands already meet a wrong clock, when no earlier time shows which one is right. */
+  async begin(): Promise<void> {
+    if (this.#isTyped && this.random.chance(0.3)) await this.#wrongClock();
   }
 
   /** Runs the faults of one lane in random order, round after round, until `isOver` returns true at the end of a round. */
@@ -79,13 +92,19 @@ export class Faults {
     this.#rollout.shift();
   }
 
-  async #crash(nodes: readonly TestNode[]): Promise<void> {
+  async #crash(nodes: readonly TestNode[], minDownTicks = 0): Promise<void> {
     // A slow disk leaves writes for the crash to lose.
     for (const { log } of nodes) log.held = true;
     await this.#wait(0, 3);
     for (const { id } of nodes) this.cluster.crash(id);
-    await this.#wait(0, 20);
+    await this.#wait(minDownTicks, minDownTicks + 20);
     for (const { id } of nodes) await unlessUnavailable(this.cluster.restart(id));
+  }
+
+  async #wrongClock(): Promise<void> {
+    const [wrong, ...others] = this.random.shuffled(this.cluster.nodes);
+    if (wrong !== undefined)
+      await this.mistakes.withWrongClock(wrong, () => this.#crash(others.slice(0, 1), 20));
   }
 
   async #restartFromSnapshot(): Promise<void> {

@@ -8,6 +8,7 @@ import { messageOf } from "../../util/thrown.js";
 import type { Releases } from "../cluster/machine-driver.js";
 import { type ClusterSettings, TestCluster } from "../cluster/test-cluster.js";
 import type { TestNode } from "../cluster/test-node.js";
+import { TestReplica } from "../cluster/test-replica.js";
 import { World } from "../cluster/world.js";
 import { drainMicrotasks } from "../time/microtasks.js";
 import type { Random } from "../time/random.js";
@@ -15,7 +16,9 @@ import { Audit } from "./audit.js";
 import { Finding, SimulationFailure } from "./failure.js";
 import { Faults } from "./faults.js";
 import { type Inspector, inspector } from "./inspector.js";
+import { Mistakes } from "./mistakes.js";
 import { Recording, type Step } from "./recording.js";
+import { Retries } from "./retries.js";
 import { shortened } from "./state-view.js";
 
 /** The argument of a workload. */
@@ -107,11 +110,24 @@ export class Simulation<Subject> {
       ...this.settings,
       comparison: { mode: "report" },
     } as const;
-    const cluster = await TestCluster.start(this.#recording.observe(this.releases), settings, world);
+    const mistakes = new Mistakes(world, world.random.fork("mistakes"));
+    const retries = new Retries(world, world.random.fork("retries"));
+    const cluster = await TestCluster.start(
+      mistakes.wrap(this.#recording.observe(this.releases)),
+      settings,
+      world,
+    );
     try {
-      const faults = new Faults(cluster, world.random.fork("faults"), this.releases.previous !== undefined);
+      const faults = new Faults(
+        cluster,
+        world.random.fork("faults"),
+        mistakes,
+        this.releases.previous !== undefined,
+      );
+      const begun = faults.begin();
       const actors = [
-        ...faults.lanes.map((lane) => () => faults.run(lane, () => this.#isOver())),
+        ...faults.lanes.map((lane) => () => begun.then(() => faults.run(lane, () => this.#isOver()))),
+        () => this.#runRetries(cluster, retries, world.random.fork("retrying client")),
         ...Array.from(
           { length: CLIENTS },
           () => () => this.#runClient(cluster, faults, world.random.fork("client")),
@@ -144,6 +160,17 @@ export class Simulation<Subject> {
           error,
         );
       }
+    }
+  }
+
+  async #runRetries(cluster: TestCluster<TestNode>, retries: Retries, random: Random): Promise<void> {
+    while (!this.#isOver()) {
+      await cluster.run(delay(this.#world.clock, random.between(0, 2 * MAX_PAUSE_MS)));
+      const replicas = cluster.nodes.filter((node) => node instanceof TestReplica);
+      if (replicas.length === 0) continue;
+      await retries.retryOn(random.pick(replicas)).catch((error: unknown) => {
+        if (!isCausedByFault(error)) throw error;
+      });
     }
   }
 
