@@ -74,6 +74,16 @@ export class FrameInput {
 
   /** @throws ConnectionError, or an error of the receiver. The connection is unusable after that */
   push(bytes: Buffer): void {
+    // Completing the incomplete frame first saves copying the rest of the read.
+    const hasHeader = this.#hasPreface && this.#unread.length >= FRAME_HEADER_BYTES;
+    const missing = hasHeader ? FRAME_HEADER_BYTES + this.#unread.readUIntBE(0, 3) - this.#unread.length : 0;
+    if (missing > 0 && missing < bytes.length) {
+      this.#append(bytes.subarray(0, missing));
+      this.#append(bytes.subarray(missing));
+    } else this.#append(bytes);
+  }
+
+  #append(bytes: Buffer): void {
     const all = this.#unread.length === 0 ? bytes : Buffer.concat([this.#unread, bytes]);
     const end = this.#readFrames(all);
     this.#unread = end === all.length ? NO_BYTES : compacted(all.subarray(end));
