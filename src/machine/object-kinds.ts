@@ -18,16 +18,24 @@ export function kindOf(value: object): ObjectKind {
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype === Object.prototype || prototype === null) return "object";
   if (Array.isArray(value)) return "array";
-  if (value instanceof Uint8Array) return "bytes";
-  // Names are compared instead of prototypes, because test runners such as Jest load code in another realm.
+  // Test runners such as Jest load code in another realm, so prototypes cannot be compared.
+  if (types.isUint8Array(value)) return "bytes";
+  if (isGlobalDate(value)) return "date";
   const name = (prototype as object).constructor?.name;
   if (name === "Map") return "map";
   if (name === "Set") return "set";
   if (name === "Date") return "date";
   if (Object.getPrototypeOf(prototype) === null) return "object";
   // Nobody awaits a promise that is refused, and an unhandled rejection would end the process of every node.
-  if (value instanceof Promise) value.catch(() => {});
+  if (types.isPromise(value)) value.catch(() => {});
   throw notPlainData("next" in value && Symbol.iterator in value ? "an iterator" : instanceName(value));
+}
+
+/** The prototypes that the global `Date` has had. Fake timers replace it by a subclass, whose instances outlive them in a state. */
+const DATE_PROTOTYPES = new WeakSet<object>();
+
+function isGlobalDate(value: object): boolean {
+  return types.isDate(value) && DATE_PROTOTYPES.add(Date.prototype).has(Object.getPrototypeOf(value));
 }
 
 export function notPlainData(description: string): TypeError {
@@ -85,13 +93,17 @@ export function replaceContents(value: object, kind: ObjectKind, contents: reado
   fill(value, kind, contents);
 }
 
+export function isSameList(one: readonly unknown[], other: readonly unknown[]): boolean {
+  return one.length === other.length && one.every((item, at) => Object.is(item, other[at]));
+}
+
 /** Bytes and dates contain no other values, and native functions do not accept proxies of them. */
 export function isLeaf(kind: ObjectKind): boolean {
   return kind === "bytes" || kind === "date";
 }
 
 export function overwriteLeaf(leaf: object, source: object): void {
-  if (leaf instanceof Uint8Array) leaf.set(source as Uint8Array);
+  if (types.isUint8Array(leaf)) leaf.set(source as Uint8Array);
   else (leaf as Date).setTime((source as Date).getTime());
 }
 
@@ -116,15 +128,21 @@ export function requireExact(value: object, kind: ObjectKind): void {
     // Listing the keys of bytes would create a string for each byte.
     kind === "bytes"
       ? !isDeepStrictEqual(value, (value as Uint8Array).subarray())
-      : Reflect.ownKeys(value).length > 0
+      : Reflect.ownKeys(value).some((key) => !isFakeDateMark(value, key))
   ) {
     throw extraProperties();
   }
 }
 
+/** The dates of fake timers hide their class behind a `constructor` of their own. */
+function isFakeDateMark(value: object, key: string | symbol): boolean {
+  return key === "constructor" && types.isDate(value) && value.constructor.name === "Date";
+}
+
 function hasBuiltInPrototype(value: object, kind: ObjectKind): boolean {
   const prototype: object | null = Object.getPrototypeOf(value);
   if (prototype === null) return !Array.isArray(value);
+  if (kind === "date" && isGlobalDate(value)) return true;
   switch (kind) {
     case "object":
       return !Array.isArray(value) && Object.hasOwn(prototype, "isPrototypeOf");

@@ -136,7 +136,12 @@ function liveFormats(state: MemoryState): CommandFormats | undefined {
 /** Copies the value, so that the state may modify it later. */
 function ownBytes(value: unknown, from: string): Uint8Array {
   if (value === undefined) return new Uint8Array();
-  if (typeof value === "string" || value instanceof Uint8Array) return Buffer.from(value);
+  if (typeof value === "string" || isBytes(value)) return Buffer.from(value);
   const got = value instanceof Promise ? "a promise" : typeof value;
   throw new TypeError(`${from} must synchronously return bytes or a string, not ${got}`);
+}
+
+/** Unlike `instanceof`, this accepts the bytes of another realm, in which a test runner may load the program. */
+function isBytes(value: unknown): value is Uint8Array {
+  return ArrayBuffer.isView(value) && Reflect.get(value, Symbol.toStringTag) === "Uint8Array";
 }

@@ -1,7 +1,8 @@
 import { isDeepStrictEqual } from "node:util";
 import { deserialize, serialize } from "node:v8";
+import { runInNewContext, runInThisContext } from "node:vm";
 import fc from "fast-check";
-import { expect, expectTypeOf, test } from "vitest";
+import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { defineMachine } from "../../src/machine/index.js";
 import { encodeValue } from "../../src/machine/plain-data.js";
@@ -236,6 +237,68 @@ test("any plain value survives as input, result and snapshot", async () => {
   );
 });
 
+const BUILT_INS = `({
+  object: { a: [1] }, map: new Map([[1, new Set([2])]]), bytes: Uint8Array.of(3), date: new Date(4),
+})`;
+
+test.each<[string, () => unknown]>([
+  ["another realm", () => runInNewContext(BUILT_INS)],
+  ["fake timers", () => vi.useFakeTimers({ toFake: ["Date"] }) && runInThisContext(BUILT_INS)],
+  ["a fake system time", () => vi.setSystemTime(0) && runInThisContext(BUILT_INS)],
+])("the built-in objects of %s are plain data", async (_, create) => {
+  const expected = textOf(runInThisContext(BUILT_INS));
+  const machine = defineMachine({
+    initial: { values: [] as unknown[] },
+    commands: { store: { input: z.unknown(), apply: ({ values }, input) => values.push(input, create()) } },
+    queries: { all: ({ values }) => values },
+  });
+  const { commands, queries, stateMachine } = await standalone(machine);
+  onTestFinished(() => void vi.useRealTimers());
+  await commands.store(create());
+  vi.useRealTimers();
+  await queries.all();
+  await copyState(stateMachine, stateMachine);
+  expect((await queries.all()).map(textOf)).toEqual([expected, expected]);
+});
+
+/** Calls a method that the types, or this runtime, do not have. */
+const invoke = (object: object, name: string, ...args: unknown[]): unknown =>
+  Reflect.apply(Reflect.get(object, name), object, args);
+
+test("the newer methods of a Map or Set change the state, and are rolled back", async () => {
+  // A native method under another name stands for one that a later runtime adds.
+  for (const [prototype, value] of [
+    [Map.prototype, Map.prototype.set],
+    [Set.prototype, Set.prototype.add],
+  ] as const) {
+    Object.defineProperty(prototype, "future", { value, configurable: true });
+    onTestFinished(() => void Reflect.deleteProperty(prototype, "future"));
+  }
+  const machine = defineMachine({
+    initial: { lists: new Map([["old", [0]]]), set: new Set([0]) },
+    commands: {
+      change: {
+        input: z.boolean(),
+        apply({ lists, set }, isKept, { reject }) {
+          for (const key of ["old", "a"]) (invoke(lists, "getOrInsert", key, []) as number[]).push(1);
+          for (const key of ["old", "b"])
+            (invoke(lists, "getOrInsertComputed", key, () => []) as number[]).push(2);
+          const isChained = invoke(lists, "future", "c", [3]) === lists && invoke(set, "future", 4) === set;
+          return isKept ? isChained : reject("undone");
+        },
+      },
+    },
+  });
+  const { commands, stateMachine } = await standalone(machine);
+  await expect(commands.change(false)).rejects.toThrow("undone");
+  expect(stateMachine.state).toEqual({ lists: new Map([["old", [0]]]), set: new Set([0]) });
+  expect(await commands.change(true)).toBe(true);
+  expect([...stateMachine.state.lists]).toEqual(Object.entries({ old: [0, 1, 2], a: [1], b: [2], c: [3] }));
+  expect([...stateMachine.state.set]).toEqual([0, 4]);
+  const released = await standalone(machine, { format: 2 });
+  await expect(released.commands.change(true)).rejects.toMatchObject({ name: "CommandFailed" });
+});
+
 test("a key named __proto__ does not reach Object.prototype", async () => {
   const { commands } = await standalone(holder);
   expect([await commands.count("__proto__"), await commands.count("__proto__")]).toEqual([1, 2]);
@@ -251,6 +314,7 @@ test.each<[string, unknown]>([
   ["an array with gaps", { nested: new Array(2) }],
   ["an instance of Stack", new (class Stack extends Array {})()],
   ["an instance of Bits", new (class Bits extends Uint8Array {})()],
+  ["an instance of Day", new (class Day extends Date {})(0)],
   ["an instance of a class", Object.create(Object.create(null))],
   [
     "the getter or setter total",

@@ -6,6 +6,7 @@ import {
   contentsOf,
   isLeaf,
   isObject,
+  isSameList,
   kindOf,
   type ObjectKind,
   overwriteLeaf,
@@ -65,8 +66,4 @@ function restore({ object, kind, contents }: Saved): void {
   // A getter must not be replaced by its value.
   if (kind === "object") requireExact(object, kind);
   replaceContents(object, kind, contents);
-}
-
-function isSameList(one: readonly unknown[], other: readonly unknown[]): boolean {
-  return one.length === other.length && one.every((item, at) => Object.is(item, other[at]));
 }

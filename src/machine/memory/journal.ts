@@ -5,6 +5,7 @@
 
 import { hash32 } from "../../util/hash32.js";
 import { type Budget, Cost } from "../budget.js";
+import { EXACT_FORMAT } from "../entry-format.js";
 import {
   contentsOf,
   type Fields,
@@ -45,10 +46,14 @@ export class Journal implements Scope, Writer {
 
   /** @param pins the scans in progress, which must not see the changes */
   constructor(
-    readonly isExact: boolean,
+    readonly format: number,
     private readonly budget: Budget,
     private readonly pins: readonly PinnedValues[] = [],
   ) {}
+
+  get isExact(): boolean {
+    return this.format >= EXACT_FORMAT;
+  }
 
   get hasChanges(): boolean {
     return this.#undo.length > 0;

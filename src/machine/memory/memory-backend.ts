@@ -84,7 +84,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   }
 
   begin(budget: Budget = Budget.UNLIMITED): unknown {
-    this.#journal = new Journal(this.ledger.isExact, budget, this.#pins);
+    this.#journal = new Journal(this.ledger.format, budget, this.#pins);
     return this.#journal.expose(this.#state);
   }
 

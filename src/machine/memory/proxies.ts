@@ -1,13 +1,19 @@
 // The proxies through which handlers and queries see a state in memory. They write through to the real objects, and tell their
 // scope how to undo each write. The cost depends on what is touched, not on the size of the state.
 
+import { PORTABLE_FORMAT } from "../entry-format.js";
 import {
   arrayWithGaps,
+  contentsOf,
   extraProperties,
   type Fields,
+  fill,
   isObject,
+  isSameList,
   notPlainData,
   type ObjectKind,
+  replaceContents,
+  shellOf,
 } from "../object-kinds.js";
 import { Entries, FieldCollection, setCollection } from "./entries.js";
 import type { Scope, Writer } from "./scope.js";
@@ -252,14 +258,36 @@ class CollectionHandler extends Handler<Set<unknown> | Map<unknown, unknown>> {
     if (Object.hasOwn(methods, key)) return methods[key];
     if (key === "constructor" || key === Symbol.toStringTag) this.scope.wasTypeChecked = true;
     const value: unknown = Reflect.get(target, key);
-    // Methods such as `union` need a real Set, and do not change it.
-    const isSetOperation = this.isSet && typeof value === "function" && key !== "constructor";
-    return isSetOperation ? value.bind(new Set(this.proxy)) : value;
+    const isMethod = typeof value === "function" && key !== "constructor";
+    // Earlier formats must keep their results, in which the newer methods of a Map fail.
+    if (this.scope.format < PORTABLE_FORMAT)
+      return isMethod && this.isSet ? value.bind(new Set(this.proxy)) : value;
+    if (!this.isSet && Object.hasOwn(INSERT_METHODS, key)) return INSERT_METHODS[key];
+    const needsRealObject = isMethod && (this.isSet || (!(key in Object.prototype) && isNative(value)));
+    return needsRealObject
+      ? (...args: unknown[]) => this.#callOnCopy((copy) => value.apply(copy, args))
+      : value;
+  }
+
+  /** Serves methods such as `union`, and those that runtimes will add. Its cost follows the size of the collection. */
+  #callOnCopy(call: (copy: object) => unknown): unknown {
+    const kind = this.isSet ? "set" : "map";
+    const before = contentsOf(this.proxy, kind);
+    const copy = shellOf(this.target, kind);
+    fill(copy, kind, before);
+    const result = call(copy);
+    const after = contentsOf(copy, kind);
+    if (!isSameList(before, after)) replaceContents(this.proxy, kind, after);
+    return result === copy ? this.proxy : result;
   }
 
   set(): never {
     throw new TypeError("a Map or Set in the state cannot have properties: use its set or add method");
   }
+}
+
+function isNative(method: object): boolean {
+  return Function.prototype.toString.call(method).includes("[native code]");
 }
 
 type ProxiedCollection = Proxied<CollectionHandler>;
@@ -318,6 +346,22 @@ const MAP_METHODS = {
     const writer = scope.writer();
     entries.set(writer.adopt(key), writer.adopt(value), writer);
     return this;
+  },
+};
+
+/** They exist on every runtime, so replicas agree while Node.js is upgraded. */
+const INSERT_METHODS: Fields = {
+  getOrInsert(this: Map<unknown, unknown>, key: unknown, value: unknown): unknown {
+    if (!this.has(key)) this.set(key, value);
+    return this.get(key);
+  },
+  getOrInsertComputed(
+    this: Map<unknown, unknown>,
+    key: unknown,
+    compute: (key: unknown) => unknown,
+  ): unknown {
+    if (!this.has(key)) this.set(key, compute(key === 0 ? 0 : key));
+    return this.get(key);
   },
 };
 

@@ -2,13 +2,14 @@
 // change is rolled back.
 
 import { Budget } from "../budget.js";
+import { NEWEST_FORMAT } from "../entry-format.js";
 import { copyValue } from "../plain-data.js";
 import { Journal } from "./journal.js";
 import { originOf } from "./proxies.js";
 
 /** Returns a copy of the result. A query that passes the state to native code, which does not accept proxies, runs again on a copy. */
 export function runQuery<Result>(state: object, query: (state: unknown) => Result): Result {
-  const journal = new Journal(true, Budget.UNLIMITED);
+  const journal = new Journal(NEWEST_FORMAT, Budget.UNLIMITED);
   try {
     const result = query(journal.expose(state));
     if (!journal.wasTypeChecked) return copyValue(result, journal.hasChanges ? undefined : unwrap);

@@ -1,6 +1,8 @@
 // What the proxies of a state in memory need from their owner: the journal of a running command or query.
 
 export interface Scope {
+  /** The format of typed machines in which the command runs. */
+  readonly format: number;
   /** Whether code has asked a Map or Set for its type, as `isDeepStrictEqual` does. Native code takes a proxy for neither. */
   wasTypeChecked: boolean;
   /** Returns what user code sees in place of a value of the state. */
