@@ -14,6 +14,7 @@ import { RaftNodeError } from "../node/errors.js";
 import type { Logger } from "../node/ports.js";
 import { ServiceError } from "../routing/errors.js";
 import { mapStreamErrors } from "../util/stream-errors.js";
+import { tryAsync } from "../util/try-async.js";
 import { errorDetail, type LeaderView, toConnectError } from "./connect-errors.js";
 import { eachRoute, type RouteOptions } from "./each-route.js";
 import { FORWARDED_HEADER } from "./leader/forwarding.js";
@@ -121,13 +122,10 @@ function translatingCall<I>(
   handle: (input: I, context: HandlerContext) => Partial<Message> | Promise<Partial<Message>>,
   translate: Translate,
 ): (input: I, context: HandlerContext) => Promise<Partial<Message>> {
-  return async (input, context) => {
-    try {
-      return await handle(input, context);
-    } catch (error) {
+  return (input, context) =>
+    tryAsync(() => handle(input, context)).catch((error: unknown) => {
       throw translate(error, context);
-    }
-  };
+    });
 }
 
 function translatingStream<T>(

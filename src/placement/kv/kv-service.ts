@@ -3,12 +3,13 @@
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
+import type { KvResult } from "../../gen/records_pb.js";
 import {
   DeleteRangeResponseSchema,
-  DeleteResponseSchema,
+  type DeleteResponse,
   KvService,
   type SetRequest,
-  SetResponseSchema,
+  type SetResponse,
   type TxnOperation,
   type TxnRequest,
   TxnResponseSchema,
@@ -18,7 +19,6 @@ import {
 import { RaftNodeError } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import type { Clock } from "../../node/ports.js";
-import type { ProposeOptions } from "../../node/requests/proposals.js";
 import { ServiceError } from "../../routing/errors.js";
 import { responseMemoryOf } from "../../rpc/memory/reservation.js";
 import type { CommandFormatMonitor } from "../../services/command-formats.js";
@@ -89,8 +89,6 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
   const maxValueBytes = options.maxValueBytes ?? DEFAULT_MAX_VALUE_BYTES;
   const watches = new Watches(options);
   const writer = options.writer ?? new KvWriter({ node, machine, formats, clock });
-  const propose = (command: Uint8Array, call: ProposeOptions, format?: number) =>
-    writer.propose(command, call, format);
   /** Like `calls.write`, for a write whose response has entries. */
   const writeReturning = <T>(
     context: HandlerContext,
@@ -109,7 +107,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
 
   return (router) =>
     router.service(KvService, {
-      set: async (request, context) => {
+      set: (request, context) => {
         calls.local("write", context, () => {
           checkKey(request.key);
           checkValue(request.value, maxValueBytes);
@@ -117,29 +115,27 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
         return calls.write(context, {
           withoutSignal: true,
           repeatable: request.writeId !== undefined,
-          here: async (call) => {
+          here: (call) => {
             const { key, value, writeId, leaseId } = request;
             const command = encodeSet(key, value, {
               ifModRevision: ifModRevisionOf(request),
               writeId,
               leaseId,
             });
-            const { revision, refused, modRevision } = await propose(command, call);
-            return create(SetResponseSchema, { revision, refused, modRevision });
+            return writer.propose(command, call).then(setResponse);
           },
           there: (transport, call) => callUnary(transport, KvService.method.set, request, call),
         });
       },
-      delete: async (request, context) => {
+      delete: (request, context) => {
         calls.local("write", context, () => checkKey(request.key));
         return calls.write(context, {
           withoutSignal: true,
           repeatable: request.writeId !== undefined,
-          here: async (call) => {
-            const command = encodeDelete(request.key, request);
-            const { existed, revision, refused } = await propose(command, { essential: true, ...call });
-            return create(DeleteResponseSchema, { deleted: existed, revision, refused });
-          },
+          here: (call) =>
+            writer
+              .propose(encodeDelete(request.key, request), { essential: true, ...call })
+              .then(deleteResponse),
           there: (transport, call) => callUnary(transport, KvService.method.delete, request, call),
         });
       },
@@ -151,7 +147,11 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
           repeatable: request.writeId !== undefined,
           here: async (call) => {
             const command = encodeDeleteRange(request);
-            const result = await propose(command, { essential: true, ...call }, formatWith("rangeDeletions"));
+            const result = await writer.propose(
+              command,
+              { essential: true, ...call },
+              formatWith("rangeDeletions"),
+            );
             const { deleted, revision, refused, entries, more } = result;
             const response = {
               ...create(DeleteRangeResponseSchema, { deleted, revision, refused, more }),
@@ -182,9 +182,11 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
             if (problem !== undefined) throw new RaftNodeError("tooLarge", problem);
             const options = { essential: storesNothing(request), ...call };
             const format = deletesRanges(request) ? formatWith("rangeDeletions") : undefined;
-            const { txn } = await propose(encodeTxn(request), options, format).catch((error: unknown) => {
-              throw txnError(request, error);
-            });
+            const { txn } = await writer
+              .propose(encodeTxn(request), options, format)
+              .catch((error: unknown) => {
+                throw txnError(request, error);
+              });
             const response = limitTxnResponse(txn ?? create(TxnResponseSchema));
             return runInTurns(preEncoded(TxnResponseSchema, response, entriesOfOwnTxn(response)), clock);
           },
@@ -227,6 +229,14 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
       watch: (request, context) => watches.watch(request, context),
       ...leaseCalls({ calls, writer, machine, clock }),
     });
+}
+
+function setResponse({ revision, refused, modRevision }: KvResult): SetResponse {
+  return { $typeName: "raftnode.v1.SetResponse", revision, refused, modRevision };
+}
+
+function deleteResponse({ existed, revision, refused }: KvResult): DeleteResponse {
+  return { $typeName: "raftnode.v1.DeleteResponse", deleted: existed, revision, refused };
 }
 
 /** The watches of this node. */

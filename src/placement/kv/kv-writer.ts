@@ -123,7 +123,7 @@ export class KvWriter {
     ) {
       return this.#proposeAsCaller(command, call, call.authorized, access);
     }
-    return this.#apply(command, call).then(acceptedResult);
+    return this.#apply(command, call, acceptedResult);
   }
 
   /** Any change of users denies the commands in flight. Those of callers whom it does not affect are proposed again. */
@@ -138,7 +138,11 @@ export class KvWriter {
     // Otherwise this is not the identity with which the request was authorized.
     const mayRetry = rulesRevision === authRevisionOf(access.auth);
     for (let revision = rulesRevision, retries = 0; ; retries += 1) {
-      const result = await this.#apply(withCaller(command, callerOf(identity, revision)), call);
+      const result = await this.#apply(
+        withCaller(command, callerOf(identity, revision)),
+        call,
+        (applied) => applied,
+      );
       const retry = result.denial === Denial.AUTH_CHANGED && mayRetry && retries < MAX_REPROPOSALS;
       if (!retry || !isUnaffected(identity, context, access)) return acceptedResult(result);
       revision = authRevisionOf(access.auth);
@@ -146,14 +150,19 @@ export class KvWriter {
     }
   }
 
-  #apply(command: Uint8Array, call: ProposeOptions): Promise<KvResult> {
+  /** @param check runs in the same step as the decoding, which saves a promise */
+  #apply(
+    command: Uint8Array,
+    call: ProposeOptions,
+    check: (result: KvResult) => KvResult,
+  ): Promise<KvResult> {
     const { node, clock = systemClock } = this.#options;
     return node
       .propose(command, call)
       .then(({ result }) =>
         result.length <= SLICE_BYTES
-          ? decodeResult(result)
-          : runInTurns(decodeInSlices(KvResultSchema, result), clock),
+          ? check(decodeResult(result))
+          : Promise.resolve(runInTurns(decodeInSlices(KvResultSchema, result), clock)).then(check),
       );
   }
 
