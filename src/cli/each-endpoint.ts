@@ -7,7 +7,7 @@ import { CommandError, ExitStatus } from "./exit-status.js";
 import { formatTable, type Output, toJsonLine } from "./output.js";
 import { progressOn } from "./progress.js";
 
-export interface EndpointCall<Result extends object> {
+export interface EndpointQuery<Result extends object> {
   ask(client: PlacementClient, endpoint: string): Promise<Result>;
   /** The column headings. All columns are numeric. */
   readonly columns: readonly string[];
@@ -30,7 +30,7 @@ export async function callEachEndpoint<Result extends object>(
   options: ClientOptions,
   output: Output,
   end: (status: ExitStatus) => void,
-  call: EndpointCall<Result>,
+  call: EndpointQuery<Result>,
 ): Promise<void> {
   const progress = progressOn();
   const results = await withClient(options, async (client) => {
@@ -52,7 +52,7 @@ async function callEndpoint<Result extends object>(
   client: PlacementClient,
   endpoint: string,
   { deadlineMs }: ClientOptions,
-  call: EndpointCall<Result>,
+  call: EndpointQuery<Result>,
 ): Promise<EndpointResult<Result>> {
   try {
     // The call may have a long deadline, so probe first to detect a stopped node quickly.
@@ -67,7 +67,7 @@ async function callEndpoint<Result extends object>(
 
 function toTable<Result extends object>(
   results: readonly EndpointResult<Result>[],
-  { columns, row, note }: EndpointCall<Result>,
+  { columns, row, note }: EndpointQuery<Result>,
 ): string[] {
   const rows = results.map((one) =>
     "problem" in one ? [one.endpoint, "failed"] : [one.endpoint, ...row(one.response)],

@@ -1,7 +1,7 @@
 // Connects a call to an application's Connect service with the typed commands that it runs.
 
 import type { HandlerContext } from "@connectrpc/connect";
-import { CALL_KEYS, CallKeys, type OptionsOfCall } from "../machine/replica/call-keys.js";
+import { CALL_KEYS, CallKeys, type OptionsWithKeys } from "../machine/replica/call-keys.js";
 import type { CommandOptions } from "../machine/replica/command-sender.js";
 import { IDEMPOTENCY_KEY_HEADER } from "../services/leader/retry-safety.js";
 
@@ -22,6 +22,6 @@ export function commandOptions(
   if (idempotencyKey === undefined) return { signal, deadlineMs, idempotencyKey };
   const keys = keysOfRun.get(requestHeader) ?? new CallKeys(idempotencyKey);
   keysOfRun.set(requestHeader, keys);
-  const options: OptionsOfCall = { signal, deadlineMs, idempotencyKey, [CALL_KEYS]: keys };
+  const options: OptionsWithKeys = { signal, deadlineMs, idempotencyKey, [CALL_KEYS]: keys };
   return options;
 }

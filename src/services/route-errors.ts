@@ -24,11 +24,11 @@ import { hasSideEffects } from "./leader/retry-safety.js";
 import { rejectionError } from "./rejections.js";
 
 type Routes = (router: ConnectRouter) => void;
-type FailedCall = Pick<HandlerContext, "method" | "requestHeader">;
-type Translate = (error: unknown, call: FailedCall) => unknown;
+type RequestHead = Pick<HandlerContext, "method" | "requestHeader">;
+type Translate = (error: unknown, call: RequestHead) => unknown;
 
 /** Turns an error of this library into a ConnectError, and returns other errors unchanged. */
-export function withClientError(thrown: unknown, leader: LeaderView, call: FailedCall): unknown {
+export function withClientError(thrown: unknown, leader: LeaderView, call: RequestHead): unknown {
   if (thrown instanceof CommandRejected) return rejectionError(thrown);
   const error = thrown instanceof ChangesCompacted ? new ServiceError("compacted", thrown.message) : thrown;
   if (!(error instanceof RaftNodeError || error instanceof ServiceError)) return error;
@@ -78,7 +78,7 @@ export function withRouteErrors(routes: Routes, replica: ErrorContext): Routes {
 }
 
 /** The last step before the server responds with an error. */
-function responseError(thrown: unknown, { node, logger }: ErrorContext, call: FailedCall): unknown {
+function responseError(thrown: unknown, { node, logger }: ErrorContext, call: RequestHead): unknown {
   const error = withClientError(thrown, node, call);
   if (!call.requestHeader.has(FORWARDED_HEADER) || errorDetail(error) !== undefined) return error;
   if (error instanceof ConnectError) return markAsHandlerError(error);
@@ -130,7 +130,7 @@ function translatingCall<I>(
 
 function translatingStream<T>(
   open: () => AsyncIterable<T>,
-  call: FailedCall,
+  call: RequestHead,
   translate: Translate,
 ): AsyncIterable<T> {
   return mapStreamErrors(open, (error) => translate(error, call));

@@ -2,7 +2,7 @@
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { callEachEndpoint, type EndpointCall } from "../../src/cli/each-endpoint.js";
+import { callEachEndpoint, type EndpointQuery } from "../../src/cli/each-endpoint.js";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { PlacementError } from "../../src/client/error.js";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
@@ -20,7 +20,7 @@ afterEach(() => {
   vi.restoreAllMocks();
 });
 
-const CALL: EndpointCall<{ readonly term: number }> = {
+const CALL: EndpointQuery<{ readonly term: number }> = {
   ask: async (_, endpoint) => {
     vi.advanceTimersByTime(100);
     if (endpoint === "bug:1") throw new TypeError("x is not a function");

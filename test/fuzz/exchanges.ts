@@ -5,7 +5,7 @@ import type { DescMethod } from "@bufbuild/protobuf";
 import {
   EXCHANGE_PATH,
   encodeRequest,
-  type OutgoingCall,
+  type OutgoingRequest,
   readResponse,
 } from "../../src/rpc/exchange/exchange-codec.js";
 import { FrameReader, framed } from "../../src/rpc/wire/message-frames.js";
@@ -105,7 +105,7 @@ function anyCall(
   at: number,
   methods: readonly DescMethod[],
   authorization: () => string,
-): OutgoingCall {
+): OutgoingRequest {
   const method = random.pick(methods);
   const more = random.chance(0.1) ? { [anyString(random)]: anyString(random), host: "localhost" } : {};
   return {

@@ -8,7 +8,7 @@ import type { CommandOptions } from "./command-sender.js";
 /** The property is a symbol, so that it survives a spread of the options without being an option itself. */
 export const CALL_KEYS = Symbol("call keys");
 
-export type OptionsOfCall = CommandOptions & { readonly [CALL_KEYS]?: CallKeys };
+export type OptionsWithKeys = CommandOptions & { readonly [CALL_KEYS]?: CallKeys };
 
 /** The commands of a run that have the same name and input. */
 interface EqualCommands {

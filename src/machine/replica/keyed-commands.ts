@@ -7,7 +7,7 @@ import type { Payload } from "../input.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import { CALL_KEYS, type OptionsOfCall } from "./call-keys.js";
+import { CALL_KEYS, type OptionsWithKeys } from "./call-keys.js";
 import { type CommandOptions, type CommandSender, resultOf } from "./command-sender.js";
 import { payloadsOf } from "./payloads.js";
 import type { ReplicaServices } from "./replica-port.js";
@@ -20,7 +20,7 @@ export class KeyedCommands {
   ) {}
 
   /** Uses the next key of the command's call, unless the handler has chosen another key. */
-  send(command: CompiledCommand, input: unknown, options: OptionsOfCall): Promise<unknown> {
+  send(command: CompiledCommand, input: unknown, options: OptionsWithKeys): Promise<unknown> {
     const fingerprint = fingerprintOfRequest(command, input);
     const keys = options[CALL_KEYS];
     if (keys === undefined || keys.clientKey !== options.idempotencyKey)

@@ -138,6 +138,6 @@ function remaining(
   const remainingMs = deadlineMs - (clock.nowMs() - startedMs);
   if (remainingMs > 0) return { ...options, deadlineMs: remainingMs };
   throw new RaftNodeError("deadlineExceeded", "the deadline passed; the change was not proposed", {
-    mayBeApplied: false,
+    outcome: "notApplied",
   });
 }

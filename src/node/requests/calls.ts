@@ -36,7 +36,7 @@ export interface CallHooks {
 }
 
 /** The part of a call that does not depend on its result type. */
-interface OpenCall {
+interface TrackedRequest {
   /** Increases with every call. */
   readonly id: number;
   readonly kind: CallKind;
@@ -50,7 +50,7 @@ interface OpenCall {
 const NOTHING = (): void => {};
 
 // Allocates as little as possible per call, because a busy node opens tens of thousands per second.
-export class Call<T> implements OpenCall {
+export class Call<T> implements TrackedRequest {
   readonly promise: Promise<T>;
   #resolve: (value: T) => void = NOTHING;
   #reject: (error: Error) => void = NOTHING;
@@ -96,8 +96,8 @@ export class Call<T> implements OpenCall {
   }
 
   #abandoned(code: "aborted" | "deadlineExceeded", why: string): RaftNodeError {
-    const mayBeApplied = this.isNotApplied ? false : undefined;
-    return new RaftNodeError(code, `${why}; ${this.hooks.outcome()}`, { mayBeApplied });
+    const outcome = this.isNotApplied ? "notApplied" : "unknown";
+    return new RaftNodeError(code, `${why}; ${this.hooks.outcome()}`, { outcome });
   }
 
   #settle(succeeded: boolean): boolean {
@@ -112,7 +112,7 @@ export class Call<T> implements OpenCall {
 
 /** The pending calls of a node, with one timer for all their deadlines. */
 export class Calls {
-  readonly #open = new RingMap<OpenCall>();
+  readonly #open = new RingMap<TrackedRequest>();
   #opened = 0;
   #cancelTimer: Cancel | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
@@ -137,7 +137,7 @@ export class Calls {
     if (ending !== undefined ? ending.hasEnded : options?.signal?.aborted === true) {
       throw new RaftNodeError("aborted", "the call was cancelled before it began; nothing was done", {
         cause: ending === undefined ? options?.signal?.reason : undefined,
-        mayBeApplied: false,
+        outcome: "notApplied",
       });
     }
     const startedMs = this.clock.nowMs();
@@ -149,7 +149,7 @@ export class Calls {
   }
 
   /** Called by the call itself. */
-  ended(call: OpenCall, succeeded: boolean): void {
+  ended(call: TrackedRequest, succeeded: boolean): void {
     this.#open.delete(call.id);
     if (succeeded) return;
     if (call.kind === "proposal") this.metrics.count("proposalsFailed");

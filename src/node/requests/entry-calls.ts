@@ -11,7 +11,7 @@ import type { NodeContext } from "../node-context.js";
 import type { Call } from "./calls.js";
 import { overwritten } from "./request-errors.js";
 
-export interface EntryCall {
+export interface EntryWaiter {
   readonly call: Pick<Call<never>, "settled" | "reject">;
   /** The position of the entry. Undefined while the call is queued, and so certainly not applied. */
   entryId: EntryId | undefined;
@@ -19,7 +19,7 @@ export interface EntryCall {
 
 const NONE: readonly never[] = Object.freeze([]);
 
-export class EntryCalls<C extends EntryCall> {
+export class EntryCalls<C extends EntryWaiter> {
   #queued: C[] = [];
   /** The number of queued calls that have already ended. */
   #endedInQueue = 0;
@@ -125,7 +125,7 @@ export class EntryCalls<C extends EntryCall> {
   }
 }
 
-function matchOrReject<C extends EntryCall>(waiting: C, term: Term): C | undefined {
+function matchOrReject<C extends EntryWaiter>(waiting: C, term: Term): C | undefined {
   if (waiting.entryId?.term === term) return waiting;
   waiting.call.reject(overwritten());
   return undefined;

@@ -7,7 +7,7 @@ import { Auth, type AuthenticateRequest, type AuthenticateResponse } from "../..
 import type { AuthCommand } from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
-import type { AuthorizedCall } from "../../services/leader/current-rules.js";
+import type { AuthorizedOptions } from "../../services/leader/current-rules.js";
 import { FORWARDED_HEADER } from "../../services/leader/forwarding.js";
 import { callUnary } from "../../services/unary.js";
 import { encodeAuthChange } from "../kv/commands/kv-command.js";
@@ -44,7 +44,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
   let lastChange: Promise<unknown> = Promise.resolve();
 
   const header = () => etcdHeader(parts, machine.revision);
-  const propose = (change: Change, call: AuthorizedCall) =>
+  const propose = (change: Change, call: AuthorizedOptions) =>
     writer.propose(encodeAuthChange(change), { ...call, essential: true }, formatWith("authChanges"));
 
   const changes =

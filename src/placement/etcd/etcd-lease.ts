@@ -21,7 +21,7 @@ import { durationMs, longMs, shortMs } from "../../util/long-duration.js";
 import { forwardInSlices, preEncoded } from "../kv/commands/sliced-protobuf.js";
 import { keyBytes } from "../kv/kv-key.js";
 import { mapInSlices, runInTurns, type Work } from "../kv/kv-work.js";
-import { leaseCalls } from "../kv/leases/kv-lease-calls.js";
+import { leaseHandlers } from "../kv/leases/kv-lease-handlers.js";
 import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../kv/leases/kv-lease-limits.js";
 import { sortInSlices } from "../kv/ranges/sliced-sort.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
@@ -32,7 +32,7 @@ const MAX_RENEWALS_PER_STREAM = 128;
 
 export function etcdLease(parts: EtcdParts): ServiceImpl<typeof Lease> {
   const { calls, writer, machine, reauthorize, clock } = parts;
-  const native = leaseCalls(parts);
+  const native = leaseHandlers(parts);
 
   /** A TTL of 0 means that there is no such lease. */
   const keepAlive = async (ID: bigint, context: HandlerContext): Promise<LeaseKeepAliveResponse> => {

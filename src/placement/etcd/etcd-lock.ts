@@ -16,7 +16,7 @@ import {
   RevokeLeaseRequestSchema,
 } from "../../gen/service_pb.js";
 import { responseMemoryOf } from "../../rpc/memory/reservation.js";
-import { leaseCalls } from "../kv/leases/kv-lease-calls.js";
+import { leaseHandlers } from "../kv/leases/kv-lease-handlers.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import { cleanUp, EtcdQueue, type QueueEntry } from "./etcd-queue.js";
@@ -89,7 +89,7 @@ export function etcdElection(parts: EtcdParts, store: EtcdStore): ServiceImpl<ty
 
 /** Provides a lease for callers without one. The lease is renewed while the client waits, and has its full TTL left on success. */
 function leaseProvider(parts: EtcdParts) {
-  const leases = leaseCalls(parts);
+  const leases = leaseHandlers(parts);
   return async <T>(
     given: bigint,
     context: HandlerContext,

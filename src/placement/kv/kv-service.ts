@@ -38,7 +38,7 @@ import type { KvStateMachine } from "./kv-state-machine.js";
 import { type IdentifiedStore, requireSameStore } from "./kv-store-id.js";
 import { runInTurns } from "./kv-work.js";
 import { KvWriter, type ProposingNode } from "./kv-writer.js";
-import { leaseCalls } from "./leases/kv-lease-calls.js";
+import { leaseHandlers } from "./leases/kv-lease-handlers.js";
 import { checkRange, readRangePage } from "./ranges/kv-range-pages.js";
 import {
   limitTxnResponse,
@@ -227,7 +227,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
         );
       },
       watch: (request, context) => watches.watch(request, context),
-      ...leaseCalls({ calls, writer, machine, clock }),
+      ...leaseHandlers({ calls, writer, machine, clock }),
     });
 }
 

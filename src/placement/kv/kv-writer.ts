@@ -17,7 +17,7 @@ import type { ProposeOptions } from "../../node/requests/proposals.js";
 import { ServiceError } from "../../routing/errors.js";
 import type { Identity } from "../../services/access/authenticator.js";
 import type { CommandFormatMonitor } from "../../services/command-formats.js";
-import type { AuthorizedCall } from "../../services/leader/current-rules.js";
+import type { AuthorizedOptions } from "../../services/leader/current-rules.js";
 import {
   type AccessState,
   authRevisionOf,
@@ -82,7 +82,7 @@ export class KvWriter {
    * @param format the command's format (see `NEWEST_COMMAND_FORMAT`)
    * @throws the errors of `RaftNode.propose`, or RaftNodeError or ServiceError if the store rejects the command
    */
-  propose(command: Uint8Array, call: ProposeOptions & AuthorizedCall, format = 1): Promise<KvResult> {
+  propose(command: Uint8Array, call: ProposeOptions & AuthorizedOptions, format = 1): Promise<KvResult> {
     const { allowed } = this.#options.machine.commandFormats;
     const needed =
       !hasFeature(allowed, "multiVersion") && exceedsEarlierLimits(command)
@@ -93,7 +93,7 @@ export class KvWriter {
   }
 
   /** Renews a lease, if the caller may write its current keys. @throws the errors of `Lessor.keep` */
-  keepLease(id: bigint, call: ProposeOptions & AuthorizedCall): Promise<number> {
+  keepLease(id: bigint, call: ProposeOptions & AuthorizedOptions): Promise<number> {
     return this.lessor.keep(id, call, () => {
       const { access } = this.#options;
       const caller = this.#callerOf(call);
@@ -114,7 +114,7 @@ export class KvWriter {
     return this.propose(encodeTimeMark(timeMs), { essential: true }, formatWith("revisionTimes"));
   }
 
-  #propose(command: Uint8Array, call: ProposeOptions & AuthorizedCall): Promise<KvResult> {
+  #propose(command: Uint8Array, call: ProposeOptions & AuthorizedOptions): Promise<KvResult> {
     const { machine, access } = this.#options;
     if (
       call.authorized !== undefined &&
@@ -130,7 +130,7 @@ export class KvWriter {
   async #proposeAsCaller(
     command: Uint8Array,
     call: ProposeOptions,
-    authorized: NonNullable<AuthorizedCall["authorized"]>,
+    authorized: NonNullable<AuthorizedOptions["authorized"]>,
     access: StoreAccess,
   ): Promise<KvResult> {
     const { context, rulesRevision } = authorized;
@@ -166,7 +166,7 @@ export class KvWriter {
       );
   }
 
-  #callerOf({ authorized }: AuthorizedCall): KvCaller | undefined {
+  #callerOf({ authorized }: AuthorizedOptions): KvCaller | undefined {
     const { access } = this.#options;
     if (authorized === undefined || access?.isInUse() !== true) return undefined;
     return callerOf(access.identify(authorized.context), authorized.rulesRevision);

@@ -27,7 +27,7 @@ const MAX_DECODED_FACTOR = 4;
 const HANDLER_BYTES = 1024;
 const NO_BYTES = new Uint8Array();
 
-export class Call {
+export class CallSteps {
   admission: Admission | undefined;
   #observer: CallObserver | undefined;
   /** Reserved for the handler until it returns. */

@@ -26,7 +26,7 @@ import {
 import type { Protocol } from "../protocols/protocol.js";
 import { describeError } from "../transport-errors.js";
 import { type OriginPolicy, serveCors } from "./cors.js";
-import { HttpCall, takesRequestStream } from "./http-call.js";
+import { HttpResponder, takesRequestStream } from "./http-responder.js";
 import type { Route } from "./route-table.js";
 import { type Routing, unknownMethod } from "./routing.js";
 
@@ -124,7 +124,7 @@ function startCall(stream: HttpStream, route: Route, routing: Routing): void {
   if (httpVersion === 1 && method.methodKind === "bidi_streaming") refuseWithStatus(stream, 505);
   else if (!isGet && headers[":method"] !== "POST") refuseWithStatus(stream, 405);
   else if (protocol === undefined || !carries(protocol, method)) refuseWithStatus(stream, 415);
-  else new HttpCall(stream, get?.headers ?? headers, protocol, route, routing).start();
+  else new HttpResponder(stream, get?.headers ?? headers, protocol, route, routing).start();
 }
 
 /** Connect has different content types for unary and streaming methods. */
@@ -144,7 +144,7 @@ function startGatewayCall(stream: HttpStream, route: Route, routing: Routing): v
   const protocol = takesRequestStream(route) ? GATEWAY : GATEWAY_SINGLE;
   // Browsers use the gateway over HTTP/2 as well, so the guard must see by which name they reached the node.
   const named = { ...headers, host: headers.host ?? headers[":authority"] };
-  new HttpCall(stream, named, protocol, route, routing).start();
+  new HttpResponder(stream, named, protocol, route, routing).start();
 }
 
 function refuseWithStatus(stream: HttpStream, status: 405 | 415 | 505): void {

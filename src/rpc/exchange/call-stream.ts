@@ -10,8 +10,8 @@ import { MessageStream, type StreamEnd } from "../sessions/message-stream.js";
 import type { StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
 import { connectErrorOf } from "../wire/call-error.js";
+import type { AwaitedResponse } from "./awaited-response.js";
 import { encodeRequest, MAX_SHARED_BYTES, readResponse } from "./exchange-codec.js";
-import type { PendingCall } from "./pending-call.js";
 
 export interface CallStreamOptions {
   readonly source: StreamSource;
@@ -24,12 +24,12 @@ interface CallStreamEvents {
   /** Waiting calls can be sent: on this stream, or on a new one if this one is no longer usable. */
   readonly onCapacity: () => void;
   /** The peer does not serve exchanges. Receives the HTTP status and the calls that were sent. */
-  readonly onRefused: (status: number, calls: readonly PendingCall[]) => void;
+  readonly onRefused: (status: number, calls: readonly AwaitedResponse[]) => void;
 }
 
 /** One stream and its calls in flight. */
 export class CallStream {
-  readonly #inFlight = new RingMap<PendingCall>();
+  readonly #inFlight = new RingMap<AwaitedResponse>();
   readonly #messages: MessageStream;
   #heardAtMs: number;
   #isStuck = false;
@@ -69,7 +69,7 @@ export class CallStream {
   }
 
   /** Sends the calls in one message. */
-  send(calls: readonly PendingCall[]): void {
+  send(calls: readonly AwaitedResponse[]): void {
     const sentAtMs = this.options.clock.nowMs();
     for (const call of calls) {
       this.#inFlight.set(call.id, call);
@@ -88,7 +88,7 @@ export class CallStream {
   }
 
   /** Handles a call that was cancelled or has timed out. */
-  #abandon({ id }: PendingCall, timedOut: boolean, sentAtMs: number): void {
+  #abandon({ id }: AwaitedResponse, timedOut: boolean, sentAtMs: number): void {
     if (!this.#inFlight.delete(id)) return;
     // The peer knows the deadline.
     if (!timedOut) for (const part of encodeRequest([], [id])) this.#messages.write(part);
@@ -122,7 +122,7 @@ export class CallStream {
    * Older versions end the stream at once when a message is too large, even with calls in progress. They do not say which message it
    * was, but all earlier ones were smaller. So the calls in the largest message, and all later ones, have certainly not started.
    */
-  #errorFor({ id }: PendingCall, error: ConnectError | undefined): Error {
+  #errorFor({ id }: AwaitedResponse, error: ConnectError | undefined): Error {
     if (error?.code !== Code.ResourceExhausted) return error ?? notProcessed();
     // Ids wrap around.
     const distance = (id - this.#largest.id) | 0;
@@ -131,7 +131,7 @@ export class CallStream {
   }
 
   /** The calls are in the order in which they were made. */
-  #takeAll(): readonly PendingCall[] {
+  #takeAll(): readonly AwaitedResponse[] {
     const calls = this.#inFlight.values().sort((a, b) => a.id - b.id);
     this.#inFlight.clear();
     return calls;

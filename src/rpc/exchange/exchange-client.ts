@@ -3,36 +3,36 @@
 // are sent one by one.
 
 import { refusalOf, STREAM_HEADERS } from "../sessions/message-stream.js";
+import { AwaitedResponse, type ExchangeRequest } from "./awaited-response.js";
 import { CallStream, type CallStreamOptions } from "./call-stream.js";
 import { EXCHANGE_PATH, inMessages } from "./exchange-codec.js";
-import { PendingCall, type UnaryCall } from "./pending-call.js";
-import { SingleCalls } from "./single-calls.js";
+import { UnaryFallback } from "./unary-fallback.js";
 
 export class ExchangeClient {
   readonly #options: CallStreamOptions;
   /** The calls that have not been sent yet. */
-  #waiting: PendingCall[] = [];
+  #waiting: AwaitedResponse[] = [];
   #callStream: CallStream | undefined;
   #isOpening = false;
   #isFlushing = false;
   #lastId = 0;
-  readonly #singleCalls: SingleCalls;
+  readonly #singleCalls: UnaryFallback;
 
   constructor(options: CallStreamOptions) {
     this.#options = options;
-    this.#singleCalls = new SingleCalls(options);
+    this.#singleCalls = new UnaryFallback(options);
   }
 
   /**
    * Resolves with the encoded response.
    * @throws TransportError, the ConnectError that the peer responded with, or the reason of the signal
    */
-  call(call: UnaryCall): Promise<Uint8Array> {
+  call(call: ExchangeRequest): Promise<Uint8Array> {
     // Ids wrap around after hours at the highest rate, and no call lasts that long.
     this.#lastId = (this.#lastId + 1) >>> 0;
     const id = this.#lastId;
     return new Promise((resolve, reject) => {
-      this.#waiting.push(new PendingCall(id, call, this.#options.clock, resolve, reject));
+      this.#waiting.push(new AwaitedResponse(id, call, this.#options.clock, resolve, reject));
       if (this.#isFlushing) return;
       if (this.#callStream?.isIdle === true) return this.#flush();
       this.#isFlushing = true;
@@ -98,11 +98,11 @@ export class ExchangeClient {
     }
   }
 
-  #sendSeparately(calls: readonly PendingCall[]): void {
+  #sendSeparately(calls: readonly AwaitedResponse[]): void {
     for (const call of calls) void this.#sendSingle(call);
   }
 
-  async #sendSingle(call: PendingCall): Promise<void> {
+  async #sendSingle(call: AwaitedResponse): Promise<void> {
     if (call.isOver) return;
     call.isSent = true;
     try {
@@ -112,7 +112,7 @@ export class ExchangeClient {
     }
   }
 
-  #takeWaiting(): PendingCall[] {
+  #takeWaiting(): AwaitedResponse[] {
     const calls = this.#waiting.filter(({ isOver }) => !isOver);
     this.#waiting = [];
     return calls;

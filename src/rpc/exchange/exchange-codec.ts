@@ -8,7 +8,7 @@ import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../wire/message-frames.js"
 
 export const EXCHANGE_PATH = `/${CallService.typeName}/${CallService.method.exchange.name}`;
 
-export interface OutgoingCall {
+export interface OutgoingRequest {
   readonly id: number;
   readonly path: string;
   readonly headers: Readonly<Record<string, string>>;
@@ -16,7 +16,7 @@ export interface OutgoingCall {
   readonly timeoutMs: number;
 }
 
-export interface IncomingCall {
+export interface IncomingRequest {
   readonly kind: "call";
   readonly id: number;
   readonly path: string;
@@ -74,7 +74,7 @@ export function* inMessages<T extends { readonly body: Uint8Array }>(
  * copied.
  */
 export function encodeRequest(
-  calls: readonly OutgoingCall[],
+  calls: readonly OutgoingRequest[],
   cancelled: readonly number[],
 ): readonly Uint8Array[] {
   const isAlone = calls.length === 1 && cancelled.length === 0;
@@ -85,7 +85,7 @@ export function encodeRequest(
 
 /** Encodes the request without `tail`, which is empty or the body of the last call. */
 function encodeHead(
-  calls: readonly OutgoingCall[],
+  calls: readonly OutgoingRequest[],
   cancelled: readonly number[],
   tail: Uint8Array,
 ): Uint8Array {
@@ -115,7 +115,7 @@ function encodeHead(
   return framed(buffer, writer, tail.length);
 }
 
-function writeHeaders(writer: BackwardWriter, headers: OutgoingCall["headers"]): void {
+function writeHeaders(writer: BackwardWriter, headers: OutgoingRequest["headers"]): void {
   const names = Object.keys(headers);
   for (let nth = names.length - 1; nth >= 0; nth -= 1) {
     const name = names[nth] ?? "";
@@ -144,7 +144,7 @@ export function encodeResponse(results: readonly CallResult[]): Uint8Array {
 }
 
 /** Yields the calls and cancellations of an ExchangeRequest in order. @throws when it reaches malformed bytes */
-export function* readRequest(bytes: Uint8Array): Generator<IncomingCall | Cancellation> {
+export function* readRequest(bytes: Uint8Array): Generator<IncomingRequest | Cancellation> {
   const reader = new BinaryReader(bytes);
   let unknownFields = 0;
   while (reader.pos < reader.len) {
@@ -163,7 +163,7 @@ export function* readRequest(bytes: Uint8Array): Generator<IncomingCall | Cancel
 }
 
 /** Reads the first call of an incomplete ExchangeRequest up to its body, which clients put last. @throws if the bytes end before that */
-export function readFirstCall(beginning: Uint8Array): IncomingCall {
+export function readFirstCall(beginning: Uint8Array): IncomingRequest {
   const reader = new BinaryReader(beginning);
   if (reader.uint32() !== bytesField(1)) throw new Error("the request does not begin with a call");
   reader.uint32();
@@ -180,7 +180,7 @@ export function* readResponse(bytes: Uint8Array): Generator<CallResult> {
   }
 }
 
-function readCall(reader: BinaryReader, end: number, stopsAtBody = false): IncomingCall {
+function readCall(reader: BinaryReader, end: number, stopsAtBody = false): IncomingRequest {
   const start = reader.pos;
   let id = 0;
   let path = "";

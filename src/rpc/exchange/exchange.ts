@@ -7,7 +7,7 @@ import { CallErrorSchema } from "../../gen/service_pb.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { RingMap } from "../../util/ring-map.js";
 import { isBuiltIn } from "../calls/built-in.js";
-import { Call } from "../calls/call.js";
+import { CallSteps } from "../calls/call.js";
 import { CallContext, type CallContextInit, CLIENT_LEFT, webHeaders } from "../calls/call-context.js";
 import type { Connection } from "../calls/connection.js";
 import type { Routing } from "../calls/routing.js";
@@ -21,7 +21,7 @@ import {
   type CallResult,
   type Cancellation,
   encodeResponse,
-  type IncomingCall,
+  type IncomingRequest,
   inMessages,
   readFirstCall,
   readRequest,
@@ -65,7 +65,7 @@ export class Exchange {
   readonly #streamHeaderBytes: number;
   readonly #inFlight = new RingMap<Caller>(SLOTS);
   /** The received messages whose calls have not all started. */
-  #unread: { readonly parts: Generator<IncomingCall | Cancellation>; readonly bytes: number }[] = [];
+  #unread: { readonly parts: Generator<IncomingRequest | Cancellation>; readonly bytes: number }[] = [];
   #results: CallResult[] = [];
   #resultBytes = 0;
   #flushes = false;
@@ -181,7 +181,7 @@ export class Exchange {
     this.#ended = 0;
   }
 
-  #perform(incoming: IncomingCall): void {
+  #perform(incoming: IncomingRequest): void {
     const { id, body } = incoming;
     if (this.#inFlight.get(id) !== undefined) throw new Error(`call ${id} is already in flight`);
     const caller = new Caller(body.length);
@@ -194,7 +194,7 @@ export class Exchange {
     }
   }
 
-  #serve(id: number, request: Uint8Array, call: Call): void {
+  #serve(id: number, request: Uint8Array, call: CallSteps): void {
     const done = (outcome: Encoded | ConnectError): void => {
       const failed = outcome instanceof Error;
       call.finish(failed ? outcome : call.context.isAbandoned ? CLIENT_LEFT : undefined);
@@ -214,7 +214,7 @@ export class Exchange {
   }
 
   /** @throws ConnectError if there is no such method */
-  #callOf({ path, headers, timeoutMs }: IncomingCall, caller: Caller): Call {
+  #callOf({ path, headers, timeoutMs }: IncomingRequest, caller: Caller): CallSteps {
     const { routing, connection, memory } = this.#options;
     // Object.assign is several times faster than two spreads.
     const own =
@@ -238,7 +238,7 @@ export class Exchange {
       reservation: new Reservation(memory),
     });
     const ownHeaderBytes = headers === undefined ? 0 : this.#streamHeaderBytes + headerBytes(headers);
-    return new Call(route, context, BINARY, memory, routing, ownHeaderBytes);
+    return new CallSteps(route, context, BINARY, memory, routing, ownHeaderBytes);
   }
 
   /** Returns one `Headers` object for all calls without headers of their own. */

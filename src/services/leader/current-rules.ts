@@ -8,7 +8,7 @@ import type { RoutedNode } from "../../routing/leader-router.js";
 import { RulesChanged } from "../connect-errors.js";
 
 /** Added to the options of a write, so that the state machine can check the permission again when it applies the command. */
-export interface AuthorizedCall extends CallOptions {
+export interface AuthorizedOptions extends CallOptions {
   readonly authorized?: {
     readonly context: HandlerContext;
     /** Advanced when the call is found to be still authorized, so that its later commands are not denied. */
@@ -43,7 +43,7 @@ export class CurrentRules {
   }
 
   /** Returns what a write that has just been authorized adds to its options. */
-  authorize(context: HandlerContext): AuthorizedCall {
+  authorize(context: HandlerContext): AuthorizedOptions {
     return { authorized: { context, rulesRevision: this.revision() }, requireSameRules: this.hold() };
   }
 

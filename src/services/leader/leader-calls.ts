@@ -19,7 +19,7 @@ import { PooledSignal } from "../../util/pooled-signal.js";
 import { Bag } from "../../util/ring-map.js";
 import { tryAsync } from "../../util/try-async.js";
 import { type CallPurpose, errorDetail } from "../connect-errors.js";
-import { type AuthorizedCall, CurrentRules } from "./current-rules.js";
+import { type AuthorizedOptions, CurrentRules } from "./current-rules.js";
 import {
   clientHeadersOf,
   FORWARDED_HEADER,
@@ -114,7 +114,7 @@ export class LeaderCalls {
   #runHere<T>(
     operation: LeaderOperation<T>,
     request: RpcRequest,
-    permission: AuthorizedCall | undefined,
+    permission: AuthorizedOptions | undefined,
   ): Promise<T> {
     const options = request.options(operation.withoutSignal ?? operation.lean);
     if (this.#rules?.areCurrent === false && operation.needsNoState !== true) {

@@ -21,7 +21,7 @@ import type { TargetMember } from "../../node/membership/membership-target.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { addressProblem } from "../address.js";
-import type { AuthorizedCall } from "../leader/current-rules.js";
+import type { AuthorizedOptions } from "../leader/current-rules.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { callUnary } from "../unary.js";
@@ -80,7 +80,7 @@ export function membershipCalls({
   const reachability = () => ({ dialer, clusterId: node.clusterId, commandFormat, typedMachineFormat });
   const checkAddresses = async (
     members: readonly MemberAddress[],
-    call: ForceOptions & AuthorizedCall,
+    call: ForceOptions & AuthorizedOptions,
   ): Promise<void> => {
     await requireReachable(members, reachability(), call);
     // That can take seconds, in which the caller may have lost its permission.

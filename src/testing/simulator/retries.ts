@@ -16,7 +16,7 @@ const KEYED_SHARE = 0.3;
 const MAX_CALLS = 100;
 const MAX_AGE_MS = 12 * 3_600_000;
 
-interface Call {
+interface SentCommand {
   readonly name: string;
   readonly input: unknown;
   readonly idempotencyKey: string;
@@ -27,7 +27,7 @@ interface Call {
 }
 
 export class Retries {
-  readonly #calls: Call[] = [];
+  readonly #calls: SentCommand[] = [];
   #keys = 0;
 
   constructor(
@@ -48,7 +48,11 @@ export class Retries {
     const problem = `a retry of command ${name} with its idempotency key on node ${node.id}`;
     const found = await outcomeOf(node.commands[name]?.(input, { idempotencyKey })).catch(
       (error: unknown) => {
-        if (!(error instanceof RaftNodeError) || error.mayBeApplied || node.raft.failure !== undefined)
+        if (
+          !(error instanceof RaftNodeError) ||
+          error.outcome !== "notApplied" ||
+          node.raft.failure !== undefined
+        )
           throw error;
         throw new Finding(
           "cluster",

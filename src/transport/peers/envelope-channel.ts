@@ -12,7 +12,7 @@ import {
   StreamRaftMessagesResponseSchema,
 } from "../../gen/service_pb.js";
 import type { Cancel, Clock } from "../../node/ports.js";
-import type { SingleCall, SingleCalls } from "../../rpc/exchange/single-calls.js";
+import type { FallbackRequest, UnaryFallback } from "../../rpc/exchange/unary-fallback.js";
 import {
   MessageStream,
   refusalOf,
@@ -60,7 +60,7 @@ type RequestHeaders = Readonly<Record<string, string>>;
 export interface EnvelopeChannelOptions {
   readonly source: StreamSource;
   /** Shared by the channels of a session, so that one refusal of a stream is enough. */
-  readonly singleCalls: SingleCalls;
+  readonly singleCalls: UnaryFallback;
   /** Returns the same object until the headers change, which replaces the stream. */
   readonly headers: () => RequestHeaders;
   readonly limits: TransportLimits;
@@ -80,7 +80,7 @@ export class EnvelopeChannel implements Channel {
   #streamHeaders: RequestHeaders = {};
   isStreaming = false;
   #isOpening = false;
-  #call: (SingleCall & { isOver: boolean }) | undefined;
+  #call: (FallbackRequest & { isOver: boolean }) | undefined;
   /** What was written since the last request for a confirmation. */
   #unrequested = 0;
   #unrequestedBytes = 0;

@@ -3,7 +3,7 @@
 import type { SecureClientSessionOptions } from "node:http2";
 import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
-import { SingleCalls } from "../../rpc/exchange/single-calls.js";
+import { UnaryFallback } from "../../rpc/exchange/unary-fallback.js";
 import { Http2Session, type Http2SessionOptions } from "../../rpc/sessions/http2-session.js";
 import { SharedSession } from "../../rpc/sessions/shared-session.js";
 import { describeError, TransportError } from "../../rpc/transport-errors.js";
@@ -79,7 +79,7 @@ export class PeerConnector {
       },
     };
     const headers = new CallHeaders(this.options, id).now;
-    const singleCalls = new SingleCalls({
+    const singleCalls = new UnaryFallback({
       source: session,
       clock,
       maxResponseBytes: maxRequestBytes(limits),

@@ -7,11 +7,11 @@ import type { EntryId } from "../../../src/core/log/raft-log.js";
 import { newNormalEntry } from "../../../src/core/messages.js";
 import { maxOf } from "../../../src/core/types.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
-import { type EntryCall, EntryCalls } from "../../../src/node/requests/entry-calls.js";
+import { EntryCalls, type EntryWaiter } from "../../../src/node/requests/entry-calls.js";
 import { kept } from "../../support/garbage.js";
 import { propertyRuns } from "../../support/property.js";
 
-interface Caller extends EntryCall {
+interface Caller extends EntryWaiter {
   readonly id: number;
   readonly call: { settled: boolean; reject(error: Error): void };
   /** The position of its entry, or undefined if it has not been proposed yet. */

@@ -4,9 +4,9 @@ import { getEventListeners } from "node:events";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import type { ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";
 import type { CallStreamOptions } from "../../../src/rpc/exchange/call-stream.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
-import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { systemClock } from "../../transport/support/doubles.js";
 import { gate } from "../../transport/support/waiting.js";
@@ -43,7 +43,8 @@ async function open(options: Partial<CallStreamOptions> = {}) {
     respondLate: late.open,
     session,
     exchange,
-    get: (key: string, call?: Partial<UnaryCall>) => getOver(exchange, key, { deadlineMs: 60_000, ...call }),
+    get: (key: string, call?: Partial<ExchangeRequest>) =>
+      getOver(exchange, key, { deadlineMs: 60_000, ...call }),
   };
 }
 

@@ -4,6 +4,7 @@ import { constants } from "node:http2";
 import { Code } from "@connectrpc/connect";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { describe, expect, test, vi } from "vitest";
+import { AwaitedResponse, type ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";
 import { CallStream, type CallStreamOptions } from "../../../src/rpc/exchange/call-stream.js";
 import { ExchangeBySize } from "../../../src/rpc/exchange/exchange-by-size.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
@@ -13,7 +14,6 @@ import {
   MAX_SHARED_BYTES,
   readRequest,
 } from "../../../src/rpc/exchange/exchange-codec.js";
-import { PendingCall, type UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
 import { DeadlineBeforeSending } from "../../../src/rpc/transport-errors.js";
 import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
@@ -28,7 +28,7 @@ function open(options: Partial<CallStreamOptions> = {}) {
   const client = new ExchangeClient({ source: peer, clock, maxResponseBytes: 1_000, ...options });
   /** The response text or error of each finished call, by path. */
   const outcomes: Record<string, unknown> = {};
-  const call = (path: string, more: Partial<UnaryCall> = {}): void => {
+  const call = (path: string, more: Partial<ExchangeRequest> = {}): void => {
     void client
       .call({ path, headers: {}, body: new Uint8Array(), deadlineMs: undefined, ...more })
       .then(
@@ -44,7 +44,7 @@ function open(options: Partial<CallStreamOptions> = {}) {
     outcomes,
     call,
     /** Makes a call in its own turn of the event loop. */
-    send: (path: string, more: Partial<UnaryCall> = {}): Promise<void> => {
+    send: (path: string, more: Partial<ExchangeRequest> = {}): Promise<void> => {
       call(path, more);
       return clock.settle();
     },
@@ -368,7 +368,7 @@ test("calls before and after an oversized message are distinguished when IDs wra
   const send = (id: number, bytes: number) =>
     new Promise((resolve) => {
       const call = { path: "a", headers: {}, body: new Uint8Array(bytes), deadlineMs: undefined };
-      callStream.send([new PendingCall(id, call, clock, resolve, resolve)]);
+      callStream.send([new AwaitedResponse(id, call, clock, resolve, resolve)]);
     });
   const outcomes = Promise.all([send(2 ** 32 - 1, 1), send(0, 100), send(1, 1)]);
   source.stream.push(endOf('{"error":{"code":"resource_exhausted"}}'));

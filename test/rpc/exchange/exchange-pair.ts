@@ -3,8 +3,8 @@ import type { HandlerContext } from "@connectrpc/connect";
 import { onTestFinished } from "vitest";
 import { GetRequestSchema, GetResponseSchema, KvService } from "../../../src/gen/service_pb.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
+import type { ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";
 import type { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
-import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
 import type { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
@@ -48,7 +48,7 @@ export function body(key: string): Uint8Array {
 export async function get(
   exchange: ExchangeClient,
   key: string,
-  call: Partial<UnaryCall> = {},
+  call: Partial<ExchangeRequest> = {},
 ): Promise<string> {
   const response = await exchange.call({
     path: GET,

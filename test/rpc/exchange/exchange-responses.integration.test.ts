@@ -10,7 +10,7 @@ import {
   EXCHANGE_PATH,
   encodeRequest,
   MAX_SHARED_BYTES,
-  type OutgoingCall,
+  type OutgoingRequest,
   readResponse,
 } from "../../../src/rpc/exchange/exchange-codec.js";
 import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
@@ -24,7 +24,7 @@ const TYPE = "application/connect+proto";
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] }));
 afterEach(() => void vi.useRealTimers());
 
-function callOf(id: number, key: string, more: Partial<OutgoingCall> = {}): OutgoingCall {
+function callOf(id: number, key: string, more: Partial<OutgoingRequest> = {}): OutgoingRequest {
   const body = toBinary(GetRequestSchema, create(GetRequestSchema, { key }));
   return { id, path: "/raftnode.v1.KvService/Get", headers: {}, body, timeoutMs: 0, ...more };
 }
@@ -51,7 +51,7 @@ function open(headers: RequestHeaders = {}, capacity?: number) {
     started,
     shutdown,
     held: node.held,
-    send: (calls: readonly OutgoingCall[], cancelled: readonly number[] = []): Promise<void> => {
+    send: (calls: readonly OutgoingRequest[], cancelled: readonly number[] = []): Promise<void> => {
       call.stream.take(Buffer.concat(encodeRequest(calls, cancelled)));
       return settle();
     },

@@ -6,10 +6,10 @@ import { describe, expect, it, test } from "vitest";
 import { ErrorDetailSchema } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/node/ports.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
+import type { ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";
 import { ExchangeBySize } from "../../../src/rpc/exchange/exchange-by-size.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { MAX_SHARED_BYTES } from "../../../src/rpc/exchange/exchange-codec.js";
-import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
 import { classifyFailure } from "../../../src/rpc/transport-errors.js";
 import { failureOf } from "../../support/failure.js";
 import { systemClock } from "../../transport/support/doubles.js";
@@ -134,7 +134,7 @@ test("a call leaves no listener and no timer behind, however it ends", async () 
   // A signal that outlives the calls.
   const caller = new AbortController();
   const { signal } = caller;
-  const protocols: Readonly<Record<string, Partial<UnaryCall>>> = {
+  const protocols: Readonly<Record<string, Partial<ExchangeRequest>>> = {
     fine: {},
     fails: {},
     slow: { deadlineMs: 20 },

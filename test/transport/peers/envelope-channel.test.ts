@@ -9,7 +9,7 @@ import {
   StreamRaftMessagesRequestSchema,
   StreamRaftMessagesResponseSchema,
 } from "../../../src/gen/service_pb.js";
-import { SingleCalls } from "../../../src/rpc/exchange/single-calls.js";
+import { UnaryFallback } from "../../../src/rpc/exchange/unary-fallback.js";
 import { classifyFailure } from "../../../src/rpc/transport-errors.js";
 import { FrameReader, framed } from "../../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
@@ -36,7 +36,7 @@ function open() {
   const channel = new EnvelopeChannel({
     source,
     clock,
-    singleCalls: new SingleCalls({ source, clock, maxResponseBytes: 1_000 }),
+    singleCalls: new UnaryFallback({ source, clock, maxResponseBytes: 1_000 }),
     limits: transportLimits({ maxEnvelopesInFlight: 12 }),
     headers: () => credentials.headers ?? expect.unreachable("the token cannot be read"),
   });

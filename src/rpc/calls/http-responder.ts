@@ -14,7 +14,7 @@ import { DEFAULT_COMPRESSIONS } from "../protocols/compression.js";
 import { requireConnectVersion } from "../protocols/connect.js";
 import type { Protocol, ResponseFrame } from "../protocols/protocol.js";
 import { emptyMessage } from "../protocols/shared-encoding.js";
-import { Call, type Output } from "./call.js";
+import { CallSteps, type Output } from "./call.js";
 import { CallContext, CLIENT_LEFT, webHeaders } from "./call-context.js";
 import { CallResponse } from "./call-response.js";
 import { RequestBody } from "./request-body.js";
@@ -30,8 +30,8 @@ export function takesRequestStream({ spec }: Route): boolean {
   return spec.kind === "client_streaming" || spec.kind === "bidi_streaming";
 }
 
-export class HttpCall implements StreamReceiver {
-  readonly #call: Call;
+export class HttpResponder implements StreamReceiver {
+  readonly #call: CallSteps;
   readonly #response: CallResponse;
   readonly #reservation: Reservation;
   readonly #timeoutError: ConnectError | undefined;
@@ -73,7 +73,7 @@ export class HttpCall implements StreamReceiver {
       isJson: protocol.codec.name === "json",
       reservation: this.#reservation,
     });
-    this.#call = new Call(route, context, protocol.codec, stream.memory, settings);
+    this.#call = new CallSteps(route, context, protocol.codec, stream.memory, settings);
     this.#response = new CallResponse(stream, protocol, context, settings.logger);
   }
 

@@ -15,7 +15,7 @@ import { Code } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
-import { SingleCalls } from "../../../src/rpc/exchange/single-calls.js";
+import { UnaryFallback } from "../../../src/rpc/exchange/unary-fallback.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 import { classifyFailure, TransportError } from "../../../src/rpc/transport-errors.js";
@@ -311,7 +311,7 @@ test("a cancelled or timed-out call closes its stream at the peer", async () => 
 describe("a rejected exchange", () => {
   function open() {
     const [peer, clock] = [new HeldPeer(), new ManualClock()];
-    return { peer, clock, calls: new SingleCalls({ source: peer, clock, maxResponseBytes: 100 }) };
+    return { peer, clock, calls: new UnaryFallback({ source: peer, clock, maxResponseBytes: 100 }) };
   }
 
   /** Returns the number of seconds until an exchange is tried again. */

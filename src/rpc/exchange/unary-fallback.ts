@@ -11,7 +11,7 @@ import type { Clock } from "../../node/ports.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import { noResponse, type StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
-import type { OutgoingCall } from "./exchange-codec.js";
+import type { OutgoingRequest } from "./exchange-codec.js";
 
 export interface SingleCallsOptions {
   readonly source: StreamSource;
@@ -21,7 +21,7 @@ export interface SingleCallsOptions {
 }
 
 /** A call that its caller may cancel. */
-export interface SingleCall extends Omit<OutgoingCall, "id"> {
+export interface FallbackRequest extends Omit<OutgoingRequest, "id"> {
   readonly isOver: boolean;
   onAbandoned: (timedOut: boolean) => void;
 }
@@ -46,7 +46,7 @@ const ANY_METHOD: DescMethodUnary<typeof EmptySchema, typeof EmptySchema> = {
  */
 const RETRY_STREAM: Backoff = { firstMs: 5_000, longestMs: 5 * 60_000 };
 
-export class SingleCalls {
+export class UnaryFallback {
   readonly #options: SingleCallsOptions;
   /** The connection on which a stream was refused. */
   #connection: object | undefined;
@@ -88,7 +88,7 @@ export class SingleCalls {
   }
 
   /** @throws TransportError, or the ConnectError that the peer responded with */
-  async call(call: SingleCall): Promise<Uint8Array> {
+  async call(call: FallbackRequest): Promise<Uint8Array> {
     const first = this.#protocol;
     const response = await this.#send(call, first);
     if (typeof response !== "number") return response;
@@ -99,7 +99,7 @@ export class SingleCalls {
   }
 
   /** Resolves with the response, or with the HTTP status if the peer does not know the protocol. */
-  async #send(call: SingleCall, protocol: Protocol): Promise<Uint8Array | number> {
+  async #send(call: FallbackRequest, protocol: Protocol): Promise<Uint8Array | number> {
     const { source, maxResponseBytes: readMaxBytes } = this.#options;
     const controller = new AbortController();
     let stream: ClientHttp2Stream | undefined;
@@ -150,7 +150,7 @@ export class SingleCalls {
 }
 
 /** The call has its own timer, so the transport gets no timeout. `grpc-timeout` allows eight digits. */
-function timeoutHeader({ timeoutMs }: SingleCall, protocol: Protocol): Record<string, string> {
+function timeoutHeader({ timeoutMs }: FallbackRequest, protocol: Protocol): Record<string, string> {
   if (timeoutMs === 0) return {};
   if (protocol === "connect") return { "connect-timeout-ms": String(timeoutMs) };
   return { "grpc-timeout": `${Math.min(timeoutMs, 99_999_999)}m` };

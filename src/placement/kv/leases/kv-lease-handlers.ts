@@ -41,7 +41,7 @@ export interface LeaseCallsOptions {
   readonly machine: { get(key: string): Pick<KvRecord, "createRevision"> | undefined };
 }
 
-export interface LeaseCalls {
+export interface LeaseHandlers {
   grantLease(request: GrantLeaseRequest, context: HandlerContext): Promise<GrantLeaseResponse>;
   keepLease(request: KeepLeaseRequest, context: HandlerContext): Promise<KeepLeaseResponse>;
   revokeLease(request: RevokeLeaseRequest, context: HandlerContext): Promise<RevokeLeaseResponse>;
@@ -50,7 +50,7 @@ export interface LeaseCalls {
 
 const MAX_SHOWN_KEYS = 100;
 
-export function leaseCalls({ calls, writer, machine, clock }: LeaseCallsOptions): LeaseCalls {
+export function leaseHandlers({ calls, writer, machine, clock }: LeaseCallsOptions): LeaseHandlers {
   const { method } = KvService;
   return {
     grantLease: async (request, context) => {

@@ -4,9 +4,9 @@ import type { Cancel, Clock } from "../../node/ports.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
 import { DeadlineBeforeSending, TransportError } from "../transport-errors.js";
-import type { SingleCall } from "./single-calls.js";
+import type { FallbackRequest } from "./unary-fallback.js";
 
-export interface UnaryCall {
+export interface ExchangeRequest {
   readonly path: string;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
@@ -16,7 +16,7 @@ export interface UnaryCall {
 }
 
 /** A call that has neither a response nor been cancelled yet. */
-export class PendingCall implements SingleCall {
+export class AwaitedResponse implements FallbackRequest {
   readonly path: string;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
@@ -33,7 +33,7 @@ export class PendingCall implements SingleCall {
 
   constructor(
     readonly id: number,
-    { path, headers, body, deadlineMs, signal }: UnaryCall,
+    { path, headers, body, deadlineMs, signal }: ExchangeRequest,
     private readonly clock: Clock,
     private readonly resolve: (body: Uint8Array) => void,
     private readonly reject: (error: unknown) => void,
