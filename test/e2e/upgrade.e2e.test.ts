@@ -1,16 +1,18 @@
 // Tests rolling upgrades with real nodes of an earlier version. OLDER_CHECKOUT is the path of a built checkout of any release;
 // without it the tests are skipped.
 
+import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
+import { NEWEST_FORMAT } from "../../src/machine/entry-format.js";
 import { formatWith } from "../../src/placement/kv/commands/kv-formats.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
-import { MAIN, run, runOk, start } from "./support.js";
+import { MAIN, retryUntilOk, run, runOk, start } from "./support.js";
 
 const { OLDER_CHECKOUT } = process.env;
 const OLDER_MAIN = join(OLDER_CHECKOUT ?? "", "dist", "cli", "main.js");
@@ -120,5 +122,88 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
       const watch = start(["watch", "--key", "k", "--from-revision", "6", "--count", "1", "-e", endpoint]);
       expect((await watch.finished).stdout).toContain("last");
     }
+  },
+);
+
+const PAYING_NODE = join(PROJECT_ROOT, "test", "e2e", "paying-node.mjs");
+const hasTypedMachines = OLDER_CHECKOUT !== undefined && existsSync(join(OLDER_CHECKOUT, "dist", "machine"));
+
+test.skipIf(!hasTypedMachines).each([
+  { kind: "in memory", isDurable: false },
+  { kind: "with tables", isDurable: true },
+])(
+  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, and then migrated",
+  { timeout: 400_000 },
+  async ({ isDurable }) => {
+    const folder = temporaryFolder();
+    const members = (await freePorts(3)).map((port, at) => ({ id: at + 1, address: `127.0.0.1:${port}` }));
+    const env = { PLACEMENT_ENDPOINTS: members.map(({ address }) => address).join(",") };
+    const nodes = new Map<number, TestProcess>();
+    const runs: TestProcess[] = [];
+    const payments = (): (readonly [item: string, index: string])[] =>
+      runs.flatMap(({ stdout }) =>
+        [...stdout.matchAll(/^paid (\S+) (\d+)$/gm)].map(
+          ([, item = "", index = ""]) => [item, index] as const,
+        ),
+      );
+    const launch = async (id: number, checkout: string | undefined, isMigrated = false): Promise<void> => {
+      const previous = nodes.get(id);
+      if (previous !== undefined) {
+        previous.child.stdin?.write("close\n");
+        expect(await previous.finished).toMatchObject({ status: 0, stderr: "" });
+      }
+      // It retries an item of every earlier run, whichever version has paid it.
+      const retries = payments().flatMap(([item]) => (item.endsWith("-1") ? item : []));
+      const setup = { checkout, isDurable, isMigrated, id, members, dataDir: join(folder, `${id}`) };
+      const options = JSON.stringify({
+        ...setup,
+        prefix: `run${runs.length}`,
+        retries: [...new Set(retries)],
+      });
+      const node = new TestProcess(process.execPath, [PAYING_NODE, options], { stdin: true });
+      onTestFinished(() => node.kill());
+      const hasPaid = node.says(new RegExp(`^paid run${runs.length}-40 `, "m"));
+      nodes.set(id, node);
+      runs.push(node);
+      await hasPaid;
+    };
+    const roll = async (
+      ids: readonly number[],
+      checkout: string | undefined,
+      isMigrated?: boolean,
+    ): Promise<void> => {
+      for (const id of ids) {
+        await launch(id, checkout, isMigrated);
+        await runOk(["doctor", "--wait-ms", "60000"], env);
+        await retryUntilOk(["leader", "transfer", `${id}`], env);
+      }
+    };
+
+    await Promise.all(members.map(({ id }) => launch(id, OLDER_CHECKOUT)));
+    await roll([3], PROJECT_ROOT);
+    await roll([3], OLDER_CHECKOUT);
+    await roll([3, 2, 1], PROJECT_ROOT);
+    await roll([1, 2, 3], PROJECT_ROOT, true);
+
+    const statesAfter = (line: string): Promise<{ readonly paid: readonly [string, number][] }[]> =>
+      Promise.all(
+        [...nodes.values()].map(async (node) => {
+          node.child.stdin?.write(`${line}\n`);
+          return JSON.parse((await node.says(new RegExp(`^${line} (.*)\\n`, "m")))[1] ?? "");
+        }),
+      );
+    await statesAfter("stopped");
+    const results = new Map(payments());
+    for (const { paid, ...enabled } of await statesAfter("final")) {
+      const amounts = new Map(paid);
+      expect({
+        ...enabled,
+        lost: [...results.keys()].filter((item) => !amounts.has(item)),
+        wrong: paid.filter(([, amount]) => amount !== 1),
+      }).toEqual({ format: NEWEST_FORMAT, version: 2, lost: [], wrong: [] });
+    }
+    expect(payments().filter(([item, index]) => results.get(item) !== index)).toEqual([]);
+    expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
+    expect(runs.flatMap(({ stdout }) => stdout.match(/^alarm .*/gm) ?? [])).toEqual([]);
   },
 );
