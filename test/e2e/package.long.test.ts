@@ -6,8 +6,10 @@ import { tmpdir } from "node:os";
 import { join, posix } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { NpmProject, npm } from "../support/npm-project.js";
+import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { TestProcess } from "../support/test-process.js";
 import { words } from "../support/words.js";
 
 const INSTALLED_WITHIN_MS = 600_000;
@@ -125,8 +127,16 @@ test(
   INSTALLED_WITHIN_MS,
 );
 
-test("the documented examples compile with --strict and without skipLibCheck, and run", () => {
-  const pages = ["README.md", "docs/core.md"].map(readText).join("\n");
+test("the documented examples compile with --strict and without skipLibCheck, and run", async () => {
+  const [store = "", embedded = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+  const start = words`start --id 1 --cluster-id readme --data store --listen ${store} --members 1=${store}`;
+  const main = join(project.folder, "node_modules/raft-node/dist/cli/main.js");
+  const node = new TestProcess(process.execPath, [main, ...start], { cwd: project.folder });
+  onTestFinished(() => node.kill());
+  await node.says(/listen/);
+  const pages = ["README.md", "docs/core.md"]
+    .map((page) => readText(page).replaceAll("127.0.0.1:7001", store).replaceAll("127.0.0.1:7101", embedded))
+    .join("\n");
   const blocks = [...pages.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
   // Blocks without imports continue one of these programs.
   const programs = blocks.filter((code) => /^import /m.test(code));
