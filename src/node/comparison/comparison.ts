@@ -90,7 +90,7 @@ export class Comparison {
     });
     this.#calls.add(call);
     this.#followLeader();
-    this.#request(false);
+    this.#request();
     return call.promise;
   }
 
@@ -104,14 +104,14 @@ export class Comparison {
     this.#followLeader();
     this.#rounds?.ticked();
     if (this.#calls.size > 0) {
-      this.#request(false);
+      this.#request();
       return;
     }
     const { membership } = peers;
     if (!isMember(membership, id) || (membership.addresses.size < 2 && !standing.hasDiverged)) return;
     if (this.#isTakingPart || this.context.leaderId === undefined) return;
     const kind = this.#schedule.takeRequest(node.raft.log.committed);
-    if (kind !== undefined) this.#request(kind === "quick");
+    if (kind !== undefined) this.#request({ quick: kind === "quick", scheduled: true });
   }
 
   /** Returns true if the message is not for the core. */
@@ -160,9 +160,9 @@ export class Comparison {
     this.#part = undefined;
   }
 
-  #request(quick: boolean): void {
+  #request(kind: Pick<ComparisonSignalFields, "quick" | "scheduled"> = {}): void {
     const { leaderId } = this.context;
-    if (leaderId !== undefined && !this.#isTakingPart) this.#send(leaderId, { step: Step.REQUEST, quick });
+    if (leaderId !== undefined && !this.#isTakingPart) this.#send(leaderId, { step: Step.REQUEST, ...kind });
   }
 
   #send(to: NodeId, signal: ComparisonSignalFields): void {
@@ -174,7 +174,7 @@ export class Comparison {
 
   #received(from: NodeId, signal: ComparisonSignal): void {
     const { step } = signal;
-    if (step === Step.REQUEST) this.#rounds?.requested(from, signal.quick);
+    if (step === Step.REQUEST) this.#rounds?.requested(from, signal);
     else if (step === Step.REPORT) this.#rounds?.reported(from, signal);
     else if (step === Step.ANNOUNCE && from === this.context.leaderId) this.#announced(from, signal);
     else if (step === Step.RESULT && from === this.#part?.leader) this.#concluded(this.#part, signal);

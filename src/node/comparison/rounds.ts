@@ -15,6 +15,8 @@ const KEPT_ROUNDS = 8;
 const PAUSE_PER_STALL = 50;
 /** After a needless scan, quick rounds are ignored for this multiple of its duration. Programs may write equal states differently. */
 const PAUSE_PER_FALSE_LEAD = 100;
+/** Regular scans wait for a member that is catching up, but not for one that never does. */
+const MAX_PUT_OFF_MS = 60_000;
 
 export interface RoundsParts {
   readonly id: NodeId;
@@ -47,6 +49,7 @@ export class Rounds {
   #fullNotBeforeMs = 0;
   #requestsNotBeforeMs = 0;
   #leadsNotBeforeMs = 0;
+  #putOffSinceMs: number | undefined;
   /** The changes differed in a quick round, so a full one is due. */
   #hasLead = false;
 
@@ -59,17 +62,32 @@ export class Rounds {
   ticked(): void {
     const open = this.#open;
     if (open !== undefined && this.parts.clock.nowMs() >= open.closesAtMs) this.#conclude(open);
-    if (this.#hasLead) this.requested(this.parts.id, false);
+    if (this.#hasLead) this.#begin(false);
   }
 
   /** A request may be dropped, because members repeat it. */
-  requested(from: NodeId, quick: boolean): void {
+  requested(from: NodeId, { quick, scheduled }: ComparisonSignal): void {
+    if (!this.#isCatchingUp(from) && !(scheduled && !quick && this.#putsOffScans())) this.#begin(quick);
+  }
+
+  #isCatchingUp(id: NodeId): boolean {
+    const { log, tracker } = this.parts.node.raft;
+    return id !== this.parts.id && isCatchingUp(tracker.get(id)?.matched ?? 0n, log.committed);
+  }
+
+  #putsOffScans(): boolean {
+    const { node, clock, isActive } = this.parts;
+    const isBehind = node.raft.tracker.ids().some((id) => isActive(id) && this.#isCatchingUp(id));
+    this.#putOffSinceMs = isBehind ? (this.#putOffSinceMs ?? clock.nowMs()) : undefined;
+    return this.#putOffSinceMs !== undefined && clock.nowMs() < this.#putOffSinceMs + MAX_PUT_OFF_MS;
+  }
+
+  #begin(quick: boolean): void {
     const { id: self, node, clock, isActive, send } = this.parts;
     const { log, term, tracker } = node.raft;
     const startedMs = clock.nowMs();
     const notBeforeMs = Math.max(this.#fullNotBeforeMs, this.#hasLead ? 0 : this.#requestsNotBeforeMs);
     if (this.#open !== undefined || (!quick && startedMs < notBeforeMs)) return;
-    if (from !== self && isCatchingUp(tracker.get(from)?.matched ?? 0n, log.committed)) return;
     const followsLead = !quick && this.#hasLead;
     if (followsLead) this.#hasLead = false;
     this.#count += 1n;

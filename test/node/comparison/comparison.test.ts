@@ -131,6 +131,19 @@ test.each(["stored", "applied"])(
   },
 );
 
+test("regular scans wait for a minute while a member lags, and requested ones do not", async () => {
+  const { group, leader, follower } = await start();
+  const node = group.node(leader);
+  group.network.filter = ({ to, msgType }) => to !== follower || msgType !== MessageType.MsgAppend;
+  await run(group, Promise.all(Array.from({ length: 1_100 }, () => node.propose(bytesOf("missed")))));
+  await group.clock.advance(2 * SOON_MS);
+  expect(node.agreement?.agreedIndex).toBe(3n);
+  expect((await run(group, node.compareStates())).index).toBe(1_103n);
+  await group.propose(leader, "next");
+  await group.clock.advance(70_000);
+  expect(node.agreement?.agreedIndex).toBe(1_104n);
+});
+
 test("the groups of a process that are due at once request ten rounds a second, and each gets its turn", async () => {
   const clock = new ManualClock();
   const stateMachine = { appliedIndex: 1n, changeChecksum: 0 };
