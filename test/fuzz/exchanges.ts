@@ -2,12 +2,9 @@
 // and unknown ids, floods of calls, and invalid framing.
 
 import type { DescMethod } from "@bufbuild/protobuf";
-import {
-  EXCHANGE_PATH,
-  encodeRequest,
-  type OutgoingRequest,
-  readResponse,
-} from "../../src/rpc/exchange/exchange-codec.js";
+import { fromBinary } from "@bufbuild/protobuf";
+import { ExchangeResponseSchema } from "../../src/gen/service_pb.js";
+import { EXCHANGE_PATH, encodeRequest, type OutgoingRequest } from "../../src/rpc/exchange/exchange-codec.js";
 import { FrameReader, framed } from "../../src/rpc/wire/message-frames.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { anyAuthorization, CALL_MS, CLIENT_METHODS, METHODS, sessionTo, UNCONSTRAINED } from "./calls.js";
@@ -55,7 +52,10 @@ async function exchange(
     stream.on("error", () => undefined);
     stream.on("data", (piece: Buffer) => {
       for (const { flags, body } of reader.push(piece)) {
-        if (flags === 0) isAccepted ||= [...readResponse(body)].some(({ failed }) => !failed);
+        if (flags === 0)
+          isAccepted ||= fromBinary(ExchangeResponseSchema, body).answers.some(
+            ({ outcome }) => outcome.case !== "error",
+          );
       }
     });
     stream.once("close", () => {

@@ -2,11 +2,15 @@
 
 import { createHook } from "node:async_hooks";
 import dns from "node:dns";
+import { once } from "node:events";
+import { connect } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { PlacementCenterService } from "../../src/gen/service_pb.js";
 import type { CallGuard } from "../../src/rpc/calls/call-guard.js";
+import { STREAM_HEADERS } from "../../src/rpc/sessions/message-stream.js";
+import { CONFIRMATION_REQUEST, encodeEnvelope, frameOf } from "../../src/transport/wire/envelope.js";
 import { append, heartbeat } from "./support/doubles.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "./support/pair.js";
 
@@ -84,6 +88,31 @@ describe("an open stream", () => {
     });
     isRevoked = true;
     await beatUntil(one, isRevokedAt(one));
+  });
+
+  it("is not read while its responses are unread, and continues afterwards", async () => {
+    const two = await start({ id: 2n });
+    const session = connect(`http://${two.address}`, { settings: { initialWindowSize: 1_000 } });
+    onTestFinished(() => session.destroy());
+    await once(session, "localSettings");
+    const stream = session.request({
+      ":method": "POST",
+      ":path": `/${PlacementCenterService.typeName}/StreamRaftMessages`,
+      "raft-cluster-id": "test-cluster",
+      "raft-from": "1",
+      ...STREAM_HEADERS,
+    });
+    const memory = Buffer.alloc(1_000);
+    const body = encodeEnvelope([{ group: { id: 0n }, messages: [heartbeat(1n, 2n)], bytes: 0 }], memory);
+    const frames = [
+      ...new Array<Uint8Array>(20_000).fill(CONFIRMATION_REQUEST),
+      frameOf({ body, memory }, false),
+    ];
+    await new Promise<void>((resolve) => stream.end(Buffer.concat(frames), resolve));
+    await new Promise((resolve) => session.ping(resolve));
+    expect(two.inbox.stepped).toEqual([]);
+    await once(stream.resume(), "end");
+    expect(two.inbox.stepped).toHaveLength(1);
   });
 
   it("is not needed by a peer whose guard knows only the unary method", async () => {

@@ -1,17 +1,17 @@
 // The client side of one CallService.Exchange stream. It sends calls, and matches the responses to them.
 
 import type { ClientHttp2Stream } from "node:http2";
-import { fromBinary } from "@bufbuild/protobuf";
 import { Code, type ConnectError } from "@connectrpc/connect";
-import { CallErrorSchema } from "../../gen/service_pb.js";
+import { ExchangeResponseSchema } from "../../gen/service_pb.js";
 import type { Clock } from "../../node/ports.js";
+import { decodeMessage } from "../../util/protobuf/codec.js";
 import { RingMap } from "../../util/ring-map.js";
 import { MessageStream, type StreamEnd } from "../sessions/message-stream.js";
 import type { StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
 import { connectErrorOf } from "../wire/call-error.js";
 import type { AwaitedResponse } from "./awaited-response.js";
-import { encodeRequest, MAX_SHARED_BYTES, readResponse } from "./exchange-codec.js";
+import { encodeRequest, MAX_SHARED_BYTES } from "./exchange-codec.js";
 
 export interface CallStreamOptions {
   readonly source: StreamSource;
@@ -100,12 +100,11 @@ export class CallStream {
   }
 
   #settle(response: Uint8Array): void {
-    for (const { id, failed, body } of readResponse(response)) {
+    for (const { id, outcome } of decodeMessage(ExchangeResponseSchema, response).answers) {
       const call = this.#inFlight.get(id);
-      if (failed) call?.fail(connectErrorOf(fromBinary(CallErrorSchema, body)));
-      else call?.succeed(body);
-      // The call is removed only now, so that it fails with the stream if its error cannot be decoded.
       this.#inFlight.delete(id);
+      if (outcome.case === "error") call?.fail(connectErrorOf(outcome.value));
+      else call?.succeed(outcome.value ?? new Uint8Array());
     }
   }
 
@@ -124,8 +123,8 @@ export class CallStream {
    */
   #errorFor({ id }: AwaitedResponse, error: ConnectError | undefined): Error {
     if (error?.code !== Code.ResourceExhausted) return error ?? notProcessed();
-    // Ids wrap around.
-    const distance = (id - this.#largest.id) | 0;
+    // Ids wrap around at 31 bits.
+    const distance = (id - this.#largest.id) << 1;
     if (distance === 0) return error;
     return distance > 0 ? notProcessed() : new TransportError("killed", error.rawMessage, error);
   }

@@ -2,6 +2,7 @@
 // on demand and replaced when it becomes unusable. While calls are in flight, those of one turn share a message. If the peer refuses the stream, the calls
 // are sent one by one.
 
+import { MAX_31_BITS } from "../limits.js";
 import { refusalOf, STREAM_HEADERS } from "../sessions/message-stream.js";
 import { AwaitedResponse, type ExchangeRequest } from "./awaited-response.js";
 import { CallStream, type CallStreamOptions } from "./call-stream.js";
@@ -29,7 +30,7 @@ export class ExchangeClient {
    */
   call(call: ExchangeRequest): Promise<Uint8Array> {
     // Ids wrap around after hours at the highest rate, and no call lasts that long.
-    this.#lastId = (this.#lastId + 1) >>> 0;
+    this.#lastId = (this.#lastId + 1) & MAX_31_BITS;
     const id = this.#lastId;
     return new Promise((resolve, reject) => {
       this.#waiting.push(new AwaitedResponse(id, call, this.#options.clock, resolve, reject));

@@ -170,16 +170,6 @@ export function readFirstCall(beginning: Uint8Array): IncomingRequest {
   return readCall(reader, reader.len, true);
 }
 
-/** Yields the responses of an ExchangeResponse. @throws when it reaches malformed bytes */
-export function* readResponse(bytes: Uint8Array): Generator<CallResult> {
-  const reader = new BinaryReader(bytes);
-  while (reader.pos < reader.len) {
-    const tag = reader.uint32();
-    if (tag === bytesField(1)) yield readResult(reader, endOfField(reader));
-    else skip(reader, tag);
-  }
-}
-
 function readCall(reader: BinaryReader, end: number, stopsAtBody = false): IncomingRequest {
   const start = reader.pos;
   let id = 0;
@@ -239,21 +229,6 @@ function readHeader(bytes: Uint8Array): [name: string, value: string] {
     else skip(reader, tag);
   }
   return header;
-}
-
-function readResult(reader: BinaryReader, end: number): CallResult {
-  let id = 0;
-  let failed = false;
-  let body: Uint8Array = NOTHING;
-  while (hasField(reader, end)) {
-    const tag = reader.uint32();
-    if (tag === varintField(1)) id = reader.uint32();
-    else if (tag === bytesField(2) || tag === bytesField(3)) {
-      failed = tag === bytesField(3);
-      body = reader.bytes();
-    } else skip(reader, tag);
-  }
-  return { id, failed, body };
 }
 
 /** Reads the length of a nested message. It is read in place, because a reader of its own would cost more than its fields. */

@@ -6,9 +6,8 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { CallErrorSchema } from "../../gen/service_pb.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { RingMap } from "../../util/ring-map.js";
-import { isBuiltIn } from "../calls/built-in.js";
 import { CallSteps } from "../calls/call.js";
-import { CallContext, type CallContextInit, CLIENT_LEFT, webHeaders } from "../calls/call-context.js";
+import { CallContext, type CallContextInit, CLIENT_LEFT } from "../calls/call-context.js";
 import type { Connection } from "../calls/connection.js";
 import type { Routing } from "../calls/routing.js";
 import { headerBytes, type MemoryAccount } from "../memory/memory-budget.js";
@@ -69,7 +68,6 @@ export class Exchange {
   #results: CallResult[] = [];
   #resultBytes = 0;
   #flushes = false;
-  #requestHeader: Headers | undefined;
   /** The number of calls started or cancelled since the last flush. */
   #steps = 0;
   #congested = false;
@@ -230,8 +228,6 @@ export class Exchange {
       connection,
       headers: own,
       path,
-      // An application may change the headers of its call.
-      requestHeader: headers === undefined && isBuiltIn(route.spec.method) ? this.#sharedHeader : undefined,
       deadlineMs: timeoutMs === 0 ? undefined : timeoutMs,
       shutdownSignal: route.options.shutdownSignal ?? routing.shutdownSignal,
       forwardedUserHeader: routing.forwardedUserHeader,
@@ -240,12 +236,6 @@ export class Exchange {
     const ownHeaderBytes = headers === undefined ? 0 : this.#streamHeaderBytes + headerBytes(headers);
     return new CallSteps(route, context, BINARY, memory, routing, ownHeaderBytes);
   }
-
-  /** Returns one `Headers` object for all calls without headers of their own. */
-  readonly #sharedHeader = (): Headers => {
-    this.#requestHeader ??= webHeaders(this.#options.headers);
-    return this.#requestHeader;
-  };
 
   #respond(id: number, outcome: Uint8Array | ConnectError): void {
     const failed = !(outcome instanceof Uint8Array);

@@ -2,13 +2,12 @@
 // connect-node's client copies each one several times, which takes three times the CPU, and V8 collects the copies late, which
 // would cause most of the memory growth of a node that sends a snapshot.
 
-import { type ClientHttp2Stream, constants, type OutgoingHttpHeaders } from "node:http2";
+import type { ClientHttp2Stream, OutgoingHttpHeaders } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { endStreamFlag, endStreamFromJson, errorFromJsonBytes } from "@connectrpc/connect/protocol-connect";
-import { noResponse, type StreamSource } from "../../rpc/sessions/stream-source.js";
-import { describeError, TransportError } from "../../rpc/transport-errors.js";
-import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../../rpc/wire/message-frames.js";
-import { Pieces } from "../../rpc/wire/pieces.js";
+import { MessageStream, STREAM_HEADERS, type StreamEnd } from "../../rpc/sessions/message-stream.js";
+import type { StreamSource } from "../../rpc/sessions/stream-source.js";
+import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../../rpc/wire/message-frames.js";
+import { onAbortOf } from "../../util/shared-signal.js";
 
 export interface UploadOptions {
   readonly path: string;
@@ -16,12 +15,6 @@ export interface UploadOptions {
   readonly maxResponseBytes: number;
   /** Cancels the call, which then throws the signal's reason. */
   readonly signal: AbortSignal;
-}
-
-interface UploadResponse {
-  readonly status: number;
-  readonly contentType: string;
-  readonly body: Buffer;
 }
 
 /** One encoded message, as parts that are concatenated on the wire. */
@@ -38,54 +31,33 @@ export async function upload(
   messages: AsyncIterable<MessageParts>,
 ): Promise<Uint8Array> {
   signal.throwIfAborted();
-  const stream = await source.request("POST", path, {
-    ...headers,
-    "content-type": "application/connect+proto",
-    "connect-protocol-version": "1",
+  const request = await source.request("POST", path, { ...headers, ...STREAM_HEADERS });
+  let response: Uint8Array | undefined;
+  let onEnd = (_: StreamEnd): void => {};
+  let stopListening = (): void => {};
+  const stream = new MessageStream(request, {
+    source,
+    maxBytes: maxResponseBytes,
+    onMessage: (message) => {
+      response = message;
+    },
+    onEnd: (end) => onEnd(end),
   });
-  const abort = () => stream.close(constants.NGHTTP2_CANCEL);
-  signal.addEventListener("abort", abort, { once: true });
-  if (signal.aborted) abort();
-  const response = responseOn(source, stream, maxResponseBytes);
   try {
-    const { status, contentType, body } = await Promise.race([
-      response,
-      sendAll(stream, messages).then(() => response),
-    ]);
-    if (status !== 200) throw errorOfResponse(status, body);
-    // A gRPC server reports an unknown path and content type with status 200.
-    if (contentType.startsWith("application/grpc")) throw notServed("gRPC");
-    return messageIn(body);
-  } catch (error) {
-    throw signal.aborted ? signal.reason : error;
+    signal.throwIfAborted();
+    const end = await new Promise<StreamEnd>((resolve, reject) => {
+      onEnd = resolve;
+      stopListening = onAbortOf(signal, () => reject(signal.reason));
+      sendAll(request, messages).catch(reject);
+    });
+    if (end.kind === "refused") throw errorOfStatus(end.status);
+    if (end.error !== undefined) throw end.error;
+    if (response === undefined) throw new ConnectError("the peer's response has no message", Code.Internal);
+    return response;
   } finally {
-    signal.removeEventListener("abort", abort);
-    if (!stream.closed) stream.close(constants.NGHTTP2_CANCEL);
+    stopListening();
+    stream.cancel();
   }
-}
-
-/** @throws TransportError if the response is too large or missing */
-function responseOn(
-  source: StreamSource,
-  stream: ClientHttp2Stream,
-  maxBytes: number,
-): Promise<UploadResponse> {
-  return new Promise((resolve, reject) => {
-    const pieces = new Pieces();
-    // The `close` handler reports the failure.
-    stream.on("error", () => undefined);
-    stream.on("close", () => reject(noResponse(stream)));
-    stream.on("data", (piece: Buffer) => {
-      pieces.add(piece);
-      if (pieces.length <= maxBytes) return;
-      reject(new TransportError("tooLarge", `the response exceeds ${maxBytes} bytes`));
-      stream.close(constants.NGHTTP2_CANCEL);
-    });
-    stream.on("response", ({ ":status": status = 0, "content-type": contentType = "" }) => {
-      source.notifyResponseByteRead(stream);
-      stream.on("end", () => resolve({ status, contentType, body: pieces.take() }));
-    });
-  });
 }
 
 /** Resolves when everything is written or the stream has ended. Rejects only if `messages` throws. */
@@ -114,43 +86,12 @@ async function sendAll(stream: ClientHttp2Stream, messages: AsyncIterable<Messag
   stream.end();
 }
 
-/**
- * Returns the single message of the response.
- * @throws ConnectError if the peer ended the call with an error
- */
-function messageIn(body: Buffer): Uint8Array {
-  let message: Uint8Array | undefined;
-  for (const frame of new FrameReader(body.length).push(body)) {
-    if ((frame.flags & endStreamFlag) === 0) {
-      message = frame.body;
-      continue;
-    }
-    const { error } = endStreamFromJson(frame.body);
-    if (error !== undefined) throw error;
-    if (message !== undefined) return message;
-  }
-  throw new ConnectError("the peer's response has no message, or no end-of-stream frame", Code.Internal);
-}
+/** A gRPC server reports an unknown path and content type with status 200. */
+const NOT_SERVED: ReadonlySet<number> = new Set([200, 404, 405, 415, 501]);
 
-const NOT_SERVED: ReadonlySet<number> = new Set([404, 405, 415, 501]);
-
-function notServed(response: string): ConnectError {
-  const question = "is its address a --listen address?";
-  return new ConnectError(
-    `the peer does not serve this call (it responded with ${response}): ${question}`,
-    Code.Unimplemented,
-  );
-}
-
-function errorOfResponse(status: number, body: Uint8Array): unknown {
-  const fallback = NOT_SERVED.has(status)
-    ? notServed(`HTTP ${status}`)
-    : new ConnectError(`the peer responded with HTTP ${status}`, Code.Unknown);
-  try {
-    return errorFromJsonBytes(body, undefined, fallback);
-  } catch (error) {
-    return error instanceof ConnectError
-      ? error
-      : new TransportError("rejected", describeError(error), error);
-  }
+function errorOfStatus(status: number): ConnectError {
+  if (!NOT_SERVED.has(status))
+    return new ConnectError(`the peer responded with HTTP ${status}`, Code.Unknown);
+  const problem = `the peer does not serve this call (it responded with ${status === 200 ? "gRPC" : `HTTP ${status}`})`;
+  return new ConnectError(`${problem}: is its address a --listen address?`, Code.Unimplemented);
 }

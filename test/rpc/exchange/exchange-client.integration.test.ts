@@ -370,7 +370,7 @@ test("calls before and after an oversized message are distinguished when IDs wra
       const call = { path: "a", headers: {}, body: new Uint8Array(bytes), deadlineMs: undefined };
       callStream.send([new AwaitedResponse(id, call, clock, resolve, resolve)]);
     });
-  const outcomes = Promise.all([send(2 ** 32 - 1, 1), send(0, 100), send(1, 1)]);
+  const outcomes = Promise.all([send(2 ** 31 - 1, 1), send(0, 100), send(1, 1)]);
   source.stream.push(endOf('{"error":{"code":"resource_exhausted"}}'));
   expect(await outcomes).toMatchObject([
     { failure: "killed" },

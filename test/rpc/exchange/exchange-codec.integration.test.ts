@@ -11,7 +11,6 @@ import {
   inMessages,
   MAX_SHARED_BYTES,
   readRequest,
-  readResponse,
 } from "../../../src/rpc/exchange/exchange-codec.js";
 import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
 import { propertyRuns } from "../../support/property.js";
@@ -87,8 +86,6 @@ describe("the exchange codec", () => {
           expect(
             equals(ExchangeResponseSchema, message, create(ExchangeResponseSchema, { answers: same })),
           ).toBe(true);
-          const read = [...readResponse(toBinary(ExchangeResponseSchema, message))];
-          expect(read.map(withTextOfBody)).toEqual(responses.map(withTextOfBody));
         },
       ),
       propertyRuns(300),
@@ -102,7 +99,6 @@ describe("the exchange codec", () => {
       { id: 0, outcome: { case: "error", value: { code: 5 } } },
       { id: 1, outcome: { case: "error" } },
     ]);
-    expect([...readResponse(encoded)]).toEqual(responses);
   });
 
   it("allocates enough for maximal numbers and three-byte characters", () => {
@@ -133,7 +129,7 @@ describe("the exchange codec", () => {
     const part = { id: most, path: "", headers: {}, body: new Uint8Array(200), timeoutMs: most };
     const parts = Array.from({ length: 100 }, () => ({ ...part, failed: false }));
     expect([...readRequest(unframed(Buffer.concat(encodeRequest(parts, []))))]).toHaveLength(100);
-    expect([...readResponse(unframed(encodeResponse(parts)))]).toHaveLength(100);
+    expect(fromBinary(ExchangeResponseSchema, unframed(encodeResponse(parts))).answers).toHaveLength(100);
   });
 
   it("does not copy a large body that is sent alone", () => {
@@ -155,8 +151,6 @@ describe("the exchange codec", () => {
       ...[3, 4, 5].map((id) => ({ kind: "cancelled", id })),
       { kind: "call", id: 7, headers: { "x-name": "Value" } },
     ]);
-    const response = later().tag(1, LengthDelimited).bytes(later().tag(1, Varint).uint32(7).finish());
-    expect([...readResponse(response.finish())]).toEqual([{ id: 7, failed: false, body: new Uint8Array() }]);
   });
 
   it("distinguishes consecutive paths that share a prefix", () => {
@@ -171,8 +165,7 @@ describe("the exchange codec", () => {
     ["a part that is longer than the message", [0x0a, 3, 0x08, 1]],
     ["a field that is longer than its part", [0x0a, 2, 0x1a, 2, 0x0a, 0]],
   ])("rejects %s", (_, message) => {
-    for (const read of [readRequest, readResponse])
-      expect(() => read(Uint8Array.from(message)).next()).toThrow("extends beyond its message");
+    expect(() => readRequest(Uint8Array.from(message)).next()).toThrow("extends beyond its message");
   });
 
   it("limits the parts per message, however small their bodies are", () => {

@@ -1,13 +1,18 @@
 // A stream runs up to 1,024 calls concurrently. The limit grows when stalled calls would block unrelated calls behind them.
 
-import { create, toBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { GetRequestSchema, KvService, SetRequestSchema } from "../../../src/gen/service_pb.js";
+import {
+  ExchangeResponseSchema,
+  GetRequestSchema,
+  KvService,
+  SetRequestSchema,
+} from "../../../src/gen/service_pb.js";
 import { connectionOf } from "../../../src/rpc/calls/connection.js";
 import { buildRouting } from "../../../src/rpc/calls/routing.js";
 import { Exchange } from "../../../src/rpc/exchange/exchange.js";
-import { encodeRequest, readResponse } from "../../../src/rpc/exchange/exchange-codec.js";
+import { encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { FRAME_PREFIX_BYTES, FrameReader } from "../../../src/rpc/wire/message-frames.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import { connectionMemory } from "../support/memory.js";
@@ -51,7 +56,7 @@ function open() {
     connection: connectionOf({}, () => undefined),
     send: (response) => {
       for (const { body } of new FrameReader(10_000_000).push(Buffer.from(response)))
-        for (const { id } of readResponse(body)) responded.add(id);
+        for (const { id } of fromBinary(ExchangeResponseSchema, body).answers) responded.add(id);
       return client.reads;
     },
     onCapacity: () => undefined,

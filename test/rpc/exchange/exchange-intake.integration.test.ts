@@ -1,14 +1,14 @@
 // Once an exchange stops accepting calls, it must start no later call, because the client will retry that call elsewhere.
 
-import { create, toBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { endStreamFlag, endStreamFromJson } from "@connectrpc/connect/protocol-connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import { ExchangeResponseSchema, GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
 import { connectionOf } from "../../../src/rpc/calls/connection.js";
 import { buildRouting } from "../../../src/rpc/calls/routing.js";
-import { EXCHANGE_PATH, encodeRequest, readResponse } from "../../../src/rpc/exchange/exchange-codec.js";
+import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { ExchangeStream } from "../../../src/rpc/exchange/exchange-server.js";
 import { ReceiveWindow } from "../../../src/rpc/http2/receive-window.js";
 import { ServerStream, type StreamConnection } from "../../../src/rpc/http2/server-stream.js";
@@ -47,7 +47,7 @@ function open() {
     sendData: (_, data) => {
       for (const { flags, body } of reader.push(Buffer.from(data))) {
         if (flags === endStreamFlag) ends.push(endStreamFromJson(body).error?.code);
-        else responded.push(...[...readResponse(body)].map(({ id }) => id));
+        else responded.push(...fromBinary(ExchangeResponseSchema, body).answers.map(({ id }) => id));
       }
     },
     enqueue: (stream) => {

@@ -1,17 +1,16 @@
 // Tests the server side of an exchange: the handlers' contexts, and when and how responses are sent.
 
 import { once } from "node:events";
-import { create, toBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { endStreamFromJson } from "@connectrpc/connect/protocol-connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import { ExchangeResponseSchema, GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
 import {
   EXCHANGE_PATH,
   encodeRequest,
   MAX_SHARED_BYTES,
   type OutgoingRequest,
-  readResponse,
 } from "../../../src/rpc/exchange/exchange-codec.js";
 import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
 import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
@@ -59,7 +58,7 @@ function open(headers: RequestHeaders = {}, capacity?: number) {
     messages: () =>
       frames().map(({ flags, body }) =>
         flags === 0
-          ? [...readResponse(body)].map(({ id }) => id)
+          ? fromBinary(ExchangeResponseSchema, body).answers.map(({ id }) => id)
           : { end: endStreamFromJson(body).error?.code },
       ),
   };
