@@ -45,7 +45,8 @@ export async function embedRaftNode<M extends StateMachine>(
   const options = checkNodeOptions(resolveMachine(given, given.logger) as EmbedOptions<M>);
   const { id, members, gateway } = options;
   const advertise = options.advertise ?? members.find((member) => member.id === id)?.address;
-  return prepareProcess({ ...options, advertise }, members.length !== 1, async (host) => {
+  const kind = { hasPeers: members.length !== 1, manyGroups: false };
+  return prepareProcess({ ...options, advertise }, kind, async (host) => {
     const { access, logger, version } = host;
     const groups = new HostedGroups(host, () => options);
     const { group, services, clientRoutes, routes } = await groups.open(0n, { members });

@@ -22,6 +22,7 @@ export type WriteOutcome = "notApplied" | "unknown" | "applied";
  * - `unsupported`: this node or cluster does not support the call.
  * - `shuttingDown`: the call arrived during shutdown, and had no effect.
  * - `unknownGroup`: the process does not have this group, or not yet.
+ * - `otherCluster`: the node does not belong to the cluster that the caller expects.
  * - `unauthenticated`: the caller is unknown.
  * - `permissionDenied`: the caller is known, but lacks the permission.
  */
@@ -35,6 +36,7 @@ export const SERVICE_REASONS = [
   "unsupported",
   "shuttingDown",
   "unknownGroup",
+  "otherCluster",
   "unauthenticated",
   "permissionDenied",
 ] as const;
@@ -85,6 +87,7 @@ export const REASONS: Readonly<Record<ErrorReason, ReasonRow>> = {
   shuttingDown: { outcome: "notApplied", retry: "router" },
   notMember: { outcome: "notApplied", retry: "client", isPermanentThere: true },
   unknownGroup: { outcome: "notApplied", retry: "router", isPermanentThere: true },
+  otherCluster: { outcome: "notApplied", retry: "router", isPermanentThere: true },
   unauthenticated: { outcome: "notApplied", retry: "never" },
   permissionDenied: { outcome: "notApplied", retry: "never" },
   internal: { outcome: "unknown", retry: "client" },

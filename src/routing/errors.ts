@@ -37,6 +37,7 @@ export class LeaderError extends RaftNodeError {
 /** The closest codes for reasons that only the services have. */
 const CODE_OF_REASON: ReadonlyMap<string, RaftNodeErrorCode> = new Map([
   ["shuttingDown", "nodeStopped"],
+  ["otherCluster", "noLeader"],
   ["unauthenticated", "noLeader"],
   ["permissionDenied", "noLeader"],
 ]);

@@ -58,6 +58,7 @@ const CODES: Readonly<Record<ErrorReason, Code>> = {
   shuttingDown: Code.Unavailable,
   notMember: Code.FailedPrecondition,
   unknownGroup: Code.NotFound,
+  otherCluster: Code.FailedPrecondition,
   unauthenticated: Code.Unauthenticated,
   permissionDenied: Code.PermissionDenied,
   internal: Code.Internal,

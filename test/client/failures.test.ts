@@ -35,6 +35,7 @@ const RETRY_POLICY: Readonly<Record<ErrorReason, "never" | "onAnotherNode" | "af
   permissionDenied: "never",
   notMember: "onAnotherNode",
   unknownGroup: "onAnotherNode",
+  otherCluster: "onAnotherNode",
   notLeader: "afterBackoff",
   noLeader: "afterBackoff",
   proposalDropped: "afterBackoff",

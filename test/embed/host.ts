@@ -37,11 +37,15 @@ export async function start(
     ...change,
   };
   const options = checkHostOptions({ dataDir, id: 1, clusterId: "hosted", listen: "127.0.0.1:0" });
-  const { host, groups } = await prepareProcess({ ...options, ...ofHost }, true, async (prepared) => {
-    const hosted = new HostedGroups(prepared, () => settings);
-    await within(() => hosted.openAll());
-    return { host: prepared, groups: hosted };
-  });
+  const { host, groups } = await prepareProcess(
+    { ...options, ...ofHost },
+    { hasPeers: true, manyGroups: true },
+    async (prepared) => {
+      const hosted = new HostedGroups(prepared, () => settings);
+      await within(() => hosted.openAll());
+      return { host: prepared, groups: hosted };
+    },
+  );
   onTestFinished(() => groups.close());
   const textOf = (id: bigint) => groups.find(id)?.open?.group.stateMachine.text;
   /** Counts the state machines that are still open. */

@@ -11,6 +11,7 @@ import {
   checkClusterIds,
   checkDuplicates,
   checkOrigins,
+  checkSuspensions,
   presenceOfMembers,
 } from "./check-identity.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
@@ -45,6 +46,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
   return [
     ok("identity", CLUSTER, `${first.metrics.clusterId}, ${countOf(members.length, "member")}`),
     ...checkDuplicates(results),
+    ...checkSuspensions(allResponses),
     ...checkOrigins(responses),
     ...checkBootstrap(responses),
     ...checkReachability(results, responses, members, hasMajority),

@@ -11,7 +11,7 @@ import {
 import { remedy } from "../../util/remedies/remedy.js";
 import { checkAgreement } from "./check-agreement.js";
 import { checkClocks, checkDisks, checkMigrations, checkVersions, MAX_LAG_ENTRIES } from "./check-cluster.js";
-import { bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
+import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions } from "./check-identity.js";
 import { checkProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
@@ -48,6 +48,7 @@ export function checkGroups({ processes, groups, directory }: HostFacts): Findin
       `${clusterId}, ${countOf(processes.length, "node")}, ${countOf(views.length, "group")}`,
     ),
     ...checkDuplicates(results),
+    ...checkSuspensions(responses),
     ...checkBootstraps(views),
     ...checkProcesses(processes, views),
     ...checkFailures(views),

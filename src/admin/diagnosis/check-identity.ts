@@ -2,6 +2,7 @@
 
 import type { Member } from "../../gen/service_pb.js";
 import { remedy } from "../../util/remedies/remedy.js";
+import { byCluster } from "./clusters.js";
 import { type Finding, problem } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { type Presence, remedyForMajority } from "./lost-majority.js";
@@ -9,10 +10,13 @@ import { hasResponded, leadersAmong, type NodeResponse, type NodeResult } from "
 
 /** Returns a problem if the nodes belong to several clusters. Other checks are meaningless then, because node ids are per cluster. */
 export function checkClusterIds(responses: readonly NodeResponse[]): Finding | undefined {
-  const clusterIds = new Set(responses.map(({ metrics }) => metrics.clusterId));
-  if (clusterIds.size <= 1) return undefined;
+  const clusters = byCluster(responses, ({ metrics }) => metrics);
+  if (clusters.length <= 1) return undefined;
+  const hasTwins = new Set(responses.map(({ metrics }) => metrics.clusterId)).size < clusters.length;
+  const numberOf = (response: NodeResponse): string =>
+    hasTwins ? ` (cluster ${clusters.findIndex((some) => some.includes(response)) + 1})` : "";
   const each = responses
-    .map(({ endpoint, metrics }) => `${endpoint} belongs to ${metrics.clusterId}`)
+    .map((response) => `${response.endpoint} belongs to ${response.metrics.clusterId}${numberOf(response)}`)
     .join(", ");
   return problem(
     "identity",
@@ -40,6 +44,12 @@ export function checkDuplicates(results: readonly NodeResult[]): Finding[] {
     found.set(metrics.id, `two processes run as this node: ${where}`);
   }
   return [...found].map(([id, says]) => problem("identity", `node ${id}`, says, remedy("duplicateNode")));
+}
+
+export function checkSuspensions(responses: readonly NodeResponse[]): Finding[] {
+  return responses.flatMap(({ metrics: { id, identity } }) =>
+    identity?.suspendedBy ? suspendedNode(`node ${id}`, id, identity.suspendedBy) : [],
+  );
 }
 
 export function suspendedNode(subject: string, id: bigint, by: bigint): Finding {

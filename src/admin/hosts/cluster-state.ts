@@ -1,5 +1,6 @@
 // Condenses a survey into what planning needs: the processes that belong to the cluster, and each group as its leader sees it.
 
+import { create } from "@bufbuild/protobuf";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { firstEntry } from "../../embed/host/directory/directory.js";
 import {
@@ -9,8 +10,11 @@ import {
   type Member,
   type OperationRecord,
   ProcessState,
+  type Recipient,
+  RecipientSchema,
 } from "../../gen/service_pb.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
+import type { IdentifiedNode } from "../diagnosis/clusters.js";
 import { groupBy } from "../diagnosis/group-by.js";
 import { isClosedGroup0, isRunning } from "../diagnosis/group-view.js";
 
@@ -18,6 +22,8 @@ export interface ClusterProcess {
   readonly entry: DirectoryEntry;
   /** Where the process responds, or is expected to. */
   readonly address: string;
+  /** Absent if the process does not respond. */
+  readonly metrics?: IdentifiedNode | undefined;
   readonly isUp: boolean;
   readonly isFull: boolean;
 }
@@ -54,6 +60,7 @@ export function clusterStateOf({ processes: reports, groups, directory }: HostSu
     processes.set(id, {
       entry: isUp ? { ...entry, zone } : entry,
       address,
+      metrics,
       isUp,
       isFull: metrics?.outOfSpace === true,
     });
@@ -72,6 +79,12 @@ function groupOf(id: GroupId, reports: readonly GroupReport[]): ClusterGroup {
     .sort((a, b) => Number(b.term - a.term));
   if (leader === undefined || leader.members.length === 0) return { id, members: undefined, reports };
   return { id, members: leader.members, reports: [leader, ...reports.filter((report) => report !== leader)] };
+}
+
+/** Names a process in a request, so that no other one that has its address serves it. */
+export function recipientOf(processId: NodeId, metrics: Partial<IdentifiedNode> | undefined): Recipient {
+  const { clusterId = "", identity } = metrics ?? {};
+  return create(RecipientSchema, { clusterId, processId, folders: identity?.folders ?? "" });
 }
 
 export function canReceive({ processes }: ClusterState, id: NodeId): boolean {

@@ -11,6 +11,7 @@ import { remedy } from "../../util/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 import { type HostSurvey, isInProgress } from "../diagnosis/check-placement.js";
+import { spanClusters } from "../diagnosis/clusters.js";
 import { type ClusterProcess, type ClusterState, clusterStateOf } from "./cluster-state.js";
 import {
   commandOf,
@@ -88,7 +89,7 @@ export async function prepare(
   ownRun: bigint | undefined,
 ): Promise<ClusterState> {
   const survey = await surveyPatiently(connection);
-  if (new Set(survey.processes.flatMap(({ metrics }) => metrics?.clusterId ?? [])).size > 1)
+  if (spanClusters(survey.processes))
     throw refused("the endpoints belong to several clusters", remedy("oneCluster"));
   const state = clusterStateOf(survey);
   const last = state.lastOperation;
@@ -246,7 +247,7 @@ async function withNewcomer(
 }
 
 async function findProcess(
-  { clusterId }: ClusterState,
+  { clusterId, processes: known }: ClusterState,
   id: NodeId,
   address: string,
   { dialer, deadlineMs: timeoutMs }: Connection,
@@ -265,5 +266,16 @@ async function findProcess(
       `node ${metrics?.id} of cluster ${metrics?.clusterId} responds at ${address}, not node ${id} of ${clusterId}`,
       remedy("startNewcomer", id),
     );
-  return { entry: { ...firstEntry(id, address), zone }, address, isUp: true, isFull: metrics.outOfSpace };
+  if (spanClusters([{ metrics }, ...known.values()]))
+    throw refused(
+      `node ${id} of another cluster with the same id responds at ${address}`,
+      remedy("startNewcomer", id),
+    );
+  return {
+    entry: { ...firstEntry(id, address), zone },
+    address,
+    metrics,
+    isUp: true,
+    isFull: metrics.outOfSpace,
+  };
 }

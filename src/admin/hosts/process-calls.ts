@@ -3,10 +3,10 @@
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
-import { type OperationRecord, RaftHostService } from "../../gen/service_pb.js";
+import { type OperationRecord, RaftHostService, type Recipient } from "../../gen/service_pb.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { remedy } from "../../util/remedies/remedy.js";
-import type { ClusterProcess, ClusterState } from "./cluster-state.js";
+import { type ClusterProcess, type ClusterState, recipientOf } from "./cluster-state.js";
 import { HostOperationError, refused } from "./operation.js";
 import { problemOf } from "./survey.js";
 
@@ -40,7 +40,9 @@ export class ProcessCalls {
   async deleteReplica(id: NodeId, group: GroupId, membershipIndex: bigint): Promise<void> {
     if (!this.#isUp(id)) return;
     const request = { recipient: this.#recipient(id), group, membershipIndex };
-    await this.#client(id).deleteReplica(request, { timeoutMs: this.timeoutMs }).catch(ignoreOlderVersion);
+    await this.#client(id)
+      .deleteReplica(request, { timeoutMs: this.timeoutMs })
+      .catch(this.#ignoreOlderVersion(id));
   }
 
   /**
@@ -58,7 +60,7 @@ export class ProcessCalls {
       try {
         const response = await this.#client(id)
           .updateDirectory({ recipient: this.#recipient(id), directory }, { timeoutMs: this.timeoutMs })
-          .catch(ignoreOlderVersion);
+          .catch(this.#ignoreOlderVersion(id));
         this.#missed.delete(id);
         for (const group of deletedGroups(response?.directory?.deletions)) this.#deleted.add(group);
         return [response?.directory?.operation];
@@ -83,17 +85,20 @@ export class ProcessCalls {
     return this.state.processes.get(id)?.isUp === true && (this.#missed.get(id) ?? 0) < MAX_MISSED;
   }
 
-  #recipient(processId: NodeId): { readonly clusterId: string; readonly processId: NodeId } {
-    return { clusterId: this.state.clusterId, processId };
+  #recipient(processId: NodeId): Recipient {
+    const { clusterId, processes } = this.state;
+    return recipientOf(processId, processes.get(processId)?.metrics ?? { clusterId });
+  }
+
+  /** An older version keeps no directory, and leaves deleting replicas to its program. For a newer one, a proxy has responded. */
+  #ignoreOlderVersion(id: NodeId): (error: unknown) => undefined {
+    return (error) => {
+      const isOlder = this.state.processes.get(id)?.metrics?.identity === undefined;
+      if (!isOlder || ConnectError.from(error).code !== Code.Unimplemented) throw error;
+    };
   }
 
   #client(id: NodeId): Client<typeof RaftHostService> {
     return createClient(RaftHostService, this.dialer.dial(this.addressOf(id)));
   }
-}
-
-/** An older version keeps no directory, and leaves deleting replicas to its program. */
-function ignoreOlderVersion(error: unknown): undefined {
-  if (ConnectError.from(error).code === Code.Unimplemented) return undefined;
-  throw error;
 }

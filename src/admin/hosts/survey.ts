@@ -1,19 +1,23 @@
 // Queries multi-group processes for their groups. Single-group nodes do not implement these calls.
 
 import { create } from "@bufbuild/protobuf";
-import { type Client, ConnectError, createClient } from "@connectrpc/connect";
+import { type Client, Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import type { GroupId } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
 import {
   type GroupReport,
+  type MetricsResponse,
   type ProcessesResponse,
   type ProcessReport,
   ProcessReportSchema,
   RaftHostService,
+  RaftMetricsService,
 } from "../../gen/service_pb.js";
+import { errorDetail } from "../../services/connect-errors.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
+import { byCluster } from "../diagnosis/clusters.js";
 import { groupBy } from "../diagnosis/group-by.js";
 import { HostOperationError } from "./operation.js";
 
@@ -37,9 +41,15 @@ interface FailedCall {
   readonly error: unknown;
 }
 
+/** An endpoint whose node has a single group. Its metrics are absent if the caller may not read them. */
+interface SingleGroupNode {
+  readonly metrics?: MetricsResponse;
+}
+
 /** The result of a survey in which no multi-group process has responded. */
 export interface NoHost<Failure = FailedCall> {
   readonly failures: readonly Failure[];
+  readonly singleGroupNodes: readonly SingleGroupNode[];
 }
 
 /**
@@ -53,11 +63,20 @@ export async function surveyHosts(
   timeoutMs: number,
 ): Promise<HostSurvey | NoHost> {
   const failures: FailedCall[] = [];
+  const singleGroupNodes: SingleGroupNode[] = [];
   const silent: ProcessReport[] = [];
   const ask = async (endpoint: string): Promise<HostResponse[]> => {
-    const client = createClient(RaftHostService, dialer.dial(endpoint));
+    const transport = dialer.dial(endpoint);
+    const client = createClient(RaftHostService, transport);
     try {
-      return [{ endpoint, client, response: await client.processes({}, { timeoutMs }) }];
+      const response = await client.processes({}, { timeoutMs }).catch(async (error: unknown) => {
+        if (!isUnimplemented(error)) throw error;
+        const found = await processesOrSingle(transport, timeoutMs);
+        if ("processes" in found) return found;
+        singleGroupNodes.push(found);
+        throw error;
+      });
+      return [{ endpoint, client, response }];
     } catch (error) {
       failures.push({ endpoint, error });
       silent.push(create(ProcessReportSchema, { address: endpoint, problem: problemOf(error, endpoint) }));
@@ -67,14 +86,15 @@ export async function surveyHosts(
   const responses = (await Promise.all([...new Set(endpoints)].map(ask))).flat();
   // Prefer the endpoint that reached the most processes. A process without groups knows no peers.
   const [best] = responses.toSorted((a, b) => respondingCount(b) - respondingCount(a));
-  if (best === undefined) return { failures };
-  const others = responses.filter((other) => other !== best && clusterOf(other) === clusterOf(best));
+  if (best === undefined) return { failures, singleGroupNodes };
+  const isOwn = (hosts: readonly HostResponse[]): boolean => hosts.includes(best);
+  const others = (byCluster(responses, metricsOf).find(isOwn) ?? []).filter((other) => other !== best);
   const list = (host: HostResponse) => groupsOf(host, selection, timeoutMs);
   const { groups, silent: late, discovered } = await groupsOfAll([best, ...others], list, ask);
   // Nodes of different clusters may have the same ids.
-  const known = [...groupBy([...responses, ...discovered], clusterOf)].flatMap(([clusterId, some]) => {
+  const known = byCluster([...responses, ...discovered], metricsOf).flatMap((some) => {
     const reports = together(some);
-    return clusterId === clusterOf(best) ? reports.map((report) => withoutLate(report, late)) : reports;
+    return isOwn(some) ? reports.map((report) => withoutLate(report, late)) : reports;
   });
   const unreachable = silent.filter(({ address }) => known.every((report) => report.address !== address));
   const { directory } = best.response;
@@ -87,8 +107,42 @@ export async function surveyHosts(
   };
 }
 
-function clusterOf({ response: { id, processes } }: HostResponse): string | undefined {
-  return processes.find((report) => report.id === id)?.metrics?.clusterId;
+/**
+ * A proxy without a route also responds that a method is unimplemented, so only the node itself can say that it has one group.
+ * Older versions do not say, but once one has responded, a second rejection is its own.
+ */
+async function processesOrSingle(
+  transport: Transport,
+  timeoutMs: number,
+): Promise<ProcessesResponse | SingleGroupNode> {
+  const node: SingleGroupNode = await createClient(RaftMetricsService, transport)
+    .metrics({}, { timeoutMs })
+    .then(
+      (metrics) => ({ metrics }),
+      (error: unknown) => {
+        if (errorDetail(error) === undefined) throw error;
+        return {};
+      },
+    );
+  const manyGroups = node.metrics?.identity?.manyGroups;
+  if (manyGroups === false) return node;
+  return createClient(RaftHostService, transport)
+    .processes({}, { timeoutMs })
+    .catch((error: unknown) => {
+      if (!isUnimplemented(error)) throw error;
+      if (manyGroups === undefined) return node;
+      const problem =
+        "the node has many groups, but RaftHostService is not served there: check the routes of the proxy";
+      throw new ConnectError(problem, Code.Unimplemented);
+    });
+}
+
+function isUnimplemented(error: unknown): boolean {
+  return ConnectError.from(error).code === Code.Unimplemented;
+}
+
+function metricsOf({ response: { id, processes } }: HostResponse): MetricsResponse | undefined {
+  return processes.find((report) => report.id === id)?.metrics;
 }
 
 function respondingCount({ response }: HostResponse): number {

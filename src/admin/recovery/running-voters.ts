@@ -104,7 +104,9 @@ async function replicasAt(transport: Transport, id: NodeId, clusterId: string): 
     const metrics = await createClient(RaftMetricsService, transport).metrics({}, { timeoutMs: DEADLINE_MS });
     if (metrics.id !== id || metrics.clusterId !== clusterId) return NONE;
     const voters = metrics.membership?.members.flatMap((member) => (member.learner ? [] : member.id)) ?? [];
-    return (await hostedReplicas(transport)) ?? new Map([[0n, { ...metrics, voters }]]);
+    const hosted = await hostedReplicas(transport);
+    if (hosted === undefined && metrics.identity?.manyGroups === true) return "unknown";
+    return hosted ?? new Map([[0n, { ...metrics, voters }]]);
   } catch {
     return "unknown";
   }

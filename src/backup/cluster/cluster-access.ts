@@ -1,6 +1,7 @@
 // Connects to the processes of a running cluster with many groups, and surveys them.
 
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
+import { spanClusters } from "../../admin/diagnosis/clusters.js";
 import { type GroupSelection, problemOf, surveyHosts } from "../../admin/hosts/survey.js";
 import { clientDialer } from "../../client/connections/client-dialer.js";
 import type { PlacementClientOptions } from "../../client/options.js";
@@ -40,10 +41,8 @@ export async function surveyCluster(
     const causes = survey.failures.map(({ endpoint, error }) => problemOf(error, endpoint));
     throw new BackupError("unreachable", `no node with many groups responds: ${causes.join("; ")}`);
   }
-  const [clusterId = "", ...others] = new Set(
-    survey.processes.flatMap(({ metrics }) => metrics?.clusterId ?? []),
-  );
-  if (others.length > 0)
+  const [clusterId = ""] = survey.processes.flatMap(({ metrics }) => metrics?.clusterId ?? []);
+  if (spanClusters(survey.processes))
     throw new BackupError("usage", "the endpoints belong to different clusters: name only one");
   return { clusterId, survey };
 }

@@ -3,7 +3,7 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
-import { type ClusterState, clusterStateOf } from "../../admin/hosts/cluster-state.js";
+import { type ClusterState, clusterStateOf, recipientOf } from "../../admin/hosts/cluster-state.js";
 import { DEFAULT_WAIT_MS } from "../../admin/hosts/executor.js";
 import { runTask } from "../../admin/hosts/group-task.js";
 import { ProcessCalls } from "../../admin/hosts/process-calls.js";
@@ -17,6 +17,7 @@ import {
   type GroupDeletion,
   GroupDeletionSchema,
   RaftHostService,
+  type Recipient,
   type RestoreReplicaRequestSchema,
   type UpdateDirectoryResponse,
 } from "../../gen/service_pb.js";
@@ -158,18 +159,17 @@ function callAll<Response>(
   { dialer, state, deadlineMs, signal }: Restore,
   call: (
     client: Client<typeof RaftHostService>,
-    recipient: { readonly clusterId: string; readonly processId: NodeId },
+    recipient: Recipient,
     options: { readonly timeoutMs: number; readonly signal: AbortSignal },
   ) => Promise<Response>,
 ): Promise<Response[]> {
   const running = [...state.processes].filter(([, { isUp }]) => isUp);
   return Promise.all(
-    running.map(([processId, { address }]) =>
-      call(
-        createClient(RaftHostService, dialer.dial(address)),
-        { clusterId: state.clusterId, processId },
-        { timeoutMs: deadlineMs, signal },
-      ),
+    running.map(([processId, { address, metrics }]) =>
+      call(createClient(RaftHostService, dialer.dial(address)), recipientOf(processId, metrics), {
+        timeoutMs: deadlineMs,
+        signal,
+      }),
     ),
   );
 }
@@ -180,8 +180,8 @@ async function upload(
   file: BackupBody,
   position: EntryId,
 ): Promise<void> {
-  const address = state.processes.get(processId)?.address ?? "";
-  const recipient = { clusterId: state.clusterId, processId };
+  const { address = "", metrics } = state.processes.get(processId) ?? {};
+  const recipient = recipientOf(processId, metrics);
   async function* parts(): AsyncGenerator<MessageInitShape<typeof RestoreReplicaRequestSchema>> {
     yield { part: { case: "start", value: { recipient, group, address, backup: file.info, ...position } } };
     for await (const piece of file.body(progressOf("copied", file.info, onProgress))) {

@@ -5,10 +5,12 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { newConfState, newHardState } from "../../core/messages.js";
 import type { GroupId, NodeId } from "../../core/types.js";
-import { groupFolder, logFolder } from "../../embed/process/host-folder.js";
+import { DurableTextFile } from "../../embed/files/durable-text-file.js";
+import { groupFolder, logFolder, restoredFromFile } from "../../embed/process/host-folder.js";
 import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import { bootstrapIdOf } from "../../node/membership/bootstrap-id.js";
+import { SILENT } from "../../node/options.js";
 import { GroupLogs } from "../../storage/group-logs.js";
 import { SnapshotFiles } from "../../storage/snapshots/snapshot-files.js";
 import { freeSpaceIn } from "../../storage/space-guard.js";
@@ -58,9 +60,11 @@ export async function restoreFiles<C>(
   const { files, format, onProgress } = request;
   const target = await emptyTarget(request.dataDir);
   let totalBytes = 0n;
+  let restoredFrom = "";
   for (const file of files.values()) {
     const { info } = await describeFile(file, format);
     requireOtherCluster(request, info.clusterId);
+    restoredFrom ||= info.clusterId;
     totalBytes += info.sizeBytes;
   }
   const summaries = new Map<GroupId, BackupSummary<C>>();
@@ -79,6 +83,7 @@ export async function restoreFiles<C>(
         await restoreGroup(id, backup, known, onProgress).finally(() => backup.close());
       });
     });
+    await new DurableTextFile(restoredFromFile(folder), SILENT).write(restoredFrom);
     return summaries;
   });
 }

@@ -114,10 +114,10 @@ async function checkNodes(options: ClientOptions): Promise<Finding[]> {
   const { checkWithComparison, replicasOfHost, replicasOfNodes } = await import(
     "../doctor/compare-states.js"
   );
-  if (host === undefined) {
+  if (host === undefined || "failures" in host) {
     const { checkCluster } = await import("../../admin/diagnosis/check-cluster.js");
-    const nodes =
-      scope.kind === "unknown" ? scope.failures : await queryNodes(options, { group, everyAddress: true });
+    const failures = scope.kind === "unknown" ? scope.failures : host?.failures;
+    const nodes = failures ?? (await queryNodes(options, { group, everyAddress: true }));
     return checkWithComparison(() => checkCluster(nodes), replicasOfNodes(nodes, group), options);
   }
   const { checkGroups } = await import("../../admin/diagnosis/check-groups.js");

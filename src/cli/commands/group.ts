@@ -3,6 +3,8 @@
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { Command } from "commander";
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
+import { spanClusters } from "../../admin/diagnosis/clusters.js";
+import { recipientOf } from "../../admin/hosts/cluster-state.js";
 import { problemOf } from "../../admin/hosts/survey.js";
 import { MAX_RESTORED_BEFORE } from "../../backup/state-format.js";
 import type { GroupId, NodeId } from "../../core/types.js";
@@ -76,8 +78,8 @@ async function deleteGroup(group: GroupId, options: DeleteOptions, output: Outpu
   const responding = host.processes.filter(({ metrics }) => metrics !== undefined);
   const holders = responding.filter(({ id }) => host.groups.some(({ processId }) => processId === id));
   const [process] = [...holders, ...responding];
-  const [clusterId = "", ...others] = new Set(responding.map(({ metrics }) => metrics?.clusterId));
-  if (process === undefined || others.length > 0)
+  const clusterId = process?.metrics?.clusterId ?? "";
+  if (process === undefined || spanClusters(responding))
     throw new CommandError(ExitStatus.usage, "the endpoints belong to several clusters: name those of one");
   if (!mayExist(group, host)) throw new CommandError(ExitStatus.failed, `there is no group ${group}`);
   announce({ kind: "group", id: group }, options, output);
@@ -113,7 +115,7 @@ async function callDelete(
   group: GroupId,
   options: ClientOptions,
 ): Promise<readonly NodeId[]> {
-  const request = { recipient: { clusterId: metrics?.clusterId ?? "", processId }, group };
+  const request = { recipient: recipientOf(processId, metrics), group };
   const call = { timeoutMs: Math.max(options.deadlineMs, MIN_DELETE_MS) };
   try {
     const response = await withDialer(options, (dialer) =>

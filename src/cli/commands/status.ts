@@ -58,9 +58,12 @@ export function statusCommand(output: Output): Command {
       for (const line of json ? hostJson(host) : hostTable(host)) output.line(line);
       return;
     }
-    const members = group === undefined ? undefined : await queryGroup(options, group);
+    const found = group === undefined ? scope : await queryGroup(options, group);
+    const members = Array.isArray(found) ? found : undefined;
     const results =
-      scope.kind === "unknown" ? scope.failures : (members ?? (await queryNodes(options, { group })));
+      found !== undefined && "failures" in found
+        ? found.failures
+        : (members ?? (await queryNodes(options, { group })));
     const responses = results.map(
       (asked): NodeResponse => ("why" in asked ? { endpoint: asked.endpoint, problem: asked.why } : asked),
     );

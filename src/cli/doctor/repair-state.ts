@@ -98,6 +98,7 @@ async function withGroup(
   announce(scope, options, output, "--group selects another");
   const id = scope.kind === "group" ? scope.id : 0n;
   const replicas = scope.kind === "group" ? await queryGroup(options, id) : undefined;
+  if (replicas !== undefined && "failures" in replicas) throw noResponse(replicas.failures, options);
   const { leader, others } = await findMembers(
     { ...options, endpoints: replicas?.map(({ endpoint }) => endpoint) ?? options.endpoints },
     id,

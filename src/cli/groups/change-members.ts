@@ -13,7 +13,7 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 import { memberAdmin } from "../member-replace.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 import { deleteRemoved, type OperationOptions, operate, refuseDryRun } from "./host-operation.js";
-import { announce, hostOf, type Scope, scopeOf, within } from "./scope.js";
+import { announce, type Scope, scopeOf, within } from "./scope.js";
 
 export interface MemberChange {
   /** The change to all groups. */
@@ -63,7 +63,9 @@ async function refuseReturnToGroup0(
   joining: readonly NodeId[],
 ): Promise<void> {
   if (joining.length === 0 || (scope.kind === "group" && scope.id !== 0n)) return;
-  const host = await hostOf(scope, options);
+  // With --group, nobody has asked the nodes yet.
+  const { group: _, ...wholeCluster } = options;
+  const { host } = scope.kind === "group" && scope.host === undefined ? await scopeOf(wholeCluster) : scope;
   if (host === undefined) return;
   const left = host.groups.filter(isClosedGroup0).map(({ processId }) => processId);
   const returning = host.processes.find(({ id }) => joining.includes(id) && left.includes(id));

@@ -5,6 +5,7 @@ import { Option } from "commander";
 import { countOf } from "../../admin/diagnosis/finding.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { groupsNamed } from "../../admin/diagnosis/group-view.js";
+import { recipientOf } from "../../admin/hosts/cluster-state.js";
 import { DEFAULT_WAIT_MS, type HostOperationResult, runHostOperation } from "../../admin/hosts/executor.js";
 import {
   type GroupProblem,
@@ -224,7 +225,7 @@ export async function deleteRemoved(
   const kept = `node ${id} keeps its other groups`;
   const later = "`placement-center member rebalance` deletes its data of this group later";
   if (metrics === undefined) return `${kept}; it does not respond, so ${later}`;
-  const request = { recipient: { clusterId: metrics.clusterId, processId: id }, group, membershipIndex };
+  const request = { recipient: recipientOf(id, metrics), group, membershipIndex };
   try {
     await withDialer(options, (dialer) =>
       createClient(RaftHostService, dialer.dial(address)).deleteReplica(request, {

@@ -1,6 +1,7 @@
 // Queries the state of each member of one group, or the reason why it is unavailable.
 
-import { hasResponded } from "../../admin/diagnosis/node-result.js";
+import { hasResponded, type NodeFailure } from "../../admin/diagnosis/node-result.js";
+import type { NoHost } from "../../admin/hosts/survey.js";
 import type { GroupId } from "../../core/types.js";
 import { GroupState } from "../../gen/service_pb.js";
 import type { ClientOptions } from "../arguments.js";
@@ -10,12 +11,15 @@ import { queryOneGroup } from "./query-host.js";
 import { stateName } from "./show-host.js";
 
 /**
- * Returns one result per member, or undefined if no multi-group process responds.
+ * Returns one result per member, or the failures of the endpoints. Returns undefined if the caller should ask the group itself.
  * @throws CommandError if no node has the group
  */
-export async function queryGroup(options: ClientOptions, id: GroupId): Promise<NodeResponse[] | undefined> {
+export async function queryGroup(
+  options: ClientOptions,
+  id: GroupId,
+): Promise<NodeResponse[] | NoHost<NodeFailure> | undefined> {
   const host = await queryOneGroup(options, id);
-  if (host === undefined) return undefined;
+  if (host === undefined || "failures" in host) return host;
   const { processes, groups } = host;
   const members = new Set(
     groups.flatMap(({ processId, voters, learners }) => [processId, ...voters, ...learners]),

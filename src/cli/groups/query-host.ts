@@ -7,7 +7,7 @@ import { type GroupSelection, type NoHost, surveyHosts } from "../../admin/hosts
 import { failureOf } from "../../client/error.js";
 import type { GroupId } from "../../core/types.js";
 import type { ClientOptions } from "../arguments.js";
-import { withDialer } from "../client-session.js";
+import { REFUSALS, withDialer } from "../client-session.js";
 import { noResponse } from "../doctor/no-response.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
@@ -50,13 +50,13 @@ function surveyOnce(
       const { message, reason } = failureOf(error, endpoint, false, (failed) => dialer.neverSent(failed));
       return { endpoint, why: message, reason };
     });
-    return { failures };
+    return { ...host, failures };
   });
 }
 
 /** Whether an endpoint has responded that it is no multi-group process. */
-export function isSingleGroupNode({ failures }: NoHost<NodeFailure>): boolean {
-  return failures.some(({ reason }) => reason === "unimplemented");
+export function isSingleGroupNode({ singleGroupNodes }: NoHost<NodeFailure>): boolean {
+  return singleGroupNodes.length > 0;
 }
 
 /**
@@ -70,13 +70,19 @@ export async function queryHost(options: ClientOptions, selection: GroupSelectio
 }
 
 /**
- * Returns the processes and the replicas of one group. Returns undefined if no multi-group process responds, so that the caller
- * can ask the group itself.
+ * Returns the processes and the replicas of one group. Returns undefined if the caller should ask the group itself: the nodes
+ * have no other, or the token is not valid for whole processes.
  * @throws CommandError if no node has the group
  */
-export async function queryOneGroup(options: ClientOptions, id: GroupId): Promise<HostSurvey | undefined> {
+export async function queryOneGroup(
+  options: ClientOptions,
+  id: GroupId,
+): Promise<HostSurvey | NoHost<NodeFailure> | undefined> {
   const host = await survey(options, { id });
-  if ("failures" in host) return undefined;
+  if ("failures" in host) {
+    const isRefused = host.failures.some(({ reason = "" }) => REFUSALS.has(reason));
+    return isRefused || isSingleGroupNode(host) ? undefined : host;
+  }
   if (host.groups.length > 0) return host;
   const nodes = host.processes.flatMap(({ metrics, id: nodeId }) => (metrics === undefined ? [] : nodeId));
   const silent = host.processes.flatMap(({ metrics, address }) => (metrics === undefined ? address : []));

@@ -2,9 +2,10 @@
 
 import { Option } from "commander";
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
+import { spanClusters } from "../../admin/diagnosis/clusters.js";
 import { isRunning } from "../../admin/diagnosis/group-view.js";
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
-import { replicaCount } from "../../admin/hosts/survey.js";
+import { type NoHost, replicaCount } from "../../admin/hosts/survey.js";
 import { PlacementError } from "../../client/error.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -23,7 +24,7 @@ export interface ScopeOptions extends ClientOptions {
 /** `host` has the processes, and the replicas of group 0. */
 export type Scope =
   /** The cluster has a single group. `host` is present if the nodes could have more. */
-  | { readonly kind: "only"; readonly host?: HostSurvey }
+  | { readonly kind: "only"; readonly host?: HostSurvey; readonly nodes?: NoHost["singleGroupNodes"] }
   /** One of many groups. `host` is absent if --group has selected it. */
   | { readonly kind: "group"; readonly id: GroupId; readonly host?: HostSurvey }
   /** With `isSingle`, the processes have only group 0 so far. */
@@ -68,7 +69,7 @@ export async function scopeOf(
   const untilMs = performance.now() + Math.min(options.deadlineMs, MAX_WAIT_MS);
   for (;;) {
     const scope = await findScope(options, rule);
-    if (scope.kind !== "unknown") return scope;
+    if (scope.kind !== "unknown") return requireOneCluster(scope);
     const reasons = scope.failures.map(({ reason = "" }) => reason);
     // A client's token may list the members of group 0, but not the processes.
     if (
@@ -92,7 +93,10 @@ export async function findScope(
 ): Promise<Scope | UnknownScope> {
   if (options.group !== undefined) return { kind: "group", id: options.group };
   const host = await survey(options, { id: 0n });
-  if ("failures" in host) return isSingleGroupNode(host) ? { kind: "only" } : { kind: "unknown", ...host };
+  if ("failures" in host)
+    return isSingleGroupNode(host)
+      ? { kind: "only", nodes: host.singleGroupNodes }
+      : { kind: "unknown", ...host };
   if (options.allGroups === true) return { kind: "all", host };
   const silent = silentNodes(host);
   const replicas = host.processes.reduce((sum, process) => sum + replicaCount(process), 0);
@@ -107,6 +111,20 @@ export async function findScope(
   const fix = remedy("nameScope", silent);
   const problem = `nodes ${silent.join(", ")} do not respond, and may have a group 0, to which alone this command would apply`;
   throw new CommandError(ExitStatus.unavailable, `${problem}: ${adviceOf(fix)}`, "unreachable", fix);
+}
+
+/** Otherwise chance would decide which cluster the command changes. */
+function requireOneCluster(scope: Scope): Scope {
+  const nodes = scope.host?.processes ?? (scope.kind === "only" ? scope.nodes : undefined);
+  // Commands for all groups make a survey of their own, and check that.
+  if (scope.kind === "all" || !spanClusters(nodes ?? [])) return scope;
+  const fix = remedy("oneCluster");
+  throw new CommandError(
+    ExitStatus.failed,
+    `the endpoints belong to several clusters: ${adviceOf(fix)}`,
+    "otherCluster",
+    fix,
+  );
 }
 
 function unknownScope({ failures }: UnknownScope, options: ClientOptions): unknown {
@@ -138,7 +156,7 @@ export function announce(
 }
 
 /** Returns the processes, and the replicas of the one group that a scope selects. Undefined if there is no such group or process. */
-export async function hostOf(scope: Scope, options: ClientOptions): Promise<HostSurvey | undefined> {
+async function hostOf(scope: Scope, options: ClientOptions): Promise<HostSurvey | undefined> {
   if (scope.kind === "all") return undefined;
   if (scope.kind === "only" || scope.host !== undefined) return scope.host;
   const host = await survey(options, { id: scope.id });

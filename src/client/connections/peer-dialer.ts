@@ -27,6 +27,7 @@ import { errorDetail } from "../../services/connect-errors.js";
 import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../../services/leader/forwarding.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "../../transport/limits.js";
 import { RpcMetrics, type RpcMetricsView } from "../../transport/transport-metrics.js";
+import { EXPECTED_CLUSTER_HEADER } from "../../util/folder-records.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 
 /** The options of `ConnectDialer`. */
@@ -39,6 +40,8 @@ export interface ConnectDialerOptions {
   readonly tls?: (() => SecureClientSessionOptions) | undefined;
   /** Returns the Authorization header for calls that do not set their own. It is called for every call. */
   readonly authorization?: (() => string | undefined) | undefined;
+  /** Returns the data folders of this node's cluster, as in `NodeIdentity.folders`. Nodes of other clusters then reject the calls. */
+  readonly expectedCluster?: (() => string) | undefined;
   /** The maximum number of addresses with open sessions. The least recently used one is closed first. Default 64. */
   readonly maxSessions?: number | undefined;
   /** Neither the connections nor their timers keep the process alive. Default false. */
@@ -175,7 +178,7 @@ export class ConnectDialer implements PeerDialer {
             const isLarge = encodeInput(method.input, input).length > MAX_SHARED_BYTES;
             return (isLarge ? plainUploads : plain).unary(method, signal, timeoutMs, headers, input);
           }
-          const own = addHeaders(this.#authorization(), headers);
+          const own = addHeaders(this.#defaultHeaders(), headers);
           return callByExchange(exchange, method, { signal, timeoutMs, headers: own, input });
         }),
       stream: (method, signal, ...call) => {
@@ -202,7 +205,7 @@ export class ConnectDialer implements PeerDialer {
       sessionManager: {
         authority: new URL(baseUrl).origin,
         request: (method: string, path: string, headers: OutgoingHttpHeaders, options: object) =>
-          sessions.request(method, path, { ...this.#authorization(), ...headers }, options).catch(refused),
+          sessions.request(method, path, { ...this.#defaultHeaders(), ...headers }, options).catch(refused),
         notifyResponseByteRead: (stream) => sessions.notifyResponseByteRead(stream),
       },
       // Compression shares the thread pool with the disk.
@@ -212,11 +215,15 @@ export class ConnectDialer implements PeerDialer {
     });
   }
 
-  /** Returns the default header, which a call's own headers override. @throws TransportError before anything is sent */
-  #authorization(): Record<string, string> {
+  /** Returns the default headers, which a call's own headers override. @throws TransportError before anything is sent */
+  #defaultHeaders(): Record<string, string> {
     try {
       const authorization = this.#options.authorization?.();
-      return authorization === undefined ? {} : { authorization };
+      const expected = this.#options.expectedCluster?.();
+      const headers: Record<string, string> =
+        expected === undefined ? {} : { [EXPECTED_CLUSTER_HEADER]: expected };
+      if (authorization !== undefined) headers["authorization"] = authorization;
+      return headers;
     } catch (error) {
       throw new TransportError(
         "refused",

@@ -70,6 +70,7 @@ export function mountServices<M extends StateMachine>(
       machineVersions: machine && (() => versionsOf(machine)),
       stateOrigin: () => stateMachine.origin,
       clientsAddressAt: (address) => clientsAddressAt(address, host.options),
+      identity: () => host.identity.describe(),
       duplicateNodes: () => network.duplicates.members,
       usage: () => usageOf(metrics()),
       load: () => {

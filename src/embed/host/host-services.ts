@@ -56,8 +56,9 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost, hoste
   const { directory, replicas, deletions } = managed;
   /** Another process, even one of another cluster, may have taken over the address that the caller knows. */
   const requireRecipient = ({ recipient }: { readonly recipient?: Recipient | undefined }): void => {
-    if (recipient?.processId === id && recipient.clusterId === clusterId) return;
-    throw invalid(`the request is for another node: this is node ${id} of cluster ${clusterId}`);
+    if (recipient?.processId !== id || recipient.clusterId !== clusterId)
+      throw invalid(`the request is for another node: this is node ${id} of cluster ${clusterId}`);
+    host.identity.require(recipient.folders);
   };
   const addressed =
     <Request extends { readonly recipient?: Recipient | undefined }, Response>(

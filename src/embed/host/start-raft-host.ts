@@ -71,7 +71,7 @@ export async function startRaftHost<M extends StateMachine>(
 ): Promise<RaftHost<M>> {
   const options = checkHostOptions(withGroupMachine(given) as RaftHostOptions<M>);
   checkOwnOptions(options);
-  return prepareProcess(options, true, async (host) => {
+  return prepareProcess(options, { hasPeers: true, manyGroups: true }, async (host) => {
     const settingsOf = (id: GroupId): GroupSettings<M> => {
       const settings = resolveMachine(options.group(id, raftHost), host.groupLoggers.of(id));
       checkGroupOptions(settings);

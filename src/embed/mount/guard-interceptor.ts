@@ -16,6 +16,7 @@ import {
 } from "../../rpc/calls/call-guard.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
 import { FORWARDED_USER_HEADER } from "../../transport/headers.js";
+import { EXPECTED_CLUSTER_HEADER } from "../../util/folder-records.js";
 
 /** Converts a request of connect-es to the form that the guard takes. */
 export function guardedCall({
@@ -32,6 +33,7 @@ export function guardedCall({
     connection: (contextValues ?? createContextValues()).get(connectionKey),
     authorization: credentialsOf(header.get("authorization"), header.get("token")),
     host: header.get("host") ?? undefined,
+    expectedCluster: header.get(EXPECTED_CLUSTER_HEADER) ?? undefined,
     forwardedUser: header.get(FORWARDED_USER_HEADER) ?? undefined,
     isFromGateway: header.has(GATEWAY_HEADER),
   };

@@ -19,6 +19,11 @@ export function directoryFile(dataDir: string): string {
   return join(logFolder(dataDir), "processes");
 }
 
+/** Holds the cluster id in the backup that the folder was restored from, so that the clients of that cluster continue here. */
+export function restoredFromFile(dataDir: string): string {
+  return join(logFolder(dataDir), "restored-from");
+}
+
 /**
  * Refuses the folder of another product. A folder in which a node has already run is accepted, whatever else it holds.
  * @throws StorageFault `foreignData`

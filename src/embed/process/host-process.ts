@@ -18,6 +18,7 @@ import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
 import { makeFolderDurable } from "../../storage/storage-files.js";
 import { createMemoryBudget } from "../../transport/listeners.js";
 import type { RunningProcess } from "../embedded-node.js";
+import { DurableTextFile } from "../files/durable-text-file.js";
 import { DiskProbe } from "../monitoring/disk-probe.js";
 import { EventLoopDelay } from "../monitoring/event-loop-delay.js";
 import { GroupLoggers } from "../monitoring/group-logger.js";
@@ -32,8 +33,9 @@ import { requireLoopback } from "../security/tls.js";
 import { addressesOf } from "./addresses.js";
 import { Cleanup } from "./cleanup.js";
 import { readDataLoss, recordDataLoss } from "./data-loss.js";
-import { logFolder, requireOwnFolder } from "./host-folder.js";
+import { logFolder, requireOwnFolder, restoredFromFile } from "./host-folder.js";
 import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
+import { ClusterIdentity } from "./peers/cluster-identity.js";
 import { type HostNetwork, openNetwork } from "./peers/host-network.js";
 import { withSharedIntervals } from "./shared-intervals.js";
 import { type SplitRecords, splitRecordsIn } from "./split-records.js";
@@ -66,6 +68,7 @@ export interface HostProcess {
   /** The memory that the calls of all listeners share. */
   readonly callMemory: MemoryBudget;
   readonly network: HostNetwork;
+  readonly identity: ClusterIdentity;
   /** Dials other processes. */
   readonly dialer: ConnectDialer;
   readonly eventLoopDelay: EventLoopDelay;
@@ -80,6 +83,12 @@ export interface HostProcess {
   readonly condemn: (error: DataLossDetected) => void;
   /** Each startup step registers its cleanup here. */
   readonly cleanup: Cleanup;
+}
+
+export interface ProcessKind {
+  /** Whether the cluster has, or may have, other processes. */
+  readonly hasPeers: boolean;
+  readonly manyGroups: boolean;
 }
 
 /**
@@ -105,13 +114,12 @@ export async function findStartProblems(
 
 /**
  * Sets up the shared resources and then calls `start`. If anything throws, they are closed again.
- * @param hasPeers whether the cluster has, or may have, other processes
  * @throws TlsConfigInvalid, AccessConfigInvalid, ListenError, StorageFault if the folder is in use, or any error that `start`
  *   throws
  */
 export async function prepareProcess<T>(
   options: CheckedHostOptions,
-  hasPeers: boolean,
+  { hasPeers, manyGroups }: ProcessKind,
   start: (host: HostProcess) => Promise<T>,
 ): Promise<T> {
   const logger = safeLogger(options.logger ?? SILENT);
@@ -126,7 +134,12 @@ export async function prepareProcess<T>(
     const callers = await loadAccess(common, hasPeers);
     const folder = await openFolder(common);
     const hasGroup0 = folder.logs.groupIds.includes(0n);
-    const connections = await openConnections(common, { certificates, access: callers.access, hasGroup0 });
+    const connections = await openConnections(common, {
+      certificates,
+      access: callers.access,
+      hasGroup0,
+      manyGroups,
+    });
     return await start({
       ...common,
       certificates,
@@ -242,16 +255,34 @@ async function openConnections(
   common: StartContext,
   {
     certificates,
-    access: { authorization },
+    access,
     hasGroup0,
-  }: Pick<HostProcess, "certificates" | "access"> & { readonly hasGroup0: boolean },
-): Promise<Pick<HostProcess, "network" | "dialer">> {
-  const { clock, options, cleanup } = common;
+    manyGroups,
+  }: Pick<HostProcess, "certificates" | "access"> & Record<"hasGroup0" | "manyGroups", boolean>,
+): Promise<Pick<HostProcess, "network" | "identity" | "dialer">> {
+  const { clock, options, logger, cleanup } = common;
+  const { authorization } = access;
   const tls = certificates && (() => certificates.peers.clientTls);
   const network = await openNetwork({ ...common, tls, authorization, hasGroup0 });
-  const dialer = new ConnectDialer({ clock, limits: options.transportLimits, tls, authorization });
+  const { identities } = network;
+  const restoredFrom = await new DurableTextFile(restoredFromFile(options.dataDir), logger).read();
+  const identity = new ClusterIdentity({
+    identities,
+    clusterId: options.clusterId,
+    restoredFrom,
+    manyGroups,
+  });
+  access.requireCluster = (expected) => identity.require(expected);
+  const expectedCluster = () => identities.identityHeader();
+  const dialer = new ConnectDialer({
+    clock,
+    limits: options.transportLimits,
+    tls,
+    authorization,
+    expectedCluster,
+  });
   cleanup.add(() => dialer.close());
-  return { network, dialer };
+  return { network, identity, dialer };
 }
 
 function watchProcess({

@@ -181,10 +181,16 @@ export class NodeAccess {
   };
 
   /** The guard of the listeners that serve only clients. */
-  readonly clientGuard: CallGuard = (call, requestBytes) =>
-    needsNoAuthentication(call.method)
+  readonly clientGuard: CallGuard = (call, requestBytes) => {
+    // This comes first, because a client would give up if another cluster rejected its token.
+    if (call.expectedCluster !== undefined) this.requireCluster(call.expectedCluster);
+    return needsNoAuthentication(call.method)
       ? UNAUTHENTICATED
       : this.#control.admitCall(call.method, this.#caller(call.connection, call), requestBytes);
+  };
+
+  /** Rejects a call that is meant for another cluster. It is set once the data folder is open. */
+  requireCluster: (expected: string) => void = () => {};
 
   /** Authorizes an accepted unary call again. @throws ConnectError like `guard` */
   reauthorize({ method, values, requestHeader }: HandlerContext, request: Message): void {

@@ -6,6 +6,7 @@ import type { DescMethod, DescService } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ContextValues, type HandlerContext } from "@connectrpc/connect";
 import type { CallEnding, Cancel, LazyCallContext } from "../../node/ports.js";
 import { EndListeners } from "../../util/end-listeners.js";
+import { EXPECTED_CLUSTER_HEADER } from "../../util/folder-records.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
 import type { Reservation } from "../memory/reservation.js";
@@ -130,6 +131,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
       authorization: credentialsOf(headers.authorization, headers["token"]),
       host: headers.host,
       forwardedUser: forwardedUserHeader && headers[forwardedUserHeader]?.toString(),
+      expectedCluster: headers[EXPECTED_CLUSTER_HEADER]?.toString(),
       isFromGateway: headers[GATEWAY_HEADER] !== undefined,
     };
   }

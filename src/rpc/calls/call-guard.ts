@@ -13,6 +13,8 @@ export interface GuardedCall {
   readonly host: string | undefined;
   /** The user for whom the caller claims to forward the call. Any caller can claim that, so it counts only for trusted ones. */
   readonly forwardedUser?: string | undefined;
+  /** Identifies the cluster that the caller means to reach. */
+  readonly expectedCluster?: string | undefined;
   /** The call says that a grpc-gateway relays it. The certificate is then the gateway's, not the caller's. */
   readonly isFromGateway?: boolean | undefined;
 }

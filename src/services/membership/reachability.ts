@@ -6,6 +6,7 @@ import type { NodeId } from "../../core/types.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { CallOptions } from "../../node/requests/calls.js";
+import { errorDetail } from "../connect-errors.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 
 export interface MemberAddress {
@@ -111,6 +112,7 @@ function requireKnownFormat(found: FoundNode, address: string, options: Reachabi
 function describeFailure(error: unknown, timeoutMs: number, neverSent: boolean): string {
   const { code, rawMessage } = ConnectError.from(error);
   if (code === Code.DeadlineExceeded) return `nothing responded there within ${timeoutMs} ms`;
+  if (errorDetail(error)?.reason === "otherCluster") return "a node of another cluster responds there";
   if (neverSent || code === Code.Unavailable) return `nothing responds there (${rawMessage})`;
   return `the server there does not identify itself as a node (${rawMessage})`;
 }

@@ -8,6 +8,7 @@ import {
   LoadIntervalSchema,
   type MetricsResponse,
   MetricsResponseSchema,
+  type NodeIdentity,
   NodeUsageSchema,
   RaftMetricsService,
   Role,
@@ -51,6 +52,8 @@ export interface MetricsRoutesOptions {
   readonly machineVersions?: (() => MachineVersions) | undefined;
   /** See `StateMachine.origin`. */
   readonly stateOrigin?: (() => bigint | undefined) | undefined;
+  /** Returns what tells this node's cluster from others. By default nothing is reported. */
+  readonly identity?: (() => NodeIdentity) | undefined;
   /** An id that this process chose at startup. */
   readonly incarnation?: string | undefined;
   /** Returns the address of the client-only listener for clients that reach the node at `address`. Default: no such listener. */
@@ -131,7 +134,7 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
       members: (_, context) =>
         calls.local("read", context, () => {
           const { membership, clusterId } = node.status();
-          return { membership: membershipMessage(membership), clusterId };
+          return { membership: membershipMessage(membership), clusterId, identity: options.identity?.() };
         }),
       compareStates: compareStatesCall(node, calls),
       watchMetrics: (request, context) =>
@@ -154,6 +157,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
   return create(MetricsResponseSchema, {
     id: status.id,
     clusterId: status.clusterId,
+    identity: options.identity?.(),
     role: ROLES[status.role],
     term: status.term,
     leaderId: status.leaderId ?? 0n,

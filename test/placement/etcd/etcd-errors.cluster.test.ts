@@ -51,6 +51,7 @@ const KNOWN: Readonly<Record<ErrorReason, readonly [Code, string?] | undefined>>
   txnAnswerLost: undefined,
   unsupported: undefined,
   unknownGroup: undefined,
+  otherCluster: undefined,
   internal: undefined,
 };
 

@@ -29,6 +29,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
   return create(MetricsResponseSchema, {
     id,
     clusterId,
+    identity: host.identity.describe(),
     version,
     incarnation,
     typedMachineFormat: NEWEST_FORMAT,

@@ -77,6 +77,10 @@ export class HostIdentities {
     return this.#identities.report;
   }
 
+  get knowsAllMembers(): boolean {
+    return this.#identities.knowsAllMembers;
+  }
+
   /** The peer whose report has suspended this process, if any. */
   get suspendedBy(): NodeId | undefined {
     return this.#identities.suspendedBy;

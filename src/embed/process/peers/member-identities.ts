@@ -96,6 +96,11 @@ export class MemberIdentities {
     return this.#current().report;
   }
 
+  /** False while this node has no members, or does not know the folder of one, which may be foreign. */
+  get knowsAllMembers(): boolean {
+    return this.#members.has(this.#options.self) && this.#known.size === this.#members.size - 1;
+  }
+
   /** The peer whose report has suspended this node, if any. */
   get suspendedBy(): NodeId | undefined {
     return this.#suspension.by;
