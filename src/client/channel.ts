@@ -164,7 +164,7 @@ export class ClientChannel {
   ): AsyncGenerator<T> {
     parseAddress(endpoint, "endpoint");
     try {
-      yield* open(this.nodes.dial(endpoint), this.nodes.headers);
+      yield* open(this.nodes.dial(endpoint), this.nodes.groupHeaders);
     } catch (error) {
       if (this.nodes.isClosed || signal?.aborted === true) {
         const why = this.nodes.isClosed ? "the client was closed" : "the caller cancelled the call";

@@ -76,16 +76,18 @@ export class Failover {
       try {
         const response = await send(
           nodes.dial(endpoint),
-          { timeoutMs, signal, headers: nodes.headers },
+          { timeoutMs, signal, headers: plan.endpoint === undefined ? nodes.headers : nodes.groupHeaders },
           endpoint,
         );
-        if (plan.endpoint === undefined) nodes.preferred = endpoint;
+        if (plan.endpoint !== undefined) return response;
+        nodes.preferred = endpoint;
         nodes.refreshWhenDue(endpoint, retries !== undefined);
         return response;
       } catch (error) {
         if (nodes.preferred === endpoint) nodes.preferred = undefined;
         const failure =
           plan.classify?.(error, endpoint) ?? failureOf(error, endpoint, plan.changes, nodes.neverSent);
+        nodes.noteFailure(failure.reason);
         retries ??= new Retries(nodes, plan, { deadlineMs, deadlineAtMs, signal });
         endpoint = await retries.next(failure, timeoutMs);
       }

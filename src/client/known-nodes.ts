@@ -4,9 +4,10 @@ import { create, type DescMessage, type DescMethodUnary, type MessageShape } fro
 import type { Transport } from "@connectrpc/connect";
 import type { GroupId } from "../core/types.js";
 import { RaftMetricsService } from "../gen/service_pb.js";
-import { addressProblem } from "../services/address.js";
 import { callUnary } from "../services/unary.js";
 import { GROUP_HEADER } from "../transport/headers.js";
+import { EXPECTED_CLUSTER_HEADER } from "../util/folder-records.js";
+import { expectationOf, type KnownCluster, knownCluster, successorOf } from "./known-cluster.js";
 import type { ClientDialer } from "./options.js";
 
 export interface KnownNodesOptions {
@@ -19,12 +20,7 @@ export interface KnownNodesOptions {
   readonly learnsMembers: boolean;
 }
 
-interface MemberAddresses {
-  readonly clusterId: string;
-  /** The log index of the membership. */
-  readonly index: bigint;
-  readonly addresses: readonly string[];
-}
+type RequestHeaders = Readonly<Record<string, string>>;
 
 /** How often a client refreshes the members' addresses, normally and after failures. */
 const REFRESH_MS = 60_000;
@@ -33,26 +29,35 @@ const REFRESH_DEADLINE_MS = 2_000;
 
 export class KnownNodes {
   readonly random: () => number;
-  /** The headers of every call. Group 0 needs none. */
-  readonly headers: Readonly<Record<string, string>>;
+  /** The headers of a call to a node that the caller has named, which may not belong to the cluster yet. Group 0 needs none. */
+  readonly groupHeaders: RequestHeaders;
   /** The headers with which the client's own queries authenticate, if the dialer does not. */
-  credentials: Readonly<Record<string, string>> = {};
+  credentials: RequestHeaders = {};
   /** The node on which the last call succeeded. */
   preferred: string | undefined;
   readonly #options: KnownNodesOptions;
   readonly #closing = new AbortController();
   #endpoints: readonly string[];
-  #newestMembers: MemberAddresses | undefined;
-  /** Starts far enough in the past that the first failure triggers a refresh. */
-  #refreshedMs = performance.now() - REFRESH_AFTER_FAILURE_MS;
+  #headers: RequestHeaders;
+  #newestMembers: KnownCluster | undefined;
+  /** The cluster that `#headers` name. */
+  #cluster: KnownCluster | undefined;
+  /** The first response triggers a refresh, which tells the client its cluster. */
+  #refreshedMs = Number.NEGATIVE_INFINITY;
   #refreshing = false;
 
   constructor(options: KnownNodesOptions) {
     this.#options = options;
     this.random = options.random;
-    this.headers = options.group === 0n ? {} : { [GROUP_HEADER]: options.group.toString() };
+    this.groupHeaders = options.group === 0n ? {} : { [GROUP_HEADER]: options.group.toString() };
+    this.#headers = this.groupHeaders;
     this.#endpoints = options.endpoints;
     this.preferred = this.pick(options.endpoints);
+  }
+
+  /** The headers of all other calls. Once the client knows its cluster, they make any other reject the call. */
+  get headers(): RequestHeaders {
+    return this.#headers;
   }
 
   /** The configured endpoints, and the members as of the last refresh. */
@@ -91,18 +96,45 @@ export class KnownNodes {
     endpoint: string,
     method: DescMethodUnary<I, O>,
     timeoutMs: number,
+    own = this.#headers,
   ): Promise<MessageShape<O>> {
-    const headers = { ...this.credentials, ...this.headers };
+    const headers = { ...this.credentials, ...own };
     return callUnary(this.dial(endpoint), method, create(method.input), { timeoutMs, headers });
   }
 
   /** Refreshes the members' addresses in the background from a responsive node, because the configured nodes may be replaced. */
   refreshWhenDue(endpoint: string, hadFailures: boolean): void {
-    const ageMs = performance.now() - this.#refreshedMs;
-    const isDue = ageMs >= (hadFailures ? REFRESH_AFTER_FAILURE_MS : REFRESH_MS);
-    if (!isDue || this.#refreshing || this.isClosed || !this.#options.learnsMembers) return;
+    if (!this.#isDue(hadFailures ? REFRESH_AFTER_FAILURE_MS : REFRESH_MS)) return;
+    this.#refresh(async () => this.#learn(await this.#ask(endpoint, this.#headers)));
+  }
+
+  /** Call this when an attempt has failed. If it has reached another cluster, that may have replaced the client's own. */
+  noteFailure(reason: string): void {
+    const own = this.#cluster;
+    if (reason !== "otherCluster" || own === undefined || !this.#isDue(REFRESH_AFTER_FAILURE_MS)) return;
+    this.#refresh(async () => {
+      const found = new Map<string, KnownCluster>();
+      const ask = async (endpoint: string): Promise<void> => {
+        // The dialer stays away from an address that has just rejected a call.
+        this.#options.dialer.dialAnew?.(endpoint);
+        found.set(endpoint, await this.#ask(endpoint, this.groupHeaders));
+      };
+      await Promise.allSettled(this.#endpoints.map(ask));
+      const successor = successorOf(own, found, this.#options.endpoints);
+      if (successor === undefined) return;
+      this.#newestMembers = undefined;
+      this.#learn(successor);
+    });
+  }
+
+  #isDue(ageMs: number): boolean {
+    if (performance.now() - this.#refreshedMs < ageMs) return false;
+    return !this.#refreshing && !this.isClosed && this.#options.learnsMembers;
+  }
+
+  #refresh(run: () => Promise<void>): void {
     this.#refreshing = true;
-    this.#learnMembers(endpoint)
+    run()
       .catch(() => undefined)
       .finally(() => {
         this.#refreshing = false;
@@ -110,23 +142,25 @@ export class KnownNodes {
       });
   }
 
+  async #ask(endpoint: string, headers: RequestHeaders): Promise<KnownCluster> {
+    return knownCluster(
+      await this.query(endpoint, RaftMetricsService.method.members, REFRESH_DEADLINE_MS, headers),
+    );
+  }
+
   /**
    * Keeps the newest member list, because a partitioned node may report members that are gone. An older list is used too, because
    * a cluster restored under its old id restarts its indexes.
    */
-  async #learnMembers(endpoint: string): Promise<void> {
-    const { clusterId, membership } = await this.query(
-      endpoint,
-      RaftMetricsService.method.members,
-      REFRESH_DEADLINE_MS,
-    );
-    const addresses = (membership?.members ?? [])
-      .map(({ address }) => address)
-      .filter((address) => addressProblem(address) === undefined);
-    const reported = { clusterId, index: membership?.index ?? 0n, addresses };
+  #learn(reported: KnownCluster): void {
     const known = this.#newestMembers;
-    const newest = known?.clusterId === clusterId && known.index > reported.index ? known : reported;
+    const newest = known?.clusterId === reported.clusterId && known.index > reported.index ? known : reported;
     this.#newestMembers = newest;
     this.#endpoints = [...new Set([...this.#options.endpoints, ...newest.addresses, ...reported.addresses])];
+    const expected = expectationOf(newest);
+    // A node that waits to be added belongs to no cluster yet.
+    if (expected === undefined || newest.addresses.length === 0) return;
+    this.#cluster = newest;
+    this.#headers = { ...this.groupHeaders, [EXPECTED_CLUSTER_HEADER]: expected };
   }
 }

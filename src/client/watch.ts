@@ -145,6 +145,7 @@ export async function* watchKeys(
     }
     if (isOver()) return;
     at += 1;
+    nodes.noteFailure(failure.reason);
     failures.add(failure, endpoints);
     retry = { failedMs: performance.now(), waitMs: failures.waitMs(endpoints, nodes.random) };
   }

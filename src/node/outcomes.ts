@@ -87,7 +87,7 @@ export const REASONS: Readonly<Record<ErrorReason, ReasonRow>> = {
   shuttingDown: { outcome: "notApplied", retry: "router" },
   notMember: { outcome: "notApplied", retry: "client", isPermanentThere: true },
   unknownGroup: { outcome: "notApplied", retry: "router", isPermanentThere: true },
-  otherCluster: { outcome: "notApplied", retry: "router", isPermanentThere: true },
+  otherCluster: { outcome: "notApplied", retry: "router" },
   unauthenticated: { outcome: "notApplied", retry: "never" },
   permissionDenied: { outcome: "notApplied", retry: "never" },
   internal: { outcome: "unknown", retry: "client" },

@@ -398,8 +398,10 @@ test("--group is sent with every group request", async () => {
   expect(lines.length).toBeGreaterThan(8);
   for (const line of lines) {
     const { asked } = await run(line, acceptingNode(), "--group", "7");
-    // Processes is a request to the process, not to a group.
-    const groupRequests = asked.filter(({ method }) => method !== "Processes");
+    // The command asks the process, not a group, whether it has many groups. Only those queries wait for three seconds.
+    const groupRequests = asked.filter(
+      ({ method, timeoutMs }) => method !== "Processes" && !(method === "Metrics" && timeoutMs === 3_000),
+    );
     expect(new Set(groupRequests.map(({ group }) => group)), line).toEqual(new Set(["7"]));
   }
 });
@@ -408,7 +410,7 @@ test("calls respect --deadline-ms, and long operations have a longer default", a
   const longest = async (line: string, ...options: readonly string[]) => {
     const { asked } = await run(line, acceptingNode(), ...options);
     // The client refreshes its members in the background, with a timeout of its own.
-    const own = asked.filter(({ method }) => method !== "Members" || line === "member list");
+    const own = asked.filter(({ method, timeoutMs }) => method !== "Members" || timeoutMs !== 2_000);
     return Math.max(...own.map(({ timeoutMs = 0 }) => timeoutMs));
   };
   for (const line of SIMPLEST) {
@@ -512,7 +514,10 @@ test.each([rmSync, truncateSync])(
       spoil(join(folder, "--tls-cert"));
       throw new ConnectError("the connection broke", Code.Unavailable);
     };
-    const node = createRouterTransport(({ service }) => service(RaftAdminService, { addLearner }));
+    const node = createRouterTransport(({ service }) => {
+      service(RaftAdminService, { addLearner });
+      service(RaftMetricsService, { metrics: () => ({}) });
+    });
     expect(await run("member add 4 h:4", node, ...files)).toMatchObject({
       status: ExitStatus.outcomeUnknown,
       notes: expect.stringContaining("the connection broke"),

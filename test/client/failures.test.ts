@@ -35,7 +35,7 @@ const RETRY_POLICY: Readonly<Record<ErrorReason, "never" | "onAnotherNode" | "af
   permissionDenied: "never",
   notMember: "onAnotherNode",
   unknownGroup: "onAnotherNode",
-  otherCluster: "onAnotherNode",
+  otherCluster: "afterBackoff",
   notLeader: "afterBackoff",
   noLeader: "afterBackoff",
   proposalDropped: "afterBackoff",

@@ -111,7 +111,10 @@ test("disposing of a client stops renewing its leases without revoking them", as
   const lease = await client.keepLease(1n);
   await client[Symbol.asyncDispose]();
   expect(lease.signal.reason).toMatchObject({ reason: "leaseLost" });
-  expect({ calls: sent.length, timers: vi.getTimerCount() }).toEqual({ calls: 1, timers: 0 });
+  expect({ calls: sent.map(({ method }) => method), timers: vi.getTimerCount() }).toEqual({
+    calls: ["KeepLease", "Members"],
+    timers: 0,
+  });
 });
 
 test("closing any enclosing client or namespace ends a lease", async () => {

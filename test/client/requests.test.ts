@@ -270,7 +270,8 @@ describe.each(Object.entries(CALLS))("%s", (_, { method, kind, send, request, fu
     await send(client.namespace("n/"), options);
     const number = kind === "write" && { writeId: expect.any(Object) };
     const sent = callsOf(method).map((call) => [call.endpoint, call.headers.get(GROUP_HEADER), call.request]);
-    expect(sent).toEqual([
+    // The client also asks for the members by itself.
+    expect(sent.slice(method === "Members" ? 1 : 0)).toEqual([
       [at, "7", { ...request, ...number }],
       [at, "7", { ...request, ...added, ...number }],
     ]);
@@ -439,6 +440,7 @@ describe("the known revision sent with each write", () => {
       expect(sent).toMatchObject([
         { method: "Exists", request },
         { method: "Set", atMs: writtenMs },
+        { method: "Members" },
       ]);
     },
   );

@@ -3,6 +3,7 @@
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { isBuiltIn } from "../../rpc/calls/built-in.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import { hasSideEffects, isIdempotent, wasNotStarted } from "../../services/leader/retry-safety.js";
 import { rejectionOf } from "../../services/rejections.js";
@@ -34,8 +35,11 @@ export function attemptFailure(
 ): AttemptFailure {
   if (error instanceof NotSent) return failureOf(error.cause, endpoint, false, () => true);
   const failure = failureOf(error, endpoint, hasSideEffects(method), neverSent);
+  // Built-in calls share a stream, on which errors have no headers.
+  const isNotStarted =
+    wasNotStarted(error, method) || (isBuiltIn(method) && failure.reason === "otherCluster");
   // The outcome in a handler's error describes only its last operation, so it does not prove that the call had no effect.
-  const isHarmless = !hasSideEffects(method) || neverSent(error) || wasNotStarted(error, method);
+  const isHarmless = !hasSideEffects(method) || neverSent(error) || isNotStarted;
   const isHandlerError = isResponse(error) && errorDetail(error) === undefined;
   return {
     ...failure,

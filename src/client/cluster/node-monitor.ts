@@ -16,6 +16,9 @@ const LEADER_GRACE_MS = 150;
 /** A node is abandoned after this many consecutive checks in which it was unhealthy and another node was healthy. */
 const MAX_FAILED_CHECKS = 2;
 
+/** The reasons of a node that does not have the client's group. */
+const NO_REPLICA: ReadonlySet<string | undefined> = new Set(["unknownGroup", "otherCluster"]);
+
 /** A node with a higher rank is preferred. */
 const Rank = { unreachable: 0, leaderless: 1, follower: 2, leader: 3 } as const;
 
@@ -129,7 +132,7 @@ export class NodeMonitor {
       return { rank: leaderId === 0n ? Rank.leaderless : Rank.follower };
     } catch (error) {
       // A node that refuses the probe is alive, and may accept the call.
-      const isAlive = isResponse(error) && errorDetail(error)?.reason !== "unknownGroup";
+      const isAlive = isResponse(error) && !NO_REPLICA.has(errorDetail(error)?.reason);
       return { rank: isAlive ? Rank.leaderless : Rank.unreachable, error };
     }
   }

@@ -272,7 +272,7 @@ async function openConnections(
     restoredFrom,
     manyGroups,
   });
-  access.requireCluster = (expected) => identity.require(expected);
+  access.requireCluster = (expected, method) => identity.require(expected, method);
   const expectedCluster = () => identities.identityHeader();
   const dialer = new ConnectDialer({
     clock,

@@ -2,7 +2,7 @@
 // listeners, the operator pages and the connections to other nodes.
 
 import { stat } from "node:fs/promises";
-import type { Message } from "@bufbuild/protobuf";
+import type { DescMethod, Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
 import type { Clock, Logger } from "../../node/ports.js";
 import type { ServiceError } from "../../routing/errors.js";
@@ -183,14 +183,14 @@ export class NodeAccess {
   /** The guard of the listeners that serve only clients. */
   readonly clientGuard: CallGuard = (call, requestBytes) => {
     // This comes first, because a client would give up if another cluster rejected its token.
-    if (call.expectedCluster !== undefined) this.requireCluster(call.expectedCluster);
+    if (call.expectedCluster !== undefined) this.requireCluster(call.expectedCluster, call.method);
     return needsNoAuthentication(call.method)
       ? UNAUTHENTICATED
       : this.#control.admitCall(call.method, this.#caller(call.connection, call), requestBytes);
   };
 
   /** Rejects a call that is meant for another cluster. It is set once the data folder is open. */
-  requireCluster: (expected: string) => void = () => {};
+  requireCluster: (expected: string, method: DescMethod) => void = () => {};
 
   /** Authorizes an accepted unary call again. @throws ConnectError like `guard` */
   reauthorize({ method, values, requestHeader }: HandlerContext, request: Message): void {

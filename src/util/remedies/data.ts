@@ -26,6 +26,7 @@ export const DATA_REMEDIES = {
     options: (id: Id = "ID") => [
       option`if the node has lost its folder and the right one still exists, start the node with that`,
       option`if the node is new and that peer is out of date or belongs to another cluster, let the node run: its leader ends the suspension`,
+      option`if its cluster has never had a leader, correct the addresses of the other cluster, and start the node with an empty folder`,
       replacing("otherwise replace it: ", id),
     ],
   },

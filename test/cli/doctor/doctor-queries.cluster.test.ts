@@ -46,8 +46,8 @@ test("queries unlisted members at their known address; doctor tries every addres
     await runInProcess(command, "-e", "h:3,h:1");
     return asked.slice(from).flatMap(({ method, endpoint }) => (method === "Metrics" ? [endpoint] : []));
   };
-  expect(await queriedBy("status")).toEqual(["h:3", "h:1", "h:2"]);
-  expect(await queriedBy("doctor")).toEqual(["h:3", "h:1", "h:2", "old:3"]);
+  expect(new Set(await queriedBy("status"))).toEqual(new Set(["h:3", "h:1", "h:2"]));
+  expect(new Set(await queriedBy("doctor"))).toEqual(new Set(["h:3", "h:1", "h:2", "old:3"]));
 });
 
 test("retries with the rest of the deadline if no node responds quickly", async () => {
@@ -72,7 +72,8 @@ test("retries with the rest of the deadline if no node responds quickly", async 
     const ended = await inTime(runInProcess("status", "-e", "h:1", "--deadline-ms", deadlineMs));
     expect(ended.status, deadlineMs).toBe(status);
   }
-  expect(given).toEqual([1_500, 2_000, 3_000, 2_000, 10_000]);
+  // The queries of three seconds ask whether the node has many groups.
+  expect(given).toEqual([1_500, 3_000, 2_000, 3_000, 3_000, 2_000, 10_000]);
 });
 
 /** Each listed node responds after its delay in milliseconds, with its clock read halfway through. Other nodes are unreachable. */

@@ -25,13 +25,20 @@ interface Cluster {
   readonly silent?: readonly bigint[];
   /** The code with which the first queries for the processes fail, and how many do. */
   readonly failure?: readonly [Code, number];
+  /** What the nodes say about themselves. Default: nothing, like older versions. */
+  readonly manyGroups?: boolean;
 }
 
 const DENIED = toConnectError(new ServiceError("permissionDenied", "access denied"), "read", NO_LEADER);
 const MEMBERS = { membership: { members: [{ id: 1n, address: "h:1" }] } };
 
 /** Serves three processes. Those that respond have all groups, and the calls to a group succeed. */
-function nodeOf({ groups, silent = [], failure: [code, times] = [Code.Unknown, 0] }: Cluster): Transport {
+function nodeOf({
+  groups,
+  manyGroups,
+  silent = [],
+  failure: [code, times] = [Code.Unknown, 0],
+}: Cluster): Transport {
   const ids = [1n, 2n, 3n];
   const up = ids.filter((id) => !silent.includes(id));
   const processes = ids.map((id) => ({
@@ -42,6 +49,7 @@ function nodeOf({ groups, silent = [], failure: [code, times] = [Code.Unknown, 0
   const reports = groups.flatMap((id) =>
     up.map((processId) => ({ id, processId, state: GroupState.RUNNING })),
   );
+  const identity = manyGroups === undefined ? undefined : { manyGroups };
   let queries = 0;
   return createRouterTransport(({ service }) => {
     service(RaftHostService, {
@@ -53,7 +61,7 @@ function nodeOf({ groups, silent = [], failure: [code, times] = [Code.Unknown, 0
       },
       groups: () => ({ groups: reports }),
     });
-    service(RaftMetricsService, { members: () => MEMBERS, metrics: () => ({ id: 1n }) });
+    service(RaftMetricsService, { members: () => MEMBERS, metrics: () => ({ id: 1n, identity }) });
     service(RaftAdminService, { removeNode: () => MEMBERS, changeMembership: () => MEMBERS });
   });
 }
@@ -73,7 +81,14 @@ test.each<[string, string, Cluster, RegExp]>([
   ["member set 1", "group 0 alone", { groups: [0n] }, ONLY],
   ["member remove 3", "one timeout", { groups: [0n, 1n], failure: [Code.DeadlineExceeded, 1] }, ALL],
   ["member remove 3", "a node that starts late", { groups: [0n, 1n], failure: [Code.Unavailable, 5] }, ALL],
-  ["member remove 3", "a single-group node", { groups: [], failure: [Code.Unimplemented, 1] }, ONLY],
+  [
+    "member remove 3",
+    "a single-group node",
+    { groups: [], failure: [Code.Unimplemented, 1], manyGroups: false },
+    ONLY,
+  ],
+  ["member remove 3", "an older single-group node", { groups: [], failure: [Code.Unimplemented, 2] }, ONLY],
+  ["member remove 3", "one 404 of a proxy", { groups: [0n, 1n], failure: [Code.Unimplemented, 1] }, ALL],
   ["member remove 3 --force", "a group 0", { groups: [0n, 1n] }, GROUP_0],
   ["member remove 3 --group 0", "many groups", { groups: [0n, 1n] }, /^scope: group 0$/],
   ["member set 1", "a group 0", { groups: [0n, 1n] }, GROUP_0],
@@ -102,9 +117,19 @@ test.each([
   "leader balance",
   "snapshot save backup",
   "status",
+  "status --group 0",
+  "member add 4 h:4 --group 0",
+  "state diff --group 1",
 ])("`%s` calls no group and exits with 4 if the query for the groups times out", async (line) => {
   const { status, methods } = await run(line, { groups: [0n, 1n], failure: [Code.DeadlineExceeded, 100] });
   expect([status, methods]).toEqual([4, new Set(["Processes"])]);
+});
+
+test("a command changes nothing if a proxy has no route to the groups of a node that has many", async () => {
+  const cluster = { groups: [0n, 1n], failure: [Code.Unimplemented, 100], manyGroups: true } as const;
+  const { notes, methods } = await run("member replace 3 --with 4=h:4", cluster);
+  expect(notes).toContain("check the routes of the proxy");
+  expect(methods).toEqual(new Set(["Processes", "Metrics"]));
 });
 
 test("a command for group 0 does not turn to all groups while nodes that may have it are silent", async () => {

@@ -1,9 +1,10 @@
 // Tells callers which cluster this node belongs to, and rejects those that expect another one. See docs/decisions/0016.
 
-import { create } from "@bufbuild/protobuf";
+import { create, type DescMethod } from "@bufbuild/protobuf";
 import { type NodeIdentity, NodeIdentitySchema } from "../../../gen/service_pb.js";
 import { ServiceError } from "../../../routing/errors.js";
 import { NO_LEADER, toConnectError } from "../../../services/connect-errors.js";
+import { markAsNotStarted } from "../../../services/leader/retry-safety.js";
 import { areDifferentClusters, parseRecords, shareFolder } from "../../../util/folder-records.js";
 import type { HostIdentities } from "./host-identities.js";
 
@@ -33,9 +34,10 @@ export class ClusterIdentity {
 
   /**
    * @param expected the value of `EXPECTED_CLUSTER_HEADER`
+   * @param method the method of the call, if its handler has not started
    * @throws ConnectError `otherCluster`
    */
-  require(expected: string): void {
+  require(expected: string, method?: DescMethod): void {
     if (this.#recognised.has(expected)) return;
     const { identities, clusterId, manyGroups } = this.options;
     const { report } = identities;
@@ -53,6 +55,7 @@ export class ClusterIdentity {
     if (!knowsAllNodes && !hasOtherName && !areDifferentClusters(report.folders, folders)) return;
     const problem =
       "the node at this address belongs to another cluster than the caller, or has lost its data folder";
-    throw toConnectError(new ServiceError("otherCluster", problem), "write", NO_LEADER);
+    const error = toConnectError(new ServiceError("otherCluster", problem), "write", NO_LEADER);
+    throw method === undefined ? error : markAsNotStarted(error, method);
   }
 }

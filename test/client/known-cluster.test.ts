@@ -1,0 +1,31 @@
+// Which cluster a client moves on to when its endpoints reject it.
+
+import { create } from "@bufbuild/protobuf";
+import { expect, test } from "vitest";
+import { type KnownCluster, successorOf } from "../../src/client/known-cluster.js";
+import { NodeIdentitySchema } from "../../src/gen/service_pb.js";
+
+/** @param addresses one letter each */
+function cluster(folder: string, clusterId: string, addresses: string, restoredFrom?: string): KnownCluster {
+  const identity = create(NodeIdentitySchema, { folders: `1;1=${folder.repeat(16)}.2`, restoredFrom });
+  return { clusterId, identity, index: 1n, addresses: [...addresses] };
+}
+
+const OWN = cluster("0", "shop", "abc", "older");
+
+test.each<[string, KnownCluster, string, string, boolean]>([
+  ["a twin at one address, while its own is down", cluster("1", "shop", "a"), "a", "", false],
+  ["a twin at most addresses, while its own responds", cluster("1", "shop", "ab"), "ab", "c", false],
+  ["a stranger at all addresses", cluster("1", "mail", "abc"), "abc", "", false],
+  ["a cluster that was restored from a stranger", cluster("1", "mail-2", "abc", "mail"), "abc", "", false],
+  ["a restored copy with addresses of its own", cluster("1", "test", "xyz", "shop"), "a", "", false],
+  ["a restored cluster, while its own responds", cluster("1", "shop-2", "a", "shop"), "a", "c", false],
+  ["a cluster that was rebuilt under its id", cluster("1", "shop", "abc"), "ab", "", true],
+  ["a restored cluster with fewer nodes", cluster("1", "shop-2", "a", "shop"), "a", "", true],
+  ["a restored cluster behind the same names", cluster("1", "shop-2", "xyz", "shop"), "abc", "", true],
+  ["a second restore of the same backup", cluster("1", "shop-2", "a", "older"), "a", "", true],
+])("given %s, a client decides whether to move on", (_, other, otherAt, ownAt, movesOn) => {
+  const at = (endpoints: string, found: KnownCluster) => [...endpoints].map((each) => [each, found] as const);
+  const found = new Map([...at(otherAt, other), ...at(ownAt, OWN)]);
+  expect(successorOf(OWN, found, ["a", "b", "c"])).toBe(movesOn ? other : undefined);
+});
