@@ -5,8 +5,8 @@ import { type LogIndex, maxOf } from "../core/types.js";
 import { startsAsRecords } from "../machine/records.js";
 import type { BackupBody } from "./state-format.js";
 
-/** More than a group is expected to have written since its backup. */
-const SKIPPED_INDEXES = 1_000_000_000n;
+/** Three years at 10,000 writes a second. An index still fits into a `number` after 9,000 restores. */
+const SKIPPED_INDEXES = 1_000_000_000_000n;
 
 /**
  * @param restoredBefore the number of restores since the backup was made
