@@ -4,17 +4,19 @@ import { once } from "node:events";
 import { writeSync } from "node:fs";
 import { Socket } from "node:net";
 import { setImmediate as nextTurn } from "node:timers/promises";
+import { type Colour, paintFor } from "./colours.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
+import { printableLine, printableText } from "./printable.js";
 
 const STDOUT = 1;
 
 /** The destination of a command's output. Tests pass their own. */
 export interface Output {
-  /** Writes one line of a result to stdout. */
-  line(text: string): void;
-  /** Writes a value byte for byte. On a terminal, adds a line break. */
+  /** Writes one line of a result to stdout, with its control characters escaped. A terminal shows the first word in `colour`. */
+  line(text: string, colour?: Colour): void;
+  /** Writes a value byte for byte. A terminal gets it as escaped text, with a line break. */
   bytes(value: Uint8Array): void;
-  /** Writes a status line to stderr. It is never part of a result. */
+  /** Writes a status to stderr, with its control characters escaped except for line breaks. It is never part of a result. */
   note(text: string): void;
   /**
    * Resolves when the output so far has drained, which gives long results backpressure. Absent if the output never blocks.
@@ -41,17 +43,19 @@ export class ProcessOutput implements Output {
     process.stderr.on("error", () => {});
   }
 
-  line(text: string): void {
-    this.#write(Buffer.from(`${text}\n`));
+  line(text: string, colour?: Colour): void {
+    const line = printableLine(text);
+    const painted = colour && line.replace(/^\S+/, (word) => paintFor(process.stdout)(colour, word));
+    this.#write(Buffer.from(`${painted ?? line}\n`));
   }
 
   bytes(value: Uint8Array): void {
-    this.#write(value);
-    if (process.stdout.isTTY) process.stdout.write("\n");
+    if (process.stdout.isTTY) this.#write(Buffer.from(`${printableText(Buffer.from(value).toString())}\n`));
+    else this.#write(value);
   }
 
   note(text: string): void {
-    process.stderr.write(`${text}\n`);
+    process.stderr.write(`${printableText(text)}\n`);
   }
 
   async drained(): Promise<void> {

@@ -111,7 +111,9 @@ export function createProgram(output: Output, end: (status: number) => void): Co
     command.exitOverride();
     command.helpCommand(false);
     command.configureOutput({
-      writeOut: (text) => output.line(withProgramName(text.trimEnd())),
+      writeOut: (text) => {
+        for (const line of withProgramName(text.trimEnd()).split("\n")) output.line(line);
+      },
       writeErr: (text) => output.note(withProgramName(text.trimEnd())),
       // `explain` prints the error, so that it appears once, and as JSON if requested.
       outputError: () => {},

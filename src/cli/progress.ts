@@ -1,6 +1,8 @@
 // Shows the progress of a long command as one redrawn line on stderr. Prints nothing unless stderr is a terminal, so that results
 // and logs stay clean.
 
+import { printableLine } from "./printable.js";
+
 export interface Progress {
   /** Replaces the line. Redraws are throttled, so frequent calls are cheap. */
   show(text: string): void;
@@ -29,7 +31,7 @@ export function progressOn(
       if (nowMs() - drawnAtMs < REDRAW_MS) return;
       drawnAtMs = nowMs();
       drawn = true;
-      screen.write(`${ERASE_LINE}${text}`);
+      screen.write(`${ERASE_LINE}${printableLine(text)}`);
     },
     clear() {
       if (drawn) screen.write(ERASE_LINE);

@@ -9,6 +9,7 @@ import { CommandError, ExitStatus } from "./exit-status.js";
 import { logToStandardOutput } from "./log/log-output.js";
 import { prettyLine } from "./log/pretty-log.js";
 import { logLevelControl, watchLogLevel } from "./log-level.js";
+import { printableText } from "./printable.js";
 import { allowHeapGrowth } from "./processes/heap-growth.js";
 import { describeFatalFailure, describeStartFailure } from "./processes/start-failure.js";
 import { listenForStop, TERMINAL_SIGNALS } from "./processes/stop-signals.js";
@@ -19,7 +20,9 @@ const FORCED_EXIT_MS = 5_000;
 /** @throws CommandError if the node cannot start, or fails fatally */
 export async function runNode(config: PlacementConfig, logLevel: LogLevel, asJson: boolean): Promise<void> {
   allowHeapGrowth();
-  const options = { level: logLevel, base: { node: String(config.id), pid: process.pid } };
+  const base = { node: String(config.id), pid: process.pid };
+  // JSON leaves the control characters from U+007F up unescaped.
+  const options = { level: logLevel, base, hooks: { streamWrite: printableText } };
   const logger: pino.Logger = pino(
     options,
     asJson || !process.stdout.isTTY

@@ -4,7 +4,7 @@ import fs from "node:fs";
 import { Socket } from "node:net";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
-import { OutputClosed, ProcessOutput } from "../../src/cli/output.js";
+import { OutputClosed, ProcessOutput, toJsonLine } from "../../src/cli/output.js";
 import { soon } from "../placement/memory-node.js";
 import { recordStream } from "./streams.js";
 import { replace, systemError } from "./surroundings.js";
@@ -35,18 +35,42 @@ class Pipe extends Socket {
 
 describe("output to a pipe", () => {
   test.each([
-    ["a program", false, ""],
-    ["a terminal", true, "\n"],
-  ])("writes lines and values to %s byte for byte, and notes to standard error", async (_, isTTY, end) => {
+    ["a program gets a value byte for byte", false, Buffer.of(0xff, 0, 10)],
+    ["a terminal gets a value as escaped text", true, Buffer.from("\ufffd\\u0000\n\n")],
+  ])("%s, and notes go to standard error", async (_, isTTY, value) => {
     const pipe = new Pipe(isTTY);
     const notes = recordStream("stderr");
     const output = new ProcessOutput();
     output.line("größe");
     output.note("by the way");
-    output.bytes(Uint8Array.of(0xff, 0));
+    output.bytes(Uint8Array.of(0xff, 0, 10));
     await output.drained();
-    expect(pipe.received).toEqual(Buffer.from([...Buffer.from("größe\n"), 0xff, 0, ...Buffer.from(end)]));
+    expect(pipe.received).toEqual(Buffer.concat([Buffer.from("größe\n"), value]));
     expect(notes).toEqual(["by the way\n"]);
+  });
+
+  test("control characters are escaped in lines and notes, and JSON keeps its meaning", async () => {
+    const text = "a\u001b[2J\u009b2J\r\n\u007f\tb";
+    const pipe = new Pipe();
+    const notes = recordStream("stderr");
+    const output = new ProcessOutput();
+    output.line(text);
+    output.line(toJsonLine({ text }));
+    output.note(text);
+    await output.drained();
+    const [line, json = ""] = String(pipe.received).split("\n");
+    expect({ line, notes, parsed: JSON.parse(json) }).toEqual({
+      line: "a\\u001b[2J\\u009b2J\\u000d\\u000a\\u007f\tb",
+      notes: ["a\\u001b[2J\\u009b2J\\u000d\n\\u007f\tb\n"],
+      parsed: { text },
+    });
+    expect(json).not.toMatch(/\p{Cc}/u);
+  });
+
+  test("a terminal shows only the first word of a line in its colour", () => {
+    const pipe = Object.assign(new Pipe(true), { hasColors: () => true });
+    new ProcessOutput().line("ok  \u001b[31m", "green");
+    expect(String(pipe.received)).toBe("\u001b[32mok\u001b[0m  \\u001b[31m\n");
   });
 
   test.each([

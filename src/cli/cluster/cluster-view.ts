@@ -1,6 +1,8 @@
 // Displays the state of a local cluster. A terminal gets one line per node, redrawn in place. A pipe or file gets a new line only
 // when something has changed.
 
+import { printableLine } from "../printable.js";
+
 /** The current state of one node. */
 export type NodeView =
   | {
@@ -82,7 +84,7 @@ export class ClusterDisplay {
   print(...lines: readonly string[]): void {
     const below = this.#drawn;
     this.#erase();
-    this.#screen.write(lines.map((line) => `${line}\n`).join(""));
+    this.#screen.write(lines.map((line) => `${printableLine(line)}\n`).join(""));
     if (this.#screen.isTTY) this.#redraw(below);
   }
 
@@ -93,7 +95,7 @@ export class ClusterDisplay {
 
   #redraw(lines: readonly string[]): void {
     // A line that wraps would take two rows, and the next redraw would start one row too low.
-    const fitting = lines.map((line) => line.slice(0, Math.max(this.#screen.columns - 1, 1)));
+    const fitting = lines.map((line) => printableLine(line).slice(0, Math.max(this.#screen.columns - 1, 1)));
     if (fitting.join("\n") === this.#drawn.join("\n")) return;
     this.#erase();
     this.#drawn = fitting;
@@ -115,6 +117,6 @@ export class ClusterDisplay {
     this.#lastState = state;
     this.#lastLine = line;
     this.#lastLineAtMs = nowMs;
-    this.#screen.write(`${line}\n`);
+    this.#screen.write(`${printableLine(line)}\n`);
   }
 }

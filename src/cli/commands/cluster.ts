@@ -133,7 +133,7 @@ function textReporter(output: Output, shownFolder: string, file: ClusterFile): R
       ),
     stopping: () => {
       display.finish();
-      output.line("\nstopping all nodes ...");
+      for (const line of ["", "stopping all nodes ..."]) output.line(line);
     },
     stopped: () =>
       output.line(`All nodes have stopped. The data is in ${shownFolder}: start again to continue.`),

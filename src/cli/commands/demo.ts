@@ -39,16 +39,11 @@ export function demoCommand(output: Output): Command {
       const report = (text: string) => (options.json ? output.note(text) : output.line(text));
       try {
         const summary = await runDemo(records, report, over);
-        output.line(
-          options.json
-            ? toJsonLine(summary)
-            : `\n${Object.entries(summary)
-                .map(([name, value]) => `${name}: ${value}`)
-                .join("\n")}`,
-        );
+        const counts = Object.entries(summary).map(([name, value]) => `${name}: ${value}`);
+        for (const line of options.json ? [toJsonLine(summary)] : ["", ...counts]) output.line(line);
         if (summary.lost > 0)
           throw new CommandError(ExitStatus.failed, `${summary.lost} acknowledged records are lost`, "lost");
-        if (!options.json) output.line("\nNo acknowledged write was lost.");
+        if (!options.json) for (const line of ["", "No acknowledged write was lost."]) output.line(line);
       } finally {
         signals.release();
       }

@@ -152,11 +152,8 @@ function verifyCommand(output: Output): Command {
     .action(async (file: string, options: FileOptions) => {
       if (isFolder(file)) return (await clusterCommands()).verifyCluster(file, options, output);
       const backup = await withBackups(({ verifyBackup }, onProgress) => verifyBackup(file, { onProgress }));
-      output.line(
-        options.json === true
-          ? toJsonLine({ file, sound: true, ...contentsOf(backup) })
-          : [`valid: ${summary(backup)}`, ...etcdNotes(backup)].join("\n"),
-      );
+      if (options.json === true) output.line(toJsonLine({ file, sound: true, ...contentsOf(backup) }));
+      else for (const line of [`valid: ${summary(backup)}`, ...etcdNotes(backup)]) output.line(line);
     });
 }
 

@@ -1,7 +1,6 @@
 // Prints the findings of `doctor`.
 
 import { countOf, type Severity } from "../../admin/diagnosis/finding.js";
-import { paintFor } from "../colours.js";
 import { type Output, toJsonLine } from "../output.js";
 import type { Examined } from "./examine.js";
 
@@ -14,12 +13,12 @@ export function printFindings({ findings, left }: Examined, asJson: boolean, out
     output.line(toJsonLine({ healthy: isHealthy, findings }));
     return;
   }
-  const paint = paintFor(process.stdout);
   const order: readonly Severity[] = ["ok", "warning", "problem"];
   for (const severity of order) {
     for (const finding of findings.filter((candidate) => candidate.severity === severity)) {
       output.line(
-        `${paint(COLOURS[severity], severity.padEnd(7))}  ${finding.check.padEnd(11)}  ${finding.subject}: ${finding.says}`,
+        `${severity.padEnd(7)}  ${finding.check.padEnd(11)}  ${finding.subject}: ${finding.says}`,
+        COLOURS[severity],
       );
       if (finding.advice !== undefined) output.line(`${" ".repeat(22)}→ ${finding.advice}`);
     }

@@ -164,17 +164,8 @@ function describeDiff(
   if (uncompared.length > 0)
     lines.push(`not compared: ${nodesNamed(uncompared)} (down, lagging, or another version)`);
   for (const { key, values } of differences) {
-    lines.push("", printable(key));
-    for (const { nodes, value } of values)
-      lines.push(`  ${nodesNamed(nodes)}: ${printable(value ?? "(missing)")}`);
+    lines.push("", key);
+    for (const { nodes, value } of values) lines.push(`  ${nodesNamed(nodes)}: ${value ?? "(missing)"}`);
   }
   return complete ? lines : [...lines, "", "more records differ than are shown"];
-}
-
-/** Keys and values come from clients, so they must not control the terminal. */
-function printable(text: string): string {
-  return text.replace(
-    /\p{Cc}/gu,
-    (character) => `\\x${character.charCodeAt(0).toString(16).padStart(2, "0")}`,
-  );
 }

@@ -1,6 +1,7 @@
 // Formats keys and values as lines of text and as JSON.
 
 import type { KeyedEntry, KvEntry } from "../../client/kv.js";
+import { printableLine } from "../printable.js";
 
 /** Decodes a value as UTF-8. Returns undefined if it is not valid UTF-8. */
 export function textOf(value: Uint8Array): string | undefined {
@@ -19,11 +20,7 @@ export function valueLine(value: Uint8Array): string {
 
 /** Quotes the text as JSON if it contains control characters, which could break the line or control the terminal. */
 export function textLine(text: string): string {
-  if (!/\p{Cc}/u.test(text)) return text;
-  // JSON.stringify does not escape control characters from 0x7f up.
-  return JSON.stringify(text).replace(/\p{Cc}/gu, (character) => {
-    return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
-  });
+  return /\p{Cc}/u.test(text) ? printableLine(JSON.stringify(text)) : text;
 }
 
 export function entryLine({ key, value }: Pick<KeyedEntry, "key" | "value">, keysOnly = false): string {

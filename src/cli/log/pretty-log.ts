@@ -1,6 +1,7 @@
 // Formats a node's JSON log as readable lines, for nodes that run in a terminal.
 
 import type { Colour, Paint } from "../colours.js";
+import { printableLine } from "../printable.js";
 
 const LEVELS: ReadonlyMap<unknown, readonly [name: string, colour: Colour]> = new Map([
   [10, ["trace", "dim"]],
@@ -21,8 +22,12 @@ export function prettyLine(line: string, paint: Paint): string {
   const [level, colour] = LEVELS.get(fields["level"]) ?? ["", "dim"];
   const details = Object.entries(fields)
     .filter(([name]) => !HIDDEN_FIELDS.has(name))
-    .map(([name, value]) => `${name}=${shown(value)}`);
-  const words = [paint("dim", time), paint(colour, level.padEnd(5)), String(fields["msg"] ?? "")];
+    .map(([name, value]) => printableLine(`${name}=${shown(value)}`));
+  const words = [
+    paint("dim", time),
+    paint(colour, level.padEnd(5)),
+    printableLine(String(fields["msg"] ?? "")),
+  ];
   return `${[...words, ...(details.length > 0 ? [paint("dim", details.join(" "))] : [])].join("  ")}\n`;
 }
 

@@ -9,7 +9,7 @@ import { temporaryFolder } from "../../support/temporary-folder.js";
 import { SharedStore, type Troubles } from "../demo/shared-store.js";
 import { runInProcess } from "../recorded-output.js";
 
-const CONFIRMATION = "\nNo acknowledged write was lost.";
+const CONFIRMATION = "No acknowledged write was lost.";
 
 /** @param happened is called at each start and each membership change */
 async function demo(troubles: Troubles, happened = () => {}, ...options: readonly string[]) {
@@ -26,16 +26,18 @@ async function demo(troubles: Troubles, happened = () => {}, ...options: readonl
 test("ends with a summary and confirms that no write was lost", async () => {
   const { status, lines, notes } = await demo({});
   expect([status, notes]).toEqual([ExitStatus.ok, ""]);
-  expect([lines[0], ...lines.slice(-2)]).toEqual([
-    expect.stringContaining("starting 3 nodes"),
-    expect.stringMatching(/^\nrecords: 12\nacknowledged: 12\nlost: 0\n/),
-    CONFIRMATION,
-  ]);
+  expect(lines[0]).toContain("starting 3 nodes");
+  expect(lines.join("\n")).toContain("\n\nrecords: 12\nacknowledged: 12\nlost: 0\n");
+  expect(lines.at(-1)).toBe(CONFIRMATION);
 });
 
 test("fails without that confirmation if a write was lost", async () => {
   const { status, lines } = await demo({ loss: (_, key) => (key === "r0" ? "" : undefined) });
-  expect([status, lines.at(-1)]).toEqual([ExitStatus.failed, expect.stringContaining("\nlost: 1\n")]);
+  expect({ status, lines }).toEqual({
+    status: ExitStatus.failed,
+    lines: expect.arrayContaining(["lost: 1"]),
+  });
+  expect(lines).not.toContain(CONFIRMATION);
 });
 
 test.each([0, 1])("--json reports %d lost records and sets the exit status", async (lost) => {

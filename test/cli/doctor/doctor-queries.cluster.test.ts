@@ -6,7 +6,6 @@ import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { ok, problem, warning } from "../../../src/admin/diagnosis/finding.js";
-import { paintFor } from "../../../src/cli/colours.js";
 import { checkMetrics } from "../../../src/cli/doctor/check-metrics.js";
 import { getPage } from "../../../src/cli/doctor/get-page.js";
 import { noResponse } from "../../../src/cli/doctor/no-response.js";
@@ -18,7 +17,6 @@ import { temporaryFolder } from "../../support/temporary-folder.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
-import { replace } from "../surroundings.js";
 
 afterEach(() => {
   vi.useRealTimers();
@@ -270,12 +268,13 @@ test("prints warnings and problems last, each with advice, then the verdict", ()
     "not healthy: 1 problem, 2 warnings",
   ]);
   expect(printed([]).at(-1)).toBe("healthy, 2 warnings");
-  replace(process.stdout, "isTTY", true);
-  replace(process.stdout, "hasColors", () => true);
-  const paint = paintFor(process.stdout);
-  for (const word of [paint("green", "ok     "), paint("yellow", "warning"), paint("red", "problem")]) {
-    expect(printed([]).join("\n")).toContain(word);
-  }
+  const colours: unknown[] = [];
+  printFindings({ findings, left: [] }, false, {
+    line: (_, colour) => colours.push(colour),
+    bytes() {},
+    note() {},
+  });
+  expect(colours.filter(Boolean)).toEqual(["green", "yellow", "yellow", "red"]);
   for (const left of [[], findings.slice(0, 1)]) {
     const [line = ""] = printed(left, true);
     expect(JSON.parse(line)).toEqual({ healthy: left.length === 0, findings });

@@ -42,6 +42,7 @@ test("a line without details has its own timestamp and ends with the message", (
 });
 
 test.each<[unknown, string]>([
+  ["a\u001b[2J\u009b", "a\\u001b[2J\\u009b"],
   ["a=b", '"a=b"'],
   ['a"b', '"a\\"b"'],
   ["a\nb", '"a\\nb"'],
