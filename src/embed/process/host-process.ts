@@ -33,6 +33,7 @@ import { requireLoopback } from "../security/tls.js";
 import { addressesOf } from "./addresses.js";
 import { Cleanup } from "./cleanup.js";
 import { readDataLoss, recordDataLoss } from "./data-loss.js";
+import { explainDeniedAccess } from "./denied-access.js";
 import { logFolder, requireOwnFolder, restoredFromFile } from "./host-folder.js";
 import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
 import { ClusterIdentity } from "./peers/cluster-identity.js";
@@ -158,7 +159,7 @@ export async function prepareProcess<T>(
     });
   } catch (error) {
     await cleanup.run(logger);
-    throw error;
+    throw explainDeniedAccess(error, options.dataDir);
   }
 }
 
