@@ -1,10 +1,12 @@
 // The records of a durable machine in one LMDB file. Every record has a checksum, and the file is verified before LMDB opens it.
 
+import { randomUUID } from "node:crypto";
+import { copyFile, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { LogIndex } from "../../core/types.js";
 import type { StateOwner } from "../../node/ports.js";
-import { copyAndSwap, removeCopies } from "../../storage/lmdb/copy-and-swap.js";
+import { canReplaceOpenFiles, copyAndSwap, removeCopies } from "../../storage/lmdb/copy-and-swap.js";
 import { verifyLmdbFile } from "../../storage/lmdb/lmdb-verify.js";
 import { freeSpaceIn } from "../../storage/space-guard.js";
 import { CHECKSUM_BYTES, rowChecksum, verifiedBody } from "../../storage/state/row-checksum.js";
@@ -41,8 +43,10 @@ export class LmdbRecordStore implements RecordStore {
   appliedIndex: LogIndex = 0n;
   owner: StateOwner | undefined;
   #path: string;
-  readonly #lmdb: StateEnvironment;
-  /** Set if a rebuild failed after its rename. Writes to this file could then be lost at the next start. */
+  #lmdb: StateEnvironment;
+  /** The copy that this store reads after it has given up its file. */
+  #standIn: string | undefined;
+  /** Set if a rebuild failed after its rename, or has closed the file. Writes to this file could then be lost at the next start. */
   #fault: StorageFault | undefined;
 
   private constructor(path: string) {
@@ -73,6 +77,10 @@ export class LmdbRecordStore implements RecordStore {
       fill: async (store, swap) => {
         store.owner = previous?.owner;
         await store.#fill(appliedIndex, batches);
+        if (!canReplaceOpenFiles()) {
+          await store.close();
+          if (previous !== undefined) await previous.#vacate();
+        }
         await swap().catch((error: unknown) => {
           if (previous !== undefined && error instanceof StorageFault) previous.#fault = error;
           throw error;
@@ -80,7 +88,25 @@ export class LmdbRecordStore implements RecordStore {
         store.#path = file;
       },
     });
-    return copy;
+    return canReplaceOpenFiles()
+      ? copy
+      : Object.assign(new LmdbRecordStore(file), { appliedIndex, owner: copy.owner });
+  }
+
+  /** Closes the file, so that it can be replaced. Readers continue with a copy, and snapshots that are being read fail. */
+  async #vacate(): Promise<void> {
+    if (this.#standIn !== undefined) return;
+    const standIn = join(dirname(this.#path), `${INCOMING_PREFIX}-${randomUUID()}`);
+    await copyFile(this.#path, standIn);
+    const original = this.#lmdb;
+    this.#lmdb = new StateEnvironment(standIn, { mapSize: INITIAL_MAP_BYTES });
+    this.#standIn = standIn;
+    this.#fault = new StorageFault("closed", {
+      file: this.#path,
+      problem: "the file was closed for a snapshot that could not replace it",
+      remedy: "start the node again",
+    });
+    await original.close();
   }
 
   async #fill(appliedIndex: LogIndex, batches: RecordBatches | readonly StateRecord[][]): Promise<void> {
@@ -140,7 +166,7 @@ export class LmdbRecordStore implements RecordStore {
 
   async isWorthRebuilding(): Promise<boolean> {
     const { usedBytes, freeBytes } = this.#lmdb.usage();
-    if (freeBytes < Math.max(usedBytes, MIB)) return false;
+    if (!canReplaceOpenFiles() || freeBytes < Math.max(usedBytes, MIB)) return false;
     return (await freeSpaceIn(dirname(this.#path))) > usedBytes + FREE_SPACE_MARGIN_BYTES;
   }
 
@@ -148,8 +174,10 @@ export class LmdbRecordStore implements RecordStore {
     return this.#lmdb.whenUnpinned();
   }
 
-  close(): Promise<void> {
-    return this.#lmdb.close();
+  async close(): Promise<void> {
+    await this.#lmdb.close();
+    if (this.#standIn === undefined) return;
+    for (const ending of ["", "-lock"]) await rm(this.#standIn + ending, { force: true });
   }
 }
 

@@ -20,6 +20,11 @@ export interface CopyAndSwap<Copy extends { close(): Promise<void> }> {
   closeReplaced?(): Promise<void>;
 }
 
+/** Windows cannot rename, replace or delete a file while LMDB has it open. */
+export function canReplaceOpenFiles(): boolean {
+  return process.platform !== "win32";
+}
+
 /** Makes file names unique, because LMDB identifies open files by name. */
 let generation = 0;
 
@@ -35,7 +40,7 @@ export async function copyAndSwap<Copy extends { close(): Promise<void> }>(
   const path = join(dirname(steps.file), `${steps.prefix}-mdb.${generation}`);
   // The last close of an unlinked file frees its blocks, which is slow. This handle moves that work off the event loop.
   // On Windows, it would prevent the rename.
-  const old = process.platform === "win32" || isMissing(steps.file) ? undefined : await open(steps.file, "r");
+  const old = !canReplaceOpenFiles() || isMissing(steps.file) ? undefined : await open(steps.file, "r");
   let isReplaced = false;
   try {
     const copy = await steps.create(path);

@@ -4,7 +4,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
-import { copyAndSwap } from "../../../storage/lmdb/copy-and-swap.js";
+import { canReplaceOpenFiles, copyAndSwap } from "../../../storage/lmdb/copy-and-swap.js";
 import { freeSpaceIn } from "../../../storage/space-guard.js";
 import { StorageFault } from "../../../storage/storage-fault.js";
 import { binaryString, bytesOf } from "../../../util/rows.js";
@@ -105,8 +105,7 @@ export class KvFileCompaction {
     const { store } = this.parts;
     const { fileBytes, usedBytes, freeBytes } = store().usage();
     const isWorthIt = freeBytes >= Math.max(fileBytes * MIN_FREE_PART, MIN_FREE_BYTES);
-    // Windows cannot replace a file that is in use.
-    if (process.platform === "win32" || !isWorthIt) return false;
+    if (!canReplaceOpenFiles() || !isWorthIt) return false;
     await this.#requireSpace(usedBytes);
     return copyAndSwap({
       file: store().path,

@@ -1,6 +1,7 @@
 // Decides when to rewrite the log file without its free pages, and ensures that only one rewrite runs at a time.
 
 import type { Logger } from "../../../node/ports.js";
+import { canReplaceOpenFiles } from "../../lmdb/copy-and-swap.js";
 import type { LogEnvironment } from "../../lmdb/environment.js";
 import type { GroupChange } from "../../lmdb/group-change.js";
 import { StorageFault } from "../../storage-fault.js";
@@ -84,7 +85,7 @@ export class FileCompaction {
   async #run(): Promise<boolean> {
     const { environment, freeBytes, logger, fail } = this.#options;
     const before = environment().stats();
-    if (process.platform === "win32" || this.#stopped) return false;
+    if (!canReplaceOpenFiles() || this.#stopped) return false;
     const neededBytes = before.usedBytes + MARGIN_BYTES;
     // If the free space cannot be determined, assume that there is enough.
     if ((await freeBytes().catch(() => neededBytes)) < neededBytes) {
