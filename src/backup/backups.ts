@@ -1,5 +1,6 @@
 // Backups of any state machine, for programs and for the command: save, describe, verify and restore.
 
+import { resolve } from "node:path";
 import type { PlacementClient } from "../client/client.js";
 import { PlacementError } from "../client/error.js";
 import { withJson } from "../core/json-view.js";
@@ -177,7 +178,16 @@ export async function restoreGroups(
     if (!own.includes(nodeId) || own.some((voter) => !members.has(voter)))
       throw usage(`the voters of group ${id} must be among the members, and include node ${nodeId}`);
   }
-  const request = { dataDir, nodeId, clusterId, members, voters, restoredBefore, dryRun, onProgress };
+  const request = {
+    dataDir: resolve(dataDir),
+    nodeId,
+    clusterId,
+    members,
+    voters,
+    restoredBefore,
+    dryRun,
+    onProgress,
+  };
   return withAllUnpacked(byGroup, onProgress, async (paths) => {
     for (const [id, file] of paths) {
       if (!(await isEtcdSnapshot(file))) continue;

@@ -1,5 +1,6 @@
 // Runs a machine definition as the runtime's StateMachine: decodes entries, skips repetitions, and calls each handler atomically.
 
+import { resolve } from "node:path";
 import type { LogIndex } from "../core/types.js";
 import { invalid, RaftNodeError } from "../node/errors.js";
 import { systemClock } from "../node/loop/system-clock.js";
@@ -55,6 +56,7 @@ export async function openMachine<Types extends MachineTypes>(
   machine: Machine<Types>,
   { dir, logger = SILENT, clock = systemClock }: OpenMachineOptions = {},
 ): Promise<TypedStateMachine<Types>> {
+  dir &&= resolve(dir);
   const state = await ReplicaState.open(machine, dir, dir === undefined ? undefined : programFileIn(dir));
   return new TypedStateMachine(machine, state, clock, safeLogger(logger));
 }

@@ -104,6 +104,7 @@ type PlannedChanges = Omit<RecoveryPlan, "contacted">;
  * @throws RecoveryError, StorageFault
  */
 export function reportSurvivor(dataDir: string): Promise<string> {
+  dataDir = resolve(dataDir);
   return withFolder(dataDir, async (folder) => {
     if (mayHaveLostData(dataDir)) throw outdatedFolder(folder);
     return toJsonString(SurvivorReportSchema, reportOf(folder));
@@ -120,6 +121,7 @@ export async function recoverNode(
   dataDir: string,
   options: RecoverOptions = {},
 ): Promise<RecoveryPlan & { readonly auditFile: string | undefined }> {
+  dataDir = resolve(dataDir);
   const request = readRequest(options);
   return withFolder(dataDir, async (folder) => {
     const target = await planFolder(folder, request);

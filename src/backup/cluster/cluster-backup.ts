@@ -1,5 +1,6 @@
 // Backups of all groups of a cluster, for programs and for the command: save, describe, verify and restore.
 
+import { resolve } from "node:path";
 import { withShallowJson } from "../../core/json-view.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { type IdOption, readGroupId, readId, readMembers } from "../../embed/process/node-options.js";
@@ -68,6 +69,7 @@ export async function saveClusterBackup(
   folder: string,
   options: SaveClusterBackupOptions = {},
 ): Promise<ClusterBackup> {
+  folder = resolve(folder);
   await withRequest(cluster, folder, options, saveGroups);
   return describeClusterBackup(folder);
 }
@@ -78,12 +80,12 @@ export function planClusterBackup(
   folder: string,
   options: SaveClusterBackupOptions = {},
 ): Promise<ClusterBackupPlan> {
-  return withRequest(cluster, folder, options, planSave);
+  return withRequest(cluster, resolve(folder), options, planSave);
 }
 
 /** Reads the descriptions in a backup of many groups, without checking their states. @throws BackupError */
 export function describeClusterBackup(folder: string): Promise<ClusterBackup> {
-  return readBackup(folder, describeBackup, {});
+  return readBackup(resolve(folder), describeBackup, {});
 }
 
 /** Reads a whole backup of many groups, and checks that every group is there and intact. @throws BackupError */
@@ -91,7 +93,7 @@ export function verifyClusterBackup(
   folder: string,
   options: ClusterBackupOptions = {},
 ): Promise<ClusterBackup> {
-  return readBackup(folder, verifyBackup, options);
+  return readBackup(resolve(folder), verifyBackup, options);
 }
 
 /**
@@ -107,6 +109,8 @@ export async function restoreClusterBackup(
   const self = readId(options.id, "id", usage);
   const processes = [...readMembers(options.members, usage).keys()];
   if (!processes.includes(self)) throw usage(`members does not list this node, ${self}`);
+  folder = resolve(folder);
+  const dataDir = options.dataDir && resolve(options.dataDir);
   const { groups } = await describeClusterBackup(folder);
   const votersOf = ({ members }: BackupDescription): NodeId[] =>
     members.flatMap(({ id, learner }) => (learner ? [] : id));
@@ -120,7 +124,7 @@ export async function restoreClusterBackup(
     options.onProgress?.({ step, doneGroups: done[step], totalGroups: own.size });
   };
   const files = new Map([...own.keys()].map((id) => [id, groupFile(folder, id)]));
-  await restoreGroups(files, { ...options, onProgress }, own);
+  await restoreGroups(files, { ...options, dataDir, onProgress }, own);
   return own;
 }
 

@@ -7,7 +7,7 @@ import { BackupError } from "../backup-error.js";
 import type { RestoreOptions } from "../backups.js";
 import { isEtcdSnapshot } from "../etcd/etcd-import.js";
 import { BackupFile } from "../file/backup-file.js";
-import { withUnpacked } from "../file/stored-forms.js";
+import { absoluteName, withUnpacked } from "../file/stored-forms.js";
 import { verifyBody } from "../file/verify-backup.js";
 import type { BackupBody, StateFormat } from "../state-format.js";
 import { storeFormat } from "../store-format.js";
@@ -24,6 +24,7 @@ export async function withGroupState<T>(
   { restoredBefore, onProgress = () => {} }: Pick<RestoreOptions, "onProgress" | "restoredBefore">,
   work: (state: BackupBody) => Promise<T>,
 ): Promise<T> {
+  backup = absoluteName(backup);
   const format = storeFormat(restoredBefore);
   const isFolder = statSync(backup, { throwIfNoEntry: false })?.isDirectory() === true;
   const manifest = isFolder ? requireComplete(backup, await readManifest(backup)) : undefined;

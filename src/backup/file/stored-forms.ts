@@ -4,7 +4,7 @@
 import { createReadStream, existsSync, statSync } from "node:fs";
 import { mkdtemp, open, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { pipeline, type Readable } from "node:stream";
 import { createGunzip } from "node:zlib";
 import { writeFully } from "../../storage/snapshots/snapshot-file.js";
@@ -69,7 +69,7 @@ export function withUnpacked<T>(
     return withCopy(label, gunzipped, onProgress, plain);
   };
   const input = pipeAt(name);
-  return input === undefined ? unpack(name) : withCopy(label, input, onProgress, unpack);
+  return input === undefined ? unpack(resolve(name)) : withCopy(label, input, onProgress, unpack);
 }
 
 /** Like `withUnpacked`, for several backups. */
@@ -80,7 +80,7 @@ export async function withAllUnpacked<Key, T>(
 ): Promise<T> {
   if ([...names.values()].filter((name) => name === STANDARD_INPUT).length > 1)
     throw new BackupError("usage", "standard input can only hold one backup");
-  const remaining = names.entries();
+  const remaining = [...names].map(([key, name]) => [key, absoluteName(name)] as const).values();
   const paths = new Map<Key, string>();
   const next = (): Promise<T> => {
     const { done, value } = remaining.next();
@@ -91,6 +91,11 @@ export async function withAllUnpacked<Key, T>(
     });
   };
   return next();
+}
+
+/** The program may change its working directory while a backup is being read. */
+export function absoluteName(name: string): string {
+  return name === STANDARD_INPUT ? name : resolve(name);
 }
 
 function pipeAt(name: string): (() => Readable) | undefined {

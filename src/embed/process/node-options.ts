@@ -2,7 +2,7 @@
 // message says what a valid value looks like.
 
 import { existsSync } from "node:fs";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { type ComparisonOptions, completeComparison } from "../../node/comparison/options.js";
 import { invalid } from "../../node/errors.js";
@@ -137,6 +137,8 @@ export interface GivenHostOptions {
   readonly advertise?: string | undefined;
   readonly advertiseClients?: string | undefined;
   readonly allowedOrigins?: readonly string[] | undefined;
+  readonly tls?: object | undefined;
+  readonly access?: object | undefined;
   readonly shutdownGraceMs?: number | undefined;
   readonly transportLimits?: Partial<TransportLimits> | undefined;
   readonly log?: { readonly space?: Partial<SpaceLimits> | undefined } | undefined;
@@ -210,6 +212,10 @@ export function checkHostOptions<O extends GivenHostOptions>(options: O): Checke
   completeSpaceLimits(options.log?.space);
   return {
     ...options,
+    // The program may change its working directory while the node runs.
+    dataDir: resolve(options.dataDir),
+    ...(options.tls && { tls: withAbsoluteFiles(options.tls) }),
+    ...(options.access && { access: withAbsoluteFiles(options.access) }),
     id,
     listen: options.listen === false ? undefined : readAddress(options.listen, "listen", invalid),
     http: http === undefined ? undefined : readAddress(http, "http", invalid),
@@ -251,6 +257,15 @@ export function checkGroupOptions(options: GivenGroupOptions): void {
 
 export function memberList(members: ReadonlyMap<NodeId, string>): MemberList {
   return [...members].map(([id, address]) => ({ id, address }));
+}
+
+/** Resolves the options whose names end with `File`, also those of `tls.peer`. */
+function withAbsoluteFiles(options: object): object {
+  const absolute = (name: string, value: unknown): unknown => {
+    if (name === "peer" && typeof value === "object" && value !== null) return withAbsoluteFiles(value);
+    return name.endsWith("File") && typeof value === "string" && value !== "" ? resolve(value) : value;
+  };
+  return Object.fromEntries(Object.entries(options).map(([name, value]) => [name, absolute(name, value)]));
 }
 
 function requireText(value: unknown, name: string, wanted: string): void {

@@ -5,7 +5,7 @@
 import { randomBytes } from "node:crypto";
 import { statSync } from "node:fs";
 import { rm } from "node:fs/promises";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { ConnectError } from "@connectrpc/connect";
 import { InvariantViolation } from "../../core/errors.js";
 import { type LogIndex, minOf } from "../../core/types.js";
@@ -129,7 +129,8 @@ export class KvStateMachine implements StateMachine {
    * Opens the store in `dir`, or creates a blank one.
    * @throws StorageFault, whose message includes a remedy, or a file system error
    */
-  static async open(options: KvStateMachineOptions): Promise<KvStateMachine> {
+  static async open(given: KvStateMachineOptions): Promise<KvStateMachine> {
+    const options = { ...given, dir: resolve(given.dir) };
     await makeFolderDurable(options.dir);
     for (const prefix of [INCOMING_PREFIX, COMPACTED_PREFIX]) await removeCopies(options.dir, prefix);
     if (isMissing(storePath(options.dir))) await buildBlankStore(storePath(options.dir));

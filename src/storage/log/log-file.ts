@@ -1,5 +1,6 @@
 // The open file that the logs of all groups share. Coordinates writes, free space checks and file compaction.
 
+import { resolve } from "node:path";
 import type { NodeId } from "../../core/types.js";
 import type { Cancel, Clock, Logger, SpaceState } from "../../node/ports.js";
 import { endsWithin } from "../../util/delay.js";
@@ -135,7 +136,8 @@ export class LogFile {
    * Opens or creates the log file in a folder. Stored data is validated before it is used.
    * @throws StorageFault naming the file, the record and the remedy
    */
-  static async open(options: LogFileOptions): Promise<LogFile> {
+  static async open(given: LogFileOptions): Promise<LogFile> {
+    const options = { ...given, dir: resolve(given.dir) };
     const opened = await openLogFolder(options);
     try {
       const file = new LogFile(opened, options);

@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import { existsSync, statSync } from "node:fs";
 import { type FileHandle, open, readdir, rename, rm } from "node:fs/promises";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { snapshotPosition } from "../../core/messages.js";
 import type { LogIndex } from "../../core/types.js";
@@ -109,6 +109,7 @@ export class SnapshotFiles implements SnapshotStore {
    * @throws StorageFault if the file of a complete snapshot is damaged
    */
   static async open(dir: string, options: SnapshotFilesOptions = {}): Promise<SnapshotFiles> {
+    dir = resolve(dir);
     if (options.createFolderLater !== true) await makeFolderDurable(dir);
     const store = new SnapshotFiles(dir, options);
     for (const name of existsSync(dir) ? await readdir(dir) : []) {

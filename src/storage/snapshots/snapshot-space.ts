@@ -3,7 +3,7 @@
 
 import { existsSync, renameSync, statSync } from "node:fs";
 import { readdir, rm } from "node:fs/promises";
-import { dirname, join } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { DEFAULT_SPACE_LIMITS, freeBytesOf } from "../space-guard.js";
 import { BYTES_BETWEEN_CHECKS, noDiskSpace, PARTIAL, RECEIVED, TEMPORARY } from "./snapshot-file.js";
 
@@ -51,6 +51,7 @@ export class SnapshotSpace {
 
   /** @param folder any folder on the disk to account for */
   constructor(folder: string, options: SnapshotSpaceOptions = {}) {
+    folder = resolve(folder);
     const { keepFreeBytes = DEFAULT_SPACE_LIMITS.reserveBytes, freeBytes = () => freeBytesOf(folder) } =
       options;
     const { minFreeBytes = keepFreeBytes } = options;

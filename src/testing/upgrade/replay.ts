@@ -2,7 +2,7 @@
 
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import type { GroupId } from "../../core/types.js";
 import { detached } from "../../machine/detached.js";
 import { Machine } from "../../machine/machine.js";
@@ -60,7 +60,9 @@ export async function replay(path: string, options: ReplayOptions<Machine, unkno
   }
   // The import is dynamic so that raft-node/testing loads no native code.
   const { withStoredReplica } = await import("./stored-replica.js");
-  return withStoredReplica(path, BigInt(options.group ?? 0), (stored) => new Replay(stored, options).run());
+  return withStoredReplica(resolve(path), BigInt(options.group ?? 0), (stored) =>
+    new Replay(stored, options).run(),
+  );
 }
 
 interface Pair {

@@ -1,0 +1,135 @@
+// A node does not own its process or its machine: the working directory changes, files belong to others, and Windows has rules.
+
+import { chmodSync, chownSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { create } from "@bufbuild/protobuf";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { restoreBackup, saveBackup, verifyBackup } from "../../../src/backup/backups.js";
+import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
+import { defineDurableMachine, table } from "../../../src/machine/index.js";
+import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
+import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
+import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { copyState, standalone } from "../../machine/support.js";
+import { MEMBERS, openLog } from "../../storage/support.js";
+import { beforeFileOperations } from "../../support/failing-files.js";
+import { inFolder, temporaryFolder } from "../../support/temporary-folder.js";
+import { imposeWindowsRules } from "../../support/windows-rules.js";
+import { embed } from "../host.js";
+
+const counter = defineDurableMachine({
+  tables: { rows: table<string, number>() },
+  commands: { add: { apply: ({ rows }) => rows.put("count", (rows.get("count") ?? 0) + 1) } },
+  queries: { count: ({ rows }) => rows.get("count") },
+});
+
+describe("a relative path keeps its meaning after process.chdir", () => {
+  /** Calls `start` in one folder, and changes to another before it has finished. That one must stay empty. */
+  async function moving<T>(start: () => Promise<T>, home = temporaryFolder()): Promise<T> {
+    const elsewhere = temporaryFolder();
+    onTestFinished(() => expect(readdirSync(elsewhere)).toEqual([]));
+    inFolder(home);
+    const started = start();
+    process.chdir(elsewhere);
+    return started;
+  }
+
+  test("for a node, its tokens and its backups", async () => {
+    const home = temporaryFolder();
+    const writeTokens = () => {
+      const lines = tokenLines(createToken("me", ["admin"]));
+      writeFileSync(join(home, "tokens.toml"), lines.join("\n"));
+    };
+    writeTokens();
+    const replica = await moving(
+      () => embed({ dataDir: "data", access: { tokensFile: "tokens.toml" } }),
+      home,
+    );
+    writeTokens();
+    expect(await replica.reloadAccess()).toBe(true);
+    await replica.node.leaderKnown();
+    await replica.node.propose(Buffer.from("kept"));
+    await moving(() => saveBackup(replica, "backup"), home);
+    await moving(() => verifyBackup("backup"), home);
+    const members = [{ id: 1, address: "127.0.0.1:7001" }];
+    await moving(() => restoreBackup("backup", { dataDir: "new", id: 1, clusterId: "new", members }), home);
+    await replica.close();
+    for (const [folder, clusterId] of [
+      ["data", "embedders"],
+      ["new", "new"],
+    ] as const) {
+      const { stateMachine } = await embed({ dataDir: join(home, folder), clusterId });
+      await expect.poll(() => stateMachine.text).toContain("kept");
+    }
+  });
+
+  test("for a log", async () => {
+    const snapshots = await SnapshotFiles.open(temporaryFolder());
+    const log = await moving(() => openLog("log", { snapshots }));
+    await log.compactFile();
+    expect(log.stats().diskFreeBytes).toBeGreaterThan(0);
+  });
+
+  test("for snapshot files", async () => {
+    const files = await moving(() => SnapshotFiles.open("snapshots"));
+    await files.create(create(SnapshotMetadataSchema), MEMBERS, async () => {});
+  });
+
+  test("for the store", async () => {
+    const store = await moving(() => KvStateMachine.open({ dir: "kv" }));
+    onTestFinished(() => store.close());
+    await copyState(store, store);
+  });
+
+  test("for a durable machine", async () => {
+    const { stateMachine } = await moving(() => standalone(counter, { dir: "state" }));
+    await copyState(stateMachine, stateMachine);
+  });
+});
+
+describe("under the rules of Windows", () => {
+  test("a durable machine stays readable while a snapshot replaces its file, and continues with it", async () => {
+    imposeWindowsRules();
+    const dir = temporaryFolder();
+    const [source, target] = [await standalone(counter), await standalone(counter, { dir })];
+    for (const { commands } of [target, source, source]) await commands.add();
+    await target.stateMachine.compactFile();
+    const counts = new Set<unknown>();
+    await beforeFileOperations(
+      () => copyState(source.stateMachine, target.stateMachine),
+      async () => void counts.add(await target.queries.count()),
+    );
+    expect(counts).toContain(1);
+    await target.commands.add();
+    await target.stateMachine.close();
+    expect(readdirSync(dir).filter((name) => name.startsWith("incoming"))).toEqual([]);
+    expect(await (await standalone(counter, { dir })).queries.count()).toBe(3);
+  });
+
+  test("the store installs a snapshot", async () => {
+    imposeWindowsRules();
+    const dir = temporaryFolder();
+    const store = await KvStateMachine.open({ dir });
+    onTestFinished(() => store.close());
+    await copyState(store, store);
+    expect(readdirSync(dir)).toEqual(["state.mdb", "state.mdb-lock"]);
+  });
+});
+
+test.runIf(process.geteuid?.() === 0).each([
+  { what: "a folder", owned: [], mode: 0o755 },
+  { what: "a private folder", owned: [], mode: 0o700 },
+  { what: "a log folder", owned: ["."], mode: 0o755 },
+  { what: "a log file", owned: [".", "log"], mode: 0o755 },
+])("a node that finds $what of root names the owner and the remedy", async ({ owned, mode }) => {
+  const NOBODY = 65_534;
+  const dataDir = join(temporaryFolder(), "data");
+  chmodSync(join(dataDir, ".."), 0o755);
+  mkdirSync(dataDir, { mode });
+  await (await embed({ dataDir })).close();
+  for (const name of owned) chownSync(join(dataDir, name), NOBODY, NOBODY);
+  process.seteuid?.(NOBODY);
+  await expect(embed({ dataDir }).finally(() => process.seteuid?.(0))).rejects.toThrow(
+    `it belongs to root, but the node runs as user ${NOBODY}; run \`sudo chown -R ${NOBODY}:0 '${dataDir}'\``,
+  );
+});
