@@ -133,10 +133,11 @@ describe("the exchange codec", () => {
   });
 
   it("does not copy a large body that is sent alone", () => {
-    const alone = { id: 1, path: "/", headers: {}, body: new Uint8Array(MAX_SHARED_BYTES + 1), timeoutMs: 0 };
+    const alone = { id: 1, path: "/", headers: {}, body: new Uint8Array(4 * MAX_SHARED_BYTES), timeoutMs: 0 };
     const [head, tail] = encodeRequest([alone], []);
     expect(tail).toBe(alone.body);
-    expect(head?.buffer.byteLength).toBeLessThanOrEqual(MAX_SHARED_BYTES);
+    // The head may be a slice of Buffer's pool, which has 64 KiB in Node.js 26.
+    expect(head?.buffer.byteLength).toBeLessThan(alone.body.length);
   });
 
   it("accepts unknown fields, upper-case header names and unpacked numbers", () => {
