@@ -14,6 +14,7 @@ import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { beforeFileOperations, failEachFileOperation } from "../support/failing-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { testUnlessWindows } from "../support/windows-rules.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 
 const CHECK_MS = 10_000;
@@ -44,7 +45,7 @@ test("a text is replaced atomically or not at all", async () => {
   expect(logger.lines.length).toBeGreaterThan(0);
 });
 
-test("a write syncs the file before the rename and the folder after it", async () => {
+testUnlessWindows("a write syncs the file before the rename and the folder after it", async () => {
   const file = new DurableTextFile(join(temporaryFolder(), "text"), SILENT);
   const steps: string[] = [];
   await beforeFileOperations(

@@ -16,6 +16,7 @@ import {
 } from "../../src/storage/space-guard.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { testUnlessWindows } from "../support/windows-rules.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, openLog, WITHOUT_TIMERS, writeOf } from "./support.js";
 
 const MIB = 1024 ** 2;
@@ -265,20 +266,23 @@ test("compact() rechecks the space before resolving, but only if space is short"
   expect(short.space).toBe("ok");
 });
 
-test("a large log deletes dead entries at once, and is measured in its current file", async () => {
-  // This is just enough space for commands.
-  const freeBytes = async () => 256 * MIB;
-  const logs = await openGroups(temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
-  const log = await openGroup(logs, 7n);
-  expect(await logs.compactFile()).toBe(true);
-  await log.append(writeOf(entriesOf(2, 9, 1, 9_000), 9));
-  await log.compact(3n);
-  const { space, garbageKeys, usedBytes } = log.stats();
-  expect([space, log.space.isLogLarge, garbageKeys]).toEqual(["ok", true, 0]);
-  expect(log.space.figures).toMatchObject({ usedBytes });
-});
+testUnlessWindows(
+  "a large log deletes dead entries at once, and is measured in its current file",
+  async () => {
+    // This is just enough space for commands.
+    const freeBytes = async () => 256 * MIB;
+    const logs = await openGroups(temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
+    const log = await openGroup(logs, 7n);
+    expect(await logs.compactFile()).toBe(true);
+    await log.append(writeOf(entriesOf(2, 9, 1, 9_000), 9));
+    await log.compact(3n);
+    const { space, garbageKeys, usedBytes } = log.stats();
+    expect([space, log.space.isLogLarge, garbageKeys]).toEqual(["ok", true, 0]);
+    expect(log.space.figures).toMatchObject({ usedBytes });
+  },
+);
 
-test("a full log compacts its file at a lower threshold", async () => {
+testUnlessWindows("a full log compacts its file at a lower threshold", async () => {
   const options = { freeBytes: async () => 200 * MIB, compactFileBytes: MIB, clock: WITHOUT_TIMERS };
   const log = await openLog(temporaryFolder(), { ...options, bootstrap: MEMBERS });
   await log.append(writeOf(entriesOf(2, 11, 1, 50_000), 11));

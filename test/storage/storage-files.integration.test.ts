@@ -15,6 +15,7 @@ import {
 } from "../../src/storage/storage-files.js";
 import { beforeFileOperations } from "../support/failing-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { testUnlessWindows } from "../support/windows-rules.js";
 import { fileHandles, MEMBERS, onPlatform, openGroups } from "./support.js";
 
 /** Records the stats of every file or folder flushed from now on, in order. */
@@ -33,7 +34,7 @@ test("makeFolder returns the first folder that it created", async () => {
   expect(made).toEqual([join(dir, "a"), undefined, join(dir, "a/b/d")]);
 });
 
-test.each([
+testUnlessWindows.each([
   { folder: "a/b/c", flushed: ["a/b", "a"] },
   { folder: "a/b/", flushed: ["a"] },
   { folder: "a", flushed: ["."] },
@@ -45,7 +46,7 @@ test.each([
   expect(flushes.map(({ ino }) => ino)).toEqual(flushed.map((name) => statSync(join(dir, name)).ino));
 });
 
-test.each<[string, (dir: string) => Promise<unknown>]>([
+testUnlessWindows.each<[string, (dir: string) => Promise<unknown>]>([
   ["a log", (dir) => openGroups(dir)],
   ["snapshots", (dir) => SnapshotFiles.open(dir)],
   [
@@ -62,7 +63,7 @@ test.each<[string, (dir: string) => Promise<unknown>]>([
   expect(flushes.map(({ ino }) => ino)).toContain(statSync(parent).ino);
 });
 
-test("a new log's file is flushed before its folder", async () => {
+testUnlessWindows("a new log's file is flushed before its folder", async () => {
   const dir = temporaryFolder();
   const flushes = await watchFlushes();
   await openGroups(dir);

@@ -8,7 +8,14 @@ import { onTestFinished } from "vitest";
 /** Pass `afterAll` to keep the folder for all tests of a file. */
 export function temporaryFolder(onEnd: (remove: () => void) => void = onTestFinished): string {
   const folder = mkdtempSync(join(tmpdir(), "raft-node-test-"));
-  onEnd(() => rmSync(folder, { recursive: true, force: true, maxRetries: 10 }));
+  onEnd(() => {
+    try {
+      rmSync(folder, { recursive: true, force: true, maxRetries: 10 });
+    } catch (error) {
+      // LMDB's files stay open after a failed write, and Windows cannot delete them.
+      if (process.platform !== "win32") throw error;
+    }
+  });
   return folder;
 }
 

@@ -1,11 +1,15 @@
-// Imposes a rule of Windows on Linux: a file that LMDB has open cannot be renamed, replaced or deleted, nor can its folder.
+// On Windows, a file that LMDB has open cannot be renamed, replaced or deleted, nor can its folder, and folders cannot be flushed.
 
 import { readFileSync } from "node:fs";
 import fileSystem from "node:fs/promises";
+import { test } from "vitest";
 import { replace, systemError } from "../cli/surroundings.js";
 import { inFolder, temporaryFolder } from "./temporary-folder.js";
 
-/** Poses as Windows until the test ends. On Windows itself, and without /proc, it does nothing. */
+/** For tests of file compactions and of flushed folders. */
+export const testUnlessWindows = test.skipIf(process.platform === "win32");
+
+/** Imposes the rule on open files and poses as Windows, until the test ends. It does nothing except on Linux. */
 export function imposeWindowsRules(): void {
   if (process.platform !== "linux") return;
   replace(process, "platform", "win32");

@@ -3,7 +3,7 @@
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, vi } from "vitest";
 import { newConfState, newSnapshot } from "../../../src/core/messages.js";
 import type { GroupLog } from "../../../src/storage/group-log.js";
 import type { GroupLogs } from "../../../src/storage/group-logs.js";
@@ -12,6 +12,7 @@ import { LogWriter } from "../../../src/storage/log/log-writer.js";
 import { entryKey } from "../../../src/storage/log/records/keys.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { testUnlessWindows as test } from "../../support/windows-rules.js";
 import { damaged, recordsIn } from "../stored-records.js";
 import { changeOf, contents, entriesOf, MEMBERS, openGroups, writeOf } from "../support.js";
 

@@ -1,7 +1,7 @@
 // Tests only the decision to start a file compaction, with fake sizes.
 
 import { join } from "node:path";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, vi } from "vitest";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { NO_LOG } from "../../../src/storage/log/batch-plan.js";
 import {
@@ -11,6 +11,7 @@ import {
 import { LogRewrite } from "../../../src/storage/log/compaction/log-rewrite.js";
 import { SharedLog } from "../../../src/storage/log/shared-log.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { testUnlessWindows as test } from "../../support/windows-rules.js";
 import { onPlatform, quiet, watchedLogger } from "../support.js";
 
 const MIB = 1024 ** 2;

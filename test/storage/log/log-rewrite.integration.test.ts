@@ -1,7 +1,7 @@
 // Copies a file while batches are written to it at chosen moments. Uses real LMDB files, without a writer.
 
 import { join } from "node:path";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, vi } from "vitest";
 import type { Entry } from "../../../src/gen/eraftpb_pb.js";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { FileCompaction } from "../../../src/storage/log/compaction/file-compaction.js";
@@ -10,6 +10,7 @@ import type { LogExtent } from "../../../src/storage/log/records/record-values.j
 import { SharedLog } from "../../../src/storage/log/shared-log.js";
 import { places } from "../../support/entries.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { testUnlessWindows as test } from "../../support/windows-rules.js";
 import { changeOf, entriesOf, numbered } from "../support.js";
 
 /** Creates a rewrite of a file with `last` entries in group 0 and `ofOther` entries in group 7. */

@@ -4,6 +4,7 @@ import { readdirSync } from "node:fs";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { testUnlessWindows } from "../../support/windows-rules.js";
 import { contents, entriesOf, MEMBERS, numbered, openLog, quiet, writeOf } from "../support.js";
 
 /** The ways in which lmdb reports a failure. */
@@ -45,7 +46,7 @@ test.each(Object.entries(REFUSALS))("entries are not acknowledged when lmdb %s",
   expect(contents(await openLog(dir))).toEqual(numbered(2, 20, 1));
 });
 
-test.each(Object.entries(REFUSALS))(
+testUnlessWindows.each(Object.entries(REFUSALS))(
   "a file compaction leaves the log intact when lmdb %s",
   async (_how, refuse) => {
     const dir = temporaryFolder();
@@ -68,44 +69,48 @@ test.each(Object.entries(REFUSALS))(
   },
 );
 
-test("a copy that waits for a batch aborts when lmdb rejects the batch", async () => {
-  const dir = temporaryFolder();
-  const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
-  await log.append(writeOf(entriesOf(2, 600, 1), 10));
-  let [begin, refuse, copy] = [(): void => {}, (): void => {}, (): void => {}];
-  const hasStarted = new Promise<void>((resolve) => {
-    begin = resolve;
-  });
-  const isRefused = new Promise<never>((_, reject) => {
-    refuse = () => reject(new Error("EIO"));
-  });
-  const isCopied = new Promise<void>((resolve) => {
-    copy = resolve;
-  });
-  const { writeRecords } = LogEnvironment.prototype;
-  vi.spyOn(LogEnvironment.prototype, "write").mockImplementationOnce(() => {
-    begin();
-    return isRefused;
-  });
-  let copied = 0;
-  vi.spyOn(LogEnvironment.prototype, "writeRecords").mockImplementation(async function (
-    this: LogEnvironment,
-    entries,
-    records,
-  ) {
-    await writeRecords.call(this, entries, records);
-    copied += entries.records.length;
-    if (copied === 298) copy();
-  });
-  onTestFinished(() => void vi.restoreAllMocks());
-  const written = log.append(writeOf(entriesOf(300, 600, 2), 10, 2));
-  const failed = expect(written).rejects.toMatchObject({ code: "writeFailed" });
-  await hasStarted;
-  const compacted = log.compactFile();
-  // Everything is copied except the entries that the batch replaces.
-  await isCopied;
-  await quiet();
-  refuse();
-  await failed;
-  expect(await compacted).toBe(false);
-}, 20_000);
+testUnlessWindows(
+  "a copy that waits for a batch aborts when lmdb rejects the batch",
+  async () => {
+    const dir = temporaryFolder();
+    const log = await openLog(dir, { bootstrap: MEMBERS, compactFileBytes: Number.POSITIVE_INFINITY });
+    await log.append(writeOf(entriesOf(2, 600, 1), 10));
+    let [begin, refuse, copy] = [(): void => {}, (): void => {}, (): void => {}];
+    const hasStarted = new Promise<void>((resolve) => {
+      begin = resolve;
+    });
+    const isRefused = new Promise<never>((_, reject) => {
+      refuse = () => reject(new Error("EIO"));
+    });
+    const isCopied = new Promise<void>((resolve) => {
+      copy = resolve;
+    });
+    const { writeRecords } = LogEnvironment.prototype;
+    vi.spyOn(LogEnvironment.prototype, "write").mockImplementationOnce(() => {
+      begin();
+      return isRefused;
+    });
+    let copied = 0;
+    vi.spyOn(LogEnvironment.prototype, "writeRecords").mockImplementation(async function (
+      this: LogEnvironment,
+      entries,
+      records,
+    ) {
+      await writeRecords.call(this, entries, records);
+      copied += entries.records.length;
+      if (copied === 298) copy();
+    });
+    onTestFinished(() => void vi.restoreAllMocks());
+    const written = log.append(writeOf(entriesOf(300, 600, 2), 10, 2));
+    const failed = expect(written).rejects.toMatchObject({ code: "writeFailed" });
+    await hasStarted;
+    const compacted = log.compactFile();
+    // Everything is copied except the entries that the batch replaces.
+    await isCopied;
+    await quiet();
+    refuse();
+    await failed;
+    expect(await compacted).toBe(false);
+  },
+  20_000,
+);
