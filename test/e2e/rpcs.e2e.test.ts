@@ -185,7 +185,11 @@ const CALLS: Readonly<Record<string, (real: Real) => Promise<void>>> = {
   "PlacementCenterService.InstallSnapshot": async ({ scrape }) => {
     expect(await scrape(2)).toMatch(/^\w+network_snapshot_received_bytes_total\{[^}]*\} [1-9]/m);
   },
-  "PlacementCenterService.SendRaftMessage": async ({ scrape }) => {
+  "PlacementCenterService.SendRaftMessage": async ({ peers }) => {
+    const headers = { "raft-cluster-id": CLUSTER, "raft-from": "2" };
+    expect(await peers.sendRaftMessage({}, { headers })).toMatchObject({ rejected: [] });
+  },
+  "PlacementCenterService.StreamRaftMessages": async ({ scrape }) => {
     expect(await scrape(2)).toMatch(/^\w+network_peer_received_bytes_total\{[^}]*\} [1-9]/m);
   },
   "RaftAdminService.UpdateAddress": async ({ admin, addresses }) => {

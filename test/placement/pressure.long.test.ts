@@ -18,6 +18,7 @@ import {
   file_service,
   GetRequestSchema,
   KvService,
+  PlacementCenterService,
   RaftAdminService,
   RaftMetricsService,
 } from "../../src/gen/service_pb.js";
@@ -87,6 +88,14 @@ const UNREAD: readonly Unread[] = [
   {
     method: Lease.method.leaseKeepAlive,
     requests: framed(Lease.method.leaseKeepAlive.input, ...times(200 * WRITES, () => ({ ID: 1n }))),
+    staysOpen: true,
+  },
+  {
+    method: PlacementCenterService.method.streamRaftMessages,
+    requests: framed(
+      PlacementCenterService.method.streamRaftMessages.input,
+      ...times(200 * WRITES, () => ({ confirm: true })),
+    ),
     staysOpen: true,
   },
   {
