@@ -1,6 +1,7 @@
 // Serves a process's routes from an application's server. A stock adapter reads its list of handlers once, but groups come and
 // go: each handler in that list authorizes the call, and then looks up the route of the group that the call names.
 
+import { setMaxListeners } from "node:events";
 import type { DescMethod, DescService } from "@bufbuild/protobuf";
 import {
   Code,
@@ -59,6 +60,8 @@ export class MountedRoutes {
 
   constructor(options: MountedRoutesOptions) {
     this.#options = options;
+    // Connect listens to the signal for every call in flight, so many listeners are not a leak.
+    setMaxListeners(0, this.#shutdown.signal);
   }
 
   /** Adds a handler for each method of the process's routes, and of the services that its groups may have. */

@@ -17,6 +17,7 @@ import {
 } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
+import { gateOf } from "../../node/support.js";
 import {
   addressesFor,
   errorOf,
@@ -187,6 +188,21 @@ test("the server's own services forward to the leader and keep interceptor error
   const client = createClient(Topics, transportTo(nodes.find((each) => each !== leader) ?? leader));
   expect((await client.create({})).value).toBe(`group 0, node ${leader.node.id}`);
   expect(await errorOf(client.touch({}))).toMatchObject({ code: Code.ResourceExhausted, details: [] });
+});
+
+test("many calls in flight cause no warning of a listener leak", async () => {
+  const CALLS = 20;
+  let arrived = 0;
+  const [open, gate] = gateOf();
+  const create = async () => {
+    arrived += 1;
+    if (arrived === CALLS) open();
+    return gate.then(() => ({}));
+  };
+  const { at, replica } = await single({ routes: () => (router) => router.service(Topics, { create }) });
+  await closedWithTest(SERVERS.connectNodeAdapter(replica.adapterOptions(), portOf(at)));
+  const client = createClient(Topics, transportTo(at));
+  expect(await Promise.all(Array.from({ length: CALLS }, () => client.create({})))).toHaveLength(CALLS);
 });
 
 test("without `contextValues`, calls fail naming the option, but probes work", async () => {
