@@ -37,6 +37,7 @@ import type { CompiledCommand, Machine } from "./machine.js";
 import { Migrator, type SliceClock } from "./migration/migrator.js";
 import { copyValue, encodeValue } from "./plain-data.js";
 import { readRecords, writeRecords } from "./records.js";
+import { TaskHealth } from "./replica/task-health.js";
 import { ReplicaState } from "./replica-state.js";
 import { otherStorage, programFileIn, requireProgramFor } from "./required-program.js";
 import { runtimeLimitIn } from "./runtime-limits.js";
@@ -89,6 +90,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   readonly history: ChangeHistory;
   /** An embedded node sets it. Without it, applying a command reads no clock. */
   commandMetrics: Pick<CommandMetrics, "measure"> | undefined;
+  /** The failures of the `whileLeader` tasks of this replica. */
+  readonly leaderTasks = new TaskHealth();
   /** Resolves if commands are applied to an initial state that neither the log nor a snapshot contains. A snapshot then saves it. */
   readonly needsSnapshot: Promise<void>;
   #requestSnapshot: () => void = () => {};

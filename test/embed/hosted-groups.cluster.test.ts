@@ -429,7 +429,7 @@ test("a host's counters never decrease when groups fail or are removed", async (
 test("a host's metrics are the sum over its groups, including closed ones", async () => {
   const { host } = await start();
   const all = new NodeMetrics();
-  expect(hostMetrics(host, []).nodes).toEqual(all.view());
+  expect(hostMetrics(host, [], { peers: () => [] }).nodes).toEqual(all.view());
   const groups = [3, 0, 5].map((times, at) => {
     const own = new NodeMetrics();
     for (const metrics of [own, all]) {
@@ -445,10 +445,10 @@ test("a host's metrics are the sum over its groups, including closed ones", asyn
     return { metrics: own.view() };
   });
   for (const group of groups) host.groupTotals.add(group);
-  expect(hostMetrics(host, []).nodes).toEqual(all.view());
+  expect(hostMetrics(host, [], { peers: () => [] }).nodes).toEqual(all.view());
   for (const group of groups) {
     host.groupTotals.close(group);
-    expect(hostMetrics(host, []).nodes).toEqual(all.view());
+    expect(hostMetrics(host, [], { peers: () => [] }).nodes).toEqual(all.view());
   }
 });
 
@@ -552,7 +552,7 @@ test("a host's metrics and status pages count its groups and list unhealthy ones
   const views = kinds
     .flatMap(([count, kind]) => Array.from({ length: count }, (): Partial<GroupView> => kind))
     .map((kind, at): GroupView => ({ id: BigInt(at), ...view, ...positions, ...kind }));
-  const page = hostMetricsPage(host, hostMetrics(host, views), true);
+  const page = hostMetricsPage(host, hostMetrics(host, views, { peers: () => [] }), true);
   expect(page.match(/^raftnode_(groups|server_running|server_out).*$/gm)).toEqual(
     [
       "server_running 1",

@@ -113,6 +113,29 @@ test("a whileLeader task that throws is logged and restarted, and close waits fo
   expect(error).toHaveBeenCalledTimes(2);
 });
 
+test("a whileLeader task counts as failing between slow failures, until it has recovered or ended", async () => {
+  await using cluster = await testCluster({ size: 1, machine, tickIntervalMs: 1_000, logger: SILENT });
+  const node = await cluster.leader();
+  const { leaderTasks } = node.machine;
+  let failingRuns = 3;
+  const task = node.whileLeader(async ({ sleep }) => {
+    await sleep(failingRuns-- > 0 ? 30_000 : 1_000_000);
+    throw new Error("the database has not responded");
+  });
+  const seen: number[] = [];
+  for (let step = 0; step < 8; step += 1) {
+    await cluster.tick(22);
+    seen.push(leaderTasks.failing);
+  }
+  expect({ seen, failures: leaderTasks.failures }).toEqual({ seen: [0, 1, 1, 1, 1, 1, 0, 0], failures: 3 });
+  await task.close();
+  const broken = node.whileLeader(() => Promise.reject(new Error("broken")));
+  await cluster.tick(1);
+  expect(leaderTasks.failing).toBe(1);
+  await broken.close();
+  expect(leaderTasks.failing).toBe(0);
+});
+
 test("a whileLeader task does not start again before its previous run has ended", async () => {
   await using cluster = await testCluster({ machine });
   const leader = await cluster.leader();

@@ -63,6 +63,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
     ...checkDisks(responses),
     ...checkVersions(responses),
     ...checkMigrations(responses),
+    ...checkLeaderTasks(responses),
     ...checkClocks(responses),
   ];
 }
@@ -314,6 +315,15 @@ export function checkMigrations(responses: readonly NodeResponse[]): Finding[] {
     return migrationFailure === undefined
       ? []
       : warning("migration", subject, migrationFailure, remedy("correctMigration"));
+  });
+}
+
+export function checkLeaderTasks(responses: readonly NodeResponse[]): Finding[] {
+  return responses.flatMap((response) => {
+    const { failingLeaderTasks: count } = response.metrics;
+    if (count === undefined) return [];
+    const says = `it leads, and has ${countOf(count, "failing whileLeader task")}`;
+    return warning("tasks", nodeName(response), says, remedy("repairLeaderTask"));
   });
 }
 

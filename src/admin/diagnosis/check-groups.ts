@@ -10,7 +10,14 @@ import {
 } from "../../gen/service_pb.js";
 import { remedy } from "../../util/remedies/remedy.js";
 import { checkAgreement } from "./check-agreement.js";
-import { checkClocks, checkDisks, checkMigrations, checkVersions, MAX_LAG_ENTRIES } from "./check-cluster.js";
+import {
+  checkClocks,
+  checkDisks,
+  checkLeaderTasks,
+  checkMigrations,
+  checkVersions,
+  MAX_LAG_ENTRIES,
+} from "./check-cluster.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions } from "./check-identity.js";
 import { checkProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
@@ -68,6 +75,7 @@ export function checkGroups({ processes, groups, directory }: HostFacts): Findin
     ...checkDisks(responses),
     ...checkVersions(responses),
     ...checkMigrations(responses),
+    ...checkLeaderTasks(responses),
     ...checkClocks(responses),
   ];
 }

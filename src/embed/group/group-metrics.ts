@@ -7,6 +7,7 @@ import type { PrometheusText } from "../../services/monitoring/prometheus-text.j
 import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
 import type { EmbedContext, EmbedMetricsView } from "../embedded-node.js";
 import { prometheusText, writeEvictions } from "../http/prometheus.js";
+import { networkMetrics } from "../monitoring/network-metrics.js";
 import type { HostProcess } from "../process/host-process.js";
 import type { GroupSettings } from "./group-options.js";
 import type { GroupStorage } from "./open-storage.js";
@@ -19,8 +20,7 @@ export function metricsOf<M extends StateMachine>(
   return () =>
     withJson({
       node: node.metrics,
-      transport: network.transport.metrics(),
-      forwarded: dialer.metrics(),
+      ...networkMetrics({ network, dialer }, network.transport.members),
       log: log.stats(),
       eventLoopDelay: eventLoopDelay.view(),
       openFiles: openFiles.view,
@@ -30,7 +30,7 @@ export function metricsOf<M extends StateMachine>(
 
 /** Returns the function that renders `/metrics` for a process with a single group. */
 export function metricsPage<M extends StateMachine>(
-  { access, callMemory, machines, version, options }: HostProcess,
+  { access, callMemory, machines, routeMetrics, version, options }: HostProcess,
   { prometheus }: GroupSettings<M>,
   context: EmbedContext<M>,
 ): () => string {
@@ -40,6 +40,7 @@ export function metricsPage<M extends StateMachine>(
   const more = (text: PrometheusText): void => {
     access.writeMetrics(text);
     machines.writeMetrics(text);
+    routeMetrics.writeMetrics(text);
     writeEvictions(text, callMemory);
     own?.(text);
   };

@@ -83,7 +83,8 @@ export function mountServices<M extends StateMachine>(
   const services = [...servicesOf(mounts)];
   try {
     const routes = options.routes && withRouteTracing(options.routes(context), host.tracing?.propagation);
-    const own = routes === undefined ? [] : [withRouteErrors(routes, context)];
+    const own =
+      routes === undefined ? [] : [host.routeMetrics.measure(withRouteErrors(routes, context), cleanup)];
     services.push(...servicesOf(own).filter((service) => !services.includes(service)));
     mounts.push(...own);
   } catch (error) {

@@ -1,4 +1,4 @@
-// Reports the versions of the typed machines in a process, and the metrics of their commands.
+// Reports the versions of the typed machines in a process, and the metrics of their commands and leader tasks.
 
 import { CommandMetrics } from "../../machine/inspection/command-metrics.js";
 import { escapeInvisible } from "../../machine/inspection/value-text.js";
@@ -16,19 +16,23 @@ export function versionsOf(replica: TypedStateMachine): MachineVersions {
     enabledMachineVersion: replica.commandFormats?.allowed ?? 1,
     migrating: replica.isMigrating || undefined,
     migrationFailure: failure && escapeInvisible(failure),
+    failingLeaderTasks: replica.leaderTasks.failing || undefined,
   };
 }
 
 export class MachineMonitor {
   readonly #open = new Set<TypedStateMachine>();
   readonly #commands = new CommandMetrics();
+  #taskFailuresOfClosed = 0;
 
-  /** Returns the function to call when the replica is closed. Its commands stay in the counts. */
+  /** Returns the function to call when the replica is closed. Its commands stay in the counts while another has them. */
   add(replica: TypedStateMachine): Cancel {
     this.#commands.declare(replica.machine.commands.keys());
     replica.commandMetrics = this.#commands;
     this.#open.add(replica);
-    return () => void this.#open.delete(replica);
+    return () => {
+      if (this.#open.delete(replica)) this.#taskFailuresOfClosed += replica.leaderTasks.failures;
+    };
   }
 
   /** Returns the lowest versions among the replicas, or undefined if none runs a typed machine. */
@@ -37,6 +41,7 @@ export class MachineMonitor {
     return [...this.#open].map(versionsOf).reduce((a, b) => ({
       migrating: a.migrating ?? b.migrating,
       migrationFailure: a.migrationFailure ?? b.migrationFailure,
+      failingLeaderTasks: (a.failingLeaderTasks ?? 0) + (b.failingLeaderTasks ?? 0) || undefined,
       machineVersion: Math.min(a.machineVersion, b.machineVersion),
       enabledMachineVersion: Math.min(a.enabledMachineVersion, b.enabledMachineVersion),
     }));
@@ -44,6 +49,7 @@ export class MachineMonitor {
 
   writeMetrics(text: PrometheusText): void {
     const versions = this.versions();
+    const replicas = [...this.#open];
     if (versions !== undefined) {
       text.gauge("machine_version", "The version of the machine in this program.", versions.machineVersion);
       text.gauge(
@@ -61,7 +67,18 @@ export class MachineMonitor {
         "1 if a migration has failed on this node.",
         Number(versions.migrationFailure !== undefined),
       );
+      text.gauge(
+        "machine_leader_tasks_failing",
+        "Leader tasks that have failed and not recovered.",
+        versions.failingLeaderTasks ?? 0,
+      );
+      const failures = replicas.reduce(
+        (sum, { leaderTasks }) => sum + leaderTasks.failures,
+        this.#taskFailuresOfClosed,
+      );
+      text.counter("machine_leader_task_failures_total", "Runs of leader tasks that threw.", failures);
     }
+    this.#commands.retain((name) => replicas.some(({ machine }) => machine.findCommand(name) !== undefined));
     for (const [command, { duration, rejections, failures }] of this.#commands.byName) {
       const labels = { command };
       const durations = duration.view();

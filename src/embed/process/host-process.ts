@@ -26,6 +26,7 @@ import { GroupTotals } from "../monitoring/group-totals.js";
 import { MachineMonitor } from "../monitoring/machine-monitor.js";
 import { OpenFiles } from "../monitoring/open-files.js";
 import { loadTracing, type Tracing } from "../monitoring/open-telemetry.js";
+import { RouteMetrics } from "../monitoring/route-metrics.js";
 import { packageVersion } from "../package-files.js";
 import { NodeAccess, type StoreRules } from "../security/access.js";
 import { NodeCertificates } from "../security/node-certificates.js";
@@ -52,6 +53,7 @@ export interface HostProcess {
   readonly tracing: Tracing | undefined;
   readonly groupTotals: GroupTotals;
   readonly machines: MachineMonitor;
+  readonly routeMetrics: RouteMetrics;
   /** Identifies this run of the process. */
   readonly incarnation: string;
   /** Undefined without TLS. */
@@ -153,6 +155,7 @@ export async function prepareProcess<T>(
       callMemory: createMemoryBudget({ limits: options.transportLimits, logger }),
       groupTotals: new GroupTotals(),
       machines: new MachineMonitor(),
+      routeMetrics: new RouteMetrics(),
       splits: splitRecordsIn(options.dataDir, logger),
       tracing: loadTracing(),
       version: packageVersion(),

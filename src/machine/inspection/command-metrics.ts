@@ -1,4 +1,5 @@
-// Counts and times the commands of typed machines. The groups of a process share one instance, so the counters never fall.
+// Counts and times the commands of typed machines. The groups of a process share one instance, so a counter lasts while any of them
+// has the command.
 
 import { Histogram } from "../../util/histogram.js";
 import { Outcome } from "../entry-format.js";
@@ -25,6 +26,12 @@ export class CommandMetrics {
   /** Starts the counters at zero, because Prometheus misses the first increase of a series that did not exist. */
   declare(names: Iterable<string>): void {
     for (const name of names) this.#countsOf(name);
+  }
+
+  /** Drops the counts of the other commands. */
+  retain(isDefined: (name: string) => boolean): void {
+    for (const name of this.#byName.keys())
+      if (name !== OTHER_NAMES && !isDefined(name)) this.#byName.delete(name);
   }
 
   /** Runs a command, and returns its outcome. */

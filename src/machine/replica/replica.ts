@@ -111,7 +111,7 @@ export function routedReplica(
     commands: Object.fromEntries(commands),
     queries: Object.fromEntries(queries),
     changes: (options = {}) => new ChangeFeed(stateMachine, port.node, stopped, options),
-    whileLeader: (work) => whileLeader(port, work),
+    whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, work),
   };
 }
 

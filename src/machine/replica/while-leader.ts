@@ -5,6 +5,7 @@ import { RaftNodeError } from "../../node/errors.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import type { ReplicaPort } from "./replica-port.js";
+import type { TaskHealth } from "./task-health.js";
 
 /** The argument of a `whileLeader` task. */
 export interface LeaderContext {
@@ -31,7 +32,7 @@ type Port = Pick<ReplicaPort, "node" | "clock" | "logger">;
 
 const RESTART_BACKOFF: Backoff = { firstMs: 100, longestMs: 10_000 };
 
-export function whileLeader(port: Port, work: LeaderWork): LeaderTask {
+export function whileLeader(port: Port, health: TaskHealth, work: LeaderWork): LeaderTask {
   if (typeof work !== "function") {
     throw new RaftNodeError(
       "invalidArgument",
@@ -54,7 +55,10 @@ export function whileLeader(port: Port, work: LeaderWork): LeaderTask {
     const controller = new AbortController();
     current = { term, controller };
     // Two runs never overlap on one node, even if the previous one is slow to end.
-    running = running.then(() => runInTerm(port, work, term, controller.signal));
+    const { signal } = controller;
+    running = running.then(() =>
+      runInTerm(port, health, work, term, signal).finally(() => health.ended(signal)),
+    );
   };
   const unsubscribe = node.on("role", followLeadership);
   followLeadership();
@@ -69,6 +73,7 @@ export function whileLeader(port: Port, work: LeaderWork): LeaderTask {
 
 async function runInTerm(
   { node, clock, logger }: Port,
+  health: TaskHealth,
   work: LeaderWork,
   term: Term,
   signal: AbortSignal,
@@ -86,8 +91,10 @@ async function runInTerm(
       return;
     } catch (error) {
       if (signal.aborted || node.failure !== undefined) return;
-      if (clock.nowMs() - startedMs > RESTART_BACKOFF.longestMs) failures = 0;
+      const ranMs = clock.nowMs() - startedMs;
+      if (ranMs > RESTART_BACKOFF.longestMs) failures = 0;
       const delayMs = fullBackoffMs(RESTART_BACKOFF, failures);
+      health.failed(signal, clock, ranMs, delayMs);
       logger.error({ error, delayMs }, "a whileLeader task failed and will be restarted");
       await delay(clock, delayMs, signal);
     }

@@ -36,6 +36,7 @@ export interface MachineVersions {
   readonly enabledMachineVersion: number;
   readonly migrating?: true | undefined;
   readonly migrationFailure?: string | undefined;
+  readonly failingLeaderTasks?: number | undefined;
 }
 
 /** The options of `metricsRoutes`. */

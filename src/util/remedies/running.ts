@@ -95,6 +95,13 @@ export const RUNNING_REMEDIES = {
       option`the state is unchanged: roll all nodes back to the previous release, then deploy a corrected one`,
     ],
   },
+  repairLeaderTask: {
+    when: "a `whileLeader` task fails",
+    see: "embedding.md#work-on-the-leader",
+    options: () => [
+      option`read the error in that node's log, and remove its cause: the task restarts by itself, and no other node runs it meanwhile`,
+    ],
+  },
   synchronizeClocks: {
     when: "clocks differ",
     options: () => [

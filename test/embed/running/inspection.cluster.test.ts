@@ -4,10 +4,11 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import type { RunningProcess } from "../../../src/embed/embedded-node.js";
-import { embedRaftNode, startRaftHost } from "../../../src/index.js";
+import { embedRaftNode, type Replica, startRaftHost } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor } from "../../services/nodes.js";
+import { Topics } from "../../services/own-service.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { jobNodeOptions } from "./jobs.js";
 
@@ -109,14 +110,45 @@ test("a table is paged by key, and an invalid key leaves the node running", asyn
   });
 });
 
-test("a host reports its machine, and still counts the commands of a removed group", async () => {
+test("a host reports its machine, and counts commands and calls for as long as a group has them", async () => {
   const { members, callBudget, ...options } = await jobNodeOptions();
-  await using host = await startRaftHost({ ...options, group: () => ({ callBudget }) });
-  for (const id of [1n, 2n]) await (await host.createGroup({ id, members })).commands.add({ id, title: "" });
+  await using host = await startRaftHost({
+    ...options,
+    group: () => ({ callBudget, routes: () => (router) => router.service(Topics, { create: () => ({}) }) }),
+  });
+  for (const id of [1n, 2n]) {
+    await (await host.createGroup({ id, members })).commands.add({ id, title: "" });
+    const headers = { "content-type": "application/json", "raft-group": `${id}` };
+    await request(host, "/topics.Topics/Create", { method: "POST", headers, body: '""' });
+  }
   expect(await readState(host, { path: ["jobs"] }, { "raft-group": "2" })).toMatchObject({
     rows: [{ key: '["mail",2n]' }],
   });
   expect(await statusOf(options.listen)).toMatch(/machine +enabled\n.* 2 +2$/m);
   await host.removeGroup(1);
-  expect(await metricsOf(host)).toContain('raftnode_machine_commands_total{command="add"} 2');
+  const counted = async (): Promise<string[]> =>
+    (await metricsOf(host)).filter((line) => /_(commands|calls)_total.*"(add|Create)"/.test(line));
+  expect(await counted()).toEqual([
+    'raftnode_machine_commands_total{command="add"} 2',
+    'raftnode_rpc_calls_total{service="topics.Topics",method="Create"} 2',
+  ]);
+  await host.removeGroup(2);
+  expect(await counted()).toEqual([]);
 });
+
+test.each(["one group", "many groups"])(
+  "doctor and the metrics show a failing leader task, with %s",
+  async (kind) => {
+    const { members, callBudget, ...options } = await jobNodeOptions();
+    const onOpen = (replica: Pick<Replica, "whileLeader">): void =>
+      void replica.whileLeader(() => Promise.reject(new Error("no database")));
+    await using node = await (kind === "one group"
+      ? embedRaftNode({ ...options, members, onOpen })
+      : startRaftHost({ ...options, group: () => ({ onOpen }) }));
+    if ("createGroup" in node) await node.createGroup({ id: 1, members });
+    await expect.poll(() => metricsOf(node)).toContain("raftnode_machine_leader_tasks_failing 1");
+    expect((await metricsOf(node)).join("\n")).toMatch(/^raftnode_machine_leader_task_failures_total [1-9]/m);
+    const { lines } = await runInProcess("doctor", "--endpoints", options.listen, "--deadline-ms", "60000");
+    expect(lines.join("\n")).toContain("1 failing whileLeader task");
+  },
+);

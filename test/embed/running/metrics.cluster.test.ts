@@ -1,8 +1,21 @@
-// A node's Prometheus metrics across a restart. Counters start at zero, and persisted values are not counters.
+// A node's Prometheus metrics across a restart and a change of members, and those of an application's services.
 
+import { Code, ConnectError, createClient, type Interceptor } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../../src/client/client.js";
+import type { RunningProcess } from "../../../src/embed/embedded-node.js";
+import { forwardToLeader } from "../../../src/index.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/placement/server.js";
+import {
+  addressesFor,
+  errorOf,
+  leaderOf,
+  onceAllRespond,
+  startWords,
+  transportTo,
+} from "../../services/nodes.js";
+import { Topics } from "../../services/own-service.js";
+import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
 async function start(dataDir: string): Promise<PlacementCenter> {
@@ -62,4 +75,79 @@ test("the process start time does not change with the wall clock", async () => {
   onTestFinished(() => clock.mockRestore());
   expect((await scrape(center)).get("process_start_time_seconds")).toBe(started);
   expect(started).toMatch(/^gauge \d{10}/);
+});
+
+async function linesOf(
+  { httpAddress }: Pick<RunningProcess, "httpAddress">,
+  pattern: RegExp,
+): Promise<string[]> {
+  const text = await (await fetch(`http://127.0.0.1:${httpAddress?.port}/metrics`)).text();
+  return text.split("\n").filter((line) => pattern.test(line));
+}
+
+const passOn: Interceptor = (next) => next;
+
+test.each([
+  { isMounted: false, options: {} },
+  { isMounted: false, options: { interceptors: [passOn] } },
+  { isMounted: true, options: {} },
+])("an application's calls are counted once, with their errors: %j", async ({ isMounted, options }) => {
+  const members = await addressesFor(2);
+  const nodes = await Promise.all(
+    members.map(async (at) => {
+      const node = await startWords(at, {
+        members,
+        http: "127.0.0.1:0",
+        ...(isMounted && { listen: false, advertise: at.address }),
+        routes: (replica) => (router) => {
+          const methods = forwardToLeader(replica, Topics, {
+            create: ({ value }) =>
+              value === "" ? {} : Promise.reject(new ConnectError("no", Code.NotFound)),
+          });
+          async function* watch(): AsyncGenerator<object> {
+            yield {};
+            throw new Error("broken");
+          }
+          router.service(Topics, { ...methods, watch }, options);
+        },
+      });
+      const server = isMounted
+        ? await SERVERS.connectNodeAdapter(node.adapterOptions(), node.address.port)
+        : undefined;
+      onTestFinished(() => server?.close());
+      return node;
+    }),
+  );
+  const leader = await leaderOf(nodes);
+  const follower = nodes.find((node) => node !== leader) ?? leader;
+  const client = createClient(Topics, transportTo(follower));
+  await client.create({});
+  await errorOf(client.create({ value: "absent" }));
+  const responses = client.watch({})[Symbol.asyncIterator]();
+  await errorOf(responses.next().then(() => responses.next()));
+  const aboveZero = /^raftnode_rpc_(calls_total|errors_total|duration_seconds_count).* [1-9]/;
+  const [create, watch] = ["Create", "Watch"].map((name) => `service="topics.Topics",method="${name}"`);
+  expect(await linesOf(follower, aboveZero)).toEqual([
+    `raftnode_rpc_calls_total{${create}} 2`,
+    `raftnode_rpc_calls_total{${watch}} 1`,
+    `raftnode_rpc_errors_total{${create},code="not_found"} 1`,
+    `raftnode_rpc_errors_total{${watch},code="internal"} 1`,
+    `raftnode_rpc_duration_seconds_count{${create}} 2`,
+    `raftnode_rpc_duration_seconds_count{${watch}} 1`,
+  ]);
+  expect(await linesOf(leader, aboveZero)).toEqual([]);
+});
+
+test("the series of a removed node end", async () => {
+  const members = await addressesFor(2);
+  const nodes = await Promise.all(members.map((at) => startWords(at, { members, http: "127.0.0.1:0" })));
+  const removed = await leaderOf(nodes);
+  const kept = nodes.find((node) => node !== removed) ?? removed;
+  await kept.write("forwarded", { deadlineMs: 30_000 });
+  const aboutPeers = (): Promise<string[]> => linesOf(kept, /\{(To|From)=/);
+  for (const label of [`To="${removed.node.id}"`, `From="${removed.node.id}"`, `:${removed.address.port}"`])
+    expect((await aboutPeers()).join()).toContain(label);
+  await onceAllRespond(() => removed.node.transferLeadership(kept.node.id));
+  await onceAllRespond(() => kept.node.removeNode(removed.node.id));
+  await expect.poll(aboutPeers).toEqual([]);
 });

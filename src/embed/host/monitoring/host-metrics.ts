@@ -8,7 +8,9 @@ import type { PrometheusText } from "../../../services/monitoring/prometheus-tex
 import type { GroupLogsStats } from "../../../storage/group-logs.js";
 import type { ProcessMetricsView } from "../../embedded-node.js";
 import { prometheusText, writeEvictions, writeHealth } from "../../http/prometheus.js";
+import { networkMetrics } from "../../monitoring/network-metrics.js";
 import type { HostProcess } from "../../process/host-process.js";
+import type { Directory } from "../directory/directory.js";
 import type { GroupView } from "../raft-host.js";
 
 /** The number of groups in a process, by state. */
@@ -40,12 +42,15 @@ export interface HostMetricsView extends ProcessMetricsView {
 export function hostMetrics(
   { network, logs, dialer, eventLoopDelay, openFiles, certificates, groupTotals }: HostProcess,
   groups: readonly GroupView[],
+  directory: Pick<Directory, "peers">,
 ): HostMetricsView {
   return withJson({
     groups: countGroups(groups),
     nodes: groupTotals.view(),
-    transport: network.transport.metrics(),
-    forwarded: dialer.metrics(),
+    ...networkMetrics(
+      { network, dialer },
+      new Map(directory.peers().map(({ id, address }) => [id, address])),
+    ),
     log: logs.stats(),
     eventLoopDelay: eventLoopDelay.view(),
     openFiles: openFiles.view,
@@ -70,7 +75,7 @@ export function countGroups(groups: readonly GroupView[]): GroupCounts {
 
 /** Renders the `/metrics` page. @param isRunning false after a fatal error of the process */
 export function hostMetricsPage(
-  { access, callMemory, machines, logs, version }: HostProcess,
+  { access, callMemory, machines, routeMetrics, logs, version }: HostProcess,
   metrics: HostMetricsView,
   isRunning: boolean,
 ): string {
@@ -92,6 +97,7 @@ export function hostMetricsPage(
     );
     access.writeMetrics(text);
     machines.writeMetrics(text);
+    routeMetrics.writeMetrics(text);
     writeEvictions(text, callMemory);
   };
   const { quotaBytes } = log.limits;
