@@ -21,14 +21,14 @@ export class ShuttingDown extends ServiceError {
   }
 }
 
-/** The response of the node to which a command was forwarded. */
+/** The failure of a forwarded attempt: the other node's response, or the loss of it. */
 export class LeaderError extends RaftNodeError {
   constructor(
     reason: string,
     message: string,
     detail: RaftNodeErrorDetail,
     /** The leader, as far as that node knows. */
-    readonly leaderAddress: string | undefined,
+    readonly leaderAddress?: string | undefined,
   ) {
     super(codeOf(reason), message, detail);
   }

@@ -1,10 +1,10 @@
 // Limits the wait for forwarded calls once another node has become the leader. A former leader that is alive soon reports their
 // outcome, but one that is frozen or partitioned would keep them waiting for seconds.
 
-import { RaftNodeError } from "../node/errors.js";
 import type { NodeEvents } from "../node/events.js";
 import type { Cancel, Clock } from "../node/ports.js";
 import { Bag } from "../util/ring-map.js";
+import { LeaderError } from "./errors.js";
 
 /** How long a former leader may take to respond. A call that cannot be repeated waits longer. */
 const TIMEOUT_MS = 500;
@@ -43,9 +43,10 @@ export class FormerLeaderTimeout {
         onTimeout: () => {
           remove();
           reject(
-            new RaftNodeError(
+            new LeaderError(
               "outcomeUnknown",
               `the call to the leader at ${address} was lost: another node leads`,
+              {},
             ),
           );
         },

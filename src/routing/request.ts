@@ -76,7 +76,7 @@ export abstract class RoutedRequest {
       return new RaftNodeError("deadlineExceeded", problem, { cause });
     }
     const problem = `the call to the leader at ${address} was lost before its response`;
-    return new RaftNodeError("outcomeUnknown", problem, { cause });
+    return new LeaderError("outcomeUnknown", problem, { cause });
   }
 
   /** Describes the error of an attempt. Returns undefined if it is no failure of routing, such as a command's rejection. */
@@ -97,10 +97,11 @@ export abstract class RoutedRequest {
     return { reason, message, outcome, isTransient, leaderAddress };
   }
 
-  /** A node that has stopped learns of no new leader, and the caller of one that cannot keep up should slow down. */
+  /** A node that has stopped, has lost a write or cannot keep up is impaired itself, so its caller should go elsewhere or wait. */
   protected isFinal(error: RaftNodeError): boolean {
+    if (error instanceof LeaderError) return false;
     return (
-      !(error instanceof LeaderError) && (error.code === "nodeStopped" || error.reason === "uncommittedLimit")
+      error.outcome !== "notApplied" || error.code === "nodeStopped" || error.reason === "uncommittedLimit"
     );
   }
 

@@ -281,6 +281,7 @@ describe("a write", () => {
   test.each([
     ["backpressure", new RaftNodeError("proposalDropped", "too much", { reason: "uncommittedLimit" })],
     ["the stop of its own node", new RaftNodeError("nodeStopped", "stopped", { outcome: "notApplied" })],
+    ["the loss of its own node's entry", new RaftNodeError("outcomeUnknown", "leadership was lost")],
     ["the error of another server", new ConnectError("from a proxy", Code.Unavailable)],
   ])("is not retried after %s", async (_, error) => {
     const { node, calls } = setUp();
