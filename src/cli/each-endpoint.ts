@@ -30,21 +30,21 @@ export async function callEachEndpoint<Result extends object>(
   options: ClientOptions,
   output: Output,
   end: (status: ExitStatus) => void,
-  call: EndpointQuery<Result>,
+  query: EndpointQuery<Result>,
 ): Promise<void> {
   const progress = progressOn();
   const results = await withClient(options, async (client) => {
     const all: EndpointResult<Result>[] = [];
     for (const [at, endpoint] of options.endpoints.entries()) {
       progress.show(`${endpoint}: ${at} of ${options.endpoints.length} nodes are done`);
-      all.push(await callEndpoint(client, endpoint, options, call));
+      all.push(await callEndpoint(client, endpoint, options, query));
     }
     return all;
   }).finally(() => progress.clear());
   const problems = results.flatMap((one) => ("problem" in one ? [one.problem] : []));
   const [problem] = problems;
   if (problem !== undefined && problems.length === results.length) throw problem;
-  for (const line of options.json === true ? toJson(results) : toTable(results, call)) output.line(line);
+  for (const line of options.json === true ? toJson(results) : toTable(results, query)) output.line(line);
   if (problem !== undefined) end(ExitStatus.failed);
 }
 
@@ -52,12 +52,12 @@ async function callEndpoint<Result extends object>(
   client: PlacementClient,
   endpoint: string,
   { deadlineMs }: ClientOptions,
-  call: EndpointQuery<Result>,
+  query: EndpointQuery<Result>,
 ): Promise<EndpointResult<Result>> {
   try {
     // The call may have a long deadline, so probe first to detect a stopped node quickly.
     await client.metrics(endpoint, { deadlineMs: Math.min(deadlineMs, CONNECT_DEADLINE_MS) });
-    return { endpoint, response: await call.ask(client, endpoint) };
+    return { endpoint, response: await query.ask(client, endpoint) };
   } catch (error) {
     const problem = toCommandError(error);
     if (problem instanceof CommandError) return { endpoint, problem };

@@ -3,7 +3,7 @@
 import { bearer } from "../../services/access/access-tokens.js";
 import type { PlacementClientOptions } from "../options.js";
 import { ConnectDialer, type ConnectDialerOptions } from "./peer-dialer.js";
-import { clientTls } from "./tls.js";
+import { type ConnectionTls, clientTls } from "./tls.js";
 
 /** The stream that a client's calls share makes its connection look busy to a server, so the client closes idle ones itself. */
 const IDLE_MS = 300_000;
@@ -28,7 +28,7 @@ export function authorizationHeader(token: PlacementClientOptions["token"]): () 
   };
 }
 
-export function tlsForConnections(tls: PlacementClientOptions["tls"]) {
+export function tlsForConnections(tls: PlacementClientOptions["tls"]): (() => ConnectionTls) | undefined {
   if (typeof tls === "function") return () => clientTls(tls());
   const checked = tls && clientTls(tls);
   return checked && (() => checked);

@@ -60,7 +60,7 @@ type RequestHeaders = Readonly<Record<string, string>>;
 export interface EnvelopeChannelOptions {
   readonly source: StreamSource;
   /** Shared by the channels of a session, so that one refusal of a stream is enough. */
-  readonly singleCalls: UnaryFallback;
+  readonly fallback: UnaryFallback;
   /** Returns the same object until the headers change, which replaces the stream. */
   readonly headers: () => RequestHeaders;
   readonly limits: TransportLimits;
@@ -129,7 +129,7 @@ export class EnvelopeChannel implements Channel {
     // Envelopes on a new stream could overtake those on the old one.
     if (this.#written > 0) return;
     this.#forgetStream();
-    if (this.#options.singleCalls.skipsStream) void this.#callWithFirst(headers);
+    if (this.#options.fallback.skipsStream) void this.#callWithFirst(headers);
     else void this.#open(headers);
   }
 
@@ -198,7 +198,7 @@ export class EnvelopeChannel implements Channel {
     const isRefused = end.kind === "ended" && !this.isStreaming && REFUSALS.has(end.error?.code);
     const status = end.kind === "refused" ? end.status : isRefused ? 404 : undefined;
     this.#forgetStream();
-    if (status !== undefined && this.#options.singleCalls.streamRefused(connection, status))
+    if (status !== undefined && this.#options.fallback.streamRefused(connection, status))
       void this.#callWithFirst(headers);
     else if (end.kind === "refused") this.#fail(written, refusalOf(end.status));
     else this.#fail(written, end.error ?? new TransportError("killed", "the peer ended the stream"));
@@ -212,14 +212,14 @@ export class EnvelopeChannel implements Channel {
   }
 
   async #callWithFirst(headers: RequestHeaders): Promise<void> {
-    const { singleCalls, limits, clock } = this.#options;
+    const { fallback, limits, clock } = this.#options;
     const [envelope] = this.#envelopes;
     if (envelope === undefined) return;
     const request = { path: SEND_RAFT_MESSAGE_PATH, headers, body: envelope.body };
     const call = { ...request, timeoutMs: limits.envelopeDeadlineMs, isOver: false, onAbandoned: () => {} };
     this.#call = call;
     const startedAtMs = clock.nowMs();
-    const outcome = await singleCalls.call(call).then(
+    const outcome = await fallback.call(call).then(
       (response): Outcome => ({
         isDelivered: true,
         rejected: rejectionsIn(response),

@@ -79,12 +79,12 @@ export class PeerConnector {
       },
     };
     const headers = new CallHeaders(this.options, id).now;
-    const singleCalls = new UnaryFallback({
+    const fallback = new UnaryFallback({
       source: session,
       clock,
       maxResponseBytes: maxRequestBytes(limits),
     });
-    const createChannel = () => new EnvelopeChannel({ source: session, singleCalls, headers, limits, clock });
+    const createChannel = () => new EnvelopeChannel({ source: session, fallback, headers, limits, clock });
     const sender = new PeerSender({ to: id, createChannel, limits, clock, failures, contact });
     const snapshotSession = new SharedSession(clock, () =>
       this.#openSession(address, { carriesUploads: true }),

@@ -36,7 +36,7 @@ function open() {
   const channel = new EnvelopeChannel({
     source,
     clock,
-    singleCalls: new UnaryFallback({ source, clock, maxResponseBytes: 1_000 }),
+    fallback: new UnaryFallback({ source, clock, maxResponseBytes: 1_000 }),
     limits: transportLimits({ maxEnvelopesInFlight: 12 }),
     headers: () => credentials.headers ?? expect.unreachable("the token cannot be read"),
   });

@@ -34,7 +34,7 @@ import type { KvWriter } from "../kv-writer.js";
 import { ttlProblem } from "./kv-lease-limits.js";
 import type { LeaseView } from "./kv-lessor.js";
 
-export interface LeaseCallsOptions {
+export interface LeaseHandlersOptions {
   readonly calls: LeaderCalls;
   readonly writer: KvWriter;
   readonly clock: Clock;
@@ -50,7 +50,7 @@ export interface LeaseHandlers {
 
 const MAX_SHOWN_KEYS = 100;
 
-export function leaseHandlers({ calls, writer, machine, clock }: LeaseCallsOptions): LeaseHandlers {
+export function leaseHandlers({ calls, writer, machine, clock }: LeaseHandlersOptions): LeaseHandlers {
   const { method } = KvService;
   return {
     grantLease: async (request, context) => {
@@ -117,7 +117,7 @@ function randomLeaseId(): bigint {
   return randomBytes(8).readBigUInt64BE() >> 11n || 1n;
 }
 
-function leaseInfo(view: LeaseView, keyCount: number, machine: LeaseCallsOptions["machine"]): LeaseInfo {
+function leaseInfo(view: LeaseView, keyCount: number, machine: LeaseHandlersOptions["machine"]): LeaseInfo {
   const { id, ttlMs, keys } = view.lease;
   const remainingMs = Math.floor(view.remainingMs);
   const firstKeys = [];
