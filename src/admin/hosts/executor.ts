@@ -29,7 +29,7 @@ import {
 import { type GroupTask, planOperation, type TaskPlan } from "./operation-plan.js";
 import type { ReplicaMove } from "./planner.js";
 import { type Connection, prepare, readOperation, withEntry } from "./prepare.js";
-import { ProcessCalls } from "./process-calls.js";
+import { ProcessClient } from "./process-client.js";
 
 /** The options of `runHostOperation`. */
 export interface HostOperationOptions {
@@ -154,7 +154,7 @@ function requireChecked(operation: HostOperation<bigint>, state: ClusterState): 
 }
 
 class Run {
-  readonly #processes: ProcessCalls;
+  readonly #processes: ProcessClient;
   readonly #stop = new AbortController();
   /** Higher than that of any earlier run. The random part separates two that start together. */
   readonly #run: bigint;
@@ -172,7 +172,7 @@ class Run {
     private readonly connection: Connection,
     state: ClusterState,
   ) {
-    this.#processes = new ProcessCalls(connection.dialer, connection.deadlineMs, state);
+    this.#processes = new ProcessClient(connection.dialer, connection.deadlineMs, state);
     this.#removed = removedBy(operation, state);
     const previous = Number((state.lastOperation?.run ?? 0n) >> 16n);
     this.#run = (BigInt(Math.max(Date.now(), previous + 1)) << 16n) | BigInt(randomInt(1 << 16));

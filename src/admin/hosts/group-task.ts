@@ -11,11 +11,11 @@ import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { type GroupMembers, type MemberAdmin, promoteWhenReady, replaceMember } from "../replace-member.js";
 import type { GroupTask } from "./operation-plan.js";
 import type { ReplicaMove } from "./planner.js";
-import type { ProcessCalls } from "./process-calls.js";
+import type { ProcessClient } from "./process-client.js";
 
 export interface TaskContext {
   readonly dialer: PeerDialer;
-  readonly processes: Pick<ProcessCalls, "addressOf" | "requireUp" | "deleteReplica" | "isDeleted">;
+  readonly processes: Pick<ProcessClient, "addressOf" | "requireUp" | "deleteReplica" | "isDeleted">;
   readonly deadlineMs: number;
   readonly waitMs: number;
   readonly signal: AbortSignal;

@@ -36,7 +36,7 @@ interface Listing {
 /** Selects the groups to report. */
 export type GroupSelection = "all" | "unhealthy" | { readonly id: GroupId };
 
-interface FailedCall {
+interface FailedEndpoint {
   readonly endpoint: string;
   readonly error: unknown;
 }
@@ -47,7 +47,7 @@ interface SingleGroupNode {
 }
 
 /** The result of a survey in which no multi-group process has responded. */
-export interface NoHost<Failure = FailedCall> {
+export interface NoHost<Failure = FailedEndpoint> {
   readonly failures: readonly Failure[];
   readonly singleGroupNodes: readonly SingleGroupNode[];
 }
@@ -62,7 +62,7 @@ export async function surveyHosts(
   selection: GroupSelection,
   timeoutMs: number,
 ): Promise<HostSurvey | NoHost> {
-  const failures: FailedCall[] = [];
+  const failures: FailedEndpoint[] = [];
   const singleGroupNodes: SingleGroupNode[] = [];
   const silent: ProcessReport[] = [];
   const ask = async (endpoint: string): Promise<HostResponse[]> => {

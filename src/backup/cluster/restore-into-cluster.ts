@@ -6,7 +6,7 @@ import { type Client, Code, ConnectError, createClient } from "@connectrpc/conne
 import { type ClusterState, clusterStateOf, recipientOf } from "../../admin/hosts/cluster-state.js";
 import { DEFAULT_WAIT_MS } from "../../admin/hosts/executor.js";
 import { runTask } from "../../admin/hosts/group-task.js";
-import { ProcessCalls } from "../../admin/hosts/process-calls.js";
+import { ProcessClient } from "../../admin/hosts/process-client.js";
 import { parseEndpoints } from "../../client/endpoints.js";
 import { withJson } from "../../core/json-view.js";
 import type { EntryId } from "../../core/log/raft-log.js";
@@ -117,7 +117,7 @@ export async function restoreIntoCluster(
         );
         await runTask(
           { group, action: "restore", replicas: holders, leftovers: [], update: undefined, moves },
-          { dialer, processes: new ProcessCalls(dialer, deadlineMs, state), deadlineMs, waitMs, signal },
+          { dialer, processes: new ProcessClient(dialer, deadlineMs, state), deadlineMs, waitMs, signal },
         );
       } catch (error) {
         throw failureOf(error, restore);

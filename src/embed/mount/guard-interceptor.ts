@@ -12,7 +12,7 @@ import {
   type CallGuard,
   credentialsOf,
   GATEWAY_HEADER,
-  type GuardedCall,
+  type GuardInput,
 } from "../../rpc/calls/call-guard.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
 import { FORWARDED_USER_HEADER } from "../../transport/headers.js";
@@ -27,7 +27,7 @@ export function guardedCall({
   readonly method: DescMethod;
   readonly contextValues?: ContextValues | undefined;
   readonly header: Headers;
-}): GuardedCall {
+}): GuardInput {
   return {
     method,
     connection: (contextValues ?? createContextValues()).get(connectionKey),

@@ -10,7 +10,7 @@ import { connectionOfRequest, type NodeRequest } from "../../rpc/adapters/pages.
 import {
   type CallGuard,
   credentialsOf,
-  type GuardedCall,
+  type GuardInput,
   UNAUTHENTICATED,
 } from "../../rpc/calls/call-guard.js";
 import { type Connection, isLoopback } from "../../rpc/calls/connection.js";
@@ -292,7 +292,7 @@ export class NodeAccess {
   }
 }
 
-type CallerHeaders = Partial<Pick<GuardedCall, "authorization" | "host" | "forwardedUser" | "isFromGateway">>;
+type CallerHeaders = Partial<Pick<GuardInput, "authorization" | "host" | "forwardedUser" | "isFromGateway">>;
 
 function decodeUser(header: string | undefined): string | undefined {
   return header === undefined ? undefined : Buffer.from(header, "base64url").toString();

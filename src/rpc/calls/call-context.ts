@@ -11,7 +11,7 @@ import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
 import type { Reservation } from "../memory/reservation.js";
 import { isBuiltIn } from "./built-in.js";
-import { credentialsOf, GATEWAY_HEADER, type GuardedCall } from "./call-guard.js";
+import { credentialsOf, GATEWAY_HEADER, type GuardInput } from "./call-guard.js";
 import { type Connection, valuesOf } from "./connection.js";
 
 /** Shared by all calls, because an error with its stack trace costs more than the rest of ending a call. */
@@ -123,7 +123,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   }
 
   /** The call as the guard sees it. */
-  get guarded(): GuardedCall {
+  get guarded(): GuardInput {
     const { method, connection, headers, forwardedUserHeader } = this.#init;
     return {
       method,

@@ -4,7 +4,7 @@ import type { DescMethod, Message } from "@bufbuild/protobuf";
 import type { ConnectError } from "@connectrpc/connect";
 import type { Connection } from "./connection.js";
 
-export interface GuardedCall {
+export interface GuardInput {
   readonly method: DescMethod;
   readonly connection: Connection;
   /** The credentials from the `authorization` or `token` header, if any. */
@@ -41,7 +41,7 @@ export const UNAUTHENTICATED: Admission = { isUnauthenticated: true, onWithdrawn
  * @param requestBytes the part of the request that stays in memory while the guard decides. Default 0
  */
 export type CallGuard = (
-  call: GuardedCall,
+  call: GuardInput,
   requestBytes?: number,
 ) => Admission | undefined | Promise<Admission | undefined>;
 

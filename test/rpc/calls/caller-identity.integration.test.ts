@@ -4,7 +4,7 @@ import { connect } from "node:http2";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
-import type { GuardedCall } from "../../../src/rpc/calls/call-guard.js";
+import type { GuardInput } from "../../../src/rpc/calls/call-guard.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { createAuthority } from "../../transport/support/certificates.js";
@@ -13,7 +13,7 @@ import { GATEWAY, openOnHttp1, openOnHttp2, PROTOCOLS, type Protocol } from "../
 
 const authority = createAuthority("test authority");
 const client = authority.issue("client");
-const seen: GuardedCall[] = [];
+const seen: GuardInput[] = [];
 let open: Http2Listener;
 let secure: Http2Listener;
 
@@ -28,7 +28,7 @@ beforeAll(async () => {
           yield {};
         },
       }),
-    guard: (call: GuardedCall) => void seen.push(call),
+    guard: (call: GuardInput) => void seen.push(call),
   };
   const tls = { ...authority.issue("node"), requestCert: true, rejectUnauthorized: true };
   open = await listenHttp2({ ...options, http1: http1OnSharedPort(options) });

@@ -13,7 +13,7 @@ import { problemOf } from "./survey.js";
 /** A process that misses this many publications in a row counts as down. */
 const MAX_MISSED = 5;
 
-export class ProcessCalls {
+export class ProcessClient {
   readonly #missed = new Map<NodeId, number>();
   readonly #deleted = new Set<GroupId>();
 
