@@ -88,7 +88,7 @@ test("the seats example keeps its data through the loss of the leader and of quo
   expect(await stop(two)).toBe(0);
   const refused = await request(one, "/seats/3", "Alan");
   expect(refused).toMatchObject({ status: 503, retryAfter: "1" });
-  expect(typeof refused.body["mayBeApplied"]).toBe("boolean");
+  expect(["notApplied", "unknown"]).toContain(refused.body["outcome"]);
 
   await Promise.all([start(leader), start(two)]);
   await expect.poll(async () => (await request(leader, "/seats/3", "Alan")).status).toBe(200);
