@@ -86,7 +86,9 @@ describe.each<[string, WordClusterOptions]>([
     "resumes its stream without a gap or a repetition (%s)",
     async (fault) => {
       const { leader, follower } = await startWordCluster(options);
-      const stream = resumeStream(clientOf([leader.link.address]).watch, { value: "0" }, ({ value }) => ({
+      // The fault may come before the client has learned the members.
+      const client = clientOf([leader.link.address, follower.link.address]);
+      const stream = resumeStream(client.watch, { value: "0" }, ({ value }) => ({
         value: `${Number.parseInt(value, 10)}`,
       }));
       await follower.replica.commands.add("a");
