@@ -319,6 +319,23 @@ test("close waits for groups that are opening and closes them too", async () => 
   }
 });
 
+test("neither an invitation nor a start deletes files that only look obsolete", async () => {
+  const { dataDir, groups } = await start();
+  const { group } = await groups.open(7n, begin());
+  group.node.fail(INJECTED);
+  await expect.poll(() => groups.find(7n)?.state).toBe("failed");
+  await groups.join(7n, { leader: OTHER.id, term: 9n, index: 9n, bootstrapId: undefined });
+  await groups.close();
+  // The log knows nothing of this group, so no tombstone says that it was removed.
+  mkdirSync(groupFolder(dataDir, 8n));
+
+  const { textOf } = await start(dataDir);
+  expect({ text: textOf(7n), isKept: existsSync(groupFolder(dataDir, 8n)) }).toEqual({
+    text: TEXT,
+    isKept: true,
+  });
+});
+
 test("a peer can add a group only if it is new here and there is free space", async () => {
   const running = await start();
   const { groups, textOf, open } = running;

@@ -181,14 +181,6 @@ describe("a sender", () => {
     expect(received).toEqual([[1n, ""]]);
   });
 
-  it("is notified of its removal before it is verified", async () => {
-    const { client, groups } = open({ verifyPeer: () => "it has another data folder" });
-    Object.assign(groups[0].inbox, { admitted: () => false, hasRemoved: () => true });
-    await expect(client.sendRaftMessage({ message: encodeMessages([BEAT]) }, { headers })).rejects.toThrow(
-      "node 1 was removed",
-    );
-  });
-
   it.each([
     ["", "InvalidArgument"],
     ["C", "PermissionDenied"],

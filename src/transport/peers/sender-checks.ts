@@ -55,10 +55,11 @@ export class SenderChecks {
         sender = identifySender(requestHeader, clusterId, id);
         this.#senders.set(requestHeader, sender);
       }
-      if (inbox !== undefined) requireMember(sender.id, inbox, clusterId);
       const problem = verifyPeer?.(sender.id, sender.identityHeader);
       if (typeof problem === "string") throw new ConnectError(problem, Code.PermissionDenied);
       if (problem !== undefined) throw problem;
+      // This comes last, because a node of another cluster would believe that it was removed from its own.
+      if (inbox !== undefined) requireMember(sender.id, inbox, clusterId);
     } catch (error) {
       this.received.refuse(error);
       throw error;

@@ -9,6 +9,7 @@ import type { EmbedOptions } from "../../../src/embed/embed-options.js";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/embed/embedded-node.js";
 import { DataLossDetected } from "../../../src/node/errors.js";
+import { runInProcess } from "../../cli/recorded-output.js";
 import { freePorts } from "../../placement/cluster.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
@@ -169,6 +170,8 @@ test("a node that one peer has stopped can start again, and stays out until it i
   // Node 3 never knew the old folder, and the two would be a majority without the write.
   const [, late] = await Promise.all([group.start(2n), group.start(3n)]);
   await expect(late.node.leaderKnown({ deadlineMs: 1_500 })).rejects.toThrow();
+  for (const target of [[group.folder(2n)], ["-e", group.address(2n)]])
+    expect((await runInProcess("doctor", ...target)).lines.join("\n")).toContain("node 2 is suspended");
   const back = await group.start(1n);
   await back.node.leaderKnown(PATIENCE);
   await back.node.transferLeadership(1n, PATIENCE);

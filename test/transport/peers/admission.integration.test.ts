@@ -139,16 +139,17 @@ describe("SendRaftMessage", () => {
     expect(node.inbox.stepped).toHaveLength(fits ? own : 0);
   });
 
-  it("returns the error that verifyPeer provides", async () => {
+  it("returns the error that verifyPeer provides, so that a stranger does not hear that it was removed", async () => {
     const strict = await startTestNode({
       id: 3n,
       receiving: { verifyPeer: () => new ConnectError("not yet", Code.Unavailable) },
     });
     onTestFinished(() => strict.close());
+    Object.assign(strict.inbox, { admitted: () => false, hasRemoved: () => true });
     const transport = createConnectTransport({ baseUrl: `http://${strict.address}`, httpVersion: "2" });
     const own = createClient(PlacementCenterService, transport);
     const error = await refusal(own.sendRaftMessage({ message: GOOD }, { headers: HEADERS }));
-    expect([error.code, error.rawMessage]).toEqual([Code.Unavailable, "not yet"]);
+    expect(error).toMatchObject({ code: Code.Unavailable, rawMessage: "not yet" });
   });
 
   it("rejects a snapshot with a body outside InstallSnapshot", async () => {
