@@ -420,6 +420,7 @@ export class Runtime implements NodeContext {
       inbox: this.inbox,
       peers: this.peers,
       open: () => !this.#ended,
+      received: () => this.#wakeForMessages(),
       isAsleep: () => this.isAsleep,
       reportedRemoved: () => this.#applied.reportedRemoved(),
     });
@@ -560,6 +561,13 @@ export class Runtime implements NodeContext {
       sleep: this.#sleep,
       comparison: this.comparison,
     });
+  }
+
+  /** Like `wake`, for a peer's messages. They arrive in batches, so waiting for other events would only add latency. */
+  #wakeForMessages(): void {
+    if (this.#scheduled) return;
+    this.#scheduled = true;
+    queueMicrotask(this.#turn);
   }
 
   readonly #turn = (): void => {

@@ -14,9 +14,13 @@ import { isMarkedDeferrable } from "../signals.js";
 /** The maximum delay of a notice: slightly longer than the usual time until the next heartbeat. */
 export const COMMIT_NOTICE_DELAY_MS = 150;
 
-interface Waiting {
-  readonly notice: Message;
-  readonly sinceMs: number;
+interface Peer {
+  allowsDelay: boolean;
+  /** The newest notice that has not been sent. */
+  notice: Message | undefined;
+  /** What the notice waits for. */
+  until: "endOfTurn" | "nextTurn" | "timeout";
+  sinceMs: number;
 }
 
 export interface CommitNoticesOptions {
@@ -28,134 +32,128 @@ export interface CommitNoticesOptions {
 }
 
 export class CommitNotices {
-  readonly #options: CommitNoticesOptions;
-  /** The newest notice for each receiver. */
-  #held = new Map<NodeId, Message>();
-  #due = new Map<NodeId, Message>();
-  /** The newest deferrable notice for each receiver. */
-  readonly #later = new Map<NodeId, Waiting>();
-  readonly #deferrable = new Set<NodeId>();
+  readonly #peers = new Map<NodeId, Peer>();
+  /** Whether a notice may be waiting for a turn. Most turns have none. */
+  #isPending = false;
   #cancelTimer: Cancel | undefined;
 
-  constructor(options: CommitNoticesOptions) {
-    this.#options = options;
-  }
+  constructor(private readonly options: CommitNoticesOptions) {}
 
   /** Records whether the peer allows deferral. An acknowledgement may allow it; a read request never does. */
   onReceived(message: Message): void {
     const { msgType, from } = message;
     if (msgType !== MessageType.MsgAppendResponse && msgType !== MessageType.MsgReadIndex) return;
-    if (isMarkedDeferrable(message)) {
-      this.#deferrable.add(from);
-      return;
-    }
-    this.#deferrable.delete(from);
-    this.#releaseNow(from);
+    const allowsDelay = isMarkedDeferrable(message);
+    const peer = allowsDelay ? this.#peerOf(from) : this.#peers.get(from);
+    if (peer === undefined) return;
+    peer.allowsDelay = allowsDelay;
+    if (!allowsDelay && isDelayed(peer)) this.#sendNextTurn(peer);
   }
 
   /** Holds back the notices and returns the messages to send now. */
   deferNotices(messages: readonly Message[]): readonly Message[] {
-    const now: Message[] = [];
-    for (const message of messages) {
-      if (isNotice(message)) {
-        this.#defer(message);
-        continue;
-      }
-      if (message.msgType === MessageType.MsgAppend) this.#supersede(message);
-      if (message.msgType === MessageType.MsgHeartbeat) this.#supersedeLater(message);
-      now.push(message);
-    }
-    if (this.#held.size > 0) this.#options.wake();
-    return now;
+    return messages.filter(this.#isSentNow);
   }
 
   /** Makes the notices of earlier turns due at the end of this one. */
   beginTurn(): void {
-    if (this.#held.size === 0) return;
-    const again = this.#due;
-    this.#due = this.#held;
-    this.#held = again;
+    if (!this.#isPending) return;
+    for (const peer of this.#peers.values()) if (peer.until === "nextTurn") peer.until = "endOfTurn";
   }
 
   /** Returns the due notices that no append superseded in this turn. */
   endTurn(): readonly Message[] {
-    if (this.#due.size === 0) return [];
-    const due = [...this.#due.values()];
-    this.#due.clear();
+    const due: Message[] = [];
+    if (!this.#isPending) return due;
+    this.#isPending = false;
+    for (const peer of this.#peers.values()) {
+      if (peer.notice === undefined) continue;
+      this.#isPending ||= peer.until === "nextTurn";
+      if (peer.until !== "endOfTurn") continue;
+      due.push(peer.notice);
+      peer.notice = undefined;
+    }
     return due;
   }
 
   halt(): void {
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
-    this.#later.clear();
   }
+
+  #peerOf(id: NodeId): Peer {
+    let peer = this.#peers.get(id);
+    if (peer === undefined) {
+      peer = { allowsDelay: false, notice: undefined, until: "timeout", sinceMs: 0 };
+      this.#peers.set(id, peer);
+    }
+    return peer;
+  }
+
+  readonly #isSentNow = (message: Message): boolean => {
+    if (isNotice(message)) {
+      this.#defer(message);
+      return false;
+    }
+    const peer = this.#peers.get(message.to);
+    if (peer !== undefined && supersedes(message, peer)) peer.notice = undefined;
+    return true;
+  };
 
   #defer(notice: Message): void {
-    const { to } = notice;
-    if (this.#deferrable.has(to) && !this.#options.isUrgent(to)) {
-      const sinceMs = this.#later.get(to)?.sinceMs ?? this.#options.clock.nowMs();
-      this.#later.set(to, { notice, sinceMs });
+    const peer = this.#peerOf(notice.to);
+    const isFirst = peer.notice === undefined;
+    peer.notice = notice;
+    // A notice inherits the deadline of the one that it replaces, or a stream of notices could delay the last one forever.
+    if (!isFirst && peer.until !== "timeout") return;
+    if (!peer.allowsDelay || this.options.isUrgent(notice.to)) this.#sendNextTurn(peer);
+    else if (isFirst) {
+      peer.until = "timeout";
+      peer.sinceMs = this.options.clock.nowMs();
       this.#watch(COMMIT_NOTICE_DELAY_MS);
-      return;
     }
-    this.#later.delete(to);
-    // A due notice is not deferred again, or a stream of notices could delay the last one forever.
-    const waiting = this.#due.has(to) ? this.#due : this.#held;
-    waiting.set(to, notice);
   }
 
-  /** Drops the notices that an append at the same or a later log position makes redundant. */
-  #supersede(append: Message): void {
-    const { to } = append;
-    for (const waiting of [this.#held, this.#due]) {
-      const notice = waiting.get(to);
-      if (notice !== undefined && supersedes(append, notice)) waiting.delete(to);
-    }
-    const later = this.#later.get(to);
-    if (later !== undefined && supersedes(append, later.notice)) this.#later.delete(to);
-  }
-
-  /**
-   * A heartbeat carries the commit index only as far as the peer has acknowledged. While entries are in flight, the notice is
-   * kept to ask for their acknowledgement.
-   */
-  #supersedeLater({ to, commit }: Message): void {
-    const later = this.#later.get(to);
-    if (later !== undefined && commit >= later.notice.commit && commit >= later.notice.index)
-      this.#later.delete(to);
-  }
-
-  /** Schedules the deferred notice for the next turn. */
-  #releaseNow(to: NodeId): void {
-    const later = this.#later.get(to);
-    if (later === undefined) return;
-    this.#later.delete(to);
-    this.#held.set(to, later.notice);
-    this.#options.wake();
+  #sendNextTurn(peer: Peer): void {
+    peer.until = "nextTurn";
+    this.#isPending = true;
+    this.options.wake();
   }
 
   /** Uses one timer for all peers. Under steady writes it finds no overdue notice. */
   #watch(delayMs: number): void {
-    this.#cancelTimer ??= this.#options.clock.after(delayMs, () => {
-      this.#cancelTimer = undefined;
-      const nowMs = this.#options.clock.nowMs();
-      let nextMs = Number.POSITIVE_INFINITY;
-      for (const [to, { sinceMs }] of this.#later) {
-        const remainingMs = sinceMs + COMMIT_NOTICE_DELAY_MS - nowMs;
-        // Timers may fire slightly early relative to the clock.
-        if (remainingMs < 1) this.#releaseNow(to);
-        else nextMs = Math.min(nextMs, remainingMs);
-      }
-      if (nextMs !== Number.POSITIVE_INFINITY) this.#watch(nextMs);
-    });
+    this.#cancelTimer ??= this.options.clock.after(delayMs, this.#sendOverdue);
   }
+
+  readonly #sendOverdue = (): void => {
+    this.#cancelTimer = undefined;
+    const nowMs = this.options.clock.nowMs();
+    let nextMs = Number.POSITIVE_INFINITY;
+    for (const peer of this.#peers.values()) {
+      if (!isDelayed(peer)) continue;
+      const remainingMs = peer.sinceMs + COMMIT_NOTICE_DELAY_MS - nowMs;
+      // Timers may fire slightly early relative to the clock.
+      if (remainingMs < 1) this.#sendNextTurn(peer);
+      else nextMs = Math.min(nextMs, remainingMs);
+    }
+    if (nextMs !== Number.POSITIVE_INFINITY) this.#watch(nextMs);
+  };
+}
+
+function isDelayed({ notice, until }: Peer): boolean {
+  return notice !== undefined && until === "timeout";
 }
 
 function isNotice({ msgType, entries }: Message): boolean {
   return msgType === MessageType.MsgAppend && entries.length === 0;
 }
 
-function supersedes(append: Message, notice: Message): boolean {
-  return append.term >= notice.term && append.index >= notice.index && append.commit >= notice.commit;
+/**
+ * An append at the same or a later log position makes a notice redundant. A heartbeat carries the commit index only as far as the
+ * peer has acknowledged, so while entries are in flight, the notice is kept to ask for their acknowledgement.
+ */
+function supersedes({ msgType, term, index, commit }: Message, { notice, until }: Peer): boolean {
+  if (notice === undefined || commit < notice.commit) return false;
+  if (msgType === MessageType.MsgAppend) return term >= notice.term && index >= notice.index;
+  return msgType === MessageType.MsgHeartbeat && until === "timeout" && commit >= notice.index;
 }

@@ -37,7 +37,8 @@ export class Inbox {
    * @throws RaftNodeError `inboxFull`.
    */
   offer(messages: readonly Message[]): void {
-    const bytes = messages.reduce((sum, message) => sum + weightOf(message), 0);
+    let bytes = 0;
+    for (const message of messages) bytes += weightOf(message);
     const fits =
       this.#messages.length + messages.length <= this.options.capacityMessages &&
       this.#bytes + bytes <= this.options.capacityBytes;
@@ -58,20 +59,16 @@ export class Inbox {
 
   /** Removes and returns the oldest messages, up to `maxBytes` but at least one. */
   takeMessages(maxBytes: number): readonly Message[] {
-    const taken = this.#messages;
+    let count = 0;
     let bytes = 0;
-    for (const [at, message] of taken.entries()) {
+    for (const message of this.#messages) {
       const weight = weightOf(message);
-      if (at > 0 && bytes + weight > maxBytes) {
-        this.#messages = taken.splice(at);
-        this.#bytes -= bytes;
-        return taken;
-      }
+      if (count > 0 && bytes + weight > maxBytes) break;
+      count += 1;
       bytes += weight;
     }
-    this.#messages = [];
-    this.#bytes = 0;
-    return taken;
+    this.#bytes -= bytes;
+    return this.#messages.splice(0, count);
   }
 
   /** Removes and returns the messages that add nothing to the log. They overtake the others, which Raft allows. */

@@ -13,6 +13,8 @@ export interface NodeInboxOptions {
   readonly peers: Pick<Peers, "admits" | "hasRemoved">;
   /** False once the node has ended. */
   readonly open: () => boolean;
+  /** Schedules a turn for the messages that were just queued. */
+  readonly received: () => void;
   readonly reportedRemoved: () => void;
   readonly isAsleep: () => boolean;
 }
@@ -48,7 +50,7 @@ export class NodeInbox implements PeerInbox {
       this.context.metrics.count("inboxRejections");
       throw error;
     }
-    this.context.wake();
+    this.options.received();
   }
 
   reportUnreachable(id: NodeId): void {

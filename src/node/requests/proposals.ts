@@ -126,7 +126,11 @@ export class Proposals {
   flush(node: RawNode): void {
     const queued = this.#entries.takeQueued();
     this.#queuedWeight = 0;
-    for (const batch of inBatches(queued, this.options.batchBytes)) this.#propose(node, batch);
+    for (let from = 0; from < queued.length; ) {
+      const to = endOfBatch(queued, from, this.options.batchBytes);
+      this.#propose(node, queued.slice(from, to));
+      from = to;
+    }
   }
 
   /** The commit index has advanced. */
@@ -241,17 +245,12 @@ export class Proposals {
   }
 }
 
-function* inBatches(proposals: readonly Proposal[], limitBytes: number): Generator<readonly Proposal[]> {
-  let batch: Proposal[] = [];
+/** Returns the position after the proposals from `from` on that fit into one batch, which holds at least one. */
+function endOfBatch(proposals: readonly Proposal[], from: number, limitBytes: number): number {
   let bytes = 0;
-  for (const proposal of proposals) {
-    if (batch.length > 0 && bytes + proposal.data.length > limitBytes) {
-      yield batch;
-      batch = [];
-      bytes = 0;
-    }
-    batch.push(proposal);
-    bytes += proposal.data.length;
+  for (let at = from; at < proposals.length; at += 1) {
+    bytes += proposals[at]?.data.length ?? 0;
+    if (at > from && bytes > limitBytes) return at;
   }
-  if (batch.length > 0) yield batch;
+  return proposals.length;
 }

@@ -122,6 +122,7 @@ export class Reads {
 
   /** Starts or retries a round if needed. Called in every turn, and therefore at every tick. */
   flush(node: RawNode): void {
+    if (this.#round === undefined && this.#queued.length === 0) return;
     const nowMs = this.context.clock.nowMs();
     if (this.#round !== undefined && nowMs - this.#round.askedMs >= this.options.retryMs) {
       this.context.metrics.count("slowReadRounds");
