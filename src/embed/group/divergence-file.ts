@@ -5,6 +5,7 @@ import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { Divergence, DivergenceStore } from "../../node/comparison/options.js";
 import type { Logger } from "../../node/ports.js";
+import { isMissing } from "../../storage/storage-files.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 
 const FILE_NAME = "diverged";
@@ -22,7 +23,8 @@ export function isMarkedDiverged(folder: string): boolean {
 export async function openDivergenceFile(folder: string, logger: Logger): Promise<DivergenceFile> {
   const path = join(folder, FILE_NAME);
   const file = new DurableTextFile(path, logger);
-  const text = await file.read();
+  // A failing read takes a turn of the event loop, in which the groups that are already open replay their logs.
+  const text = isMissing(path) ? undefined : await file.read();
   let saving: Promise<void> = Promise.resolve();
   const write = async (divergence: Divergence | undefined): Promise<void> => {
     if (divergence === undefined) return rm(path, { force: true });

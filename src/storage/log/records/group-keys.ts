@@ -55,8 +55,7 @@ export type GroupKey =
   | GroupEntryKey;
 
 /** Parses a key of the database. Returns undefined if it has no known format. */
-export function readGroupKey(key: Uint8Array): GroupKey | undefined {
-  const bytes = Buffer.from(key.buffer, key.byteOffset, key.byteLength);
+export function readGroupKey(bytes: Buffer): GroupKey | undefined {
   if (bytes[0] === RECORD_MARK && bytes.length > RECORD_NAME_AT) {
     const name = bytes.toString("latin1", RECORD_NAME_AT);
     return { kind: "record", groupId: bytes.readBigUInt64BE(1), name };
