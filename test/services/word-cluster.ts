@@ -51,7 +51,7 @@ export async function startWordCluster({
   const members = await addressesFor(3);
   /** The node of each run of `create` and `touch`. */
   const runs: bigint[] = [];
-  /** The position at which each stream was opened. */
+  /** The node of each run of `watch`. */
   const watches: bigint[] = [];
   const serviceOf = (replica: WordReplica): Partial<ServiceImpl<typeof Topics>> => {
     const addWords = async ({ value }: { value: string }, context: HandlerContext) => {
@@ -66,7 +66,7 @@ export async function startWordCluster({
       create: addWords,
       touch: addWords,
       async *watch({ value }, { signal }) {
-        watches.push(BigInt(value));
+        watches.push(replica.node.id);
         for await (const { index, input } of replica.changes({ after: BigInt(value), signal }))
           yield { value: `${index} ${input}` };
       },
@@ -110,8 +110,8 @@ async function linkTo(target: number) {
   const [port] = await freePorts(1);
   const sockets: Socket[] = [];
   let isFrozen = false;
-  const server = createServer((near) => {
-    const far = connect(target, "127.0.0.1");
+  const server = createServer({ noDelay: true }, (near) => {
+    const far = connect({ port: target, host: "127.0.0.1", noDelay: true });
     for (const [from, to] of [
       [near, far],
       [far, near],

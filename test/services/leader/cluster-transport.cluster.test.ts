@@ -103,15 +103,15 @@ describe.each<[string, WordClusterOptions]>([
 });
 
 test("a stream that starts at the index of a read misses nothing if its node freezes before the first response", async () => {
-  const { leader, follower, watches } = await startWordCluster();
+  const { nodes, follower, endpoints, watches } = await startWordCluster();
   await follower.replica.commands.add("old");
   const index = await follower.replica.read(({ appliedIndex }) => appliedIndex);
-  const stream = resumeStream(clientOf([leader.link.address]).watch, { value: `${index}` }, ({ value }) => ({
+  const stream = resumeStream(clientOf(endpoints).watch, { value: `${index}` }, ({ value }) => ({
     value: `${Number.parseInt(value, 10)}`,
   }));
   const first = stream.next();
-  await expect.poll(() => watches).toEqual([index]);
-  leader.link.freeze();
+  await expect.poll(() => watches).toHaveLength(1);
+  nodes.find(({ id }) => id === watches[0])?.link.freeze();
   for (const word of ["a", "b"]) await follower.replica.commands.add(word);
   expect((await first).value.value).toMatch(/ a$/);
   expect((await stream.next()).value.value).toMatch(/ b$/);
