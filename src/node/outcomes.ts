@@ -48,6 +48,21 @@ export type ServiceReason = (typeof SERVICE_REASONS)[number] | "notMember";
 export type ErrorReason = RaftNodeErrorCode | ServiceReason | "internal";
 
 export interface ReasonRow {
+  /** The name of the Connect code. */
+  readonly code:
+    | "Aborted"
+    | "Canceled"
+    | "DeadlineExceeded"
+    | "FailedPrecondition"
+    | "Internal"
+    | "InvalidArgument"
+    | "NotFound"
+    | "OutOfRange"
+    | "PermissionDenied"
+    | "ResourceExhausted"
+    | "Unauthenticated"
+    | "Unavailable"
+    | "Unimplemented";
   /** The outcome of a write, unless the error states one. */
   readonly outcome: WriteOutcome;
   /**
@@ -64,33 +79,33 @@ export interface ReasonRow {
 }
 
 export const REASONS: Readonly<Record<ErrorReason, ReasonRow>> = {
-  notLeader: { outcome: "notApplied", retry: "router" },
-  proposalDropped: { outcome: "notApplied", retry: "router", retryAfterMs: 50 },
-  outcomeUnknown: { outcome: "unknown", retry: "router" },
-  deadlineExceeded: { outcome: "unknown", retry: "client" },
-  aborted: { outcome: "unknown", retry: "client" },
-  nodeStopped: { outcome: "unknown", retry: "router" },
-  inboxFull: { outcome: "notApplied", retry: "client", retryAfterMs: 100 },
-  noSpace: { outcome: "notApplied", retry: "client", retryAfterMs: 5_000 },
-  tooLarge: { outcome: "notApplied", retry: "never" },
-  invalidArgument: { outcome: "notApplied", retry: "never" },
-  membershipRefused: { outcome: "notApplied", retry: "never" },
-  noLeader: { outcome: "notApplied", retry: "router", retryAfterMs: 250 },
-  readDropped: { outcome: "notApplied", retry: "router", retryAfterMs: 50 },
-  compacted: { outcome: "notApplied", retry: "never" },
-  watcherTooSlow: { outcome: "notApplied", retry: "client" },
-  sessionExpired: { outcome: "unknown", retry: "never" },
-  answerLost: { outcome: "applied", retry: "never" },
-  txnAnswerLost: { outcome: "unknown", retry: "never" },
-  leaseNotFound: { outcome: "notApplied", retry: "never" },
-  unsupported: { outcome: "notApplied", retry: "never" },
-  shuttingDown: { outcome: "notApplied", retry: "router" },
-  notMember: { outcome: "notApplied", retry: "client", isPermanentThere: true },
-  unknownGroup: { outcome: "notApplied", retry: "router", isPermanentThere: true },
-  otherCluster: { outcome: "notApplied", retry: "router" },
-  unauthenticated: { outcome: "notApplied", retry: "never" },
-  permissionDenied: { outcome: "notApplied", retry: "never" },
-  internal: { outcome: "unknown", retry: "client" },
+  notLeader: { code: "FailedPrecondition", outcome: "notApplied", retry: "router" },
+  proposalDropped: { code: "Unavailable", outcome: "notApplied", retry: "router", retryAfterMs: 50 },
+  outcomeUnknown: { code: "Aborted", outcome: "unknown", retry: "router" },
+  deadlineExceeded: { code: "DeadlineExceeded", outcome: "unknown", retry: "client" },
+  aborted: { code: "Canceled", outcome: "unknown", retry: "client" },
+  nodeStopped: { code: "Unavailable", outcome: "unknown", retry: "router" },
+  inboxFull: { code: "ResourceExhausted", outcome: "notApplied", retry: "client", retryAfterMs: 100 },
+  noSpace: { code: "ResourceExhausted", outcome: "notApplied", retry: "client", retryAfterMs: 5_000 },
+  tooLarge: { code: "ResourceExhausted", outcome: "notApplied", retry: "never" },
+  invalidArgument: { code: "InvalidArgument", outcome: "notApplied", retry: "never" },
+  membershipRefused: { code: "FailedPrecondition", outcome: "notApplied", retry: "never" },
+  noLeader: { code: "Unavailable", outcome: "notApplied", retry: "router", retryAfterMs: 250 },
+  readDropped: { code: "Unavailable", outcome: "notApplied", retry: "router", retryAfterMs: 50 },
+  compacted: { code: "OutOfRange", outcome: "notApplied", retry: "never" },
+  watcherTooSlow: { code: "Aborted", outcome: "notApplied", retry: "client" },
+  sessionExpired: { code: "FailedPrecondition", outcome: "unknown", retry: "never" },
+  answerLost: { code: "FailedPrecondition", outcome: "applied", retry: "never" },
+  txnAnswerLost: { code: "FailedPrecondition", outcome: "unknown", retry: "never" },
+  leaseNotFound: { code: "NotFound", outcome: "notApplied", retry: "never" },
+  unsupported: { code: "Unimplemented", outcome: "notApplied", retry: "never" },
+  shuttingDown: { code: "Unavailable", outcome: "notApplied", retry: "router" },
+  notMember: { code: "FailedPrecondition", outcome: "notApplied", retry: "client", isPermanentThere: true },
+  unknownGroup: { code: "NotFound", outcome: "notApplied", retry: "router", isPermanentThere: true },
+  otherCluster: { code: "FailedPrecondition", outcome: "notApplied", retry: "router" },
+  unauthenticated: { code: "Unauthenticated", outcome: "notApplied", retry: "never" },
+  permissionDenied: { code: "PermissionDenied", outcome: "notApplied", retry: "never" },
+  internal: { code: "Internal", outcome: "unknown", retry: "client" },
 };
 
 export function isKnownReason(reason: string): reason is ErrorReason {

@@ -34,56 +34,24 @@ export interface ErrorRow {
   readonly passes: boolean;
 }
 
-const CODES: Readonly<Record<ErrorReason, Code>> = {
-  notLeader: Code.FailedPrecondition,
-  proposalDropped: Code.Unavailable,
-  outcomeUnknown: Code.Aborted,
-  deadlineExceeded: Code.DeadlineExceeded,
-  aborted: Code.Canceled,
-  nodeStopped: Code.Unavailable,
-  inboxFull: Code.ResourceExhausted,
-  noSpace: Code.ResourceExhausted,
-  tooLarge: Code.ResourceExhausted,
-  invalidArgument: Code.InvalidArgument,
-  membershipRefused: Code.FailedPrecondition,
-  noLeader: Code.Unavailable,
-  readDropped: Code.Unavailable,
-  compacted: Code.OutOfRange,
-  watcherTooSlow: Code.Aborted,
-  sessionExpired: Code.FailedPrecondition,
-  answerLost: Code.FailedPrecondition,
-  txnAnswerLost: Code.FailedPrecondition,
-  leaseNotFound: Code.NotFound,
-  unsupported: Code.Unimplemented,
-  shuttingDown: Code.Unavailable,
-  notMember: Code.FailedPrecondition,
-  unknownGroup: Code.NotFound,
-  otherCluster: Code.FailedPrecondition,
-  unauthenticated: Code.Unauthenticated,
-  permissionDenied: Code.PermissionDenied,
-  internal: Code.Internal,
-};
-
 const { APPLIED, NOT_APPLIED, UNKNOWN, UNSPECIFIED } = ErrorDetail_Outcome;
 const OUTCOMES = { notApplied: NOT_APPLIED, unknown: UNKNOWN, applied: APPLIED } as const;
 
 /** Maps each error reason to its Connect code, the outcome of a write, and whether the error is transient. */
-export const ERROR_TABLE: Readonly<Record<ErrorReason, ErrorRow>> = columnOf(
-  (reason, { outcome, retry }) => ({
-    code: CODES[reason],
-    outcome: OUTCOMES[outcome],
-    passes: retry === "router" && outcome === "notApplied",
-  }),
-);
+export const ERROR_TABLE: Readonly<Record<ErrorReason, ErrorRow>> = columnOf(({ code, outcome, retry }) => ({
+  code: Code[code],
+  outcome: OUTCOMES[outcome],
+  passes: retry === "router" && outcome === "notApplied",
+}));
 
 /** The milliseconds that a client should wait before it retries. For other reasons it may retry at once, or should not retry. */
 export const RETRY_ADVICE: Readonly<Partial<Record<ErrorReason, number>>> = columnOf(
-  (_, row) => row.retryAfterMs,
+  (row) => row.retryAfterMs,
 );
 
 /** Derives a public table from `REASONS`, without the reasons that have no value. */
-function columnOf<T>(cellOf: (reason: ErrorReason, row: ReasonRow) => T | undefined): Record<ErrorReason, T> {
-  const cells = Object.entries(REASONS).map(([reason, row]) => [reason, cellOf(reason as ErrorReason, row)]);
+function columnOf<T>(cellOf: (row: ReasonRow) => T | undefined): Record<ErrorReason, T> {
+  const cells = Object.entries(REASONS).map(([reason, row]) => [reason, cellOf(row)]);
   return Object.fromEntries(cells.filter(([, value]) => value !== undefined));
 }
 
@@ -108,7 +76,7 @@ export function toConnectError(
   if (error instanceof ConnectError) return copyOfPeerError(error);
   const reason = reasonOf(error);
   const { outcome } = error instanceof RaftNodeError ? error : REASONS[reason];
-  return new ConnectError(clientMessageOf(error), CODES[reason], undefined, [
+  return new ConnectError(clientMessageOf(error), Code[REASONS[reason].code], undefined, [
     {
       desc: ErrorDetailSchema,
       value: {

@@ -1,6 +1,6 @@
 // Sends unary calls on one long-lived CallService.Exchange stream, which costs a fraction of a stream per call. The stream is opened
-// on demand and replaced when it becomes unusable. While calls are in flight, those of one turn share a message. If the peer refuses the stream, the calls
-// are sent one by one.
+// on demand and replaced when it becomes unusable. While calls are in flight, those of one turn share a message. If the peer
+// refuses the stream, the calls are sent one by one.
 
 import { MAX_31_BITS } from "../limits.js";
 import { refusalOf, STREAM_HEADERS } from "../sessions/message-stream.js";
@@ -17,11 +17,11 @@ export class ExchangeClient {
   #isOpening = false;
   #isFlushing = false;
   #lastId = 0;
-  readonly #singleCalls: UnaryFallback;
+  readonly #fallback: UnaryFallback;
 
   constructor(options: CallStreamOptions) {
     this.#options = options;
-    this.#singleCalls = new UnaryFallback(options);
+    this.#fallback = new UnaryFallback(options);
   }
 
   /**
@@ -59,7 +59,7 @@ export class ExchangeClient {
   #flush(): void {
     if (this.#callStream?.isUsable === false) this.#closeStream();
     if (this.#callStream !== undefined) this.#sendOn(this.#callStream);
-    else if (this.#singleCalls.skipsStream) this.#sendSeparately(this.#takeWaiting());
+    else if (this.#fallback.skipsStream) this.#sendSeparately(this.#takeWaiting());
     else void this.#open();
   }
 
@@ -86,7 +86,7 @@ export class ExchangeClient {
         onCapacity: () => this.#flush(),
         onRefused: (status, calls) => {
           if (this.#callStream === callStream) this.#callStream = undefined;
-          if (this.#singleCalls.streamRefused(connection, status)) this.#sendSeparately(calls);
+          if (this.#fallback.streamRefused(connection, status)) this.#sendSeparately(calls);
           else for (const call of calls) call.fail(refusalOf(status));
         },
       });
@@ -107,7 +107,7 @@ export class ExchangeClient {
     if (call.isOver) return;
     call.isSent = true;
     try {
-      call.succeed(await this.#singleCalls.call(call));
+      call.succeed(await this.#fallback.call(call));
     } catch (error) {
       call.fail(error);
     }
