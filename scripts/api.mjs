@@ -1,27 +1,18 @@
-// Generates the API reports in api/ and the reference docs/api.md from the built declarations. `npm run check` compares them
-// with the committed files, so that every change of the public API shows in a review. `npm run fix` writes them.
+// Generates the API reports in api/ from the built declarations. `npm run check` compares them with the committed files, so that
+// every change of the public API shows in a review. `npm run fix` writes them.
 
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { Extractor, ExtractorConfig } from "@microsoft/api-extractor";
-import { ApiModel } from "@microsoft/api-extractor-model";
-import { parseSync } from "oxc-parser";
-import { referencePage } from "./api-reference.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
+import { ENTRY_POINTS, namesIn } from "./exports.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 /** Maps each report to the modules of dist/ that it covers. Entry points that share most of their types share a report. */
 const REPORTS = {
   "raft-node": ["index", "client", "core/index", "advanced"],
   "raft-node/testing": ["testing"],
-};
-/** A name is imported from the first of these entry points that lists it. */
-const ENTRY_POINTS = {
-  "raft-node": "src/index.ts",
-  "raft-node/client": "src/client.ts",
-  "raft-node/core": "src/core/index.ts",
-  "raft-node/advanced": "src/advanced.ts",
 };
 const COMPILER_OPTIONS = {
   module: "nodenext",
@@ -30,17 +21,13 @@ const COMPILER_OPTIONS = {
   skipLibCheck: true,
 };
 
-/** Returns the names that a source file exports explicitly, without those of `export *`. */
-function namesIn(path) {
-  const { staticExports } = parseSync(path, readFileSync(join(root, path), "utf8")).module;
-  return staticExports.flatMap(({ entries }) => entries.flatMap(({ exportName }) => exportName.name ?? []));
-}
-
 /** Lists what each entry point offers, because a shared report does not show that a name has left one of them. */
-function exportList(homes) {
-  const deprecated = { specifier: "raft-node (deprecated)", names: namesIn("src/deprecated.ts") };
-  const lines = [...homes, deprecated].flatMap(({ specifier, names }) =>
-    names.toSorted().map((name) => `${specifier} ${name}\n`),
+function exportList() {
+  const modules = Object.entries({ ...ENTRY_POINTS, "raft-node (deprecated)": "deprecated" });
+  const lines = modules.flatMap(([specifier, module]) =>
+    namesIn(module)
+      .toSorted()
+      .map((name) => `${specifier} ${name}\n`),
   );
   return [...new Set(lines)].join("");
 }
@@ -49,7 +36,6 @@ function extract(specifier, modules, scratch) {
   const name = specifier.replace("/", "-");
   const declarations = join(scratch, `${name}.d.ts`);
   writeFileSync(declarations, modules.map((module) => `export * from "../${module}.js";\n`).join(""));
-  const modelFile = join(scratch, `${name}.json`);
   const config = ExtractorConfig.prepare({
     packageJsonFullPath: join(root, "package.json"),
     configObjectFullPath: undefined,
@@ -66,7 +52,6 @@ function extract(specifier, modules, scratch) {
         // Types that public signatures use are part of the API, even if they are not exported.
         includeForgottenExports: specifier === "raft-node",
       },
-      docModel: { enabled: true, apiJsonFilePath: modelFile },
       tsdocMetadata: { enabled: false },
     },
   });
@@ -79,8 +64,7 @@ function extract(specifier, modules, scratch) {
   // Without these remarks, only a change of a signature changes the report.
   const remarks = /^ *\/\/ (@public|\(undocumented\)|@public \(undocumented\))\n/gm;
   const report = readFileSync(join(scratch, `${name}.api.md`), "utf8").replace(remarks, "");
-  const [entryPoint] = new ApiModel().loadPackage(modelFile).entryPoints;
-  return { specifier, items: entryPoint.members, reportPath: `api/${name}.api.md`, report };
+  return [`api/${name}.api.md`, report];
 }
 
 /** @returns {Promise<boolean>} whether the committed files are up to date; prints those that are not. */
@@ -89,15 +73,9 @@ export async function checkApi({ write = false } = {}) {
   // API Extractor needs its entry file inside the package.
   const scratch = mkdtempSync(join(root, "dist", "api-"));
   try {
-    const entries = Object.entries(REPORTS).map(([name, modules]) => extract(name, modules, scratch));
-    const homes = Object.entries(ENTRY_POINTS).map(([specifier, path]) => ({
-      specifier,
-      names: namesIn(path),
-    }));
     const files = [
-      ...entries.map(({ reportPath, report }) => [reportPath, report]),
-      ["api/entry-points.txt", exportList(homes)],
-      ["docs/api.md", referencePage(entries, homes)],
+      ...Object.entries(REPORTS).map(([name, modules]) => extract(name, modules, scratch)),
+      ["api/entry-points.txt", exportList()],
     ];
     const outdated = files.filter(
       ([path, text]) => !existsSync(join(root, path)) || readFileSync(join(root, path), "utf8") !== text,

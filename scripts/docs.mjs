@@ -1,14 +1,26 @@
-// Checks the docs against the program: links and anchors resolve, npm scripts exist, and every user-facing name is documented. `npm run
-// check` calls it. With --write, it regenerates the tables of settings and remedies.
+// Checks the docs against the program: links and anchors resolve, npm scripts exist, snippets compile, and every user-facing name is
+// documented. `npm run check` calls it. With --write, it regenerates the tables and the reference of the command.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join, relative, sep } from "node:path";
+import { dirname, join, posix, relative, sep } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import { commandReference } from "./command-reference.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
+import { exportedNames } from "./exports.mjs";
+import { snippetErrors } from "./snippets.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 /** The generated tables, by the name in their markers. Each can be on any page. */
-const TABLES = { settings: settingsTable, remedies: remediesTable, "examples/ready-loop.ts": listing };
+const TABLES = {
+  settings: settingsTable,
+  remedies: remediesTable,
+  commands,
+  "examples/ready-loop.ts": listing,
+};
+/** The pages that may link to the repository's code. All others must work for someone who has only the package. */
+const FOR_CONTRIBUTORS = /^(CONTRIBUTING\.md|docs\/(architecture\.md|testing\.md|decisions\/))/;
+/** On the site, a link to this page leads to the reference of the name that is its text. */
+export const API_PAGE = "docs/api.md";
 
 function read(path) {
   return readFileSync(join(root, path), "utf8");
@@ -62,6 +74,14 @@ async function settingsTable() {
   return ["| setting | default | meaning |", "| --- | --- | --- |", ...rows].join("\n");
 }
 
+async function commands() {
+  const [{ createProgram }, settings] = await Promise.all([
+    load("cli/program.js"),
+    load("cli/config/settings.js"),
+  ]);
+  return commandReference(createProgram(), settings);
+}
+
 async function remediesTable() {
   const { REMEDIES } = await load("util/remedies/remedy.js");
   return Object.entries(REMEDIES)
@@ -101,6 +121,17 @@ function brokenLinks(path, text) {
   });
 }
 
+function misdirectedLinks(path, text, exported) {
+  return [...text.matchAll(/\[([^[\]]*)\]\(([^):#\s]+)[^)]*\)/g)].flatMap(([, label, file]) => {
+    const target = posix.join(posix.dirname(path), file);
+    if (/^(src|test|scripts|api)(\/|$)/.test(target) && !FOR_CONTRIBUTORS.test(path))
+      return `${path} links to ${target}, which users do not have: link a name to ${API_PAGE} instead`;
+    if (target === API_PAGE && label.includes("`") && !exported.has(/^`(.+)`$/.exec(label)?.[1]))
+      return `${path} links ${label} to ${API_PAGE}, but that is not one exported name`;
+    return [];
+  });
+}
+
 function missingScripts(path, text) {
   const { scripts } = JSON.parse(read("package.json"));
   return [...text.matchAll(/npm run (\w[\w:-]*)/g)]
@@ -113,11 +144,14 @@ function missingScripts(path, text) {
 export async function checkDocs({ write = false } = {}) {
   await ensureBuilt();
   const pages = new Map(pagePaths().map((path) => [path, read(path)]));
+  const exported = exportedNames();
   const problems = [...pages].flatMap(([path, text]) => [
     ...brokenLinks(path, text),
+    ...misdirectedLinks(path, text, exported),
     // The changelog may mention scripts that no longer exist.
     ...(path === "CHANGELOG.md" ? [] : missingScripts(path, text)),
   ]);
+  problems.push(...snippetErrors(pages));
   const all = [...pages].flatMap(([path, text]) => (path.startsWith("docs/") ? [text] : [])).join("\n");
   for (const name of await namesToExplain())
     if (!all.includes(`\`${name}\``)) problems.push(`no page under docs/ explains \`${name}\``);

@@ -1,4 +1,5 @@
-// Configures VitePress to build the repository's Markdown files, unchanged, into site/dist, together with the playground.
+// Configures VitePress to build the repository's Markdown files, unchanged, into site/dist, together with the API reference and
+// the playground.
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -6,6 +7,7 @@ import { fileURLToPath } from "node:url";
 import { defineConfig } from "vitepress";
 import { anchorOf, pagePaths } from "../../scripts/docs.mjs";
 import { buildPage } from "../../scripts/pages.mjs";
+import { linkNames, referenceSidebar, searchable } from "./reference.mjs";
 import { sourceLinks } from "./source-links.mjs";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
@@ -16,10 +18,12 @@ export default defineConfig({
   description: "Raft for Node.js",
   head: [["link", { rel: "icon", href: "data:," }]],
   srcDir: root,
-  srcExclude: ["!(docs|deploy|examples)/**/*.md"],
+  srcExclude: ["!(docs|deploy|examples|site)/**/*.md", "site/!(reference)/**"],
   outDir: "dist",
   cacheDir: "node_modules/.cache",
-  rewrites: { "README.md": "index.md" },
+  rewrites: placeOf,
+  // Otherwise every page contains the list of all pages.
+  metaChunk: true,
   markdown: {
     anchor: { slugify: anchorOf },
     // Braces are text, as on GitHub: they are neither attributes nor expressions of Vue.
@@ -27,19 +31,21 @@ export default defineConfig({
     config(markdown) {
       markdown.renderer.rules.code_inline = (tokens, at) =>
         `<code v-pre>${markdown.utils.escapeHtml(tokens[at].content)}</code>`;
+      markdown.core.ruler.push("api-links", linkNames);
       markdown.core.ruler.push("source-links", sources.redirect);
     },
   },
   themeConfig: {
     nav: [
       { text: "Getting started", link: "/docs/getting-started" },
-      { text: "API", link: "/docs/api" },
+      { text: "API", link: "/reference/", activeMatch: "^/reference/" },
+      { text: "Command", link: "/docs/command-reference" },
       { text: "Playground", link: "/playground/", target: "_self" },
       { text: "Changelog", link: "/CHANGELOG" },
     ],
-    sidebar: sidebar(),
+    sidebar: { "/reference/": referenceSidebar(anchorOf), "/": sidebar() },
     outline: [2, 3],
-    search: { provider: "local", options: { detailedView: true } },
+    search: { provider: "local", options: { detailedView: true, _render: renderForSearch } },
   },
   vite: {
     plugins: [{ name: "find-vue", enforce: "pre", resolveId: findVue }],
@@ -50,6 +56,16 @@ export default defineConfig({
     await buildPage(root, "playground", join(outDir, "playground"));
   },
 });
+
+/** Returns the path of a Markdown file on the site. */
+function placeOf(path) {
+  return path === "README.md" ? "index.md" : path.replace(/^site\//, "");
+}
+
+function renderForSearch(source, env, markdown) {
+  const relativePath = placeOf(env.relativePath);
+  return markdown.render(searchable(source, relativePath), { ...env, relativePath });
+}
 
 /** The pages are outside site/, so Vite does not find Vue for them. Their server bundle runs inside it, where Node.js does. */
 function findVue(id, _importer, { ssr }) {

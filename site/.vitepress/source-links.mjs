@@ -17,11 +17,11 @@ export function sourceLinks(root, pages) {
         .filter(({ type }) => type === "link_open");
       for (const link of links) {
         const [, file, anchor = ""] = /^([^:#]+)(#.*)?$/.exec(link.attrGet("href")) ?? [];
-        if (file === undefined) continue;
+        if (file === undefined || file.startsWith("/")) continue;
         const folder = posix.dirname(env.relativePath);
         const path = posix.join(folder, file).replace(/\/$/, "");
         if (path === "README.md") link.attrSet("href", `/${anchor}`);
-        if (pages.includes(path)) continue;
+        if (pages.includes(path) || path.startsWith("reference/")) continue;
         linked.add(path);
         link.attrSet("href", posix.relative(folder, `source/${path}.html`));
         // VitePress's router leaves links with a target to the browser.

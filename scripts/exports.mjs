@@ -1,0 +1,29 @@
+// Lists the names that the package exports, for the API reports, the reference and the checks of the manual.
+
+import { readFileSync } from "node:fs";
+import { parseSync } from "oxc-parser";
+
+/** Maps each entry point to its module in src/ and dist/. A name is imported from the first one that lists it. */
+export const ENTRY_POINTS = {
+  "raft-node": "index",
+  "raft-node/client": "client",
+  "raft-node/core": "core/index",
+  "raft-node/advanced": "advanced",
+  "raft-node/testing": "testing",
+};
+
+/** Returns the names that a module lists. That leaves out the deprecated ones, which `raft-node` passes on with `export *`. */
+export function namesIn(module) {
+  const source = readFileSync(new URL(`../src/${module}.ts`, import.meta.url), "utf8");
+  const { staticExports } = parseSync("module.ts", source).module;
+  return staticExports.flatMap(({ entries }) => entries.flatMap(({ exportName }) => exportName.name ?? []));
+}
+
+/** @returns {Map<string, string[]>} the entry points that offer each current name */
+export function exportedNames() {
+  const names = new Map();
+  for (const [specifier, module] of Object.entries(ENTRY_POINTS)) {
+    for (const name of namesIn(module)) names.set(name, [...(names.get(name) ?? []), specifier]);
+  }
+  return names;
+}
