@@ -47,6 +47,7 @@ export interface BackupDescription {
 
 /** Options that all backup functions share. */
 export interface BackupOptions {
+  /** Called repeatedly with the progress so far. */
   readonly onProgress?: OnProgress | undefined;
 }
 

@@ -52,7 +52,9 @@ const MAX_TIMER_MS = 24 * 60 * 60 * 1_000;
 
 /** A lease held by this client. It renews itself, and reports that it is lost before any node can have expired it. */
 export class Lease implements AsyncDisposable {
+  /** The lease's id, which `set` takes as `leaseId`. */
   readonly id: bigint;
+  /** The time to live after each renewal. */
   readonly ttlMs: number;
   readonly #context: LeaseContext;
   readonly #lost = new AbortController();

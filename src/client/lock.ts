@@ -57,9 +57,11 @@ const REFUSALS: ReadonlySet<string> = new Set(["invalidArgument", "permissionDen
 /** A lock that is held, or an election that was won. */
 export class Lock implements AsyncDisposable {
   constructor(
+    /** The holder's key in the store. */
     readonly key: string,
     /** The fencing token. A later holder always has a higher one. */
     readonly revision: bigint,
+    /** The lease that keeps the key alive. */
     readonly lease: Lease,
     private readonly free: () => Promise<unknown>,
   ) {}

@@ -45,7 +45,9 @@ export interface PlacementClientOptions {
 export interface RequestOptions {
   /** The deadline of this call. Must be greater than 0. Default: the client's `deadlineMs`. */
   readonly deadlineMs?: number | undefined;
+  /** Cancels the call. A write that has been sent may still be applied. */
   readonly signal?: AbortSignal | undefined;
+  /** Whether to retry a write whose earlier attempt may have been applied. Default: the client's `retryUnknown`. */
   readonly retryUnknown?: boolean | undefined;
 }
 
@@ -106,6 +108,7 @@ export interface ReadOptions extends RequestOptions {
 export interface RangeOptions extends ReadOptions {
   /** Entries per page, at most 10,000. Default 1,000. A page is also limited to about 4 MiB. */
   readonly limit?: number | undefined;
+  /** Leaves out the values. Default false. */
   readonly keysOnly?: boolean | undefined;
   /** The `nextPageToken` of the previous page. */
   readonly pageToken?: Uint8Array | undefined;
@@ -115,6 +118,7 @@ export interface RangeOptions extends ReadOptions {
 
 /** Options of a membership change. `force` skips its safety checks. */
 export interface ForceOptions extends RequestOptions {
+  /** Makes the change although a safety check refuses it. Default false. */
   readonly force?: boolean | undefined;
 }
 

@@ -17,56 +17,65 @@ export interface Config {
   readonly id: NodeId;
   /**
    * Ticks without a leader before an election may start. Also the length of the lease, the check-quorum period and the leadership
-   * transfer timeout. Must be greater than `heartbeatTick`.
+   * transfer timeout. Must be greater than `heartbeatTick`. Default 10.
    */
   readonly electionTick: number;
-  /** Ticks between a leader's heartbeats. Must be greater than 0. */
+  /** Ticks between a leader's heartbeats. Must be greater than 0. Default 1. */
   readonly heartbeatTick: number;
-  /** The last index that the state machine has already applied. Later entries are handed out again. */
+  /** The last index that the state machine has already applied. Later entries are handed out again. Default 0. */
   readonly applied: LogIndex;
-  /** Maximum encoded size of the entries in one MsgAppend. At least one entry is always sent, so 0 means exactly one. */
+  /**
+   * Maximum encoded size of the entries in one MsgAppend. At least one entry is always sent, so 0 means exactly one. Default 256
+   * KiB.
+   */
   readonly maxSizePerMsg: number;
-  /** Maximum number of non-empty MsgAppends in flight to a replicating follower. Must be greater than 0. */
+  /** Maximum number of non-empty MsgAppends in flight to a replicating follower. Must be greater than 0. Default 256. */
   readonly maxInflightMsgs: number;
-  /** Maximum entry bytes in flight to a replicating follower. Must be at least `maxSizePerMsg`. From etcd/raft. */
+  /** Maximum entry bytes in flight to a replicating follower. Must be at least `maxSizePerMsg`. From etcd/raft. Default 2 MiB. */
   readonly maxInflightBytes: number;
-  /** Makes the leader step down if it does not hear from a quorum for one election timeout, and makes followers honour its lease. */
+  /**
+   * Makes the leader step down if it does not hear from a quorum for one election timeout, and makes followers honour its lease.
+   * Default true.
+   */
   readonly checkQuorum: boolean;
-  /** Makes a node check that it could win an election before it increments its term (thesis §9.6). */
+  /** Makes a node check that it could win an election before it increments its term (thesis §9.6). Default true. */
   readonly preVote: boolean;
-  /** Lower bound of the random election timeout, inclusive; 0 means `electionTick`. */
+  /** Lower bound of the random election timeout, inclusive; 0 means `electionTick`. Default 0. */
   readonly minElectionTick: number;
-  /** Upper bound of the random election timeout, exclusive; 0 means 2 × `electionTick`. */
+  /** Upper bound of the random election timeout, exclusive; 0 means 2 × `electionTick`. Default 0. */
   readonly maxElectionTick: number;
   /**
    * How linearizable reads are confirmed. `leaseBased` relies on the leader's lease and needs no round trip. It requires
-   * `checkQuorum`, and a clock that does not jump or stall by more than the lease allows for.
+   * `checkQuorum`, and a clock that does not jump or stall by more than the lease allows for. Default `safe`.
    */
   readonly readOnlyOption: ReadOnlyOption;
-  /** Skips the empty MsgAppend that would only notify followers of a new commit index. */
+  /** Skips the empty MsgAppend that would only notify followers of a new commit index. Default false. */
   readonly skipBcastCommit: boolean;
-  /** Adds new entries to a MsgAppend that `ready()` has not yet returned. */
+  /** Adds new entries to a MsgAppend that `ready()` has not yet returned. Default false. */
   readonly batchAppend: boolean;
-  /** Election priority. A voter rejects a candidate of lower priority unless the candidate's log is longer. */
+  /** Election priority. A voter rejects a candidate of lower priority unless the candidate's log is longer. Default 0. */
   readonly priority: bigint;
-  /** Maximum bytes of uncommitted entry data. Further proposals are rejected, but an idle leader accepts one of any size. */
+  /**
+   * Maximum bytes of uncommitted entry data. Further proposals are rejected, but an idle leader accepts one of any size. Default 64
+   * MiB.
+   */
   readonly maxUncommittedSize: number;
-  /** Maximum bytes of committed entries that are handed out but not yet applied. The rest follow in later batches. */
+  /** Maximum bytes of committed entries that are handed out but not yet applied. The rest follow in later batches. Default 256 KiB. */
   readonly maxCommittedSizePerReady: number;
-  /** How many entries a leader may apply before it has persisted them. With 0, only persisted entries are applied. */
+  /** How many entries a leader may apply before it has persisted them. With 0, only persisted entries are applied. Default 0. */
   readonly maxApplyUnpersistedLogLimit: number;
-  /** Makes a follower reject proposals instead of forwarding them to its leader. */
+  /** Makes a follower reject proposals instead of forwarding them to its leader. Default false. */
   readonly disableProposalForwarding: boolean;
-  /** Makes a leader step down as soon as it is removed or demoted. From etcd/raft. */
+  /** Makes a leader step down as soon as it is removed or demoted. From etcd/raft. Default true. */
   readonly stepDownOnRemoval: boolean;
-  /** Maximum number of pending ReadIndex requests. Further requests are rejected. */
+  /** Maximum number of pending ReadIndex requests. Further requests are rejected. Default 65,536. */
   readonly maxPendingReads: number;
   /**
    * Returns a uniform random integer in `[min, max)`. This is the core's only source of randomness: the same inputs and random
    * numbers give the same behaviour, byte for byte.
    */
   readonly randomInt: (min: number, max: number) => number;
-  /** Called with each decision that the node makes. It must not call back into the node. */
+  /** Called with each decision that the node makes. It must not call back into the node. Default: none. */
   readonly trace: Trace | undefined;
 }
 
@@ -98,7 +107,10 @@ export const DEFAULT_CONFIG: Omit<Config, "id" | "randomInt"> = Object.freeze({
   trace: undefined,
 });
 
-/** A `Config` in which only `id` and `randomInt` are required. Every other field has a default. */
+/**
+ * A `Config` in which only `id` and `randomInt` are required. Every other field has a default.
+ * @interface
+ */
 export type ConfigInput = Pick<Config, "id" | "randomInt"> & Partial<Config>;
 
 /**

@@ -88,6 +88,7 @@ export class RawNode {
     this.#applyQueue = new ApplyQueue(this.raft);
   }
 
+  /** This node's id. */
   get id(): NodeId {
     return this.raft.id;
   }
@@ -396,6 +397,7 @@ export class RawNode {
     this.raft.earlyElection = undefined;
   }
 
+  /** Changes `priority` of the configuration. */
   setPriority(priority: bigint): void {
     this.raft.settings.priority = priority;
   }
@@ -413,18 +415,22 @@ export class RawNode {
     this.deferElections(on);
   }
 
+  /** Changes `batchAppend` of the configuration. */
   setBatchAppend(on: boolean): void {
     this.raft.settings.batchAppend = on;
   }
 
+  /** Changes `skipBcastCommit` of the configuration. */
   skipBcastCommit(on: boolean): void {
     this.raft.settings.skipBcastCommit = on;
   }
 
+  /** Changes `checkQuorum` of the configuration. */
   setCheckQuorum(on: boolean): void {
     this.raft.settings.checkQuorum = on;
   }
 
+  /** Changes `maxCommittedSizePerReady` of the configuration. */
   setMaxCommittedSizePerReady(bytes: number): void {
     this.raft.settings.maxCommittedSizePerReady = bytes;
   }
@@ -470,6 +476,7 @@ export class RawNode {
     if (this.raft.tracker.groupCommit) this.#commitAgain();
   }
 
+  /** Removes every peer from its commit group. */
   clearCommitGroup(): void {
     for (const id of this.raft.tracker.ids()) {
       const progress = this.raft.tracker.get(id);

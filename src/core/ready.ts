@@ -61,6 +61,7 @@ export interface Ready {
 export interface LightReady {
   /** Present if the commit index moved. It need not be persisted: the next Ready with entries includes it in its hard state. */
   readonly commitIndex: LogIndex | undefined;
+  /** Entries that have become committed. Apply them in order, after those of the Ready. */
   readonly committedEntries: readonly Entry[];
   /** Messages to send immediately. */
   readonly messages: readonly Message[];

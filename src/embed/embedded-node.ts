@@ -44,7 +44,9 @@ export interface EmbedMetricsView extends ProcessMetricsView {
 
 /** The parts of a running node from which services are built. */
 export interface EmbedContext<M extends StateMachine> {
+  /** The runtime of this replica, which has its status and changes the group's members and leader. */
   readonly node: RaftNode;
+  /** The state machine. Its state may be stale: use `read` for a linearizable view. */
   readonly stateMachine: M;
   /** Runs calls on the leader, from any node. */
   readonly calls: LeaderCalls;
@@ -57,6 +59,7 @@ export interface EmbedContext<M extends StateMachine> {
    * never rejects.
    */
   readonly clientsAddresses: () => Promise<ReadonlyMap<string, string>>;
+  /** The logger of this replica. */
   readonly logger: Logger;
   /** Returns the node's current tokens, or undefined if none are configured. */
   readonly tokens: () => Pick<TokenTable, "find"> | undefined;
@@ -105,8 +108,11 @@ export interface RaftGroup<M extends StateMachine> extends EmbedContext<M> {
 export interface RunningProcess extends AsyncDisposable {
   /** The address to which the main listener is bound. With `listen: false`, it is the advertised address. */
   readonly address: HostAndPort;
+  /** The address to which the `http` listener is bound, if there is one. */
   readonly httpAddress: HostAndPort | undefined;
+  /** The address to which the `clients` listener is bound, if there is one. */
   readonly clientsAddress: HostAndPort | undefined;
+  /** The address to which the `probes` listener is bound, if there is one. */
   readonly probesAddress: HostAndPort | undefined;
   /**
    * Returns the options with which your own HTTP/2 server serves this node, as in

@@ -128,7 +128,9 @@ export interface MigrationOptions<Writable, Previous extends { readonly ownState
 
 /** The limits of the changes that a node retains for its change feed. */
 export interface ChangeHistoryLimits {
+  /** Maximum number of retained changes. Default 10,000. */
   readonly maxChanges: number;
+  /** Maximum total size of the retained changes. Default 8 MiB. */
   readonly maxBytes: number;
 }
 

@@ -22,40 +22,47 @@ import type { TraceProposal } from "./tracing.js";
 
 /** Limits on the queues, batches and timeouts of a node. */
 export interface NodeLimits {
-  /** Maximum number of peer messages queued for the node's next turn. */
+  /** Maximum number of peer messages queued for the node's next turn. Default 8,192. */
   readonly inboxCapacityMessages: number;
+  /** Maximum total size of the queued peer messages. Default 64 MiB. */
   readonly inboxCapacityBytes: number;
-  /** Maximum number of proposals that are queued or waiting for their result. Further ones are rejected with `inboxFull`. */
+  /**
+   * Maximum number of proposals that are queued or waiting for their result. Further ones are rejected with `inboxFull`. Default
+   * 16,384.
+   */
   readonly maxPendingProposals: number;
-  /** Maximum total size of the pending proposals. A single command that is larger is rejected with `tooLarge`. */
+  /** Maximum total size of the pending proposals. A single command that is larger is rejected with `tooLarge`. Default 64 MiB. */
   readonly maxPendingProposalBytes: number;
   /**
-   * Maximum size of one command. A larger command, or one that does not fit in a peer message (`maxMessageBytes`), is rejected
-   * with `tooLarge`.
+   * Maximum size of one command. A larger command, or one that does not fit in a peer message (`maxMessageBytes`), is rejected with
+   * `tooLarge`. Default 1.5 MiB.
    */
   readonly maxProposalBytes: number;
-  /** Maximum number of pending reads. Further ones are rejected with `inboxFull`. */
+  /** Maximum number of pending reads. Further ones are rejected with `inboxFull`. Default 16,384. */
   readonly maxPendingReads: number;
-  /** Maximum total size of the commands that are proposed as one batch. */
+  /** Maximum total size of the commands that are proposed as one batch. Default 1 MiB. */
   readonly proposalBatchBytes: number;
-  /** Maximum number of entries per call of the state machine. */
+  /** Maximum number of entries per call of the state machine. Default 1,024. */
   readonly maxApplyBatchEntries: number;
-  /** Maximum number of Readys that wait for the disk. Further entries stay queued, and votes may take as many Readys again. */
+  /**
+   * Maximum number of Readys that wait for the disk. Further entries stay queued, and votes may take as many Readys again. Default
+   * 128.
+   */
   readonly maxReadysInFlight: number;
-  /** A learner that lacks more entries than this is not promoted without `force`. */
+  /** A learner that lacks more entries than this is not promoted without `force`. Default 1,000. */
   readonly maxPromoteLagEntries: number;
-  /** The deadline of calls that do not specify one. */
+  /** The deadline of calls that do not specify one. Default 5,000. */
   readonly defaultDeadlineMs: number;
   /**
-   * A write to the log that takes at least this long is counted once, and logged both while it runs and when it ends. A leader
-   * then transfers leadership if a majority was much faster.
+   * A write to the log that takes at least this long is counted once, and logged both while it runs and when it ends. A leader then
+   * transfers leadership if a majority was much faster. Default 500.
    */
   readonly slowAppendMs: number;
-  /** A call of `apply` that takes at least this long is counted and logged in the same way. */
+  /** A call of `apply` that takes at least this long is counted and logged in the same way. Default 200. */
   readonly slowApplyMs: number;
   /**
-   * A call of the state machine or a write to the log that takes this long impairs the node: see `NodeStatus.impairment`. Writing or
-   * restoring a snapshot may go six times as long without progress.
+   * A call of the state machine or a write to the log that takes this long impairs the node: see `NodeStatus.impairment`. Writing
+   * or restoring a snapshot may go six times as long without progress. Default 5,000.
    */
   readonly hangTimeoutMs: number;
 }
@@ -97,16 +104,23 @@ type OwnConfig =
   | "readOnlyOption"
   | "maxApplyUnpersistedLogLimit";
 
-/** The fields of the core's `Config` that users of `RaftNode` may set. */
+/**
+ * The fields of the core's `Config` that users of `RaftNode` may set. Here, `maxElectionTick` defaults to 1.5 election timeouts.
+ * @interface
+ */
 export type RaftOptions = Partial<Omit<Config, OwnConfig>>;
 
 /** Options for `RaftNode.start`. */
 export interface RaftNodeOptions {
   /** The node's id, in [1, 2^64 - 1]. It must be unique, and the id of a lost node must never be reused. */
   readonly id: NodeId;
+  /** The name of the cluster, which all its nodes share. Nodes with another one are rejected. */
   readonly clusterId: string;
+  /** The Raft log, such as an `LmdbStorage`. */
   readonly log: DurableLog;
+  /** Stores the bodies of snapshots, as `SnapshotFiles` does. */
   readonly snapshots: SnapshotStore;
+  /** Applies the committed commands. */
   readonly stateMachine: StateMachine;
   /** Creates the transport. It is called once, and the node closes the result. */
   readonly transport: (inbox: PeerInbox) => PeerTransport;
@@ -123,6 +137,7 @@ export interface RaftNodeOptions {
    * after a random time of 1 to 1.5 election timeouts without a leader, unless `raft.maxElectionTick` is set.
    */
   readonly tickIntervalMs?: number | undefined;
+  /** The core's configuration, such as `electionTick`. See `RaftOptions`. */
   readonly raft?: RaftOptions | undefined;
   /**
    * Lets the leader serve `readIndex({ lease: true })` without contacting a majority, for about half an election timeout after a
@@ -161,7 +176,9 @@ export interface RaftNodeOptions {
   readonly liveness?: PeerLiveness | undefined;
   /** Traces each proposal. `embedRaftNode` connects it to OpenTelemetry. Default: none. */
   readonly traceProposal?: TraceProposal | undefined;
+  /** Limits on the node's queues, batches and timeouts. See `NodeLimits`. */
   readonly limits?: Partial<NodeLimits> | undefined;
+  /** When the log is compacted, and how much of it is kept for peers that lag slightly. */
   readonly compaction?: Partial<CompactionOptions> | undefined;
   /** How the members compare their states, if the state machine has `contents`. */
   readonly comparison?: ComparisonOptions | undefined;

@@ -93,6 +93,7 @@ export interface PlacementConfig {
   readonly comparison?: ComparisonOptions | undefined;
   /** How a node that is not the leader handles writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;
+  /** Limits of the store. See `PlacementLimits`. */
   readonly limits?: Partial<PlacementLimits> | undefined;
   /** Whether `/metrics` also has the series that etcd's alerts and dashboards use. Default false. */
   readonly etcdMetrics?: boolean | undefined;
@@ -107,6 +108,7 @@ export interface PlacementConfig {
   readonly compaction?: Partial<CompactionOptions> | undefined;
   /** The maximum size of the log and the minimum free disk space. Writes are rejected beyond these limits. */
   readonly space?: Partial<SpaceLimits> | undefined;
+  /** A structured logger, such as one of `pino`. Default: no logging. */
   readonly logger?: Logger | undefined;
   /** Lets operators change the log level at run time. Default: the level cannot be changed. */
   readonly logLevel?: LogLevelControl | undefined;

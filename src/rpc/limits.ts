@@ -4,41 +4,56 @@ import { memoryShare } from "../util/memory-limit.js";
 
 /** Limits of connections and calls. Sizes are in bytes and times in milliseconds. All other limits are counts. */
 export interface RpcLimits {
-  /** The deadline for the TCP, TLS and HTTP/2 handshakes together. A frozen process accepts TCP but sends no settings. */
+  /**
+   * The deadline for the TCP, TLS and HTTP/2 handshakes together. A frozen process accepts TCP but sends no settings. Default
+   * 1,000.
+   */
   readonly connectTimeoutMs: number;
-  /** A session that has received nothing for this long sends a PING. */
+  /** A session that has received nothing for this long sends a PING. Default 1,000. */
   readonly pingIntervalMs: number;
-  /** A session that then receives nothing for this long is closed. Sessions for large requests and snapshots allow for the data in flight. */
+  /**
+   * A session that then receives nothing for this long is closed. Sessions for large requests and snapshots allow for the data in
+   * flight. Default 1,500.
+   */
   readonly pingTimeoutMs: number;
-  /** After a failed connection attempt, calls fail at once for about this long. The time doubles up to `backoffMaxMs`, with jitter. */
+  /**
+   * After a failed connection attempt, calls fail at once for about this long. The time doubles up to `backoffMaxMs`, with jitter.
+   * Default 50.
+   */
   readonly backoffMinMs: number;
+  /** The longest wait between connection attempts. Default 1,000. */
   readonly backoffMaxMs: number;
-  /** The HTTP/2 flow-control window of a stream. `sessionWindowBytes` is that of a connection. */
+  /** The HTTP/2 flow-control window of a stream. Default 4 MiB. */
   readonly streamWindowBytes: number;
+  /** The HTTP/2 flow-control window of a connection. Default 16 MiB. */
   readonly sessionWindowBytes: number;
-  /** Maximum open streams on one connection. Many clients use one connection, with a stream for each watch. */
+  /** Maximum open streams on one connection. Many clients use one connection, with a stream for each watch. Default 10,000. */
   readonly maxConcurrentStreams: number;
   /**
    * Maximum memory that callers can make the listeners hold: headers, requests and unread responses. Default: a quarter of the
    * container's memory limit, and at most 768 MiB. See docs/security.md.
    */
   readonly maxCallMemoryBytes: number;
-  /** Maximum size of a response message, unless its route has a limit of its own. */
+  /** Maximum size of a response message, unless its route has a limit of its own. Default 128 MiB. */
   readonly maxResponseBytes: number;
-  /** Maximum connections of each listener. More are refused. */
+  /** Maximum connections of each listener. More are refused. Default 10,000. */
   readonly maxConnections: number;
-  /** The deadline for a new connection to complete its TLS handshake and send the first bytes of its protocol. */
+  /** The deadline for a new connection to complete its TLS handshake and send the first bytes of its protocol. Default 10,000. */
   readonly handshakeTimeoutMs: number;
-  /** Maximum connections in their handshake. Above it, the oldest is closed. */
+  /** Maximum connections in their handshake. Above it, the oldest is closed. Default 1,000. */
   readonly maxPendingHandshakes: number;
-  /** How long an HTTP/1.1 connection may wait for its next request. Load balancers commonly keep theirs for 60 s. */
+  /** How long an HTTP/1.1 connection may wait for its next request. Load balancers commonly keep theirs for 60 s. Default 75,000. */
   readonly idleConnectionMs: number;
-  /** How many calls a client may cancel at once on one HTTP/2 connection, and then `streamResetsPerSecond`. More end the connection. */
+  /**
+   * How many calls a client may cancel at once on one HTTP/2 connection, and then `streamResetsPerSecond`. More end the connection.
+   * Default 10,000.
+   */
   readonly streamResetBurst: number;
+  /** How many calls a client may cancel per second, once it has used `streamResetBurst`. Default 1,000. */
   readonly streamResetsPerSecond: number;
-  /** Each kind of failure is logged at most once in this time for each peer. */
+  /** Each kind of failure is logged at most once in this time for each peer. Default 10,000. */
   readonly logIntervalMs: number;
-  /** How long `close()` waits for calls in flight. */
+  /** How long `close()` waits for calls in flight. Default 1,000. */
   readonly closeGraceMs: number;
 }
 

@@ -9,7 +9,10 @@ import type { GroupLog, GroupLogOptions, GroupLogStats } from "./group-log.js";
 import { GroupLogs, type GroupLogsOptions } from "./group-logs.js";
 import type { LogIdentity } from "./log/records/record-values.js";
 
-/** Options for `LmdbStorage.open`. */
+/**
+ * Options for `LmdbStorage.open`.
+ * @interface
+ */
 export type LmdbStorageOptions = GroupLogsOptions & Omit<GroupLogOptions, "onFatal">;
 
 export type LmdbStorageStats = GroupLogStats;
@@ -17,6 +20,7 @@ export type LmdbStorageStats = GroupLogStats;
 /** The durable Raft log of a single-group node, stored in an LMDB file. */
 export class LmdbStorage implements DurableLog {
   readonly storage: Storage;
+  /** The cluster and the node that own the folder. */
   readonly identity: LogIdentity;
 
   private constructor(
@@ -72,6 +76,7 @@ export class LmdbStorage implements DurableLog {
     return this.log.installedSnapshot;
   }
 
+  /** Returns statistics of the log and its file. */
   stats(): LmdbStorageStats {
     return this.log.stats();
   }

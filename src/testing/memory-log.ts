@@ -11,6 +11,7 @@ import { NO_MEMBERSHIP, toRecord } from "../node/membership/membership.js";
 import type { Clock, DurableLog, LogWrite, MembershipRecord, Snapshot } from "../node/ports.js";
 import { descriptorOf } from "../node/snapshots/snapshot-bodies.js";
 
+/** The options of `MemoryLog`. */
 export interface MemoryLogOptions {
   /** Writes become durable in this clock's next turn. Default: real time. */
   readonly clock?: Clock | undefined;

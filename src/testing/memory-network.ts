@@ -15,6 +15,7 @@ interface Station {
   readonly heardFrom: Set<NodeId>;
 }
 
+/** Connects nodes in memory, in place of the real transport. */
 export class MemoryNetwork {
   readonly #stations = new Map<NodeId, Station>();
   readonly #partitions = new Partitions();

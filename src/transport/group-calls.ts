@@ -17,7 +17,9 @@ import { SenderChecks, type SenderChecksOptions } from "./peers/sender-checks.js
 import { ReceivedMetrics } from "./transport-metrics.js";
 
 export interface GroupRoutesOptions extends SenderChecksOptions {
+  /** Receives the messages of peers. */
   readonly inbox: PeerInbox;
+  /** Limits on connections, messages and snapshot transfers. See `TransportLimits`. */
   readonly limits?: Partial<TransportLimits> | undefined;
   /** Counts rejected senders. */
   readonly received?: ReceivedMetrics | undefined;

@@ -18,7 +18,9 @@ import { SnapshotSender } from "./snapshots/snapshot-sender.js";
 import { ReceivedMetrics, type TransportMetricsView } from "./transport-metrics.js";
 
 export interface HostTransportOptions {
+  /** This node's id. */
   readonly id: NodeId;
+  /** The name of the cluster, which all its nodes share. Nodes with another one are rejected. */
   readonly clusterId: string;
   /** A value that changes with every start of the process. */
   readonly incarnation: string;
@@ -26,6 +28,7 @@ export interface HostTransportOptions {
   readonly clock: Clock;
   /** Returns a number in [0, 1) for jitter. Default: `Math.random`. */
   readonly random?: (() => number) | undefined;
+  /** Limits on connections, messages and snapshot transfers. See `TransportLimits`. */
   readonly limits?: Partial<TransportLimits> | undefined;
   /** Enables TLS for connections to peers. It is called for each connection, so renewed certificates need no restart. */
   readonly tls?: (() => SecureClientSessionOptions) | undefined;

@@ -3,40 +3,53 @@
 import { defined } from "../core/defined.js";
 import { DEFAULT_RPC_LIMITS, MAX_31_BITS, type RpcLimits } from "../rpc/limits.js";
 
-/** Sizes are in bytes and times in milliseconds. All other limits are counts. */
+/** Limits of the traffic between nodes, and of all connections and calls. Sizes are in bytes and times in milliseconds. All other limits are counts. */
 export interface TransportLimits extends RpcLimits {
-  /** Maximum size of one encoded Raft message, sent or received. */
+  /** Maximum size of one encoded Raft message, sent or received. Default 16 MiB. */
   readonly maxMessageBytes: number;
-  /** An envelope is sent when it reaches this size. A larger message is sent alone. */
+  /** An envelope is sent when it reaches this size. A larger message is sent alone. Default 256 KiB. */
   readonly maxEnvelopeBytes: number;
+  /** Maximum messages in one envelope. Default 1,024. */
   readonly maxEnvelopeMessages: number;
-  /** Maximum unconfirmed envelopes to one peer. Appends and other messages each have this limit. */
+  /** Maximum unconfirmed envelopes to one peer. Appends and other messages each have this limit. Default 32. */
   readonly maxEnvelopesInFlight: number;
-  /** How long messages wait for a confirmation, once half of `maxEnvelopesInFlight` is used, before they are sent anyway. */
+  /**
+   * How long messages wait for a confirmation, once half of `maxEnvelopesInFlight` is used, before they are sent anyway. Default 2.
+   */
   readonly envelopeSpacingMs: number;
   /**
-   * Maximum size of one group's appends and forwarded proposals that are queued for a peer. More are dropped, and the peer is reported
-   * unreachable. Several groups share twice this size, and each may use as much as it leaves free.
+   * Maximum size of one group's appends and forwarded proposals that are queued for a peer. More are dropped, and the peer is
+   * reported unreachable. Several groups share twice this size, and each may use as much as it leaves free. Default 32 MiB.
    */
   readonly maxQueuedAppendBytes: number;
-  /** Maximum other messages queued for a peer, such as heartbeats and votes. The oldest are dropped. Groups share it like `maxQueuedAppendBytes`. */
+  /**
+   * Maximum other messages queued for a peer, such as heartbeats and votes. The oldest are dropped. Groups share it like
+   * `maxQueuedAppendBytes`. Default 4,096.
+   */
   readonly maxQueuedControlMessages: number;
-  /** Maximum queued heartbeats of one group to a peer. A newer heartbeat supersedes an older one. */
+  /** Maximum queued heartbeats of one group to a peer. A newer heartbeat supersedes an older one. Default 4. */
   readonly maxQueuedHeartbeats: number;
-  /** The envelopes in flight to a peer fail if it confirms none of them for this long. */
+  /** The envelopes in flight to a peer fail if it confirms none of them for this long. Default 5,000. */
   readonly envelopeDeadlineMs: number;
-  /** The size of the chunks in which a snapshot is sent, at most `maxMessageBytes`. */
+  /** The size of the chunks in which a snapshot is sent, at most `maxMessageBytes`. Default 256 KiB. */
   readonly snapshotChunkBytes: number;
+  /** Maximum size of a snapshot that is transferred. Default 1 TiB. */
   readonly maxSnapshotBytes: number;
-  /** Maximum concurrent snapshot transfers across all groups. Snapshots up to 1 MiB have a separate limit of the same size. */
+  /**
+   * Maximum concurrent snapshot transfers across all groups. Snapshots up to 1 MiB have a separate limit of the same size. Default
+   * 2.
+   */
   readonly maxSnapshotSends: number;
-  /** Like `maxSnapshotSends`, for snapshots that this process receives. */
+  /** Like `maxSnapshotSends`, for snapshots that this process receives. Default 2. */
   readonly maxSnapshotReceives: number;
-  /** A snapshot transfer that makes no progress for this long is cancelled. The received part is kept, so that it can resume. */
+  /**
+   * A snapshot transfer that makes no progress for this long is cancelled. The received part is kept, so that it can resume.
+   * Default 15,000.
+   */
   readonly snapshotStallMs: number;
-  /** Maximum total rate of outgoing snapshots. Infinity means no limit. */
+  /** Maximum total rate of outgoing snapshots. Default `Infinity`, which means no limit. */
   readonly maxSnapshotBytesPerSecond: number;
-  /** Maximum addresses that are remembered for nodes outside the membership. */
+  /** Maximum addresses that are remembered for nodes outside the membership. Default 64. */
   readonly maxLearnedAddresses: number;
   /** @deprecated Use `maxCallMemoryBytes`, which defaults to the sum of this (128 MiB) and `maxResponseBufferBytes` if either is set. */
   readonly maxRequestBufferBytes?: number;

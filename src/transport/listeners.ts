@@ -28,6 +28,7 @@ interface NodeListenerOptions extends Pick<listener.ListenerOptions, "routes"> {
   readonly shutdownGraceMs?: number | undefined;
   /** Serves calls that name a group in the header `raft-group`. Default: there are no groups. */
   readonly routesOfGroup?: RoutesOfGroup | undefined;
+  /** Limits on connections, messages and snapshot transfers. See `TransportLimits`. */
   readonly limits?: Partial<TransportLimits> | undefined;
 }
 

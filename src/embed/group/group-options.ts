@@ -25,17 +25,21 @@ export interface GroupOptions<M extends StateMachine> {
   readonly routes?: ((replica: RaftGroup<M>) => (router: ConnectRouter) => void) | undefined;
   /** Called each time the group has been opened in this process, before `routes`. If it throws, the group is closed. */
   readonly onOpen?: ((group: RaftGroup<M>) => void) | undefined;
+  /** The duration of a tick. An election starts after 10 to 15 ticks without a leader, unless `raft` changes that. Default 100. */
   readonly tickIntervalMs?: number | undefined;
+  /** The core's configuration, such as `electionTick`. See `RaftOptions`. */
   readonly raft?: RaftOptions | undefined;
-  /** Whether the leader may serve reads under its lease. Must be the same on all nodes. See `RaftNodeOptions.leaseReads`. */
+  /** Whether the leader may serve reads under its lease. Must be the same on all nodes. Default false. See `RaftNodeOptions`. */
   readonly leaseReads?: boolean | undefined;
   /** Whether a leader whose process has ended is replaced without waiting for the election timeout. Default true. */
   readonly fastFailover?: boolean | undefined;
+  /** Limits on the node's queues, batches and timeouts. See `NodeLimits`. */
   readonly nodeLimits?: Partial<NodeLimits> | undefined;
   /** When the log is compacted, and how much of it is kept for peers that lag slightly. */
   readonly compaction?: Partial<CompactionOptions> | undefined;
   /** How the members compare their states, and what a replica does that differs from the majority. */
   readonly comparison?: ComparisonOptions | undefined;
+  /** The default and maximum deadlines of calls: 5 s and 60 s. */
   readonly callBudget?: Partial<CallBudgetLimits> | undefined;
   /** How a node that is not the leader handles writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;

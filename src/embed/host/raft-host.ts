@@ -55,7 +55,10 @@ export interface MachineHostOptions<M extends Machine> extends Omit<RaftHostOpti
     | undefined;
 }
 
-/** A node whose groups run a typed machine. */
+/**
+ * A node whose groups run a typed machine.
+ * @interface
+ */
 export type MachineHost<M extends Machine = Machine> = RaftHost<
   TypedStateMachine<M["types"]>,
   MachineGroup<M>
@@ -149,7 +152,9 @@ export interface GroupView {
 
 /** A running node that hosts many Raft groups, as returned by `startRaftHost`. */
 export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends RunningProcess {
+  /** The node's id. */
   readonly id: NodeId;
+  /** The name of the cluster. */
   readonly clusterId: string;
   /**
    * Creates a group on `replicas` of the known processes, in different zones where possible. One call on any process is enough,

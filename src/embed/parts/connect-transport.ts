@@ -20,7 +20,9 @@ export interface ConnectTransportOptions
   readonly logger?: Logger | undefined;
   /** Default: the system's clock. */
   readonly clock?: Clock | undefined;
+  /** The node that sends. It is told what became of its messages, for example that a peer is unreachable. */
   readonly inbox: PeerInbox;
+  /** Provides the snapshots that are sent to peers. */
   readonly snapshots: SnapshotStore;
   /** @deprecated the old name of `identityHeader` */
   readonly introduction?: (() => string) | undefined;

@@ -20,6 +20,7 @@ export interface RaftServiceOptions
   readonly logger?: Logger | undefined;
   /** Default: the system's clock. */
   readonly clock?: Clock | undefined;
+  /** Stores the snapshots that peers send. */
   readonly snapshots: SnapshotStore;
   /** @deprecated the old name of `verifyPeer` */
   readonly objection?: ((id: NodeId, introduction: string) => string | ConnectError | undefined) | undefined;

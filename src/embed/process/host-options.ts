@@ -18,6 +18,7 @@ export interface HostOptions {
   readonly dataDir: string;
   /** The node's id: 1 or higher, and unique in the cluster. Never reuse the id of a removed node. */
   readonly id: IdOption;
+  /** The name of the cluster, which all its nodes share. Nodes with another one are rejected. */
   readonly clusterId: string;
   /**
    * The HTTP/2 address for peers and clients: `127.0.0.1:7001`, or `{ host, port }`. Port 0 selects a free port. With `false`, the
@@ -56,11 +57,13 @@ export interface HostOptions {
   readonly access?: AccessOptions | undefined;
   /** The origins, such as `https://app.example`, whose pages may call your own services at `http` and `clients`. Default: none. */
   readonly allowedOrigins?: readonly string[] | undefined;
+  /** A structured logger, such as one of `pino`. Default: no logging. */
   readonly logger?: Logger | undefined;
   /** Lets RaftAdminService.LogLevel change the level of `logger`. By default the level cannot be changed. */
   readonly logLevel?: LogLevelControl | undefined;
   /** The log's quota and the free disk space that it requires. See the options of `LmdbStorage`. */
   readonly log?: Pick<LmdbStorageOptions, "space" | "freeBytes" | "compactFileBytes"> | undefined;
+  /** Limits on connections, messages and snapshot transfers. See `TransportLimits`. */
   readonly transportLimits?: Partial<TransportLimits> | undefined;
   /** How long calls in flight may take to finish when the node is closed. Default 2,000. */
   readonly shutdownGraceMs?: number | undefined;

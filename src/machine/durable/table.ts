@@ -47,6 +47,7 @@ export interface TableRangeOptions<Key> {
 export interface ReadonlyTable<Key, Value> {
   /** Returns a copy of the value. To change the stored value, `put` it. */
   get(key: Key): Value | undefined;
+  /** Returns whether the key exists. */
   has(key: Key): boolean;
   /** Iterates lazily over `[key, value]` pairs in key order. The table may be changed during the iteration. */
   range(options?: TableRangeOptions<Key>): IterableIterator<[Key, Value]>;
@@ -54,6 +55,7 @@ export interface ReadonlyTable<Key, Value> {
 
 /** A table as handlers see it. Reads include the handler's own writes. */
 export interface Table<Key, Value> extends ReadonlyTable<Key, Value> {
+  /** Sets the value of a key. */
   put(key: Key, value: Value): void;
   /** Returns whether the key existed. */
   delete(key: Key): boolean;

@@ -38,12 +38,12 @@ const MAX_DURABLE_WAIT_MS = 30_000;
 
 /** Options that control when the log is compacted and when snapshots are taken. */
 export interface CompactionOptions {
-  /** Compact when this many entries are applied and still in the log. */
+  /** Compact when this many entries are applied and still in the log. Default 10,000. */
   readonly afterEntries: number;
-  /** The number of entries to keep, so that a slightly lagging peer needs no snapshot. */
+  /** The number of entries to keep, so that a slightly lagging peer needs no snapshot. Default 5,000. */
   readonly keepEntries: number;
   /**
-   * When snapshots are taken.
+   * When snapshots are taken. Default `onDemand`, or `always` for a state machine in memory.
    *
    * - `onDemand`: only for peers that need one. The log is compacted up to the state machine's durable index, so a node that
    *   loses its state machine's folder needs a snapshot from its leader.

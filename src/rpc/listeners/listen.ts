@@ -4,7 +4,9 @@ import cluster from "node:cluster";
 import { createServer, type Server } from "node:net";
 
 export interface ListenAddress {
+  /** The name or IP address to listen on. */
   readonly host: string;
+  /** Port 0 selects a free port. */
   readonly port: number;
 }
 

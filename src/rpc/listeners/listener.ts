@@ -16,6 +16,7 @@ import type { ListenAddress, ListenTarget } from "./listen.js";
 
 /** Port 0 picks a free port, which `Listener.address` then has. */
 export interface ListenerOptions extends ListenTarget {
+  /** Registers the Connect services to serve. */
   readonly routes: Routes;
   /** See `RoutingOptions`. */
   readonly selectRoutes?: SelectRoutes | undefined;

@@ -21,10 +21,13 @@ import type { LogIdentity } from "./records/record-values.js";
 export interface LogFileOptions {
   /** The node's own folder. It is created if it does not exist. */
   readonly dir: string;
+  /** The name of the cluster. A folder that belongs to another cluster is refused. */
   readonly clusterId: string;
+  /** The node's id. A folder that belongs to another node is refused. */
   readonly nodeId: NodeId;
   /** A write that takes longer than this stops the node. Time spent waiting for Node's thread pool does not count. Default 30,000. */
   readonly watchdogMs?: number | undefined;
+  /** Default: no logging. */
   readonly logger?: Logger | undefined;
   /** Called once if a write fails. The log accepts no more writes after that, and the process should exit. */
   readonly onFatal?: ((error: Error) => void) | undefined;

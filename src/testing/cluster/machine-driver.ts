@@ -7,6 +7,7 @@ import type { RaftNode } from "../../node/raft-node.js";
 import type { NodeProcess } from "./node-process.js";
 import { TestNode } from "./test-node.js";
 
+/** The argument of a function that creates a state machine for a test. */
 export interface MachineContext {
   readonly id: NodeId;
   /** Stands in for the node's disk: it is empty at the first start, and keeps its entries across crashes. */

@@ -8,6 +8,7 @@ import type { TestNode } from "./test-node.js";
 import type { TestReplica } from "./test-replica.js";
 import { typedDriver } from "./typed-driver.js";
 
+/** The options of `testCluster`. */
 export interface TestClusterOptions<M, N> extends ClusterSettings<N> {
   /** The result of `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
   readonly machine: M;

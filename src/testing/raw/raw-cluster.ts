@@ -9,6 +9,7 @@ import { Random } from "../time/random.js";
 import { RawNetwork } from "./raw-network.js";
 import { RawTestNode } from "./raw-test-node.js";
 
+/** The options of `rawCluster`. */
 export interface RawClusterOptions {
   /** The number of voters. Their ids start at 1. Default: 3. */
   readonly size?: number | undefined;
@@ -23,6 +24,7 @@ export function rawCluster(options: RawClusterOptions = {}): RawCluster {
   return new RawCluster(options);
 }
 
+/** `RawNode`s on a synchronous network, as returned by `rawCluster`. */
 export class RawCluster extends RawNetwork {
   readonly #random: Random;
   readonly #config: RawClusterOptions["config"];

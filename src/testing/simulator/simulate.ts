@@ -15,6 +15,7 @@ export type SubjectOf<M> = M extends Machine
     ? Created
     : never;
 
+/** The options of `simulate`. */
 export interface SimulateOptions<M, N = NodeOf<M>, Subject = SubjectOf<M>>
   extends SimulationSettings<N, Subject> {
   /** The result of `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
@@ -28,6 +29,7 @@ export interface SimulateOptions<M, N = NodeOf<M>, Subject = SubjectOf<M>>
   readonly onProgress?: ((report: SimulationReport) => void) | undefined;
 }
 
+/** The totals of the seeds that `simulate` has run. */
 export interface SimulationReport {
   /** The number of seeds that were run. */
   readonly seeds: number;
