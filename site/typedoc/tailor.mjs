@@ -55,8 +55,10 @@ export function tailor(app, specifiers) {
   return exported;
 }
 
-/** Removes the pages that users have no need for, and sorts the others into categories. */
+/** Removes deprecated members and the pages that users have no need for, and sorts the other pages into categories. */
 function arrange(project, exported) {
+  const members = project.getReflectionsByKind(ReflectionKind.SomeMember);
+  for (const member of members.filter((one) => one.isDeprecated())) project.removeReflection(member);
   const needed = new Set(exported.keys());
   // The loop also visits the pages that it adds. It ends at classes that are not exported, which lead into the implementation.
   for (const page of needed) {
@@ -106,6 +108,8 @@ function tidyComments(project, exported) {
     reflection.implementationOf = undefined;
     const { comment } = reflection;
     if (comment === undefined) continue;
+    // A getter that implements a property would repeat its comment here.
+    if (reflection.kindOf(ReflectionKind.GetSignature)) comment.removeTags("@returns");
     comment.summary = comment.summary.map(linked);
     // Several errors become one list, instead of a heading each.
     const errors = comment.getTags("@throws");
