@@ -64,7 +64,7 @@ function section(command, shared, { SETTINGS, environmentName }) {
   const aliases = command.aliases().map((alias) => `Its other name is ${code(alias)}.`);
   return [
     `### ${path}`,
-    `\`\`\`text\nplacement-center ${path} ${command.usage()}\n\`\`\``,
+    `\`\`\`sh\nplacement-center ${path} ${command.usage()}\n\`\`\``,
     ...command.description().split("\n").map(prose),
     ...aliases,
     ...(operands.length + options.length > 0 ? [optionTable([...operands, ...options])] : []),

@@ -35,6 +35,9 @@ export default defineConfig({
       markdown.core.ruler.push("source-links", sources.redirect);
     },
   },
+  transformPageData({ relativePath, frontmatter }) {
+    if (relativePath.startsWith("reference/")) frontmatter.pageClass = "reference";
+  },
   themeConfig: {
     nav: [
       { text: "Getting started", link: "/docs/getting-started" },
@@ -45,7 +48,15 @@ export default defineConfig({
     ],
     sidebar: { "/reference/": referenceSidebar(anchorOf), "/": sidebar() },
     outline: [2, 3],
-    search: { provider: "local", options: { detailedView: true, _render: renderForSearch } },
+    search: {
+      provider: "local",
+      options: {
+        detailedView: true,
+        _render: renderForSearch,
+        // The reference has ten times as many sections as the guides, and would hide them.
+        miniSearch: { searchOptions: { boostDocument: (id) => (id.includes("/reference/") ? 0.5 : 1) } },
+      },
+    },
   },
   vite: {
     plugins: [{ name: "find-vue", enforce: "pre", resolveId: findVue }],

@@ -8,8 +8,7 @@ const read = (name) => readFileSync(new URL(`../reference/${name}`, import.meta.
 /** The page of each exported name, relative to the reference. */
 const pages = new Map(Object.entries(JSON.parse(read("pages.json"))));
 
-const REPEATED_HEADING =
-  /^#+ (Type Parameters|Parameters|Returns|Throws|Extends|Extended by|Implements|Example)\n/;
+const REPEATED_HEADING = /^#+ (Parameters|Returns|Throws|Extends|Extended by|Implements|Example)\n/;
 
 /** A rule of markdown-it that points links such as [`RawNode`](api.md) at the page of that name. */
 export function linkNames({ tokens, env }) {
@@ -38,6 +37,6 @@ export function referenceSidebar(anchorOf) {
 export function searchable(source, path) {
   if (!path.startsWith("reference/")) return source;
   if (![...pages.values()].includes(posix.relative("reference", path))) return "";
-  const sections = source.replace(/^```.*?^```$/gms, "").split(/^(?=#)/m);
+  const sections = source.replace(/^```.*?^```$|^> [^\n]*/gms, "").split(/^(?=#)/m);
   return sections.filter((section) => !REPEATED_HEADING.test(section)).join("");
 }

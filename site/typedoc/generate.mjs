@@ -17,9 +17,7 @@ const exported = exportedNames();
 await ensureBuilt();
 // All current names form one module, so that each has one page, and deprecated aliases have none.
 mkdirSync(input, { recursive: true });
-const exportOf = ([name, [specifier]]) =>
-  `export { ${name} } from "../../../dist/${ENTRY_POINTS[specifier]}.js";\n`;
-writeFileSync(join(input, "api.d.ts"), [...exported].map(exportOf).join(""));
+writeFileSync(join(input, "api.d.ts"), (await Promise.all([...exported].map(exportOf))).join(""));
 const tsconfig = {
   extends: "../../../tsconfig.json",
   compilerOptions: { types: ["node"] },
@@ -48,8 +46,6 @@ const app = await Application.bootstrapWithPlugins({
   entryFileName: "index",
   hidePageHeader: true,
   hideBreadcrumbs: true,
-  pageTitleTemplates: { member: "{name}" },
-  useCodeBlocks: true,
   expandObjects: true,
   expandParameters: true,
   sanitizeComments: true,
@@ -68,3 +64,10 @@ app.renderer.postRenderAsyncJobs.push(async ({ pages }) => {
 const project = await app.convert();
 if (project !== undefined) await app.generateOutputs(project);
 if (project === undefined || app.logger.hasErrors()) process.exitCode = 1;
+
+/** A class that is exported only as a type appears as an interface, without its constructor. */
+async function exportOf([name, [specifier]]) {
+  const module = `dist/${ENTRY_POINTS[specifier]}.js`;
+  const keyword = name in (await import(`../../${module}`)) ? "export" : "export type";
+  return `${keyword} { ${name} } from "../../../${module}";\n`;
+}

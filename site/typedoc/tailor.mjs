@@ -46,11 +46,16 @@ export function tailor(app, specifiers) {
   app.renderer.on(MarkdownPageEvent.END, (page) => {
     page.contents = page.contents
       .replace(/\bdocs\/([\w-]+)\.md\b/g, "[$&](/docs/$1.md)")
-      // The signatures already say this.
+      // The signatures and the lists of members already say this.
+      .replace(/^#+ Type Parameters\n\n(.+\n)+/gm, "")
       .replace(/^#+ Returns\n\n`[^`\n]+`\n(?=\n[#*]|$(?!\n))/gm, "")
+      .replace(/^> (`readonly` )?(`optional` )?/gm, "> ")
       .replace(/^#+ Get Signature\n\n/gm, "");
     if (page.model.isProject()) return;
-    page.contents = page.contents.replace("\n", () => `\n\n${introductionOf(page.model, exported)}\n`);
+    page.contents = page.contents.replace(
+      /.*\n/,
+      () => `# ${page.model.name}\n\n${introductionOf(page.model, exported)}\n`,
+    );
   });
   return exported;
 }
@@ -106,6 +111,7 @@ function tidyComments(project, exported) {
     reflection.inheritedFrom = undefined;
     reflection.overwrites = undefined;
     reflection.implementationOf = undefined;
+    if (reflection.extendedTypes?.every(hasListedMembers)) reflection.typeHierarchy = undefined;
     const { comment } = reflection;
     if (comment === undefined) continue;
     // A getter that implements a property would repeat its comment here.
@@ -118,6 +124,11 @@ function tidyComments(project, exported) {
     const list = errors.flatMap(({ content }) => [{ kind: "text", text: "\n- " }, ...content]);
     comment.blockTags.push(new CommentTag("@throws", list));
   }
+}
+
+/** Whether the page of a derived type lists the members of this one. Those of other packages are left out. */
+function hasListedMembers(type) {
+  return type.reflection?.kindOf(ReflectionKind.Interface) || ["Omit", "Pick"].includes(type.name);
 }
 
 function introductionOf(page, exported) {

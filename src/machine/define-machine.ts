@@ -9,6 +9,9 @@ import { MemoryBackend, type MemoryStateOptions } from "./memory/memory-backend.
  * Defines a state machine whose state is plain data in memory. Handlers change the state in place. Each command is atomic and
  * is applied exactly once, and snapshots are automatic.
  *
+ * The definition has the state's `initial` value (`MemoryStateOptions`), the `commands` and `queries` (`MachineOptions`), and
+ * optionally a migration from the previous release (`MigrationOptions`).
+ *
  * @example
  * const machine = defineMachine({
  *   initial: () => ({ total: 0 }),
