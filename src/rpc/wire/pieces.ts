@@ -3,8 +3,11 @@
 
 /** Pieces below this size are merged. */
 const SMALL_BYTES = 1_024;
-/** A piece is copied if it uses less than this fraction of the memory that it keeps alive. */
-const USED_SHARE = 0.25;
+/**
+ * A piece is copied if it uses less than this fraction of the memory that it keeps alive. A full HTTP/2 frame is a quarter of a socket
+ * read, and each of the uploads that share a read would be charged for all of it.
+ */
+const USED_SHARE = 1 / 3;
 /** The size of a Buffer object. */
 const PIECE_BYTES = 128;
 /** Small copies share chunks of this size. Node's own pool is as large as a socket read in recent versions. */

@@ -57,7 +57,7 @@ test.each([0, 3])("a parser with %i leftover bytes does not retain the read buff
 });
 
 test("large chunks that fill much of their buffer are not copied", () => {
-  const all: Buffer[] = [Buffer.alloc(1_024), Buffer.alloc(2_048), Buffer.alloc(16_384).subarray(0, 4_096)];
+  const all: Buffer[] = [Buffer.alloc(1_024), Buffer.alloc(2_048), Buffer.alloc(16_384).subarray(0, 8_192)];
   const pieces: Buffer[] = [];
   for (const piece of all) addPiece(pieces, piece);
   expect(pieces.map((piece) => all.indexOf(piece))).toEqual([0, 1, 2]);
