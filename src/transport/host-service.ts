@@ -75,7 +75,11 @@ class HostService {
     const { sendRaftMessage, streamRaftMessages, installSnapshot } = PlacementCenterService.method;
     const maxBytes = maxRequestBytes(this.#limits);
     const limits = { readMaxBytes: maxBytes, writeMaxBytes: maxBytes, isPeerTraffic: true };
-    router.rpc(sendRaftMessage, (request, context) => this.#sendRaftMessage(request, context), limits);
+    router.rpc(
+      sendRaftMessage,
+      (request, context) => this.#sendRaftMessage(request, context, this.#checks.identify(context)),
+      limits,
+    );
     const forStream = { ...limits, handleMessages: (context: HandlerContext) => this.#openStream(context) };
     router.rpc(streamRaftMessages, refuseStream, forStream);
     router.rpc(
@@ -90,6 +94,7 @@ class HostService {
   }
 
   #openStream(context: HandlerContext): MessageHandler {
+    const sender = this.#checks.identify(context);
     let unconfirmed = 0;
     return {
       handle: ({ envelope, confirm }: StreamRaftMessagesRequest) => {
@@ -97,7 +102,7 @@ class HostService {
         if (envelope !== undefined) {
           unconfirmed += 1;
           try {
-            const { rejected } = this.#sendRaftMessage(envelope, context);
+            const { rejected } = this.#sendRaftMessage(envelope, context, sender);
             if (rejected.length > 0) rejection = { rejected };
           } catch (error) {
             if (!(error instanceof ConnectError)) throw error;
@@ -112,11 +117,15 @@ class HostService {
     };
   }
 
-  #sendRaftMessage(request: SendRaftMessageRequest, context: HandlerContext): SendRaftMessageResponse {
+  #sendRaftMessage(
+    request: SendRaftMessageRequest,
+    context: HandlerContext,
+    sender: Sender,
+  ): SendRaftMessageResponse {
     const { message: own, groups } = request;
     const isOwnAlone = groups.length === 0 && own.length > 0;
     const { groups: open } = this.#options;
-    const sender = this.#checks.admit(context, isOwnAlone ? open.find(0n)?.inbox : undefined);
+    this.#checks.admit(context, isOwnAlone ? open.find(0n)?.inbox : undefined, sender);
     const { sendRaftMessage: counted } = this.#received.from(sender.id);
     counted.begin();
     for (const bytes of own) counted.arrived(bytes.length);

@@ -76,10 +76,11 @@ describe("metrics", () => {
     const [one, two] = await pair({ clusterId: "another-cluster" });
     one.transport.send([append(1n, 2n, 1n)]);
     expect((await settled(one)).sendRaftMessage.failures).toEqual({ rejected: 1 });
+    // The sender tries a stream, and then a unary call.
     expect(two.transport.metrics()).toMatchObject({
       received: [],
-      rejectedRequests: { PermissionDenied: 1 },
-      refusedAtTheDoor: { PermissionDenied: 1 },
+      rejectedRequests: { PermissionDenied: 2 },
+      refusedAtTheDoor: { PermissionDenied: 2 },
     });
   });
 

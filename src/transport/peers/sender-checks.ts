@@ -34,27 +34,37 @@ export interface SenderChecksOptions extends ConnectionRules {
 }
 
 export class SenderChecks {
-  /** The envelopes of a stream share its headers, which are parsed only once. */
-  readonly #senders = new WeakMap<Headers, Sender>();
-
   constructor(
     private readonly options: SenderChecksOptions,
     private readonly received: ReceivedMetrics,
   ) {}
 
   /**
+   * Checks the connection and the headers, which all envelopes of a stream share.
+   * @throws ConnectError
+   */
+  identify({ requestHeader, values }: HandlerContext): Sender {
+    try {
+      checkConnection(values.get(connectionKey), this.options);
+      return identifySender(requestHeader, this.options.clusterId, this.options.id);
+    } catch (error) {
+      this.received.refuse(error);
+      throw error;
+    }
+  }
+
+  /**
+   * Checks the sender against what this node knows now.
    * @param inbox the inbox of the request's group. Undefined if the request is for several groups or none
    * @throws ConnectError
    */
-  admit({ requestHeader, values }: HandlerContext, inbox: PeerInbox | undefined): Sender {
-    const { id, clusterId, verifyPeer, learnAddress, observeIncarnation } = this.options;
-    let sender = this.#senders.get(requestHeader);
+  admit(
+    context: HandlerContext,
+    inbox: PeerInbox | undefined,
+    sender: Sender = this.identify(context),
+  ): Sender {
+    const { clusterId, verifyPeer, learnAddress, observeIncarnation } = this.options;
     try {
-      if (sender === undefined) {
-        checkConnection(values.get(connectionKey), this.options);
-        sender = identifySender(requestHeader, clusterId, id);
-        this.#senders.set(requestHeader, sender);
-      }
       const problem = verifyPeer?.(sender.id, sender.identityHeader);
       if (typeof problem === "string") throw new ConnectError(problem, Code.PermissionDenied);
       if (problem !== undefined) throw problem;
@@ -66,7 +76,7 @@ export class SenderChecks {
     }
     if (sender.incarnation !== "") observeIncarnation?.(sender.id, sender.incarnation);
     if (sender.address !== "") learnAddress?.(sender.id, sender.address);
-    this.options.observeConnection?.(sender.id, values.get(connectionKey));
+    this.options.observeConnection?.(sender.id, context.values.get(connectionKey));
     return sender;
   }
 
