@@ -15,7 +15,7 @@ import { BackupError } from "../../src/backup/backup-error.js";
 import { describeBackup, restoreBackup, verifyBackup } from "../../src/backup/backups.js";
 import { BackupFile } from "../../src/backup/file/backup-file.js";
 import { KvSnapshotHeaderSchema } from "../../src/gen/records_pb.js";
-import { MembershipSchema, RaftAdminService } from "../../src/gen/service_pb.js";
+import { MembershipSchema, RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-formats.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
@@ -25,6 +25,7 @@ import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { crc32 } from "../../src/util/checksum.js";
 import { callInMemory } from "../cli/called-nodes.js";
 import { runInProcess } from "../cli/recorded-output.js";
+import { SINGLE_GROUP } from "../cli/scripted-node.js";
 import { replace, systemError } from "../cli/surroundings.js";
 import { clientOf } from "../support/client.js";
 import { openFiles } from "../support/open-files.js";
@@ -327,6 +328,7 @@ test("snapshot save honours --from and --overwrite, and stops on a signal", asyn
   let isInterrupted = false;
   const asked = callInMemory(() =>
     createRouterTransport((router) => {
+      router.service(RaftMetricsService, { metrics: () => SINGLE_GROUP });
       router.service(RaftAdminService, {
         downloadSnapshot: async function* () {
           yield { part: { case: "snapshot", value: info } };

@@ -19,9 +19,10 @@ import { simulateTimeInEachTest } from "./surroundings.js";
 
 simulateTimeInEachTest();
 
-import { ENTRY, type Kv, nodeWith, run } from "./scripted-node.js";
+import { ENTRY, type Kv, nodeWith, run, SINGLE_GROUP } from "./scripted-node.js";
 
 const METRICS: MessageInitShape<typeof MetricsResponseSchema> = {
+  ...SINGLE_GROUP,
   id: 7n,
   clusterId: "c",
   role: Role.FOLLOWER,
@@ -108,6 +109,8 @@ test("compact and snapshot take run on one node at a time and print a row for ea
   expect(compacted.asked.map(({ endpoint, method }) => `${endpoint} ${method}`)).toEqual([
     "h:1 Processes",
     "h:2 Processes",
+    "h:1 Metrics",
+    "h:2 Metrics",
     "h:1 Metrics",
     "h:1 Compact",
     "h:2 Metrics",

@@ -9,6 +9,9 @@ import { runInProcess } from "./recorded-output.js";
 
 export type Kv = Partial<ServiceImpl<typeof KvService>>;
 
+/** The metrics with which a node says that it has one group. */
+export const SINGLE_GROUP = { identity: { manyGroups: false } };
+
 const MEMBERSHIP = {
   members: [
     { id: 1n, address: "h:1" },
@@ -21,7 +24,10 @@ export function nodeWith(responses: Kv): Transport {
   return createRouterTransport((router) => {
     router.service(KvService, { exists: () => ({ exists: true }), ...responses });
     router.service(Auth, { authenticate: ({ name, password }) => ({ token: `${name}.${password.length}` }) });
-    router.service(RaftMetricsService, { members: () => ({ membership: MEMBERSHIP }) });
+    router.service(RaftMetricsService, {
+      metrics: () => SINGLE_GROUP,
+      members: () => ({ membership: MEMBERSHIP }),
+    });
     router.service(RaftAdminService, {
       transferLeader: () => ({ leaderId: 3n }),
       promoteLearner: () => ({ membership: { ...MEMBERSHIP, joint: true } }),

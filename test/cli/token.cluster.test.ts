@@ -267,7 +267,8 @@ test.each([
   onTestFinished(() => void vi.restoreAllMocks());
   writeFileSync(at("password"), text);
   await runInProcess("token", "login", "root", "--password-file", at("password"), "-e", "h:1");
-  expect(asked.map(({ request }) => request)).toEqual([{ name: "root", password }]);
+  const logins = asked.filter(({ method }) => method === "Authenticate");
+  expect(logins.map(({ request }) => request)).toEqual([{ name: "root", password }]);
 });
 
 test("token login does not print a token that it writes to a file, even with --json", async () => {

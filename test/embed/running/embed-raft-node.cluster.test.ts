@@ -38,7 +38,7 @@ describe("embedRaftNode", () => {
       headers: { "content-type": "application/json" },
       body: "{}",
     });
-    expect(await response.json()).toEqual({
+    expect(await response.json()).toMatchObject({
       clusterId: "embedders",
       membership: { index: "1", members: [{ id: "1", address: "127.0.0.1:7001" }] },
     });

@@ -241,5 +241,6 @@ test("a closed group is garbage-collected while other groups use the same peer",
   await openAndClose(2n);
   others[0]?.transport.send([append(1n, 2n, 1n)]);
   await others[1]?.inbox.until(({ stepped }) => stepped.length === 1);
-  expect(await kept(closed)).toEqual([]);
+  // An envelope refers to its groups until the peer has confirmed it.
+  await expect.poll(() => kept(closed)).toEqual([]);
 });
