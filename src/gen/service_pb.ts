@@ -5032,7 +5032,7 @@ export enum ReadConsistency {
   SERIALIZABLE = 1,
 
   /**
-   * Linearizable as long as the clocks are accurate. A leader that a majority has acknowledged within the last election
+   * Linearizable as long as the clocks are accurate. A leader that a majority has acknowledged within half an election
    * timeout responds without contacting them again. Same as LINEARIZABLE on followers, and where leader leases are not
    * enabled.
    *

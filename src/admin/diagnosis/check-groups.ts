@@ -239,7 +239,7 @@ function checkSpace(processes: readonly ProcessReport[]): Finding[] {
   return processes
     .filter(({ metrics }) => metrics?.outOfSpace === true)
     .map(({ id, groups }) => {
-      const says = `its log is full: it refuses every write to the ${countOf(groups?.led ?? 0, "group")} that it leads`;
+      const says = `its disk or log is full: it refuses every write to the ${countOf(groups?.led ?? 0, "group")} that it leads`;
       return problem("space", `node ${id}`, says, remedy("freeSpace"));
     });
 }

@@ -36,7 +36,7 @@ export const MEMBER_REMEDIES = {
   startVoters: {
     when: "voters are down, and the next failure stops a group",
     options: (ids: readonly Id[] = ["ID"]) => [
-      option`${start(ids)} before you stop any other`,
+      option`${start(ids)} before you stop any other, unless named as lost in a recovery`,
       option`if that is impossible, follow the advice for each of them`,
     ],
   },

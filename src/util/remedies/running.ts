@@ -53,7 +53,7 @@ export const RUNNING_REMEDIES = {
     when: "a disk or a log is full, and writes are refused with `noSpace`",
     see: "operations.md#full-disk",
     options: () => [
-      option`free space on its disk, but delete nothing in the data folder, or raise log-quota-bytes (docs/operations.md, Full disk); deletes are still accepted`,
+      option`free space on its disk, but delete nothing in the data folder, or raise log-quota-bytes (docs/operations.md, Full disk); deletes are accepted until the reserve is used up`,
     ],
   },
   leaveFullLeader: {
