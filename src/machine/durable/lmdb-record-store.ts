@@ -125,7 +125,7 @@ export class LmdbRecordStore implements RecordStore {
   }
 
   get(key: string): string | undefined {
-    const stored = this.#lmdb.root.get(key);
+    const stored = this.#lmdb.get(key);
     return stored && unseal(this.#path, key, stored);
   }
 

@@ -1,6 +1,6 @@
 // The LMDB environment of a state machine: its commits, the pins of its snapshots, and closing it safely.
 
-import { open, type RootDatabase } from "lmdb";
+import { open, type RootDatabase, type Transaction } from "lmdb";
 import { bytesOf, type RowKey } from "../../util/rows.js";
 import { environmentOptions } from "../lmdb/environment-options.js";
 import { type FileUsage, fileUsage } from "../lmdb/file-usage.js";
@@ -30,6 +30,9 @@ export class StateEnvironment {
   readonly #written: WrittenFile;
   readonly #pins = new Set<Pin>();
   #onUnpinned: () => void = () => {};
+  /** Lasts until the next commit. lmdb's own read transaction costs a timer and a wake-up in every turn that reads. */
+  #reading: { readonly transaction: Transaction } | undefined;
+  #isCommitting = false;
   #hasFailed = false;
   #closing: Promise<void> | undefined;
 
@@ -41,15 +44,24 @@ export class StateEnvironment {
     this.#written = new WrittenFile(this.root, path);
   }
 
-  /** See `commitBatch`. @param path the current name of the file */
+  /** The returned bytes are valid only until the next read. */
+  get(key: RowKey, table: StateTable = this.root): Uint8Array | undefined {
+    if (!this.#isCommitting) this.#reading ??= { transaction: this.root.useReadTransaction() };
+    return table.get(key, this.#reading);
+  }
+
+  /** See `commitBatch`. One call at a time. @param path the current name of the file */
   async commit(
     path: string,
     change: () => void,
     stallMs?: number,
     writer: BatchWriter = this.root,
   ): Promise<void> {
+    this.#endReading();
+    this.#isCommitting = true;
     try {
       await commitBatch(writer, this.#written, path, change, stallMs);
+      this.#isCommitting = false;
     } catch (error) {
       this.#hasFailed = true;
       throw error;
@@ -106,7 +118,13 @@ export class StateEnvironment {
     return this.#closing;
   }
 
+  #endReading(): void {
+    this.#reading?.transaction.done();
+    this.#reading = undefined;
+  }
+
   async #close(): Promise<void> {
+    this.#endReading();
     this.#file.close();
     for (const pin of this.#pins) pin.release();
     const closing = this.root.close();

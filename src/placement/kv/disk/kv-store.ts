@@ -93,7 +93,8 @@ export class KvStore implements TableFile {
 
   /** Returns a row with its checksum, without verifying it. */
   getEncoded(table: TableName, key: RowKey): Uint8Array | undefined {
-    const stored = key.length === 0 ? undefined : this.#tables.get(table)?.get(key);
+    const rows = key.length === 0 ? undefined : this.#tables.get(table);
+    const stored = rows && this.#lmdb.get(key, rows);
     return stored && this.#copyOf(stored);
   }
 
