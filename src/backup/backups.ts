@@ -13,10 +13,13 @@ import {
   readId,
   readMembers,
 } from "../embed/process/node-options.js";
+import { systemClock } from "../node/loop/system-clock.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { StateCallOptions } from "../routing/local-client.js";
 import { SnapshotDownloads } from "../services/snapshot-download.js";
+import { delay } from "../util/delay.js";
 import { BackupError } from "./backup-error.js";
+import { DEFAULT_DEADLINE_MS } from "./cluster/cluster-access.js";
 import { isEtcdSnapshot, restoreEtcdSnapshot, verifyEtcdSnapshot } from "./etcd/etcd-import.js";
 import type { EtcdSnapshotDetails } from "./etcd/etcd-survey.js";
 import { restoreFiles } from "./file/restore-backup.js";
@@ -25,6 +28,8 @@ import { withAllUnpacked, withUnpacked } from "./file/stored-forms.js";
 import { type BackupSummary, describeFile, verifyFile } from "./file/verify-backup.js";
 import type { OnProgress } from "./state-format.js";
 import { type StoreContents, storeFormat } from "./store-format.js";
+
+const LEADER_POLL_MS = 100;
 
 /** Describes a backup file. */
 export interface BackupDescription {
@@ -254,9 +259,14 @@ async function requiredRevision(
   }
 }
 
+/** Waits for an election, as a write does. */
 async function leaderAddress(client: BackupClient, options: StateCallOptions): Promise<string> {
-  const { id, address } = await client.leader(options);
-  if (id !== undefined && address !== "") return address;
+  const untilMs = systemClock.nowMs() + (options.deadlineMs ?? DEFAULT_DEADLINE_MS);
+  do {
+    const { id, address } = await client.leader(options);
+    if (id !== undefined && address !== "") return address;
+    await delay(systemClock, LEADER_POLL_MS, options.signal);
+  } while (systemClock.nowMs() < untilMs);
   throw new BackupError(
     "noLeader",
     "no leader is known: wait until there is one, or name a node (endpoint; --from)",

@@ -13,21 +13,17 @@ import {
 } from "node:fs";
 import fileSystem from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { create, fromBinary } from "@bufbuild/protobuf";
+import { fromBinary } from "@bufbuild/protobuf";
 import { describe, expect, test, vi } from "vitest";
 import { BackupError } from "../../src/backup/backup-error.js";
 import {
-  type BackupClient,
   type RestoreOptions,
   restoreBackup,
   type SaveBackupOptions,
   saveBackup,
 } from "../../src/backup/backups.js";
-import { BackupFile } from "../../src/backup/file/backup-file.js";
 import type { BackupProgress } from "../../src/backup/state-format.js";
-import type { SnapshotPart } from "../../src/client/snapshot.js";
 import { SnapshotDescriptorSchema } from "../../src/gen/records_pb.js";
-import { MetricsResponseSchema, type SnapshotInfo } from "../../src/gen/service_pb.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { FolderLock } from "../../src/storage/folder-lock.js";
 import { LmdbStorage } from "../../src/storage/lmdb-storage.js";
@@ -37,59 +33,7 @@ import { snapshotBytes } from "../placement/kv/support.js";
 import { beforeFileOperations } from "../support/failing-files.js";
 import { openFiles } from "../support/open-files.js";
 import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "./backup-files.js";
-
-const REVISION = BigInt(KEYS);
-const LEADER = "h:1";
-
-interface Served {
-  readonly info: SnapshotInfo;
-  readonly body: Buffer;
-}
-
-/** Returns the snapshot that a node with the backup's state would send. */
-async function servedFrom(file: string): Promise<Served> {
-  const backup = await BackupFile.open(file);
-  const pieces: Uint8Array[] = [];
-  for await (const piece of backup.body()) pieces.push(piece);
-  await backup.close();
-  return { info: backup.info, body: Buffer.concat(pieces) };
-}
-
-type Parts = (served: Served) => Iterable<SnapshotPart>;
-
-function* allParts({ info, body }: Served): Generator<SnapshotPart> {
-  yield { kind: "info", info };
-  for (let at = 0; at < body.length; at += 50) yield { kind: "body", data: body.subarray(at, at + 50) };
-}
-
-interface Store {
-  readonly revision?: bigint;
-  readonly leader?: bigint | undefined;
-  readonly address?: string;
-  readonly parts?: Parts;
-}
-
-function fakeClient(served: Served, store: Store = {}) {
-  const asked: string[] = [];
-  const client: BackupClient = {
-    range: async () => {
-      asked.push("range");
-      return { entries: [], revision: store.revision ?? REVISION, nextPageToken: undefined };
-    },
-    leader: async () => {
-      asked.push("leader");
-      const id = "leader" in store ? store.leader : 1n;
-      return { id, address: store.address ?? LEADER, term: TERM };
-    },
-    // An older node, whose backup is compared with the revision.
-    metrics: async () => create(MetricsResponseSchema),
-    downloadSnapshot: async function* (endpoint, options) {
-      asked.push(`${options?.take === true ? "new" : "old"} snapshot of ${endpoint}`);
-      yield* (store.parts ?? allParts)(served);
-    },
-  };
-  return { client, asked };
-}
+import { allParts, fakeClient, LEADER, type Parts, REVISION, type Store, servedFrom } from "./fake-client.js";
 
 function saveOptions(more: SaveBackupOptions = {}): SaveBackupOptions {
   const { signal } = new AbortController();
@@ -214,6 +158,15 @@ describe("saving a backup", () => {
     expect(range).toHaveBeenCalledWith({ prefix: "" }, { limit: 1, keysOnly: true, ...limits });
     expect(leader).toHaveBeenCalledWith(limits);
     expect(download).toHaveBeenCalledWith(LEADER, { take: true, linearizable: true, signal: request.signal });
+  });
+
+  test("waits for an election", async () => {
+    const { served, file } = await setUp();
+    const { client } = fakeClient(served);
+    const electing = fakeClient(served, { leader: undefined }).client;
+    vi.spyOn(client, "leader").mockResolvedValueOnce(await electing.leader());
+    const saved = await saveBackup(client, file, { ...saveOptions(), deadlineMs: 60_000 });
+    expect(saved.endpoint).toBe(LEADER);
   });
 
   test.each<[string, Store, string]>([
