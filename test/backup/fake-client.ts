@@ -1,3 +1,5 @@
+// A client that serves the state of a backup file, as a node would.
+
 import { create } from "@bufbuild/protobuf";
 import type { BackupClient } from "../../src/backup/backups.js";
 import { BackupFile } from "../../src/backup/file/backup-file.js";
