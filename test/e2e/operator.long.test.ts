@@ -7,11 +7,6 @@ import { expect, test } from "vitest";
 
 const PROGRAM = fileURLToPath(new URL("../../scripts/test-program.mjs", import.meta.url));
 const PASSED = /^1 seeds from \d+, 12 steps, [1-9]\d* acknowledged writes, 0 failed$/m;
-/**
- * A seed does not fix the order of I/O, and a rare order can exhaust the search's limits on waits and remedies. So a failure counts
- * only if it repeats. No order excuses a lost write.
- */
-const ATTEMPTS = 3;
 
 function search(seed: number, signal: AbortSignal): Promise<string> {
   const args = [PROGRAM, "operator", "--seed", `${seed}`];
@@ -24,12 +19,6 @@ test.for([1, 2, 3, 4, 5, 6])(
   "no command loses a write or misses its goal, and the advice leads to a healthy cluster (seed %i)",
   { timeout: 900_000 },
   async (seed, { signal }) => {
-    let printed = await search(seed, signal);
-    for (let attempt = 1; attempt < ATTEMPTS && !PASSED.test(printed); attempt += 1) {
-      expect(printed).not.toContain("acknowledged writes are lost");
-      console.warn(printed);
-      printed = await search(seed, signal);
-    }
-    expect(printed).toMatch(PASSED);
+    expect(await search(seed, signal)).toMatch(PASSED);
   },
 );

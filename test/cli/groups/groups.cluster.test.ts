@@ -333,7 +333,9 @@ describe("doctor with many groups", () => {
     [
       "reports a full log",
       { outOfSpace: [1n] },
-      ["problem space node 1: its disk or log is full: it refuses every write to the 10 groups that it leads"],
+      [
+        "problem space node 1: its disk or log is full: it refuses every write to the 10 groups that it leads",
+      ],
     ],
   ])("%s", (_, given, expected) => {
     expect(complaints(facts(given))).toEqual(expected);
