@@ -3,7 +3,7 @@
 
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { NEWEST_FORMAT } from "./entry-format.js";
+import { NEWEST_FORMAT, PORTABLE_FORMAT } from "./entry-format.js";
 import { WrongRelease } from "./errors.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { Machine } from "./machine.js";
@@ -16,6 +16,8 @@ export type StorageKind = "memory" | "tables";
 interface Stage {
   readonly since: number;
   readonly storage?: StorageKind | undefined;
+  /** Its tables or top-level fields. */
+  readonly names?: readonly string[] | undefined;
 }
 
 export interface RequiredProgram {
@@ -48,7 +50,8 @@ export function parseProgram(text: string | undefined): RequiredProgram | undefi
   try {
     const program: RequiredProgram = JSON.parse(text ?? "");
     const numbers = [program.format, program.version, ...program.stages.map(({ since }) => since)];
-    return program.stages.length > 0 && numbers.every(Number.isInteger) ? program : undefined;
+    const hasLists = program.stages.every(({ names = [] }) => Array.isArray(names));
+    return program.stages.length > 0 && hasLists && numbers.every(Number.isInteger) ? program : undefined;
   } catch {
     return undefined;
   }
@@ -56,9 +59,12 @@ export function parseProgram(text: string | undefined): RequiredProgram | undefi
 
 /** Describes the part of a program that has brought the state to this format and version. */
 export function programOf(machine: Machine, { format, version }: Ledger): RequiredProgram {
-  const stages: Stage[] = [];
-  for (let stage: Machine | undefined = machine.at(version); stage !== undefined; stage = stage.previous)
-    stages.unshift({ since: stage.since, storage: storageOf(stage) });
+  const stages = definitionsOf(machine.at(version)).map((stage) => ({
+    since: stage.since,
+    storage: storageOf(stage),
+    // Before this format, this may be the folder's first record, and the release a mistake that is rolled back.
+    names: format >= PORTABLE_FORMAT ? namesOf(stage) : undefined,
+  }));
   return { format, version, stages };
 }
 
@@ -84,7 +90,8 @@ export function requireProgram(machine: Machine, { format, version, stages }: Re
       `the cluster uses version ${version} of the machine, but this program has version ${machine.version}: upgrade this node to a release with version ${version} or later`,
     );
   }
-  for (const { since, storage } of stages) {
+  for (const stage of stages) {
+    const { since, storage } = stage;
     const own = machine.at(since);
     if (own.since !== since) {
       throw new WrongRelease(
@@ -92,6 +99,7 @@ export function requireProgram(machine: Machine, { format, version, stages }: Re
       );
     }
     if (storage !== undefined && storage !== (storageOf(own) ?? storage)) throw otherStorage(since, storage);
+    requireNames(machine, stage, stage === stages.at(-1));
   }
   const { since } = machine.at(version);
   if (since === stages.at(-1)?.since) return;
@@ -100,11 +108,34 @@ export function requireProgram(machine: Machine, { format, version, stages }: Re
   );
 }
 
+/**
+ * Versions are counted along `previous`, so a release that has dropped a definition gives its number to the next one. A definition
+ * never changes after a migration from it. The current one may gain and lose names, so only the loss of all proves a mistake.
+ */
+function requireNames(machine: Machine, { since, names = [] }: Stage, isCurrent: boolean): void {
+  const definitions = isCurrent ? definitionsOf(machine) : [machine.at(since)];
+  const known = new Set(definitions.flatMap((definition) => namesOf(definition) ?? names));
+  const missing = names.filter((name) => !known.has(name));
+  if (missing.length === 0 || (isCurrent && missing.length < names.length)) return;
+  throw new WrongRelease(
+    `the state has ${JSON.stringify(missing[0])} in version ${since} of the machine, but this program does not: start the last deployed release, or one that keeps all its definitions in \`previous\``,
+  );
+}
+
 export function otherStorage(version: number, needed: StorageKind): WrongRelease {
   const own = needed === "memory" ? "tables" : "memory";
   return new WrongRelease(
     `version ${version} of the machine keeps its state in ${needed}, but this program keeps it in ${own}: start the last deployed release, or one that has its machine as \`previous\``,
   );
+}
+
+/** Returns a definition and its predecessors, oldest first. */
+function definitionsOf(machine: Machine): Machine[] {
+  return machine.previous === undefined ? [machine] : [...definitionsOf(machine.previous), machine];
+}
+
+function namesOf({ storage }: Machine): readonly string[] | undefined {
+  return storage.tables ?? storage.fields?.();
 }
 
 /** Undefined for the deprecated `openBackend`. */

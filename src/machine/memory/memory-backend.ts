@@ -39,6 +39,12 @@ export interface MemoryStateOptions<State, Saved> {
   readonly restore?: (saved: NoInfer<Saved>) => NoInfer<State>;
 }
 
+export function initialOf<State extends object>({
+  initial,
+}: Pick<MemoryStateOptions<State, unknown>, "initial">): State {
+  return requireObject(typeof initial === "function" ? initial() : initial, "initial");
+}
+
 export class MemoryBackend<State extends object, Saved> implements StateBackend<ReadonlyState<State>> {
   readonly inMemory = true;
   readonly durableIndex = 0n;
@@ -57,8 +63,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     private readonly options: MemoryStateOptions<State, Saved>,
     readonly history: ChangeHistory,
   ) {
-    const { initial } = options;
-    this.#state = copyValue(requireObject(typeof initial === "function" ? initial() : initial, "initial"));
+    this.#state = copyValue(initialOf(options));
     this.#fields = new InitialFields(copyValue(this.#state));
     this.initial = {
       isUnsaved: () => !this.#isSaved,

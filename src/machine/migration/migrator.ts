@@ -199,7 +199,7 @@ export class Migrator implements CommandFormats {
       throw failureOf(
         entry.version,
         error,
-        ". It succeeded on the leader: check this node's disk, and that it runs the same release",
+        ". It succeeded on the leader: check this node's disk, memory and stack size, and that it runs the same release",
       );
     }
   }

@@ -5,7 +5,16 @@ import { join } from "node:path";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { defineMachine, embedRaftNode, type Machine, restoreBackup, saveBackup } from "../../../src/index.js";
+import {
+  defineDurableMachine,
+  defineMachine,
+  embedRaftNode,
+  type Machine,
+  openMachine,
+  restoreBackup,
+  saveBackup,
+  table,
+} from "../../../src/index.js";
 import { replay } from "../../../src/testing.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import {
@@ -144,6 +153,40 @@ test("releases that start in any order keep every deposit, or refuse the folder 
   });
   const examples: [number[]][] = [[[0, 5, 3, 0, 2, 4, 3, 4]], [[0, 2, 1, 2]], [[0, 1, 2, 1]]];
   await fc.assert(property, { ...propertyRuns(5), examples });
+});
+
+const onlyCents = defineMachine({ initial: { cents: new Map() }, commands: {} });
+const withBank = { initial: { cents: new Map(), bank: "second" }, commands: {} };
+
+test.each<[string, Machine, Machine]>([
+  ["its predecessor in memory", first, onlyCents],
+  [
+    "its predecessor with tables",
+    durableFromTheStart(),
+    defineDurableMachine({ version: 2, tables: { cents: table() }, commands: {} }),
+  ],
+  [
+    "the first of three definitions",
+    inCents(),
+    defineMachine({ ...withBank, previous: defineMachine(withBank), migrate: () => {} }),
+  ],
+])("a release with the same kind of storage is refused if it lacks %s", async (_, deployed, wrong) => {
+  const dir = temporaryFolder();
+  await depositWith(deployed, dir);
+  await expect(start(wrong, dir).then((replica) => replica.close())).rejects.toThrow(/balances.*`previous`/);
+  expect(await depositWith(deployed, dir)).toBe(2);
+});
+
+test.each<[string, Machine]>([
+  ["replaces an unused field", defineMachine({ initial: { balances: new Map(), rate: 1 }, commands: {} })],
+  [
+    "converts snapshots itself",
+    defineMachine({ initial: { cents: 0 }, restore: () => ({ cents: 1 }), commands: {} }),
+  ],
+])("a release that %s opens the folder", async (_, machine) => {
+  const dir = temporaryFolder();
+  await depositWith(first, dir);
+  await expect(openMachine(machine, { dir: join(dir, "state") })).resolves.toMatchObject({ machine });
 });
 
 test.each<[string, Machine, Machine]>([
