@@ -21,10 +21,11 @@ import { ServiceError } from "../routing/errors.js";
 import { adviceOf, remedy } from "../util/remedies/remedy.js";
 import { clientHeadersOf, type PeerDialer } from "./leader/forwarding.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
-import { queryPeer } from "./query-peer.js";
+import { memberMetrics, queryPeer } from "./query-peer.js";
 import { callUnary } from "./unary.js";
 
 const STEP_TIMEOUT_MS = 5_000;
+const LEADER_TIMEOUT_MS = 1_000;
 const MAX_TEXT_LENGTH = 1_024;
 
 export interface SkipAudit {
@@ -51,6 +52,8 @@ export interface SkipEntryParts {
     readonly id: NodeId;
     readonly clusterId: string;
     readonly membership: Membership;
+    readonly leaderId?: NodeId | undefined;
+    readonly applied?: LogIndex;
     requestSnapshot(): Promise<void>;
   };
   /** Dials this group in other processes. */
@@ -69,6 +72,17 @@ export function skipEntryCalls(
     skipEntryStep: (request, context) =>
       calls.own(context, () => takeStep(parts ?? unsupported(), request, context)),
   };
+}
+
+/** A replica that has requested a snapshot accepts no entries until it arrives, so it must ask only a leader that can send one. */
+export async function hasLeaderApplied(
+  { node, dialer }: Pick<SkipEntryParts, "node" | "dialer">,
+  index: LogIndex,
+): Promise<boolean> {
+  const { id, leaderId = id, membership } = node;
+  const address = membership.addresses.get(leaderId) ?? "";
+  const leader = leaderId === id ? node : await memberMetrics(dialer, leaderId, address, LEADER_TIMEOUT_MS);
+  return node.leaderId === leaderId && (leader?.applied ?? 0n) >= index;
 }
 
 type StepRequest = Omit<SkipEntryStepRequest, "$typeName">;
@@ -124,10 +138,10 @@ class Skip {
     }
     const isSkipped = !isDecided(round) || idsWith(round, EntryStanding.SKIPPED).length > 0;
     const held = idsWith(round, EntryStanding.HELD);
-    if (!isSkipped && held.length === 0) {
+    if (!isSkipped && (held.length === 0 || !(await hasLeaderApplied(this.parts, index)))) {
       this.#requireAll(round);
       throw invalid(
-        `entry ${index} has been applied, so it cannot be skipped: a replica that waits in front of it fetches the state of a leader that has it, or needs the release that applied it`,
+        `entry ${index} has been applied, so it cannot be skipped: if all replicas wait in front of it, restart one with the release that applied it, or with more memory or a larger stack. The others fetch its state once it leads`,
       );
     }
     if (!dryRun) this.#requireAll(await this.#ask(isSkipped ? Step.SKIP : Step.FETCH_STATE), true);

@@ -23,7 +23,7 @@ export function skipEntryCommand(output: Output): Command {
     .summary("continue after an entry that kills the nodes")
     .description(
       "Make all replicas of a group skip an entry in front of which they wait, because it has killed their nodes " +
-        "repeatedly. Its command then has no effect. Every node must be running. If a node has applied the entry, it " +
+        "repeatedly or overflowed their stack. Its command then has no effect. Every node must be running. If a node has applied the entry, it " +
         "is not skipped, and the waiting replicas fetch the leader's state instead.",
     )
     .argument("<index>", "the index that doctor and the nodes' logs name", parseIndex)

@@ -269,6 +269,27 @@ test("an entry that was applied before a restart cannot be skipped", async () =>
   await expectTexts([member], "apoison");
 });
 
+test("no replica fetches the state of a leader that waits in front of the entry too", async () => {
+  const members = await started([undefined, undefined, undefined]);
+  const [first = expect.fail(), ...others] = members;
+  await first.write("poison");
+  await expectTexts(members, "apoison");
+  await Promise.all(members.map((member) => member.stop()));
+  for (const { dataDir } of others) rmSync(join(dataDir, "groups", `${GROUP}`, "applied"));
+  for (const member of members) {
+    member.error = POISONED;
+    await member.restart();
+  }
+  const index = await untilHeld(members);
+  expect(await skip(first, index)).toMatchObject({
+    status: 2,
+    notes: expect.stringContaining("has been applied"),
+  });
+  first.error = undefined;
+  await first.restart();
+  await expectTexts(members, "apoison");
+});
+
 test("a full disk is not blamed on the entry", async () => {
   const [member = expect.fail()] = await poisoned([
     Object.assign(new Error("no space"), { code: "ENOSPC", syscall: "write" }),
