@@ -92,7 +92,10 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   commandMetrics: Pick<CommandMetrics, "measure"> | undefined;
   /** The failures of the `whileLeader` tasks of this replica. */
   readonly leaderTasks = new TaskHealth();
-  /** Resolves if commands are applied to an initial state that neither the log nor a snapshot contains. A snapshot then saves it. */
+  /**
+   * Resolves if a replay might not reproduce the state, so that a snapshot should save it: the log lacks its initial values, or has
+   * commands of a format in which a stack overflow counts as a result.
+   */
   readonly needsSnapshot: Promise<void>;
   #requestSnapshot: () => void = () => {};
   readonly #state: ReplicaState;
@@ -350,6 +353,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     if (initial !== undefined && record === undefined) return Buffer.from(NOT_A_COMMAND);
     ledger.format = format;
     record?.(isUpgrade);
+    if (isUpgrade && format >= PORTABLE_FORMAT && this.inMemory && !ledger.isBlank) this.#requestSnapshot();
     return Buffer.from(Outcome.applied);
   }
 

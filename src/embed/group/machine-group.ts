@@ -52,7 +52,7 @@ export function resolveMachine<Options extends object>(
     stateMachine: (dir) => openMachine(machine, { dir, logger }),
     extend: (group, client) => {
       Object.assign(group, routedReplica(group.stateMachine, portOf(group, options), client));
-      void group.stateMachine.needsSnapshot.then(() => saveInitialState(group));
+      void group.stateMachine.needsSnapshot.then(() => saveState(group));
     },
   };
   return { ...options, ...resolved };
@@ -110,10 +110,10 @@ async function surveyMembers({
   return isOutdated ? [...reports, undefined] : reports;
 }
 
-async function saveInitialState({ node, logger }: RaftGroup<TypedStateMachine>): Promise<void> {
+async function saveState({ node, logger }: RaftGroup<TypedStateMachine>): Promise<void> {
   try {
     await node.takeSnapshot();
   } catch (error) {
-    logger.debug({ error }, "the snapshot that saves the initial state was not awaited");
+    logger.debug({ error }, "the snapshot that saves the state was not awaited");
   }
 }
