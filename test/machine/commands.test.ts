@@ -499,6 +499,16 @@ test("only the beginning of a long exception is logged", async () => {
   expect(error.mock.calls[0]?.[0].error.message).toMatch(/^x{100,10000}$/);
 });
 
+test.each([
+  ["deadlineExceeded", undefined],
+  ["aborted", AbortSignal.abort()],
+])("a command whose schema never finishes fails with %s", async (code, signal) => {
+  const input = z.string().refine(() => new Promise(() => {}));
+  const machine = defineMachine({ initial: {}, commands: { slow: { input, apply: () => {} } } });
+  const { commands } = await standalone(machine);
+  await expect(commands.slow("a", { signal })).rejects.toMatchObject({ code, outcome: "notApplied" });
+});
+
 describe("a command that overflows the call stack", () => {
   const descend = (): number => descend() + 1;
   const machine = defineDurableMachine({
@@ -521,6 +531,15 @@ describe("a command that overflows the call stack", () => {
   test("fails in format 2, whose logs contain such failures", async () => {
     const { commands } = await standalone(machine, { format: 2 });
     await expect(commands.note("overflows")).rejects.toMatchObject({ name: "CommandFailed" });
+  });
+
+  test("is not replayed once format 3 is enabled, because the machine asks for a snapshot", async () => {
+    const { commands, stateMachine } = await standalone(inMemory, { format: 2 });
+    await commands.add(1);
+    const snapshot = () => Promise.race([stateMachine.needsSnapshot, "not needed"]);
+    expect(await snapshot()).toBe("not needed");
+    await applyEntry(stateMachine, stateMachine.setupEntry(3, true));
+    expect(await snapshot()).toBeUndefined();
   });
 
   test.each(["overflows", "wraps"] as const)("has no outcome and leaves no trace if it %s", async (how) => {

@@ -1,6 +1,7 @@
 // The retries of typed commands and setup entries. Applying one of them twice has no effect, so an unknown outcome is retried too.
 
-import type { RaftNodeError } from "../../node/errors.js";
+import { RaftNodeError } from "../../node/errors.js";
+import type { Cancel } from "../../node/ports.js";
 import type { ProposeResult } from "../../node/requests/proposals.js";
 import { LocalRequest, type StateCallOptions } from "../../routing/local-client.js";
 import type { RoutedRequest } from "../../routing/request.js";
@@ -30,6 +31,30 @@ export class CommandRequest extends LocalRequest {
     options: StateCallOptions,
   ) {
     super(port.clock, port, options, true);
+  }
+
+  /**
+   * Waits for work that knows nothing of this request's deadline or cancellation.
+   * @param graceMs how long to wait beyond the deadline
+   */
+  async waitFor<T>(work: Promise<T>, problem: string, graceMs = 0): Promise<T> {
+    let cancels: readonly (Cancel | undefined)[] = [];
+    try {
+      await new Promise<unknown>((resolve, reject) => {
+        work.then(resolve, reject);
+        this.requireWanted();
+        const onTimeout = (): void =>
+          reject(new RaftNodeError("deadlineExceeded", problem, { outcome: "notApplied" }));
+        cancels = [
+          this.port.clock.after(this.remainingMs + graceMs, onTimeout),
+          this.onCancel(() => resolve(undefined)),
+        ];
+      });
+    } finally {
+      for (const cancel of cancels) cancel?.();
+    }
+    this.requireWanted();
+    return work;
   }
 
   protected override isFinal(error: RaftNodeError): boolean {

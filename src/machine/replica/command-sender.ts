@@ -128,7 +128,8 @@ export class CommandSender {
         this.#definition === machine ? undefined : payloadsOf(machine.previous, command.name, input);
       const payload = command.input.encode(input);
       if (earlier === undefined && !(payload instanceof Promise)) return run(payload);
-      return Promise.all([payload, earlier]).then((payloads) => run(...payloads));
+      const problem = `the schema of command ${command.name} did not validate the input in time`;
+      return request.waitFor(Promise.all([payload, earlier]), problem).then((payloads) => run(...payloads));
     });
   }
 

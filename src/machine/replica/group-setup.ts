@@ -2,7 +2,6 @@
 // they all support it, and records `initial` in the log. It is repeated only while there are commands, so idle groups can sleep.
 
 import { RaftNodeError } from "../../node/errors.js";
-import type { Cancel } from "../../node/ports.js";
 import type { RoutedRequest } from "../../routing/request.js";
 import { NEWEST_FORMAT } from "../entry-format.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
@@ -44,7 +43,7 @@ export class GroupSetup {
   }
 
   /** Returns a promise if a command has to wait. Concurrent commands share it, and continue in their order. */
-  prepare(command: RoutedRequest): Promise<void> | undefined {
+  prepare(command: CommandRequest): Promise<void> | undefined {
     const isReady = this.#isRecorded && this.#clock.isCompared;
     if (isReady && this.port.clock.nowMs() < this.#repeatAtMs) return undefined;
     if (this.#running === undefined) {
@@ -56,34 +55,16 @@ export class GroupSetup {
       // A repetition runs in the background, and a later command tries again.
       this.#running.catch(() => {});
     }
-    return isReady ? undefined : this.#waitFor(this.#running, command);
-  }
-
-  /** The preparation may have another command's deadline. */
-  async #waitFor(preparation: Promise<void>, command: RoutedRequest): Promise<void> {
-    let cancels: readonly (Cancel | undefined)[] = [];
-    try {
-      command.requireWanted();
-      await new Promise<void>((resolve, reject) => {
-        const onTimeout = (): void =>
-          reject(new RaftNodeError("noLeader", "no majority of the nodes responded in time"));
-        cancels = [
-          this.port.clock.after(command.remainingMs + GRACE_MS, onTimeout),
-          command.onCancel(resolve),
-        ];
-        preparation.then(resolve, reject);
-      });
-    } catch (error) {
-      throw this.#notSent(error);
-    } finally {
-      for (const cancel of cancels) cancel?.();
-    }
-    command.requireWanted();
+    if (isReady) return undefined;
+    // The preparation may have another command's deadline.
+    return command
+      .waitFor(this.#running, "no majority of the nodes responded in time", GRACE_MS)
+      .catch((error: unknown) => Promise.reject(this.#notSent(error)));
   }
 
   /** Whatever became of the preparation, the command itself was not proposed. */
   #notSent(cause: unknown): unknown {
-    if (!(cause instanceof RaftNodeError)) return cause;
+    if (!(cause instanceof RaftNodeError) || cause.code === "aborted") return cause;
     const detail = { cause, leaderHint: cause.leaderHint, outcome: "notApplied" } as const;
     const isLate = ["noLeader", "outcomeUnknown", "deadlineExceeded", "readDropped"].includes(cause.code);
     if (!isLate) return new RaftNodeError(cause.code, cause.message, detail);

@@ -12,6 +12,8 @@ import { type CommandOptions, type CommandSender, resultOf } from "./command-sen
 import { payloadsOf } from "./payloads.js";
 import type { ReplicaServices } from "./replica-port.js";
 
+const UNCHECKED = "; the node could not check whether an earlier call with this idempotencyKey was applied";
+
 export class KeyedCommands {
   constructor(
     private readonly sender: CommandSender,
@@ -46,7 +48,7 @@ export class KeyedCommands {
       const readOptions = { deadlineMs: Math.max(1, deadlineAtMs - port.clock.nowMs()), signal };
       const first = await port
         .read(() => stateMachine.ledger.findKey(idempotencyKey), readOptions)
-        .catch(() => Promise.reject(uncertain(error)));
+        .catch(() => Promise.reject(uncertain(error, UNCHECKED)));
       if (first === undefined) throw error;
       if (!(await this.#isRetryOf(first, command.name, input, fingerprint))) throw uncertain(error);
       return resultOf(command.name, first.outcome);
@@ -60,12 +62,14 @@ export class KeyedCommands {
     input: unknown,
     fingerprint: string | undefined,
   ): Promise<boolean> {
-    const hashes = [fingerprint];
+    const known = first.fingerprint.split(",");
+    if (fingerprint !== undefined && known.includes(fingerprint)) return true;
+    const hashes: (string | undefined)[] = [];
     for (const [{ commands }, payload] of await payloadsOf(this.stateMachine.machine, name, input)) {
       const command = commands.get(name);
       hashes.push(fingerprintOfBytes(name, payload), command && fingerprintOfParsed(command, payload));
     }
-    return first.fingerprint.split(",").some((hash) => hashes.includes(hash));
+    return known.some((hash) => hashes.includes(hash));
   }
 }
 
@@ -87,6 +91,6 @@ function fingerprintOfParsed({ name, input }: CompiledCommand, payload: Payload)
   return fingerprintOfInput(name, input.decode(Buffer.from(payload))) ?? fingerprintOfBytes(name, payload);
 }
 
-function uncertain({ code, message, leaderHint, reason, cause }: RaftNodeError): RaftNodeError {
-  return new RaftNodeError(code, message, { leaderHint, reason, cause, outcome: "unknown" });
+function uncertain({ code, message, leaderHint, reason, cause }: RaftNodeError, why = ""): RaftNodeError {
+  return new RaftNodeError(code, message + why, { leaderHint, reason, cause, outcome: "unknown" });
 }
