@@ -2,7 +2,6 @@
 // search domains, but cannot be cancelled and runs on the thread pool. By default, libuv runs two lookups at a time.
 //
 // - Every new connection looks its name up again, but a name has at most one lookup in flight.
-// - Names whose last lookup was slow take turns, which leaves a thread for the others.
 // - While a lookup is slow or fails, the last good addresses are used.
 
 import dns, { type LookupAddress } from "node:dns";
@@ -13,7 +12,7 @@ export type Addresses = readonly [LookupAddress, ...LookupAddress[]];
 
 /** How long connections wait for a lookup of a name without known addresses. A later result serves later connections. */
 const DEADLINE_MS = 2_000;
-/** How long they wait if addresses are known. A lookup that takes longer counts as slow. */
+/** How long they wait if addresses are known. */
 const SLOW_MS = 250;
 /** The addresses of a name that has not existed for this long may belong to someone else. Kubernetes caches its absence for 30 s. */
 const MISSING_MS = 60_000;
@@ -29,14 +28,12 @@ interface Name {
   /** The lookup in flight. It resolves with its error, if any. */
   lookup: Promise<unknown> | undefined;
   startedAtMs: number;
-  isSlow: boolean;
   missingSinceMs: number | undefined;
 }
 
 export class Resolver {
   /** Least recently used first. */
   readonly #names = new Map<string, Name>();
-  #lastSlowLookup: Promise<unknown> = Promise.resolve();
 
   constructor(private readonly clock: Pick<Clock, "nowMs" | "after">) {}
 
@@ -81,7 +78,6 @@ export class Resolver {
       suspect: undefined,
       lookup: undefined,
       startedAtMs: Number.NEGATIVE_INFINITY,
-      isSlow: false,
       missingSinceMs: undefined,
     };
     this.#names.delete(host);
@@ -94,14 +90,12 @@ export class Resolver {
   #refresh(host: string, name: Name): Promise<unknown> {
     if (name.lookup !== undefined) return name.lookup;
     name.startedAtMs = this.clock.nowMs();
-    const lookUp = (): Promise<unknown> => this.#lookUp(host, name);
-    if (!name.isSlow) name.lookup = lookUp();
-    else name.lookup = this.#lastSlowLookup = this.#lastSlowLookup.then(lookUp);
+    name.lookup = this.#lookUp(host, name);
     return name.lookup;
   }
 
   async #lookUp(host: string, name: Name): Promise<unknown> {
-    const startedAtMs = this.clock.nowMs();
+    const { startedAtMs } = name;
     try {
       name.addresses = await systemLookup(host);
       name.missingSinceMs = undefined;
@@ -113,7 +107,6 @@ export class Resolver {
       }
       return error;
     } finally {
-      name.isSlow = this.clock.nowMs() - startedAtMs > SLOW_MS;
       name.lookup = undefined;
     }
   }

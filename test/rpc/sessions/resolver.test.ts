@@ -73,13 +73,11 @@ describe("the resolver", () => {
     expect(await lookUp("a", row.code)).toBe(row.afterMinute);
   });
 
-  it("looks up one slow name at a time, and other names at once", async () => {
-    const { ask, respond, lookUp, hosts } = setUp();
-    for (const host of ["slow", "slower"]) await lookUp(host, "EAI_AGAIN", 5_000);
-    for (const host of ["slow", "slower", "fast"]) await ask(host);
-    expect(hosts()).toEqual(["slow", "fast"]);
-    await respond("slow", "EAI_AGAIN");
-    expect(hosts()).toEqual(["fast", "slower"]);
+  it("looks a slow name up while the lookup of another one hangs", async () => {
+    const { ask, lookUp, hosts } = setUp();
+    for (const host of ["dead", "slow"]) await lookUp(host, "EAI_AGAIN", 5_000);
+    for (const host of ["dead", "slow"]) await ask(host);
+    expect(hosts()).toEqual(["dead", "slow"]);
   });
 
   it("puts an address last that has led to the wrong party", async () => {
