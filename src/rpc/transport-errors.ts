@@ -188,6 +188,9 @@ export function isTlsMismatch(error: unknown): boolean {
 /** Describes anything that was thrown in one line. */
 export function describeError(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
+  // Node gives no message when all addresses of a name have failed.
+  if (error instanceof AggregateError && error.message === "")
+    return error.errors.map(describeError).join("; ");
   const code = "code" in error && typeof error.code === "string" ? error.code : "";
   return TLS_MESSAGES.get(code) ?? error.message;
 }

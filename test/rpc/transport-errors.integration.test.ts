@@ -146,6 +146,11 @@ test("describes other errors and non-errors by their own text", () => {
   expect(thrown.map(describeError)).toEqual(["write EPIPE", "no", "a plain string", "undefined"]);
 });
 
+test("describes the failure of each address of a name", () => {
+  const errors = ["::1", "127.0.0.1"].map((host) => errorOf("ECONNREFUSED", `${host} refused`));
+  expect(describeError(new AggregateError(errors))).toBe("::1 refused; 127.0.0.1 refused");
+});
+
 test("the outermost classification wins, even in a circular chain of causes", () => {
   const first = new TransportError("reset", "first");
   const last = new TransportError("frozen", "last", first);
