@@ -3,7 +3,7 @@
 import { createHook } from "node:async_hooks";
 import dns from "node:dns";
 import { once } from "node:events";
-import { connect } from "node:http2";
+import { connect, createServer, type ServerHttp2Stream } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
@@ -20,13 +20,13 @@ async function start(options: TestNodeOptions): Promise<TestNode> {
   return node;
 }
 
-/** Sends heartbeats until the condition holds. */
+/** Sends heartbeats until the condition holds. They are spaced out, because a server hangs up after a flood of failed streams. */
 async function beatUntil(from: TestNode, holds: () => boolean): Promise<void> {
   const beat = (): boolean => {
     from.transport.send([heartbeat(1n, 2n)]);
     return holds();
   };
-  await expect.poll(beat, { interval: 2, timeout: 20_000 }).toBe(true);
+  await expect.poll(beat, { interval: 50, timeout: 20_000 }).toBe(true);
 }
 
 async function pair(guard?: CallGuard): Promise<[TestNode, TestNode]> {
@@ -126,33 +126,53 @@ describe("an open stream", () => {
 
 // macOS has only one loopback address by default.
 describe.skipIf(process.platform === "darwin")("a name that leads to the wrong party", () => {
-  /** Starts node 2 and a stranger on one port of two loopback addresses. The name leads to the stranger at first. */
-  async function setUp(name: string, stranger: TestNodeOptions) {
-    const two = await start({ id: 2n });
-    const { port } = two.listener.address;
-    await start({ ...stranger, host: "127.0.0.2", port });
-    const answer = { address: "127.0.0.2", family: 4 };
-    const lookup = vi.spyOn(dns, "lookup").mockImplementation((...parameters: unknown[]) => {
-      process.nextTick(parameters.at(-1) as () => void, null, [{ ...answer }]);
-    });
-    onTestFinished(() => lookup.mockRestore());
-    return {
-      two,
-      address: `${name}:${port}`,
-      correct: () => Object.assign(answer, { address: "127.0.0.1" }),
-    };
+  type Service = (stream: ServerHttp2Stream) => void;
+  const [RIGHT, WRONG] = ["127.0.0.1", "127.0.0.2"];
+
+  async function serve(service: Service, port: number): Promise<void> {
+    const server = createServer().listen(port, WRONG);
+    server.on("stream", (stream: ServerHttp2Stream) => service(stream.on("error", () => {}).resume()));
+    onTestFinished(() => void server.close());
+    await once(server, "listening");
   }
 
-  it.each([
-    { party: "node", stranger: { id: 3n } },
-    { party: "cluster", stranger: { id: 2n, clusterId: "other" } },
-  ])("is looked up again by a peer that has reached another $party", async ({ party, stranger }) => {
-    const one = await start({ id: 1n });
-    const { two, address, correct } = await setUp(`${party}.test`, stranger);
+  function responding(status: number): Service {
+    return (stream) => stream.respond({ ":status": status }, { endStream: true });
+  }
+
+  /** Starts node 2 and a stranger on one port of two loopback addresses. The name leads to the stranger at first. */
+  async function setUp(name: string, stranger: TestNodeOptions | Service) {
+    const two = await start({ id: 2n });
+    const { port } = two.listener.address;
+    if (typeof stranger === "function") await serve(stranger, port);
+    else await start({ ...stranger, host: WRONG, port });
+    let records = [WRONG];
+    const lookup = vi.spyOn(dns, "lookup").mockImplementation((...parameters: unknown[]) => {
+      const addresses = records.map((address) => ({ address, family: 4 }));
+      process.nextTick(parameters.at(-1) as () => void, null, addresses);
+    });
+    onTestFinished(() => lookup.mockRestore());
+    const correct = (addresses = [RIGHT]): void => {
+      records = addresses;
+    };
+    return { two, address: `${name}:${port}`, correct };
+  }
+
+  it.each<[string, TestNodeOptions | Service, string[]]>([
+    ["another node", { id: 3n }, [RIGHT]],
+    ["another cluster", { id: 2n, clusterId: "other" }, [RIGHT]],
+    ["an unavailable service", responding(503), [RIGHT]],
+    ["a web server", responding(200), [RIGHT]],
+    ["a silent service", () => {}, [RIGHT]],
+    ["a service whose record remains", responding(503), [WRONG, RIGHT]],
+  ])("is looked up again by a peer that has reached %s", async (party, stranger, records) => {
+    const limits = { backoffMinMs: 5, backoffMaxMs: 10, envelopeDeadlineMs: 200 };
+    const one = await start({ id: 1n, limits });
+    const { two, address, correct } = await setUp(`${party.replaceAll(" ", "-")}.test`, stranger);
     one.transport.setMembers(new Map([[2n, address]]));
     one.transport.send([append(1n, 2n, 1n)]);
     await one.inbox.until(({ unreachable }) => unreachable.length > 0);
-    correct();
+    correct(records);
     await beatUntil(one, () => two.inbox.stepped.length > 0);
   });
 

@@ -5,7 +5,7 @@
 // | --- | --- | --- | --- |
 // | `idle` | no session | dials, then waits | connecting |
 // | `connecting` | the name is looked up, then the TCP, TLS and HTTP/2 handshakes run, each part with a deadline | waits for the outcome | ready, backingOff, idle (reset) |
-// | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after a response, reset, moved), backingOff |
+// | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after a response, reset, moved, calls keep failing), backingOff |
 // | `backingOff` | the last session failed; the wait doubles each time, with jitter | fails at once with that failure; dials when the wait is over | connecting, idle (reset) |
 // | `closed` | `close` was called | fails | – |
 //
@@ -52,8 +52,8 @@ export interface Http2SessionOptions extends KeepAliveOptions {
   /** The connection does not keep the process alive. Default false. */
   readonly unref?: boolean | undefined;
   /**
-   * The owner notices a wrong peer by itself and calls `reject`, so the connection is kept when the name gets other addresses, which
-   * may be stale. Default false: new calls then use a new connection.
+   * The owner reports outcomes with `accepted`, `failed` and `reject`, so the connection is kept when the name gets other addresses,
+   * which may be stale. Default false: new calls then use a new connection.
    */
   readonly verifiesPeer?: boolean | undefined;
   /** Default: the resolver of the process. */
@@ -82,6 +82,8 @@ interface Ready {
   readonly keepAlive: KeepAlive;
   readonly remoteAddress: string;
   hasResponded: boolean;
+  /** When the connection was opened, or a call first failed. Undefined if the peer has accepted a call since. */
+  unprovenSinceMs: number | undefined;
 }
 
 interface BackingOff {
@@ -188,6 +190,29 @@ export class Http2Session {
   /** Looks the name up again, because a response suggests that it may lead elsewhere by now. */
   recheckName(): void {
     if (this.#name !== undefined) this.#resolver.recheck(this.#name);
+  }
+
+  /** Records that the intended peer has accepted a call. */
+  accepted(): void {
+    const state = this.#state;
+    if (state.kind !== "ready" || state.unprovenSinceMs === undefined) return;
+    state.unprovenSinceMs = undefined;
+  }
+
+  /**
+   * Records a failed call. If all calls have failed for the longest backoff, the name may have led to another service, so the next
+   * call looks it up again. One failure is not enough, because a proxy may refuse a stream and accept single calls.
+   * @returns whether the connection was closed
+   */
+  failed(): boolean {
+    const state = this.#state;
+    if (state.kind !== "ready" || this.#name === undefined) return false;
+    const { clock, limits } = this.#options;
+    state.unprovenSinceMs ??= clock.nowMs();
+    if (clock.nowMs() - state.unprovenSinceMs < limits.backoffMaxMs) return false;
+    this.#resolver.suspect(this.#name, state.remoteAddress);
+    this.#retire(state, IDLE);
+    return true;
   }
 
   /** Closes a connection that has reached the wrong party. After the longest backoff, the next call looks the name up again. */
@@ -334,7 +359,8 @@ export class Http2Session {
     });
     // Lookups omit the zone of an IPv6 address.
     const [remoteAddress = ""] = (session.socket.remoteAddress ?? "").split("%");
-    this.#enter({ kind: "ready", session, keepAlive, remoteAddress, hasResponded: false });
+    const unprovenSinceMs = this.#options.clock.nowMs();
+    this.#enter({ kind: "ready", session, keepAlive, remoteAddress, hasResponded: false, unprovenSinceMs });
     state.settle();
   }
 

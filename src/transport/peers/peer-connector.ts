@@ -70,8 +70,14 @@ export class PeerConnector {
       onDisconnect: () => liveness.disconnected(id),
     });
     const contact: PeerContact = {
-      responded: () => liveness.responded(id),
-      failed: (failure) => liveness.failed(id, failure),
+      responded: () => {
+        session.accepted();
+        liveness.responded(id);
+      },
+      failed: (failure) => {
+        if (session.failed()) sender.closeStreams();
+        liveness.failed(id, failure);
+      },
       reachedWrongParty: (error) => {
         session.reject(new TransportError("refused", describeError(error)));
         sender.closeStreams();
