@@ -158,6 +158,21 @@ describe.skipIf(process.platform === "darwin")("a name that leads to the wrong p
     return { two, address: `${name}:${port}`, correct };
   }
 
+  /** Returns a function that calls node 2, and resolves with the outcome. */
+  function callerOf(address: string): () => Promise<string> {
+    const dialer = new ConnectDialer();
+    onTestFinished(() => dialer.close());
+    const headers = { "raft-cluster-id": "test-cluster", "raft-from": "1", "raft-to": "2" };
+    return () =>
+      dialer
+        .dial(address)
+        .unary(PlacementCenterService.method.sendRaftMessage, undefined, undefined, headers, {})
+        .then(
+          () => "accepted",
+          (error: unknown) => Code[ConnectError.from(error).code],
+        );
+  }
+
   it.each<[string, TestNodeOptions | Service, string[]]>([
     ["another node", { id: 3n }, [RIGHT]],
     ["another cluster", { id: 2n, clusterId: "other" }, [RIGHT]],
@@ -176,19 +191,22 @@ describe.skipIf(process.platform === "darwin")("a name that leads to the wrong p
     await beatUntil(one, () => two.inbox.stepped.length > 0);
   });
 
+  it("leads a caller to the record at which the peer accepts messages", async () => {
+    const one = await start({ id: 1n });
+    const { address, correct } = await setUp("records.test", { id: 3n });
+    const call = callerOf(address);
+    correct([WRONG, RIGHT]);
+    expect(await call()).toBe("InvalidArgument");
+    correct([RIGHT, WRONG]);
+    one.transport.setMembers(new Map([[2n, address]]));
+    await beatUntil(one, () => (one.transport.metrics().peers[0]?.sendRaftMessage.messages ?? 0) > 0);
+    correct([WRONG, RIGHT]);
+    expect(await call()).toBe("accepted");
+  });
+
   it("is looked up again by a caller that gets errors", async () => {
     const { address, correct } = await setUp("calls.test", { id: 2n, clusterId: "other" });
-    const dialer = new ConnectDialer();
-    onTestFinished(() => dialer.close());
-    const headers = { "raft-cluster-id": "test-cluster", "raft-from": "1" };
-    const call = () =>
-      dialer
-        .dial(address)
-        .unary(PlacementCenterService.method.sendRaftMessage, undefined, undefined, headers, {})
-        .then(
-          () => "accepted",
-          (error: unknown) => Code[ConnectError.from(error).code],
-        );
+    const call = callerOf(address);
     expect(await call()).toBe("PermissionDenied");
     correct();
     await expect.poll(call, { interval: 20, timeout: 20_000 }).toBe("accepted");

@@ -25,7 +25,7 @@ import { backoffMs } from "../../util/backoff.js";
 import type { RpcLimits } from "../limits.js";
 import { classifyFailure, describeError, EarlierFailure, TransportError } from "../transport-errors.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
-import { type Resolver, sharedResolver } from "./resolver.js";
+import { type Proof, type Resolver, sharedResolver } from "./resolver.js";
 
 export type Http2SessionLimits = Pick<
   RpcLimits,
@@ -114,6 +114,7 @@ export class Http2Session {
   readonly #resolver: Resolver;
   /** The host name, once it has been looked up. An IP address never is. */
   #name: string | undefined;
+  #proofAtDial: Proof | undefined;
   readonly #openSessions = new Set<ClientHttp2Session>();
 
   constructor(options: Http2SessionOptions) {
@@ -197,6 +198,7 @@ export class Http2Session {
     const state = this.#state;
     if (state.kind !== "ready" || state.unprovenSinceMs === undefined) return;
     state.unprovenSinceMs = undefined;
+    if (this.#name !== undefined) this.#resolver.prove(this.#name, state.remoteAddress);
   }
 
   /**
@@ -271,7 +273,7 @@ export class Http2Session {
 
   #hasMoved({ remoteAddress }: Ready): boolean {
     if (this.#name === undefined || this.#options.verifiesPeer === true) return false;
-    return this.#resolver.hasMoved(this.#name, remoteAddress);
+    return this.#resolver.hasMoved(this.#name, remoteAddress, this.#proofAtDial);
   }
 
   /** Closes a session once its open streams have ended. */
@@ -300,6 +302,7 @@ export class Http2Session {
     let isResolving = false;
     const lookup: LookupFunction = (name, { all }, done) => {
       this.#name = name;
+      this.#proofAtDial = this.#resolver.proofOf(name);
       isResolving = true;
       this.#resolver.resolve(name).then(
         (addresses) => {

@@ -20,11 +20,18 @@ const RECHECK_INTERVAL_MS = 1_000;
 /** Peers advertise names, so their number must be limited. */
 const MAX_NAMES = 1_024;
 
+/** The intended peer has accepted a call at this address. Each occasion is a new object. */
+export interface Proof {
+  readonly address: string;
+}
+
 interface Name {
   /** The last good result. */
   addresses: Addresses | undefined;
-  /** An address that has led to the wrong party. It is tried last. */
-  suspect: string | undefined;
+  /** The addresses that have led to the wrong party, latest last. They are tried last. */
+  suspects: readonly string[];
+  /** Its address is tried first. */
+  proof: Proof | undefined;
   /** The lookup in flight. It resolves with its error, if any. */
   lookup: Promise<unknown> | undefined;
   startedAtMs: number;
@@ -50,10 +57,12 @@ export class Resolver {
       );
       void lookup.then(resolve).then(cancel);
     });
-    const { addresses, suspect } = name;
+    const { addresses, suspects, proof } = name;
     if (addresses === undefined) throw error;
-    const [first, second, ...others] = addresses;
-    return first.address === suspect && second !== undefined ? [second, ...others, first] : addresses;
+    const rank = ({ address }: LookupAddress): number =>
+      address === proof?.address ? -2 : suspects.indexOf(address);
+    const copy: [...Addresses] = [...addresses];
+    return copy.sort((one, other) => rank(one) - rank(other));
   }
 
   /** Looks the name up in the background, unless that was done a moment ago. */
@@ -62,20 +71,38 @@ export class Resolver {
     if (this.clock.nowMs() - name.startedAtMs >= RECHECK_INTERVAL_MS) void this.#refresh(host, name);
   }
 
-  /** Returns whether the name is known to have other addresses now. */
-  hasMoved(host: string, from: string): boolean {
-    return this.#names.get(host)?.addresses?.every(({ address }) => address !== from) === true;
+  /**
+   * Returns whether the name has other addresses now, or the peer has been found at another one.
+   * @param tried the proof at the time of connecting. Its address could not be reached then, so it is no reason to connect again
+   */
+  hasMoved(host: string, from: string, tried: Proof | undefined): boolean {
+    const name = this.#names.get(host);
+    if (name?.addresses === undefined) return false;
+    const { proof } = name;
+    return !hasAddress(name, from) || (proof !== undefined && proof !== tried && proof.address !== from);
+  }
+
+  proofOf(host: string): Proof | undefined {
+    return this.#names.get(host)?.proof;
+  }
+
+  /** Records that an address of the name has led to the intended peer. */
+  prove(host: string, address: string): void {
+    this.#nameOf(host).proof = { address };
   }
 
   /** Records that an address of the name has led to the wrong party. */
   suspect(host: string, address: string): void {
-    this.#nameOf(host).suspect = address;
+    const name = this.#nameOf(host);
+    name.suspects = [...name.suspects.filter((each) => each !== address && hasAddress(name, each)), address];
+    if (name.proof?.address === address) name.proof = undefined;
   }
 
   #nameOf(host: string): Name {
     const name = this.#names.get(host) ?? {
       addresses: undefined,
-      suspect: undefined,
+      suspects: [],
+      proof: undefined,
       lookup: undefined,
       startedAtMs: Number.NEGATIVE_INFINITY,
       missingSinceMs: undefined,
@@ -110,6 +137,10 @@ export class Resolver {
       name.lookup = undefined;
     }
   }
+}
+
+function hasAddress({ addresses }: Name, wanted: string): boolean {
+  return addresses?.some(({ address }) => address === wanted) === true;
 }
 
 /** Looks a name up as `net.connect` does. */

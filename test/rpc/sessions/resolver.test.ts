@@ -87,6 +87,24 @@ describe("the resolver", () => {
     expect(await lookUp("a", "192.0.2.1")).toBe("192.0.2.1");
   });
 
+  it("tries each address in turn while they lead to the wrong party", async () => {
+    const { resolver, lookUp } = setUp();
+    for (const expected of ["::1", "::2", "::3", "::1", "::2"]) {
+      expect((await lookUp("a", "::1 ::2 ::3"))?.split(" ")[0]).toBe(expected);
+      resolver.suspect("a", expected);
+    }
+  });
+
+  it("moves only connections that are older than the proof of another address", async () => {
+    const { resolver, lookUp } = setUp();
+    await lookUp("a", "::1 ::2");
+    const before = resolver.proofOf("a");
+    resolver.prove("a", "::2");
+    expect(resolver.hasMoved("a", "::1", before)).toBe(true);
+    expect(resolver.hasMoved("a", "::2", before)).toBe(false);
+    expect(resolver.hasMoved("a", "::1", resolver.proofOf("a"))).toBe(false);
+  });
+
   it("rechecks a name at most once a second", async () => {
     const { clock, resolver, lookUp, hosts } = setUp();
     await lookUp("a", "192.0.2.1");
