@@ -69,7 +69,10 @@ export function failureOf(
     return {
       endpoint,
       reason,
-      message,
+      message:
+        reason === "otherCluster"
+          ? `${message}; to use the cluster at ${endpoint}, create a new client`
+          : message,
       outcome: changes ? outcomeOfAttempt(reason, statedOutcome(detail) ?? "unknown") : "notApplied",
       isTransient: row !== undefined && row.retry !== "never",
       isPermanentThere: row?.isPermanentThere === true,

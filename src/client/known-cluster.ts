@@ -40,13 +40,17 @@ export function successorOf(
   const clusters = [...found.values()];
   if (clusters.some((other) => isSame(other, own))) return undefined;
   const known = [...configured, ...own.addresses];
+  // Some of the members' addresses do not speak for the rest. Other endpoints, such as a load balancer, stand for the whole cluster.
+  const hasFrontEnd = configured.some((endpoint) => !own.addresses.includes(endpoint));
   return clusters.find((other) => {
     const holdsMostOf = (endpoints: readonly string[]): boolean =>
       endpoints.filter((endpoint) => isSame(other, found.get(endpoint))).length > endpoints.length / 2;
-    const hasMostAddresses = holdsMostOf(configured) || holdsMostOf(own.addresses);
-    if (!wasRestoredFrom(own, other)) return other.clusterId === own.clusterId && hasMostAddresses;
-    // A restored cluster may be smaller. A copy for tests has addresses of its own.
-    return hasMostAddresses || other.addresses.some((address) => known.includes(address));
+    const hasSameId = other.clusterId === own.clusterId;
+    const isRestored = wasRestoredFrom(own, other);
+    if (holdsMostOf(own.addresses) || (hasFrontEnd && holdsMostOf(configured)))
+      return hasSameId || isRestored;
+    // A smaller cluster looks like a rehearsal, unless the operator has reused the id, which declares the old nodes gone.
+    return hasSameId && isRestored && other.addresses.some((address) => known.includes(address));
   });
 }
 

@@ -20,12 +20,22 @@ test.each<[string, KnownCluster, string, string, boolean]>([
   ["a cluster that was restored from a stranger", cluster("1", "mail-2", "abc", "mail"), "abc", "", false],
   ["a restored copy with addresses of its own", cluster("1", "test", "xyz", "shop"), "a", "", false],
   ["a restored cluster, while its own responds", cluster("1", "shop-2", "a", "shop"), "a", "c", false],
+  ["a rehearsal at one address, while its own is down", cluster("1", "test", "a", "shop"), "a", "", false],
   ["a cluster that was rebuilt under its id", cluster("1", "shop", "abc"), "ab", "", true],
-  ["a restored cluster with fewer nodes", cluster("1", "shop-2", "a", "shop"), "a", "", true],
+  ["a restored cluster with fewer nodes", cluster("1", "shop-2", "ab", "shop"), "ab", "", true],
+  ["a single node that was restored under its id", cluster("1", "shop", "a", "shop"), "a", "", true],
   ["a restored cluster behind the same names", cluster("1", "shop-2", "xyz", "shop"), "abc", "", true],
-  ["a second restore of the same backup", cluster("1", "shop-2", "a", "older"), "a", "", true],
+  ["a second restore of the same backup", cluster("1", "shop-2", "abc", "older"), "ab", "", true],
 ])("given %s, a client decides whether to move on", (_, other, otherAt, ownAt, movesOn) => {
   const at = (endpoints: string, found: KnownCluster) => [...endpoints].map((each) => [each, found] as const);
   const found = new Map([...at(otherAt, other), ...at(ownAt, OWN)]);
   expect(successorOf(OWN, found, ["a", "b", "c"])).toBe(movesOn ? other : undefined);
+});
+
+test.each<[string, string, KnownCluster, boolean]>([
+  ["one member's address rejects a twin", "a", cluster("1", "shop", "a"), false],
+  ["one member's address rejects a rehearsal", "a", cluster("1", "test", "ayz", "shop"), false],
+  ["a load balancer accepts a restored cluster", "l", cluster("1", "shop-2", "x", "shop"), true],
+])("a client that was given only %s there", (_, endpoint, other, movesOn) => {
+  expect(successorOf(OWN, new Map([[endpoint, other]]), [endpoint])).toBe(movesOn ? other : undefined);
 });
