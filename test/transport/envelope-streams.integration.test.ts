@@ -191,6 +191,15 @@ describe.skipIf(process.platform === "darwin")("a name that leads to the wrong p
     await beatUntil(one, () => two.inbox.stepped.length > 0);
   });
 
+  it("is followed at once by a peer whose messages have never been accepted", async () => {
+    const one = await start({ id: 1n, limits: { backoffMaxMs: 60_000 } });
+    const { two, address, correct } = await setUp("unproven.test", responding(503));
+    one.transport.setMembers(new Map([[2n, address]]));
+    await beatUntil(one, () => one.inbox.unreachable.length > 0);
+    correct();
+    await beatUntil(one, () => two.inbox.stepped.length > 0);
+  });
+
   it("leads a caller to the record at which the peer accepts messages", async () => {
     const one = await start({ id: 1n });
     const { address, correct } = await setUp("records.test", { id: 3n });

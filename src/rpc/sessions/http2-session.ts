@@ -51,11 +51,6 @@ export interface Http2SessionOptions extends KeepAliveOptions {
   readonly onDisconnect?: (() => void) | undefined;
   /** The connection does not keep the process alive. Default false. */
   readonly unref?: boolean | undefined;
-  /**
-   * The owner reports outcomes with `accepted`, `failed` and `reject`, so the connection is kept when the name gets other addresses,
-   * which may be stale. Default false: new calls then use a new connection.
-   */
-  readonly verifiesPeer?: boolean | undefined;
   /** Default: the resolver of the process. */
   readonly resolver?: Resolver | undefined;
 }
@@ -82,6 +77,8 @@ interface Ready {
   readonly keepAlive: KeepAlive;
   readonly remoteAddress: string;
   hasResponded: boolean;
+  /** Once the intended peer has accepted a call, the connection is kept when the name gets other addresses, which may be stale. */
+  hasAccepted: boolean;
   /** When the connection was opened, or a call first failed. Undefined if the peer has accepted a call since. */
   unprovenSinceMs: number | undefined;
 }
@@ -197,6 +194,7 @@ export class Http2Session {
   accepted(): void {
     const state = this.#state;
     if (state.kind !== "ready" || state.unprovenSinceMs === undefined) return;
+    state.hasAccepted = true;
     state.unprovenSinceMs = undefined;
     if (this.#name !== undefined) this.#resolver.prove(this.#name, state.remoteAddress);
   }
@@ -210,6 +208,7 @@ export class Http2Session {
     const state = this.#state;
     if (state.kind !== "ready" || this.#name === undefined) return false;
     const { clock, limits } = this.#options;
+    if (!state.hasAccepted) this.recheckName();
     state.unprovenSinceMs ??= clock.nowMs();
     if (clock.nowMs() - state.unprovenSinceMs < limits.backoffMaxMs) return false;
     this.#resolver.suspect(this.#name, state.remoteAddress);
@@ -271,8 +270,8 @@ export class Http2Session {
     });
   }
 
-  #hasMoved({ remoteAddress }: Ready): boolean {
-    if (this.#name === undefined || this.#options.verifiesPeer === true) return false;
+  #hasMoved({ remoteAddress, hasAccepted }: Ready): boolean {
+    if (this.#name === undefined || hasAccepted) return false;
     return this.#resolver.hasMoved(this.#name, remoteAddress, this.#proofAtDial);
   }
 
@@ -363,7 +362,15 @@ export class Http2Session {
     // Lookups omit the zone of an IPv6 address.
     const [remoteAddress = ""] = (session.socket.remoteAddress ?? "").split("%");
     const unprovenSinceMs = this.#options.clock.nowMs();
-    this.#enter({ kind: "ready", session, keepAlive, remoteAddress, hasResponded: false, unprovenSinceMs });
+    this.#enter({
+      kind: "ready",
+      session,
+      keepAlive,
+      remoteAddress,
+      hasResponded: false,
+      hasAccepted: false,
+      unprovenSinceMs,
+    });
     state.settle();
   }
 

@@ -65,10 +65,7 @@ export class PeerConnector {
       known.record(new TransportError("refused", `${JSON.stringify(address)} is not host:port`));
       return undefined;
     }
-    const session = this.#openSession(address, {
-      verifiesPeer: true,
-      onDisconnect: () => liveness.disconnected(id),
-    });
+    const session = this.#openSession(address, { onDisconnect: () => liveness.disconnected(id) });
     const contact: PeerContact = {
       responded: () => {
         session.accepted();
@@ -101,7 +98,7 @@ export class PeerConnector {
 
   #openSession(
     address: string,
-    options: Pick<Http2SessionOptions, "onDisconnect" | "carriesUploads" | "verifiesPeer">,
+    options: Pick<Http2SessionOptions, "onDisconnect" | "carriesUploads">,
   ): Http2Session {
     const { tls, clock, random = Math.random } = this.options;
     return new Http2Session({
