@@ -18,6 +18,7 @@ import type { RaftNode } from "../node/raft-node.js";
 import type { StateCallOptions } from "../routing/local-client.js";
 import { SnapshotDownloads } from "../services/snapshot-download.js";
 import { delay } from "../util/delay.js";
+import { checkedSignal } from "../util/shared-signal.js";
 import { BackupError } from "./backup-error.js";
 import { DEFAULT_DEADLINE_MS } from "./cluster/cluster-access.js";
 import { isEtcdSnapshot, restoreEtcdSnapshot, verifyEtcdSnapshot } from "./etcd/etcd-import.js";
@@ -113,8 +114,10 @@ export async function saveBackup(
   file: string,
   options: SaveBackupOptions = {},
 ): Promise<BackupDescription & { readonly endpoint: string }> {
-  const { overwrite = false, signal, onProgress = NO_PROGRESS } = options;
-  const findSource = () => ("node" in source ? fromReplica(source, options) : fromClient(source, options));
+  const { overwrite = false, onProgress = NO_PROGRESS } = options;
+  const signal = checkedSignal(options.signal, usage);
+  const findSource = () =>
+    "node" in source ? fromReplica(source, { ...options, signal }) : fromClient(source, options);
   const saved = await saveFile({ file, overwrite, format: storeFormat(), findSource, signal, onProgress });
   return withJson({ ...descriptionOf(saved), endpoint: saved.endpoint });
 }

@@ -1,6 +1,7 @@
 // Cancellation for the client's calls and streams: temporarily linked signals, and iterators that can be closed at any time.
 
-import { onAbortOf } from "../util/shared-signal.js";
+import { checkedSignal, onAbortOf } from "../util/shared-signal.js";
+import { invalidArgument } from "./error.js";
 
 /**
  * Returns a controller that also aborts when any of `signals` does, with that signal's reason. Always abort it when done, to
@@ -27,7 +28,7 @@ export function cancellable<T>(
 ): AsyncGenerator<T> {
   const returned = new AbortController();
   async function* untilReturned() {
-    const ending = abortedWith(signal, returned.signal);
+    const ending = abortedWith(checkedSignal(signal, invalidArgument), returned.signal);
     try {
       yield* run(ending);
     } catch (error) {

@@ -5,6 +5,7 @@ import { systemClock } from "../node/loop/system-clock.js";
 import { Attempts } from "../node/outcomes.js";
 import { type Backoff, backoffMs } from "../util/backoff.js";
 import { delay } from "../util/delay.js";
+import { checkedSignal } from "../util/shared-signal.js";
 import { abortedWith } from "./abort.js";
 import { type AttemptFailure, clientError, failureOf, invalidArgument, PlacementError } from "./error.js";
 import type { KnownNodes } from "./known-nodes.js";
@@ -62,7 +63,7 @@ export class Failover {
   /** @throws PlacementError */
   async run<T>(plan: CallPlan, limits: CallLimits | undefined, send: Send<T>): Promise<T> {
     const { nodes } = this;
-    const signal = limits?.signal;
+    const signal = checkedSignal(limits?.signal, invalidArgument);
     const deadlineMs = this.#deadlineOf(limits);
     const deadlineAtMs = (limits?.startedMs ?? performance.now()) + deadlineMs;
     let retries: Retries | undefined;

@@ -4,8 +4,9 @@
 import { randomBytes } from "node:crypto";
 import { systemClock } from "../node/loop/system-clock.js";
 import { delay } from "../util/delay.js";
+import { checkedSignal } from "../util/shared-signal.js";
 import { abortedWith } from "./abort.js";
-import { PlacementError } from "./error.js";
+import { invalidArgument, PlacementError } from "./error.js";
 import { requireText } from "./key-space.js";
 import type { KeyedEntry, KeySelection, RangePage, TxnCompare } from "./kv.js";
 import type { Lease } from "./lease.js";
@@ -108,9 +109,10 @@ export async function acquireLock(
   client: LockClient,
   name: string,
   value: ValueInput,
-  { lease: shared, ttlMs = DEFAULT_TTL_MS, signal, onWaiting }: LockOptions,
+  { lease: shared, ttlMs = DEFAULT_TTL_MS, signal: given, onWaiting }: LockOptions,
   closing: AbortSignal,
 ): Promise<Lock> {
+  const signal = checkedSignal(given, invalidArgument);
   signal?.throwIfAborted();
   const { prefix } = queuePrefix(name);
   const lease =

@@ -1,7 +1,7 @@
 // A node's events as an async iterable. Unlike a listener, which must return quickly, a consumer reads at its own pace.
 
-import { onAbortOf } from "../util/shared-signal.js";
-import { RaftNodeError } from "./errors.js";
+import { checkedSignal, onAbortOf } from "../util/shared-signal.js";
+import { invalid, RaftNodeError } from "./errors.js";
 import type { Cancel } from "./ports.js";
 
 /** Options for an `EventStream`. */
@@ -48,7 +48,8 @@ export class BufferedEvents<T> implements EventStream<T> {
     options: EventStreamOptions,
     private readonly closed: (stream: BufferedEvents<T>) => void,
   ) {
-    const { capacity = DEFAULT_CAPACITY, signal } = options;
+    const { capacity = DEFAULT_CAPACITY } = options;
+    const signal = checkedSignal(options.signal, invalid);
     if (!Number.isSafeInteger(capacity) || capacity < 1 || capacity > MAX_CAPACITY) {
       throw new RaftNodeError(
         "invalidArgument",

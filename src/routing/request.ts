@@ -1,10 +1,10 @@
 // One read or write on its way through the router: its deadline, its cancellation, and what its attempts have shown.
 
-import { RaftNodeError } from "../node/errors.js";
+import { invalid, RaftNodeError } from "../node/errors.js";
 import { Attempts, type Failure, outcomeOfAttempt, REASONS } from "../node/outcomes.js";
 import type { CallEnding, Cancel, Clock } from "../node/ports.js";
 import type { CallOptions } from "../node/requests/calls.js";
-import { onAbortOf } from "../util/shared-signal.js";
+import { checkedSignal, onAbortOf } from "../util/shared-signal.js";
 import { LeaderError, ServiceError } from "./errors.js";
 
 /** The default and maximum deadlines of calls. */
@@ -33,7 +33,7 @@ export abstract class RoutedRequest {
 
   constructor(clock: Clock, limits: CallBudgetLimits, options: CallOptions, isRepeatable: boolean) {
     this.deadlineMs = Math.min(options.deadlineMs ?? limits.defaultDeadlineMs, limits.maxDeadlineMs);
-    this.signal = options.signal;
+    this.signal = checkedSignal(options.signal, invalid);
     this.ending = options.ending;
     this.attempts = new Attempts(isRepeatable);
     this.#clock = clock;

@@ -43,3 +43,13 @@ export function onAbortOf(signal: AbortSignal, listener: () => void): () => void
   }
   return listeners.add(listener);
 }
+
+/** Checks a caller's option `signal`. As in `fetch`, null means none, and a signal of another realm or a polyfill is accepted. */
+export function checkedSignal(
+  signal: AbortSignal | null | undefined,
+  refuse: (problem: string) => Error,
+): AbortSignal | undefined {
+  if (signal === undefined || signal === null) return undefined;
+  if (typeof signal.aborted === "boolean" && typeof signal.addEventListener === "function") return signal;
+  throw refuse("signal must be an AbortSignal, such as controller.signal or AbortSignal.timeout(1000)");
+}

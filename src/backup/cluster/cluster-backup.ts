@@ -4,6 +4,7 @@ import { resolve } from "node:path";
 import { withShallowJson } from "../../core/json-view.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { type IdOption, readGroupId, readId, readMembers } from "../../embed/process/node-options.js";
+import { checkedSignal } from "../../util/shared-signal.js";
 import { BackupError } from "../backup-error.js";
 import {
   type BackupDescription,
@@ -151,7 +152,8 @@ async function withRequest<T>(
   options: SaveClusterBackupOptions,
   work: (request: SaveGroupsRequest) => Promise<T>,
 ): Promise<T> {
-  const { overwrite = false, parallel = DEFAULT_PARALLEL, signal, onPlan = () => {} } = options;
+  const { overwrite = false, parallel = DEFAULT_PARALLEL, onPlan = () => {} } = options;
+  const signal = checkedSignal(options.signal, usage);
   if (!Number.isInteger(parallel) || parallel < 1)
     throw usage(`parallel must be a positive integer, got ${parallel}`);
   const except = new Set(options.except?.map((id) => readGroupId(id, usage)));

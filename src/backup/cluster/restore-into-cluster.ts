@@ -25,6 +25,7 @@ import { systemClock } from "../../node/loop/system-clock.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { delay } from "../../util/delay.js";
 import { remedy } from "../../util/remedies/remedy.js";
+import { checkedSignal } from "../../util/shared-signal.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError, refusal } from "../backup-error.js";
 import type { RestoreOptions } from "../backups.js";
@@ -77,7 +78,8 @@ export async function restoreIntoCluster(
   backup: string,
   options: RestoreIntoClusterOptions,
 ): Promise<GroupRestorePlan> {
-  const { replicas, waitMs = DEFAULT_WAIT_MS, onProgress, signal = new AbortController().signal } = options;
+  const { replicas, waitMs = DEFAULT_WAIT_MS, onProgress } = options;
+  const signal = checkedSignal(options.signal, usage) ?? new AbortController().signal;
   const { deadlineMs = DEFAULT_DEADLINE_MS } = cluster;
   const group = readGroupId(options.id, usage);
   if (group === 0n) throw usage("group 0 can only be restored into a new cluster, or under another id");

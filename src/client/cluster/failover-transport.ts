@@ -31,13 +31,13 @@ import { MAX_DELAY_MS, systemClock } from "../../node/loop/system-clock.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
 import { ensureIdempotencyKey, isIdempotent } from "../../services/leader/retry-safety.js";
 import { GROUP_HEADER, parseGroupId } from "../../transport/headers.js";
-import { onAbortOf } from "../../util/shared-signal.js";
+import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { abortedWith } from "../abort.js";
 import { type AttemptFailure, clientError, PlacementError } from "../error.js";
 import { type CallLimits, type CallPlan, Failover } from "../failover.js";
 import { KnownNodes } from "../known-nodes.js";
 import type { ClientDialer } from "../options.js";
-import { attemptFailure, callError, NotSent } from "./failures.js";
+import { attemptFailure, callError, invalidCall, NotSent } from "./failures.js";
 import { InterceptorDeadline } from "./interceptor-deadline.js";
 import { NodeMonitor } from "./node-monitor.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
@@ -111,7 +111,7 @@ export class FailoverTransport implements ClusterTransport {
     const deadlineMs =
       timeoutMs !== undefined && timeoutMs <= 0 ? MAX_DELAY_MS : (timeoutMs ?? this.#failover.deadlineMs);
     const startedMs = performance.now();
-    const ending = abortedWith(signal, this.#nodes.closing);
+    const ending = abortedWith(checkedSignal(signal, invalidCall), this.#nodes.closing);
     const deadline = this.#interceptors.length > 0 ? new InterceptorDeadline(deadlineMs, ending) : undefined;
     const send = async (request: UnaryRequest<I, O>): Promise<UnaryResponse<I, O>> => {
       const message = snapshotOf(method.input, request.message);
@@ -135,7 +135,7 @@ export class FailoverTransport implements ClusterTransport {
     }
   }
 
-  stream<I extends DescMessage, O extends DescMessage>(
+  async stream<I extends DescMessage, O extends DescMessage>(
     method: DescMethodStreaming<I, O>,
     signal: AbortSignal | undefined,
     timeoutMs: number | undefined,
@@ -143,9 +143,10 @@ export class FailoverTransport implements ClusterTransport {
     input: AsyncIterable<MessageInitShape<I>>,
     values?: ContextValues,
   ): Promise<StreamResponse<I, O>> {
+    checkedSignal(signal, invalidCall);
     const deadlineMs = timeoutMs !== undefined && timeoutMs > 0 ? timeoutMs : undefined;
     const limits = deadlineMs === undefined ? {} : { deadlineMs, startedMs: performance.now() };
-    return runStreamingCall<I, O>({
+    return await runStreamingCall<I, O>({
       req: { ...requestOf(method, headers, values), stream: true, message: input },
       ...(signal && { signal }),
       ...(deadlineMs && { timeoutMs: deadlineMs }),
@@ -203,10 +204,7 @@ export class FailoverTransport implements ClusterTransport {
   ): Promise<T> {
     this.#requireOpen();
     if (header.has(GROUP_HEADER)) {
-      throw new ConnectError(
-        `use the transport's option group instead of the header ${GROUP_HEADER}`,
-        Code.InvalidArgument,
-      );
+      throw invalidCall(`use the transport's option group instead of the header ${GROUP_HEADER}`);
     }
     const authorization = header.get("authorization");
     // Probes use the credentials of the latest call, which may come from an interceptor.

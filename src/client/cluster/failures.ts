@@ -85,6 +85,10 @@ export function interceptorTimeout(deadlineMs: number, hasBeenSent: boolean): Co
   return error;
 }
 
+export function invalidCall(problem: string): ConnectError {
+  return new ConnectError(problem, Code.InvalidArgument);
+}
+
 function encoded(detail: ErrorDetail): ConnectError["details"][number] {
   return { type: ErrorDetailSchema.typeName, value: toBinary(ErrorDetailSchema, detail) };
 }

@@ -4,7 +4,9 @@ import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
+import { checkedSignal } from "../../util/shared-signal.js";
 import { cancellable } from "../abort.js";
+import { invalidCall } from "./failures.js";
 
 const BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
 
@@ -27,7 +29,7 @@ export function resumeStream<Request extends object, Response>(
   after: (response: Response) => NoInfer<Partial<Request>>,
   options: CallOptions = {},
 ): AsyncGenerator<Response> {
-  return cancellable(options.signal, async function* ({ signal }) {
+  return cancellable(checkedSignal(options.signal, invalidCall), async function* ({ signal }) {
     const { timeoutMs = 0 } = options;
     const deadlineAtMs = systemClock.nowMs() + timeoutMs;
     let next = request;

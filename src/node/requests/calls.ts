@@ -1,7 +1,7 @@
 // Tracks pending calls. Each ends exactly once: with a result, with an error, at its deadline or when its caller cancels it.
 
 import { RingMap } from "../../util/ring-map.js";
-import { onAbortOf } from "../../util/shared-signal.js";
+import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { invalid, RaftNodeError } from "../errors.js";
 import type { NodeMetrics } from "../metrics.js";
 import type { CallEnding, Cancel, Clock } from "../ports.js";
@@ -72,7 +72,7 @@ export class Call<T> implements TrackedRequest {
     });
     const onAbort = () => this.reject(this.#abandoned("aborted", "the call was cancelled"));
     if (options?.ending !== undefined) this.#unlink = options.ending.onEnd(onAbort);
-    else if (options?.signal !== undefined) this.#unlink = onAbortOf(options.signal, onAbort);
+    else if (options?.signal) this.#unlink = onAbortOf(options.signal, onAbort);
   }
 
   get settled(): boolean {
@@ -134,7 +134,7 @@ export class Calls {
       throw invalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
     }
     const { ending } = options ?? {};
-    if (ending !== undefined ? ending.hasEnded : options?.signal?.aborted === true) {
+    if (ending !== undefined ? ending.hasEnded : checkedSignal(options?.signal, invalid)?.aborted === true) {
       throw new RaftNodeError("aborted", "the call was cancelled before it began; nothing was done", {
         cause: ending === undefined ? options?.signal?.reason : undefined,
         outcome: "notApplied",
