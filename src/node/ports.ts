@@ -174,6 +174,8 @@ export interface SnapshotStore {
    * state once no reader holds it. If this method is absent, the snapshot stays until it is replaced.
    */
   removeBefore?(index: LogIndex): Promise<void>;
+  /** Whether the latest snapshot was deleted from outside. A node that needs it for its next start then takes another. */
+  isLatestMissing?(): boolean;
 }
 
 /** Reads the body of a stored snapshot. */

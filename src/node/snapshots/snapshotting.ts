@@ -35,6 +35,8 @@ const MAX_RETRY_MS = 5 * 60_000;
 /** How often, and for how long after the last applied entry, a due compaction checks whether the state has become durable. */
 const DURABLE_CHECK_MS = 1_000;
 const MAX_DURABLE_WAIT_MS = 30_000;
+/** The minimum time between checks that the latest snapshot still exists. */
+const LOOKUP_INTERVAL_MS = 100;
 
 /** Options that control when the log is compacted and when snapshots are taken. */
 export interface CompactionOptions {
@@ -106,6 +108,7 @@ export class Snapshotting {
   #taking: Promise<Snapshot> | undefined;
   #notBeforeMs = Number.NEGATIVE_INFINITY;
   #pausedUntilMs = Number.NEGATIVE_INFINITY;
+  #lookedUpMs = Number.NEGATIVE_INFINITY;
   #compacting: Promise<void> | undefined;
   #operation: Operation | undefined;
   #cancelDurableCheck: Cancel | undefined;
@@ -203,6 +206,7 @@ export class Snapshotting {
   progressed(index: LogIndex): void {
     this.#applied = index;
     this.#durableWaitMs = 0;
+    this.#replaceIfMissing();
     this.#maybeMake();
     this.#maybeCompact();
   }
@@ -231,6 +235,17 @@ export class Snapshotting {
     this.#halted = true;
     this.#cancelDurableCheck?.();
     await Promise.all([this.#making, this.#compacting]);
+  }
+
+  /** The log lacks the entries before the snapshot, so the next start may depend on it. */
+  #replaceIfMissing(): void {
+    if (!this.#compactsBehindSnapshots || this.#making !== undefined || this.#requested !== undefined) return;
+    const nowMs = this.context.clock.nowMs();
+    if (nowMs - this.#lookedUpMs < LOOKUP_INTERVAL_MS) return;
+    this.#lookedUpMs = nowMs;
+    if (this.parts.snapshots.isLatestMissing?.() !== true) return;
+    this.context.logger.warn({}, "the latest snapshot was deleted; taking a new one");
+    this.#requested = this.#applied;
   }
 
   #maybeMake(): void {

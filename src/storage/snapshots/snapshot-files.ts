@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import { existsSync, statSync } from "node:fs";
 import { type FileHandle, open, readdir, rename, rm } from "node:fs/promises";
-import { join, resolve } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { snapshotPosition } from "../../core/messages.js";
 import type { LogIndex } from "../../core/types.js";
@@ -128,6 +128,14 @@ export class SnapshotFiles implements SnapshotStore {
 
   latest(): Snapshot | undefined {
     return this.#latest === this.#unreadable ? undefined : this.#latest;
+  }
+
+  isLatestMissing(): boolean {
+    const latest = this.#latest;
+    if (latest === undefined || existsSync(this.#path(descriptorOf(latest).snapshotId, COMPLETE)))
+      return false;
+    this.#unreadable = latest;
+    return true;
   }
 
   async create(
@@ -380,6 +388,9 @@ export class SnapshotFiles implements SnapshotStore {
   }
 
   #removeLeftovers(): Promise<void> {
+    // A deleted folder is created again, unless the node's whole folder is gone: that may be put back.
+    if (this.#leftoversRemoved !== undefined && !existsSync(this.#dir) && existsSync(dirname(this.#dir)))
+      return makeFolderDurable(this.#dir);
     this.#leftoversRemoved ??= this.#prepareFolder().catch((error: unknown) => {
       this.#leftoversRemoved = undefined;
       throw error;

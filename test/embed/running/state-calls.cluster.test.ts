@@ -2,7 +2,7 @@
 // These tests use real LMDB and HTTP/2 between nodes in one process.
 
 import { getEventListeners } from "node:events";
-import { writeFileSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
@@ -233,7 +233,11 @@ test("rejects invalid arguments, and rethrows a read callback's own error", asyn
 });
 
 describe("MemoryStateMachine", () => {
-  async function start(dataDir: string, state: Tally = new Tally()) {
+  async function start(
+    dataDir: string,
+    state: Tally = new Tally(),
+    compaction = { afterEntries: 20, keepEntries: 5 },
+  ) {
     const embedded = await embedRaftNode({
       dataDir,
       id: 1n,
@@ -241,7 +245,7 @@ describe("MemoryStateMachine", () => {
       listen: { host: "127.0.0.1", port: 0 },
       members: [{ id: 1n, address: "127.0.0.1:7001" }],
       stateMachine: () => new MemoryStateMachine(state),
-      compaction: { afterEntries: 20, keepEntries: 5 },
+      compaction,
       tickIntervalMs: 20,
     });
     onTestFinished(() => embedded.close());
@@ -261,6 +265,22 @@ describe("MemoryStateMachine", () => {
     const second = await start(dataDir);
     expect(second.node.status().firstIndex).toBeGreaterThan(2n);
     expect(await second.read(({ state }) => state.total, { deadlineMs })).toBe(written);
+  });
+
+  test("recovers after a restart if its snapshots were deleted while it ran", async () => {
+    const dataDir = temporaryFolder();
+    const compaction = { afterEntries: 1_000_000, keepEntries: 0 };
+    const first = await start(dataDir, new Tally(), compaction);
+    await first.write("7", { deadlineMs });
+    await first.node.takeSnapshot();
+    await first.node.compact();
+    rmSync(join(dataDir, "snapshots"), { recursive: true });
+    await expect
+      .poll(() => first.write("0", { deadlineMs }).then(() => first.node.metrics.counters.snapshotsCreated))
+      .toBe(2);
+    await first.close();
+    const second = await start(dataDir);
+    expect(await second.read(({ state }) => state.total, { deadlineMs })).toBe(7);
   });
 
   test("a throwing command stops the node, and a fixed program resumes from there", async () => {
