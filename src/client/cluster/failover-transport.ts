@@ -38,7 +38,7 @@ import { type CallLimits, type CallPlan, Failover } from "../failover.js";
 import { KnownNodes } from "../known-nodes.js";
 import type { ClientDialer } from "../options.js";
 import { attemptFailure, callError, invalidCall, NotSent } from "./failures.js";
-import { InterceptorDeadline } from "./interceptor-deadline.js";
+import { InterceptorDeadline, limitedForStream } from "./interceptor-deadline.js";
 import { NodeMonitor } from "./node-monitor.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 
@@ -150,7 +150,7 @@ export class FailoverTransport implements ClusterTransport {
       req: { ...requestOf(method, headers, values), stream: true, message: input },
       ...(signal && { signal }),
       ...(deadlineMs && { timeoutMs: deadlineMs }),
-      interceptors: this.#interceptors,
+      interceptors: limitedForStream(this.#interceptors, deadlineMs ?? this.#failover.deadlineMs),
       next: (request) => this.#openStream(request, limits),
     });
   }

@@ -1,8 +1,10 @@
-// Ends a unary call whose deadline passes in an interceptor. While the call is being sent, the retry loop keeps the deadline instead,
+// Ends a call whose deadline passes in an interceptor. While the call is being sent, the retry loop keeps the deadline instead,
 // because it knows why the attempts have failed.
 
+import type { Interceptor } from "@connectrpc/connect";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
+import { untilAborted } from "../../util/until-aborted.js";
 import { interceptorTimeout } from "./failures.js";
 
 /** The time in which the retry loop's own error can pass back through the interceptors. */
@@ -42,4 +44,33 @@ export class InterceptorDeadline {
       this.#sending -= 1;
     }
   }
+}
+
+/**
+ * Wraps the interceptors of a stream, so that it ends when its signal aborts, even if they ignore that.
+ * @param sendWithinMs limits the time until they pass the request on, also for a stream without a deadline
+ */
+export function limitedForStream(interceptors: Interceptor[], sendWithinMs: number): Interceptor[] {
+  if (interceptors.length === 0) return interceptors;
+  let cancel: (() => void) | undefined;
+  const first: Interceptor = (next) => async (request) => {
+    const { signal } = request;
+    signal.throwIfAborted();
+    const response = await new Promise<Awaited<ReturnType<typeof next>>>((resolve, reject) => {
+      cancel = systemClock.after(sendWithinMs, () => reject(interceptorTimeout(sendWithinMs, false)));
+      onAbortOf(signal, () => reject(signal.reason));
+      next(request).then(resolve, reject);
+    }).finally(cancel);
+    return response.stream ? { ...response, message: failOnAbort(response.message, signal) } : response;
+  };
+  const last: Interceptor = (next) => (request) => {
+    cancel?.();
+    return next(request);
+  };
+  return [first, ...interceptors, last];
+}
+
+async function* failOnAbort<T>(messages: AsyncIterable<T>, signal: AbortSignal): AsyncGenerator<T> {
+  yield* untilAborted(messages, signal);
+  signal.throwIfAborted();
 }

@@ -119,6 +119,39 @@ test("a stream that starts at the index of a read misses nothing if its node fre
   await stream.return(undefined);
 });
 
+test.each<[string, Interceptor, number | undefined]>([
+  ["the request", () => () => new Promise(() => {}), 300],
+  ["the request, without timeoutMs", () => () => new Promise(() => {}), undefined],
+  ["the response", (next) => (request) => next(request).then(() => new Promise(() => {})), 300],
+  [
+    "a message",
+    (next) => async (request) => {
+      const response = await next(request);
+      const message = { [Symbol.asyncIterator]: () => ({ next: () => new Promise<never>(() => {}) }) };
+      return response.stream ? { ...response, message } : response;
+    },
+    300,
+  ],
+])("a stream ends at its deadline if an interceptor holds %s", async (_, interceptor, timeoutMs) => {
+  const { address } = await serve((router) =>
+    router.rpc(Topics.method.watch, () => createAsyncIterable([{}])),
+  );
+  const client = clientOf([address], { interceptors: [interceptor], deadlineMs: 300 });
+  const responses = client.watch({}, timeoutMs === undefined ? {} : { timeoutMs });
+  expect((await errorOf(responses[Symbol.asyncIterator]().next())).code).toBe(Code.DeadlineExceeded);
+});
+
+test("a stream passes through an interceptor to its end", async () => {
+  const sent = [{ value: "a" }, { value: "b" }];
+  const { address } = await serve((router) =>
+    router.rpc(Topics.method.watch, () => createAsyncIterable(sent)),
+  );
+  const received: object[] = [];
+  for await (const message of clientOf([address], { interceptors: [(next) => next] }).watch({}))
+    received.push(message);
+  expect(received).toMatchObject(sent);
+});
+
 test.each<[string, Interceptor, ErrorDetail_Outcome]>([
   ["ignores its signal", () => () => new Promise(() => {}), NOT_APPLIED],
   [
