@@ -9,19 +9,28 @@ import {
   type Interceptor,
   type MethodImplSpec,
 } from "@connectrpc/connect";
-import { codeToString } from "@connectrpc/connect/protocol-connect";
+import { codeToString, parseTimeout } from "@connectrpc/connect/protocol-connect";
+import { parseTimeout as parseGrpcTimeout } from "@connectrpc/connect/protocol-grpc";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { eachRoute } from "../../services/each-route.js";
 import { FORWARDED_HEADER, isForwarded } from "../../services/leader/forwarding.js";
+import { lazyContextOf } from "../../services/leader/lazy-call-context.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import { Histogram } from "../../util/histogram.js";
+import { onAbortOf } from "../../util/shared-signal.js";
 import type { Cleanup } from "../process/cleanup.js";
 
 /** The store mounts these beside its built-in services, and has other metrics for all of them. */
 const ETCD_RECIPES = /^v3(?:lock|election)pb\./;
 
+/** A client's deadline passes a little before the server's, and the server then sees only that the client has left. */
+const MAX_MARGIN_MS = 100;
+const MARGIN_SHARE = 0.5;
+
 type Output = Partial<Message>;
+/** Records how a call has ended. Only the first report counts. */
+type EndCall = (code: Code | undefined) => void;
 
 export class RouteMetrics {
   readonly #methods = new Map<string, MethodCounts>();
@@ -91,39 +100,51 @@ class MethodCounts {
 
   constructor(readonly method: DescMethod) {}
 
-  async call<T>(run: () => T | Promise<T>): Promise<T> {
-    const startedMs = this.begin();
-    try {
-      const result = await run();
-      this.end(startedMs, undefined);
-      return result;
-    } catch (error) {
-      this.end(startedMs, codeOf(error));
-      throw error;
-    }
-  }
-
-  /** A stream that its client leaves has not failed. */
-  async *stream<T>(open: () => AsyncIterable<T>, startedMs = this.begin()): AsyncGenerator<T> {
-    let code: Code | undefined;
-    try {
-      yield* open();
-    } catch (error) {
-      code = codeOf(error);
-      throw error;
-    } finally {
-      this.end(startedMs, code);
-    }
-  }
-
-  begin(): number {
+  /** The call also ends when its client leaves, because the handler may hang, or fail only because the connection is gone. */
+  begin(call: Pick<HandlerContext, "signal">, timeoutMs = Number.POSITIVE_INFINITY): EndCall {
     this.calls += 1;
-    return performance.now();
+    const startedMs = performance.now();
+    let hasEnded = false;
+    const end = (code: Code | undefined, marginMs = 0): void => {
+      if (hasEnded) return;
+      hasEnded = true;
+      const durationMs = performance.now() - startedMs;
+      this.duration.record(durationMs);
+      const counted = durationMs + marginMs >= timeoutMs ? Code.DeadlineExceeded : code;
+      if (counted !== undefined) this.errors.set(counted, (this.errors.get(counted) ?? 0) + 1);
+    };
+    // A stream that its client leaves has not failed.
+    const hasOneResponse =
+      this.method.methodKind === "unary" || this.method.methodKind === "client_streaming";
+    const onLeft = (): void =>
+      end(hasOneResponse ? Code.Canceled : undefined, Math.min(MAX_MARGIN_MS, timeoutMs * MARGIN_SHARE));
+    const ending = lazyContextOf(call)?.ending;
+    if (ending?.hasEnded ?? call.signal.aborted) onLeft();
+    else if (ending === undefined) onAbortOf(call.signal, onLeft);
+    else ending.onEnd(onLeft);
+    return end;
   }
+}
 
-  end(startedMs: number, code: Code | undefined): void {
-    this.duration.record(performance.now() - startedMs);
-    if (code !== undefined) this.errors.set(code, (this.errors.get(code) ?? 0) + 1);
+async function countCall<T>(end: EndCall, run: () => T | Promise<T>): Promise<T> {
+  try {
+    return await run();
+  } catch (error) {
+    end(codeOf(error));
+    throw error;
+  } finally {
+    end(undefined);
+  }
+}
+
+async function* countStream<T>(end: EndCall, open: () => AsyncIterable<T>): AsyncGenerator<T> {
+  try {
+    yield* open();
+  } catch (error) {
+    end(codeOf(error));
+    throw error;
+  } finally {
+    end(undefined);
   }
 }
 
@@ -132,11 +153,15 @@ function countingHandler(spec: MethodImplSpec, counts: MethodCounts): MethodImpl
   const call =
     <Input>(handle: (input: Input, context: HandlerContext) => Output | Promise<Output>) =>
     async (input: Input, context: HandlerContext): Promise<Output> =>
-      isForwarded(context) ? handle(input, context) : counts.call(() => handle(input, context));
+      isForwarded(context)
+        ? handle(input, context)
+        : countCall(counts.begin(context, context.timeoutMs()), () => handle(input, context));
   const stream =
     <Input>(handle: (input: Input, context: HandlerContext) => AsyncIterable<Output>) =>
     (input: Input, context: HandlerContext): AsyncIterable<Output> =>
-      isForwarded(context) ? handle(input, context) : counts.stream(() => handle(input, context));
+      isForwarded(context)
+        ? handle(input, context)
+        : countStream(counts.begin(context, context.timeoutMs()), () => handle(input, context));
   switch (spec.kind) {
     case "unary":
       return call<Message>(spec.impl);
@@ -152,16 +177,22 @@ function countingHandler(spec: MethodImplSpec, counts: MethodCounts): MethodImpl
 function countingInterceptor(counts: MethodCounts): Interceptor {
   return (next) => async (request) => {
     if (request.header.has(FORWARDED_HEADER)) return next(request);
-    if (!request.stream) return counts.call(() => next(request));
-    const startedMs = counts.begin();
+    const end = counts.begin(request, timeoutIn(request.header));
+    if (!request.stream) return countCall(end, () => next(request));
     const response = await next(request).catch((error: unknown) => {
-      counts.end(startedMs, codeOf(error));
+      end(codeOf(error));
       throw error;
     });
-    return response.stream
-      ? { ...response, message: counts.stream(() => response.message, startedMs) }
-      : response;
+    return response.stream ? { ...response, message: countStream(end, () => response.message) } : response;
   };
+}
+
+/** An interceptor has no access to the handler's context. */
+function timeoutIn(header: Headers): number | undefined {
+  return (
+    parseGrpcTimeout(header.get("grpc-timeout"), Number.POSITIVE_INFINITY).timeoutMs ??
+    parseTimeout(header.get("connect-timeout-ms"), Number.POSITIVE_INFINITY).timeoutMs
+  );
 }
 
 /** A handler that passes its signal on rejects with an AbortError when the call is cancelled. */

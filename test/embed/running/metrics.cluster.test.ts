@@ -87,56 +87,110 @@ async function linesOf(
 
 const passOn: Interceptor = (next) => next;
 
-test.each([
+const SERVINGS = [
   { isMounted: false, options: {} },
   { isMounted: false, options: { interceptors: [passOn] } },
   { isMounted: true, options: {} },
-])("an application's calls are counted once, with their errors: %j", async ({ isMounted, options }) => {
-  const members = await addressesFor(2);
-  const nodes = await Promise.all(
-    members.map(async (at) => {
-      const node = await startWords(at, {
-        members,
-        http: "127.0.0.1:0",
-        ...(isMounted && { listen: false, advertise: at.address }),
-        routes: (replica) => (router) => {
-          const methods = forwardToLeader(replica, Topics, {
-            create: ({ value }) =>
-              value === "" ? {} : Promise.reject(new ConnectError("no", Code.NotFound)),
-          });
-          async function* watch(): AsyncGenerator<object> {
-            yield {};
-            throw new Error("broken");
-          }
-          router.service(Topics, { ...methods, watch }, options);
-        },
-      });
-      const server = isMounted
-        ? await SERVERS.connectNodeAdapter(node.adapterOptions(), node.address.port)
-        : undefined;
-      onTestFinished(() => server?.close());
-      return node;
-    }),
-  );
-  const leader = await leaderOf(nodes);
-  const follower = nodes.find((node) => node !== leader) ?? leader;
-  const client = createClient(Topics, transportTo(follower));
-  await client.create({});
-  await errorOf(client.create({ value: "absent" }));
-  const responses = client.watch({})[Symbol.asyncIterator]();
-  await errorOf(responses.next().then(() => responses.next()));
-  const aboveZero = /^raftnode_rpc_(calls_total|errors_total|duration_seconds_count).* [1-9]/;
-  const [create, watch] = ["Create", "Watch"].map((name) => `service="topics.Topics",method="${name}"`);
-  expect(await linesOf(follower, aboveZero)).toEqual([
-    `raftnode_rpc_calls_total{${create}} 2`,
-    `raftnode_rpc_calls_total{${watch}} 1`,
-    `raftnode_rpc_errors_total{${create},code="not_found"} 1`,
-    `raftnode_rpc_errors_total{${watch},code="internal"} 1`,
-    `raftnode_rpc_duration_seconds_count{${create}} 2`,
-    `raftnode_rpc_duration_seconds_count{${watch}} 1`,
-  ]);
-  expect(await linesOf(leader, aboveZero)).toEqual([]);
-});
+];
+
+test.each(SERVINGS)(
+  "an application's calls are counted once, with their errors: %j",
+  async ({ isMounted, options }) => {
+    const members = await addressesFor(2);
+    const nodes = await Promise.all(
+      members.map(async (at) => {
+        const node = await startWords(at, {
+          members,
+          http: "127.0.0.1:0",
+          ...(isMounted && { listen: false, advertise: at.address }),
+          routes: (replica) => (router) => {
+            const methods = forwardToLeader(replica, Topics, {
+              create: ({ value }) =>
+                value === "" ? {} : Promise.reject(new ConnectError("no", Code.NotFound)),
+            });
+            async function* watch(): AsyncGenerator<object> {
+              yield {};
+              throw new Error("broken");
+            }
+            router.service(Topics, { ...methods, watch }, options);
+          },
+        });
+        const server = isMounted
+          ? await SERVERS.connectNodeAdapter(node.adapterOptions(), node.address.port)
+          : undefined;
+        onTestFinished(() => server?.close());
+        return node;
+      }),
+    );
+    const leader = await leaderOf(nodes);
+    const follower = nodes.find((node) => node !== leader) ?? leader;
+    const client = createClient(Topics, transportTo(follower));
+    await client.create({});
+    await errorOf(client.create({ value: "absent" }));
+    const responses = client.watch({})[Symbol.asyncIterator]();
+    await errorOf(responses.next().then(() => responses.next()));
+    const aboveZero = /^raftnode_rpc_(calls_total|errors_total|duration_seconds_count).* [1-9]/;
+    const [create, watch] = ["Create", "Watch"].map((name) => `service="topics.Topics",method="${name}"`);
+    expect(await linesOf(follower, aboveZero)).toEqual([
+      `raftnode_rpc_calls_total{${create}} 2`,
+      `raftnode_rpc_calls_total{${watch}} 1`,
+      `raftnode_rpc_errors_total{${create},code="not_found"} 1`,
+      `raftnode_rpc_errors_total{${watch},code="internal"} 1`,
+      `raftnode_rpc_duration_seconds_count{${create}} 2`,
+      `raftnode_rpc_duration_seconds_count{${watch}} 1`,
+    ]);
+    expect(await linesOf(leader, aboveZero)).toEqual([]);
+  },
+);
+
+test.each(SERVINGS)(
+  "a call that its client leaves is counted although the handler hangs: %j",
+  async ({ isMounted, options }) => {
+    const [at] = await addressesFor(1);
+    if (at === undefined) throw new Error("expected an address");
+    let onCall = (): void => {};
+    const create = (): Promise<never> => new Promise(() => onCall());
+    async function* watch(): AsyncGenerator<object> {
+      yield await create();
+    }
+    const node = await startWords(at, {
+      members: [at],
+      http: "127.0.0.1:0",
+      ...(isMounted && { listen: false, advertise: at.address }),
+      routes: () => (router) => router.service(Topics, { create, watch }, options),
+    });
+    const server = isMounted
+      ? await SERVERS.connectNodeAdapter(node.adapterOptions(), node.address.port)
+      : undefined;
+    onTestFinished(() => server?.close());
+    const client = createClient(Topics, transportTo(node));
+    const timeoutMs = 600_000;
+    const now = performance.now.bind(performance);
+    let skippedMs = 0;
+    const clock = vi.spyOn(performance, "now").mockImplementation(() => now() + skippedMs);
+    onTestFinished(() => clock.mockRestore());
+    for (const [round, waitedMs] of [0, timeoutMs].entries()) {
+      for (const name of ["Create", "Watch"]) {
+        const leaving = new AbortController();
+        onCall = (): void => {
+          skippedMs += waitedMs;
+          leaving.abort();
+        };
+        const call = { timeoutMs, signal: leaving.signal };
+        await errorOf(
+          name === "Create" ? client.create({}, call) : client.watch({}, call)[Symbol.asyncIterator]().next(),
+        );
+        const ended = new RegExp(`^raftnode_rpc_duration_seconds_count.*"${name}"} ${round + 1}`);
+        await expect.poll(() => linesOf(node, ended)).toHaveLength(1);
+      }
+    }
+    expect(await linesOf(node, /^raftnode_rpc_errors_total.* [1-9]/)).toEqual([
+      'raftnode_rpc_errors_total{service="topics.Topics",method="Create",code="canceled"} 1',
+      'raftnode_rpc_errors_total{service="topics.Topics",method="Create",code="deadline_exceeded"} 1',
+      'raftnode_rpc_errors_total{service="topics.Topics",method="Watch",code="deadline_exceeded"} 1',
+    ]);
+  },
+);
 
 test("the series of a removed node end", async () => {
   const members = await addressesFor(2);
