@@ -136,7 +136,7 @@ test.skipIf(process.platform === "win32")(
   async () => {
     const dir = temporaryFolder();
     const clock = new ManualClock();
-    const probe = new DiskProbe(dir, clock);
+    const probe = new DiskProbe(dir, clock, () => false);
     const path = join(dir, "disk-probe");
     // A write to a FIFO blocks until it has a reader.
     execFileSync("mkfifo", [path]);

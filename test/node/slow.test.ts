@@ -52,15 +52,43 @@ test("a write that waits for the thread pool is not blamed on the disk", async (
   const { group, node, log, warningsAbout } = await alone();
   const release = holdDisk({ log: Object.assign(log, { isWaitingForThread: true }) });
   const response = node.propose(bytesOf("a"), { deadlineMs: 60_000 });
-  await group.clock.advance(6_000);
+  await group.clock.advance(TICK_MS);
+  const queued = node.propose(bytesOf("b"), { deadlineMs: 60_000 });
+  await group.clock.advance(20_000);
   expect(node.impairment).toEqual({ kind: "logWriteHangs", message: expect.stringContaining("thread pool") });
   Object.assign(log, { isWaitingForThread: false });
+  await group.clock.advance(TICK_MS);
   release();
-  await group.settled(response);
+  await group.settled(Promise.all([response, queued]));
   await group.clock.advance(TICK_MS);
   expect(node.impairment).toBeUndefined();
   expect(warningsAbout("disk")).toEqual([]);
-  expect(warningsAbout("busy thread pool")).toHaveLength(2);
+  expect(warningsAbout("busy thread pool")).toHaveLength(3);
+  await group.stop();
+});
+
+test("a disk that hangs after the thread pool has become free is blamed", async () => {
+  const { group, node, log } = await alone();
+  const release = holdDisk({ log: Object.assign(log, { isWaitingForThread: true }) });
+  const response = node.propose(bytesOf("a"), { deadlineMs: 60_000 });
+  await group.clock.advance(6_000);
+  Object.assign(log, { isWaitingForThread: false });
+  await group.clock.advance(1_000);
+  expect(node.impairment?.message).toContain("disk");
+  release();
+  await group.settled(response);
+  await group.stop();
+});
+
+test("a write that waits for the event loop is not blamed on the disk", async () => {
+  const { group, node, log, warningsAbout } = await alone();
+  const release = holdDisk({ log });
+  const response = node.propose(bytesOf("a"));
+  await group.clock.stall(900);
+  release();
+  await group.settled(response);
+  expect(warningsAbout("disk")).toEqual([]);
+  expect(warningsAbout("blocked event loop")).toHaveLength(2);
   await group.stop();
 });
 

@@ -4,6 +4,7 @@
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import type { Clock } from "../../node/ports.js";
+import { isPoolBusy } from "../../storage/lmdb/written-file.js";
 
 const FILE_NAME = "disk-probe";
 const CACHE_MS = 5_000;
@@ -17,12 +18,15 @@ export class DiskProbe {
   constructor(
     private readonly dir: string,
     private readonly clock: Clock,
+    private readonly isWaitingForThread: () => boolean = isPoolBusy,
   ) {}
 
   /** Rejects if the file cannot be written within two seconds. */
   probe(): Promise<void> {
     const nowMs = this.clock.nowMs();
     if (this.#last === undefined || nowMs - this.#last.atMs >= CACHE_MS) {
+      // This starts the test of the pool, whose result is needed at the deadline.
+      this.isWaitingForThread();
       this.#writing ??= writeProbe(join(this.dir, FILE_NAME)).finally(() => {
         this.#writing = undefined;
       });
@@ -33,9 +37,10 @@ export class DiskProbe {
 
   #withDeadline(writing: Promise<void>): Promise<void> {
     const late = new Promise<never>((_, reject) => {
-      const cancel = this.clock.after(DEADLINE_MS, () =>
-        reject(new Error(`a write to ${this.dir} has not finished within ${DEADLINE_MS} ms: check its disk`)),
-      );
+      const cancel = this.clock.after(DEADLINE_MS, () => {
+        const cause = this.isWaitingForThread() ? "Node's thread pool is busy" : "check its disk";
+        reject(new Error(`a write to ${this.dir} has not finished within ${DEADLINE_MS} ms: ${cause}`));
+      });
       writing.then(cancel, cancel);
     });
     const outcome = Promise.race([writing, late]);

@@ -51,6 +51,8 @@ export class Health {
   #impairment: Impairment | undefined;
   #isSlow = false;
   #checkedMs: number;
+  /** When a slow write was last seen waiting for the thread pool. */
+  #starvedMs = Number.NEGATIVE_INFINITY;
   /** When this process last resumed from a pause. An operation cannot finish while the whole process is paused. */
   #resumedMs = Number.NEGATIVE_INFINITY;
 
@@ -62,7 +64,7 @@ export class Health {
     this.appends = new SlownessMonitor(context, {
       counter: "slowAppends",
       slowMs: settings.limits.slowAppendMs,
-      describe: () => `${parts.isWaitingForThread() ? "busy thread pool" : "slow disk"}: a write to the log`,
+      describe: (startedMs) => `${this.#causeOfSlowWrite(startedMs)}: a write to the log`,
     });
     this.applies = new SlownessMonitor(context, {
       counter: "slowApplies",
@@ -97,6 +99,9 @@ export class Health {
     const writes = this.parts.writes();
     const [write] = writes;
     const applyStartedMs = this.parts.applyStartedMs();
+    const isLate =
+      write !== undefined && nowMs - write.startedMs >= this.context.settings.limits.slowAppendMs;
+    if (isLate && this.parts.isWaitingForThread()) this.#starvedMs = nowMs;
     if (write !== undefined) this.appends.running(write.startedMs, nowMs);
     if (applyStartedMs !== undefined) this.applies.running(applyStartedMs, nowMs);
     const logWrite: Operation | undefined = write && {
@@ -121,6 +126,21 @@ export class Health {
     if (skippedTicks > 0)
       logger.warn({ stalledMs, skippedTicks }, "the event loop was blocked, and ticks were skipped");
     events.emit("stall", { stalledMs, skippedTicks });
+  }
+
+  /** After a wait for the thread pool, the disk is to blame only once it has had the time for a write. */
+  get #isStarved(): boolean {
+    const { clock, settings } = this.context;
+    const graceMs = Math.max(settings.limits.slowAppendMs, settings.tickIntervalMs);
+    return clock.nowMs() - this.#starvedMs < graceMs || this.parts.isWaitingForThread();
+  }
+
+  #causeOfSlowWrite(startedMs: number): string {
+    const { clock, settings } = this.context;
+    const nowMs = clock.nowMs();
+    const tickOverdueMs = nowMs - Math.max(this.#checkedMs, startedMs) - settings.tickIntervalMs;
+    if (tickOverdueMs > (nowMs - startedMs) / 2) return "blocked event loop";
+    return this.#isStarved ? "busy thread pool" : "slow disk";
   }
 
   /** Why the state must not be used, if so. */
@@ -148,7 +168,7 @@ export class Health {
 
   #update(kind: ImpairmentKind | undefined): void {
     const before = this.#impairment;
-    const isStarved = kind === "logWriteHangs" && this.parts.isWaitingForThread();
+    const isStarved = kind === "logWriteHangs" && this.#isStarved;
     const after = isStarved ? WAITING_FOR_THREAD : kind && impairmentOf(kind);
     if (after?.message === before?.message) return;
     const { logger } = this.context;

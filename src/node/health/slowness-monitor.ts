@@ -8,7 +8,7 @@ export interface SlownessMonitorOptions {
   readonly slowMs: number;
   readonly counter: "slowAppends" | "slowApplies";
   /** Names the operation in flight, and the reason why it is slow. */
-  readonly describe: () => string;
+  readonly describe: (startedMs: number) => string;
 }
 
 /** How long a slow operation is still reported if no other has followed it. */
@@ -43,7 +43,7 @@ export class SlownessMonitor {
   running(startedMs: number, nowMs: number): void {
     const durationMs = nowMs - startedMs;
     if (durationMs < this.options.slowMs || this.#reportedAs !== undefined) return;
-    this.#noticed(nowMs);
+    this.#noticed(startedMs, nowMs);
     this.#report(durationMs, "is still running");
   }
 
@@ -52,18 +52,18 @@ export class SlownessMonitor {
     this.#lastSlow = undefined;
     if (durationMs < this.options.slowMs) return;
     this.#lastSlow = { endedMs: nowMs, durationMs };
-    if (this.#reportedAs === undefined) this.#noticed(nowMs);
+    if (this.#reportedAs === undefined) this.#noticed(startedMs, nowMs);
     this.#report(durationMs, "has ended");
     this.#isCounted = false;
     this.#reportedAs = undefined;
   }
 
-  #noticed(nowMs: number): void {
+  #noticed(startedMs: number, nowMs: number): void {
     if (!this.#isCounted) this.context.metrics.count(this.options.counter);
     this.#isCounted = true;
     if (nowMs - this.#reportedMs < REPORT_INTERVAL_MS) return;
     this.#reportedMs = nowMs;
-    this.#reportedAs = this.options.describe();
+    this.#reportedAs = this.options.describe(startedMs);
   }
 
   #report(durationMs: number, state: string): void {

@@ -80,7 +80,7 @@ export class WrittenFile {
 let probedMs: number | undefined;
 
 /** Must be called repeatedly, because the first call only submits a task. That task needs a thread, but no disk. */
-function isPoolBusy(): boolean {
+export function isPoolBusy(): boolean {
   if (probedMs !== undefined) return performance.now() - probedMs >= BUSY_POOL_MS;
   probedMs = performance.now();
   randomFill(new Uint8Array(1), () => {

@@ -7,7 +7,9 @@ import { open } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { DiskProbe } from "../../../src/embed/monitoring/disk-probe.js";
 import { LmdbRecordStore } from "../../../src/machine/durable/lmdb-record-store.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { entriesOf, fileHandles, MEMBERS, onPlatform, openLog, writeOf } from "../support.js";
 
@@ -121,4 +123,17 @@ test.skipIf(process.platform === "win32")("the log tells whether its write waits
     .finally(release);
   await written;
   await expect.poll(() => log.isWaitingForThread).toBe(false);
+});
+
+test.skipIf(process.platform === "win32")("the disk probe names a busy thread pool", async () => {
+  const clock = new ManualClock();
+  const probe = new DiskProbe(temporaryFolder(), clock);
+  const failure = async (): Promise<unknown> => {
+    const outcome = probe.probe().catch(String);
+    await clock.advance(5_000);
+    return outcome;
+  };
+  const release = fillThreadPool();
+  await expect.poll(failure).toContain("thread pool is busy").finally(release);
+  await probe.probe();
 });
