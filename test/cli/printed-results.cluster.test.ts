@@ -57,6 +57,26 @@ const CASES: readonly (readonly [line: string, responses: Kv, messages: Expected
     { text: ["v"], json: [{ found: true, ...SHOWN }] },
   ],
   [
+    "get 'a\nb'",
+    { get: () => ({ revision: 21n }) },
+    {
+      status: ExitStatus.notFound,
+      isNote: true,
+      text: ["a\\u000ab: no such key"],
+      json: [{ key: "a\nb", found: false }],
+    },
+  ],
+  [
+    "delete 'a\nb'",
+    { delete: () => ({ revision: 21n }) },
+    {
+      status: ExitStatus.notFound,
+      isNote: true,
+      text: ["a\\u000ab: no such key"],
+      json: [{ key: "a\nb", deleted: false, revision: "21" }],
+    },
+  ],
+  [
     "get none",
     { get: () => ({ revision: 21n }) },
     {

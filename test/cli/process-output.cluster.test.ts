@@ -49,6 +49,20 @@ describe("output to a pipe", () => {
     expect(notes).toEqual(["by the way\n"]);
   });
 
+  test("characters that reorder text are escaped, except in JSON and raw values", async () => {
+    const text = "a\u202eb\u2067";
+    const pipe = new Pipe();
+    const notes = recordStream("stderr");
+    const output = new ProcessOutput();
+    output.line(text);
+    output.line(toJsonLine({ text }));
+    output.bytes(Buffer.from(text));
+    output.note(text);
+    await output.drained();
+    expect(String(pipe.received).split("\n")).toEqual(["a\\u202eb\\u2067", `{"text":"${text}"}`, text]);
+    expect(notes).toEqual(["a\\u202eb\\u2067\n"]);
+  });
+
   test("control characters are escaped in lines and notes, and JSON keeps its meaning", async () => {
     const text = "a\u001b[2J\u009b2J\r\n\u007f\tb";
     const pipe = new Pipe();

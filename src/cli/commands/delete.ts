@@ -8,6 +8,7 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 import { deleteInParts } from "../kv/delete-in-parts.js";
 import { addIntervalOptions, parseRevision, type SelectionOptions, selectKeys } from "../kv/key-selection.js";
 import { type Output, toJsonLine } from "../output.js";
+import { printableLine } from "../printable.js";
 
 interface DeleteOptions extends ClientOptions, SelectionOptions {
   readonly prefix?: boolean;
@@ -77,9 +78,10 @@ async function deleteOne(
   if (refused) end(ExitStatus.refused);
   else if (!deleted) end(ExitStatus.notFound);
   if (options.json) output.line(toJsonLine({ key, deleted, revision, ...(refused && { refused }) }));
-  else if (refused) output.note(`${key}: not deleted: it was not last written at revision ${ifModRevision}`);
+  else if (refused)
+    output.note(`${printableLine(key)}: not deleted: it was not last written at revision ${ifModRevision}`);
   else if (deleted) output.line(`${key}: deleted at revision ${revision}`);
-  else output.note(`${key}: no such key`);
+  else output.note(`${printableLine(key)}: no such key`);
 }
 
 async function deleteMany(

@@ -7,6 +7,7 @@ import { withClient } from "../client-session.js";
 import { ExitStatus } from "../exit-status.js";
 import { entryToJson } from "../kv/format-entry.js";
 import { type Output, toJsonLine } from "../output.js";
+import { printableLine } from "../printable.js";
 
 interface GetOptions extends ClientOptions {
   readonly serializable?: boolean;
@@ -24,7 +25,7 @@ export function getCommand(output: Output, end: (status: ExitStatus) => void): C
     const entry = await withClient(options, (client) => client.get(key, { consistency }));
     if (entry === undefined) end(ExitStatus.notFound);
     if (options.json) output.line(toJsonLine(toJson(key, entry)));
-    else if (entry === undefined) output.note(`${key}: no such key`);
+    else if (entry === undefined) output.note(`${printableLine(key)}: no such key`);
     else output.bytes(entry.value);
   });
 }

@@ -10,6 +10,7 @@ import { withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { textLine } from "../kv/format-entry.js";
 import { type Output, toJsonLine } from "../output.js";
+import { printableLine } from "../printable.js";
 import { runLocked } from "../processes/locked-command.js";
 import { listenForStop } from "../processes/stop-signals.js";
 import { ttlOption } from "./lease.js";
@@ -53,7 +54,7 @@ export function lockCommand(output: Output, end: (status: number) => void): Comm
       taken.abort();
       // With --json, the first line must be the one that describes the lock.
       if (waitMs !== 0 && options.json !== true)
-        output.note(`${name}: waiting until the holder of ${textLine(key)} releases the lock`);
+        output.note(`${printableLine(name)}: waiting until the holder of ${textLine(key)} releases the lock`);
     };
     const signal = late === undefined ? signals.first : AbortSignal.any([signals.first, late]);
     try {
@@ -64,23 +65,26 @@ export function lockCommand(output: Output, end: (status: number) => void): Comm
         });
         if (lock === undefined) {
           const isLate = !signals.first.aborted;
-          if (isLate && waitMs !== 0) await requireHolder(client, name);
+          if (isLate && waitMs !== 0) await requireHolder(client, name, options.json === true);
           end(isLate ? ExitStatus.refused : signals.exitStatus);
-          output.note(`${name}: not locked: ${isLate ? "another client holds it" : "cancelled"}`);
+          output.note(
+            `${printableLine(name)}: not locked: ${isLate ? "another client holds it" : "cancelled"}`,
+          );
           return;
         }
         const { key, revision } = lock;
         output.note(
           options.json === true
             ? toJsonLine({ name, key, revision })
-            : `${name}: locked at revision ${revision}`,
+            : `${printableLine(name)}: locked at revision ${revision}`,
         );
         try {
           const status = await runLocked(command, lock, signals, {
             ownSession: process.platform !== "win32" && !hasTerminal(),
             note: (text) => output.note(text),
           });
-          if (lock.signal.aborted) output.note(`${name}: the lock was lost: the command was terminated`);
+          if (lock.signal.aborted)
+            output.note(`${printableLine(name)}: the lock was lost: the command was terminated`);
           end(lock.signal.aborted ? ExitStatus.lost : status);
         } finally {
           await lock[Symbol.asyncDispose]();
@@ -121,11 +125,11 @@ function hasTerminal(): boolean {
  * @throws PlacementError if still no node responds
  * @throws CommandError if no client holds the lock
  */
-async function requireHolder(client: PlacementClient, name: string): Promise<void> {
+async function requireHolder(client: PlacementClient, name: string, asJson: boolean): Promise<void> {
   const keys = { prefix: `${name}/` };
   for await (const entry of client.entries(keys, { keysOnly: true, deadlineMs: HOLDER_CHECK_MS })) {
     if (isContender(entry)) return;
   }
-  const message = `${name}: not locked: the cluster did not respond in time; no client holds the lock now, so try again`;
+  const message = `${asJson ? name : printableLine(name)}: not locked: the cluster did not respond in time; no client holds the lock now, so try again`;
   throw new CommandError(ExitStatus.unavailable, message);
 }

@@ -9,6 +9,7 @@ import { withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { parseRevision } from "../kv/key-selection.js";
 import { type Output, toJsonLine } from "../output.js";
+import { printableLine } from "../printable.js";
 
 interface PutOptions extends ClientOptions {
   readonly file?: string;
@@ -45,7 +46,7 @@ export function putCommand(output: Output, end: (status: ExitStatus) => void): C
     end(ExitStatus.refused);
     const found = modRevision === 0n ? "it does not exist" : `it was last written at revision ${modRevision}`;
     if (options.json) output.line(toJsonLine({ key, refused, revision, modRevision }));
-    else output.note(`${key}: not written: ${found}`);
+    else output.note(`${printableLine(key)}: not written: ${found}`);
   });
 }
 

@@ -20,7 +20,7 @@ export function valueLine(value: Uint8Array): string {
 
 /** Quotes the text as JSON if it contains control characters, which could break the line or control the terminal. */
 export function textLine(text: string): string {
-  return /\p{Cc}/u.test(text) ? printableLine(JSON.stringify(text)) : text;
+  return text.includes("\t") || printableLine(text) !== text ? printableLine(JSON.stringify(text)) : text;
 }
 
 export function entryLine({ key, value }: Pick<KeyedEntry, "key" | "value">, keysOnly = false): string {

@@ -4,10 +4,10 @@ import { expect, test } from "vitest";
 import { entryLine, textOf, valueLine } from "../../../src/cli/kv/format-entry.js";
 
 test("escapes every control character", () => {
-  for (const code of [...Array(0x20).keys(), 0x7f, 0x85, 0x9b]) {
+  for (const code of [...Array(0x20).keys(), 0x7f, 0x85, 0x9b, 0x202e]) {
     const value = `a${String.fromCodePoint(code)}b`;
     const line = valueLine(Buffer.from(value));
-    expect(/[\p{Cc}]/u.test(line), `character ${code}`).toBe(false);
+    expect(/[\p{Cc}\u202e]/u.test(line), `character ${code}`).toBe(false);
     expect(JSON.parse(line)).toBe(value);
   }
   expect(valueLine(Buffer.from("a b"))).toBe("a b");
