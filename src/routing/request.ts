@@ -17,6 +17,9 @@ export interface CallBudgetLimits {
 
 export const DEFAULT_CALL_BUDGET: CallBudgetLimits = { defaultDeadlineMs: 5_000, maxDeadlineMs: 60_000 };
 
+/** The timeout of a forwarded attempt is rounded down, and its timer may fire early. */
+const EARLY_TIMEOUT_MS = 3;
+
 /** Each kind of caller has a subclass, which knows the errors that it meets and those that it expects. */
 export abstract class RoutedRequest {
   readonly deadlineMs: number;
@@ -71,7 +74,7 @@ export abstract class RoutedRequest {
   /** Returns the error for an attempt that was forwarded, and got no response. */
   lost(address: string, cause: unknown): RaftNodeError {
     if (this.isCancelled) return new RaftNodeError("aborted", "the call was cancelled", { cause });
-    if (this.remainingMs <= 0) {
+    if (this.remainingMs < EARLY_TIMEOUT_MS) {
       const problem = `the leader did not respond within ${Math.round(this.deadlineMs)} ms`;
       return new RaftNodeError("deadlineExceeded", problem, { cause });
     }

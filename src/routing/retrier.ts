@@ -125,7 +125,12 @@ export class Retrier {
 /** A leader that refuses for a while, as during a migration, is not reported as missing. */
 function outOfTime({ deadlineMs }: RoutedRequest, last: Failure, cause: unknown): unknown {
   if (last.outcome !== "notApplied") return cause;
-  const rest = `the call within ${Math.round(deadlineMs)} ms: ${last.message}`;
+  // The attempt may have waited for another request that ran out of time, also on another node.
+  const why = last.message.replace(
+    /(?:no leader accepted|the leader did not accept) the call within \d+ ms: /,
+    "",
+  );
+  const rest = `the call within ${Math.round(deadlineMs)} ms: ${why}`;
   return last.reason === "proposalDropped"
     ? new RaftNodeError("proposalDropped", `the leader did not accept ${rest}`, { cause })
     : new RaftNodeError("noLeader", `no leader accepted ${rest}`, { cause });
