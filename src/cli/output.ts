@@ -6,7 +6,7 @@ import { Socket } from "node:net";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { type Colour, paintFor } from "./colours.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
-import { printableJson, printableLine, printableText } from "./printable.js";
+import { printableLine, printableText } from "./printable.js";
 
 const STDOUT = 1;
 
@@ -44,7 +44,7 @@ export class ProcessOutput implements Output {
   }
 
   line(text: string, colour?: Colour): void {
-    const line = printableJson(text) ?? printableLine(text);
+    const line = printableLine(text);
     const painted = colour && line.replace(/^\S+/, (word) => paintFor(process.stdout)(colour, word));
     this.#write(Buffer.from(`${painted ?? line}\n`));
   }
@@ -55,7 +55,7 @@ export class ProcessOutput implements Output {
   }
 
   note(text: string): void {
-    process.stderr.write(`${printableJson(text) ?? printableText(text)}\n`);
+    process.stderr.write(`${printableText(text)}\n`);
   }
 
   async drained(): Promise<void> {

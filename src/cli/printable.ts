@@ -14,11 +14,6 @@ export function printableText(text: string): string {
   return text.replace(/[^\P{Cc}\t\n]/gu, escaped).replace(REORDERING, escaped);
 }
 
-/** Escapes only the control characters of a JSON object, which is meant for programs. Returns undefined for other text. */
-export function printableJson(text: string): string | undefined {
-  return text.startsWith('{"') && text.endsWith("}") ? text.replace(/[^\P{Cc}\t]/gu, escaped) : undefined;
-}
-
 function escaped(character: string): string {
   return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
 }

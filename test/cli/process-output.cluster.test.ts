@@ -49,7 +49,7 @@ describe("output to a pipe", () => {
     expect(notes).toEqual(["by the way\n"]);
   });
 
-  test("characters that reorder text are escaped, except in JSON and raw values", async () => {
+  test("characters that reorder text are escaped, except in raw values", async () => {
     const text = "a\u202eb\u2067";
     const pipe = new Pipe();
     const notes = recordStream("stderr");
@@ -59,7 +59,11 @@ describe("output to a pipe", () => {
     output.bytes(Buffer.from(text));
     output.note(text);
     await output.drained();
-    expect(String(pipe.received).split("\n")).toEqual(["a\\u202eb\\u2067", `{"text":"${text}"}`, text]);
+    expect(String(pipe.received).split("\n")).toEqual([
+      "a\\u202eb\\u2067",
+      '{"text":"a\\u202eb\\u2067"}',
+      text,
+    ]);
     expect(notes).toEqual(["a\\u202eb\\u2067\n"]);
   });
 
