@@ -1,11 +1,11 @@
 // An async iterator over the commands that changed the state. It reads from the node's history, so a slow consumer buffers nothing.
 
 import type { LogIndex } from "../../core/types.js";
-import { RaftNodeError } from "../../node/errors.js";
+import { invalid, RaftNodeError } from "../../node/errors.js";
 import type { Cancel } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { quarantined } from "../../node/requests/request-errors.js";
-import { onAbortOf } from "../../util/shared-signal.js";
+import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import type { AppliedCommand } from "../change-history.js";
 import { outcomeText } from "../entry-format.js";
 import { ChangesCompacted } from "../errors.js";
@@ -69,7 +69,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     }
     this.#after = index;
     this.#expectedNow = isChange ? after.now : undefined;
-    this.#signal = signal;
+    this.#signal = checkedSignal(signal, invalid);
   }
 
   [Symbol.asyncIterator](): this {

@@ -11,6 +11,8 @@ import {
   saveClusterBackup,
   startPlacementCenter,
 } from "../../../src/index.js";
+import { inMemory } from "../../machine/releases.js";
+import { standalone } from "../../machine/support.js";
 import { addressesFor, startGroup } from "../../services/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
@@ -38,6 +40,7 @@ async function callsWith(signal: unknown): Promise<Call[]> {
   const transport = clusterTransport(cluster);
   onTestFinished(() => transport.close());
   const metrics = createClient(RaftMetricsService, transport);
+  const typed = await standalone(inMemory());
   const file = join(temporaryFolder(), "backup");
   const ofNode = { code: "invalidArgument", outcome: "notApplied" };
   const ofClient = { reason: "invalidArgument", outcome: "notApplied" };
@@ -49,6 +52,8 @@ async function callsWith(signal: unknown): Promise<Call[]> {
     ["propose", ofNode, () => leader.node.propose(Buffer.from("x"), options)],
     ["readIndex", ofNode, () => leader.node.readIndex(options)],
     ["events", ofNode, () => leader.node.events("leader", options)],
+    ["command", ofNode, () => typed.commands.retired(undefined, options).then(() => true)],
+    ["changes", ofNode, () => first(typed.changes({ ...options, after: 0n }))],
     ["set", ofClient, () => client.set("k", "v", options)],
     ["get", ofClient, () => client.get("k", options)],
     ["entries", ofClient, () => first(client.entries({ prefix: "k" }, options))],
