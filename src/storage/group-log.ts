@@ -1,6 +1,7 @@
 // The durable log of one group: the view that the core reads (`storage`), and the writes that must survive a crash. All groups of
 // a process share one file.
 
+import { isUint8Array } from "node:util/types";
 import { equals, toBinary } from "@bufbuild/protobuf";
 import { InvariantViolation, StorageError } from "../core/errors.js";
 import type { InitialState, Storage } from "../core/log/storage.js";
@@ -17,6 +18,7 @@ import { type GroupId, type LogIndex, maxOf, type NodeId } from "../core/types.j
 import {
   type ConfState,
   type Entry,
+  EntryType,
   type HardState,
   type Snapshot,
   SnapshotSchema,
@@ -33,6 +35,9 @@ import { firstGroupRun, LONG_READ_ENTRIES, readLongRun, sharedRun } from "./log/
 import type { LogIdentity } from "./log/records/record-values.js";
 import { descriptorOf } from "./snapshots/snapshot-file.js";
 import { StorageFault } from "./storage-fault.js";
+
+/** Limits the memory that a search of the entries takes. */
+const SCAN_BYTES = 1024 * 1024;
 
 export interface GroupLogOptions {
   /**
@@ -195,34 +200,57 @@ export class GroupLog implements DurableLog {
   }
 
   /** See `LmdbStorage.saveSnapshot`. */
-  async saveSnapshot(
-    index: LogIndex,
-    data: Uint8Array,
-    confState = confStateOf(this.#membership),
-  ): Promise<void> {
+  async saveSnapshot(index: LogIndex, data: Uint8Array, confState?: ConfState): Promise<void> {
     this.#requireOpen();
     if (this.#options.snapshots !== "inline") {
       throw new InvariantViolation('saveSnapshot needs a log that was opened with snapshots: "inline"');
     }
-    // An older state would be paired with a newer membership, or with a log that does not continue it.
-    const oldest = maxOf(this.#membership.index, this.#view.boundary.index);
-    if (index < oldest || index > this.#view.lastIndex) {
-      throw new InvariantViolation(
-        `cannot save a snapshot at ${index}: pass the applied index, from ${oldest} to ${this.#view.lastIndex}`,
+    if (typeof index !== "bigint" || !isUint8Array(data)) {
+      throw new TypeError(
+        "saveSnapshot takes a bigint and a Uint8Array: the applied index and the encoded state",
       );
     }
-    this.#snapshot = newSnapshot(index, this.#view.term(index), copyConfState(confState), copyBytes(data));
-    this.#membership = this.#membershipOf(this.#snapshot);
-    // The index may have been committed in a LightReady, which the log does not see.
     const { term, vote, commit } = this.#hardState;
+    // The log does not see the commit index of a LightReady, but it serves the entries that are handed out.
+    const newest = maxOf(commit, this.#view.applied);
+    // An older state would be paired with a newer membership, or with a log that does not continue it.
+    const oldest = maxOf(this.#membership.index, this.#view.boundary.index);
+    if (index < oldest || index > newest) {
+      throw new InvariantViolation(
+        `cannot save a snapshot at ${index}: pass the applied index, from ${oldest} to ${newest}`,
+      );
+    }
+    if (confState === undefined) this.#requireNoConfChange(oldest + 1n, index);
+    const members = copyConfState(confState ?? confStateOf(this.#membership));
+    this.#snapshot = newSnapshot(index, this.#view.term(index), members, copyBytes(data));
+    this.#membership = this.#membershipOf(this.#snapshot);
     this.#hardState = newHardState(term, vote, maxOf(commit, index));
     const snapshot = toBinary(SnapshotSchema, this.#snapshot);
     return this.#writer.enqueue({ snapshot, membership: this.#membership, hardState: this.#hardState });
   }
 
+  /** The log cannot derive the membership from its entries, because the embedder may have rejected a change. */
+  #requireNoConfChange(first: LogIndex, last: LogIndex): void {
+    for (let next = first; next <= last; ) {
+      const entries = this.#view.entries(next, last + 1n, SCAN_BYTES);
+      const change = entries.find(({ entryType }) => entryType !== EntryType.EntryNormal);
+      if (change !== undefined) {
+        throw new InvariantViolation(
+          `cannot save a snapshot at ${last}: entry ${change.index} is a membership change, so pass the RawNode's status().confState as the third argument`,
+        );
+      }
+      next += BigInt(entries.length);
+    }
+  }
+
   async compact(index: LogIndex): Promise<void> {
     this.#requireOpen();
     if (index < this.#view.firstIndex) return;
+    if (this.#options.snapshots === "inline" && index > (this.#snapshot?.metadata?.index ?? 0n)) {
+      throw new InvariantViolation(
+        `cannot compact up to ${index}: no snapshot covers that entry, so call saveSnapshot first`,
+      );
+    }
     if (index > this.#hardState.commit || index > this.#view.lastIndex) {
       throw new InvariantViolation(
         `cannot compact up to ${index}: committed up to ${this.#hardState.commit}, last entry ${this.#view.lastIndex}`,
@@ -350,7 +378,7 @@ export class GroupLog implements DurableLog {
 
   /** Returns a snapshot's membership: the ids come from its metadata, the addresses from its descriptor, if it has one. */
   #membershipOf(snapshot: Snapshot): MembershipRecord {
-    const described = this.#options.snapshots === "inline" ? undefined : descriptorOf(snapshot).membership;
+    const described = this.#describedMembership(snapshot);
     return {
       $typeName: "raftnode.records.v1.MembershipRecord",
       confState: snapshot.metadata?.confState ?? newConfState(),
@@ -358,6 +386,19 @@ export class GroupLog implements DurableLog {
       addresses: described?.addresses ?? this.#membership.addresses,
       ...(described?.bootstrapId !== undefined && { bootstrapId: described.bootstrapId }),
     };
+  }
+
+  #describedMembership(snapshot: Snapshot): MembershipRecord | undefined {
+    const { snapshots } = this.#options;
+    try {
+      return snapshots === "inline" ? undefined : descriptorOf(snapshot).membership;
+    } catch (cause) {
+      if (snapshots !== undefined) throw cause;
+      throw new InvariantViolation(
+        'Snapshot.data does not describe a snapshot file: if it is your state, open the log with snapshots: "inline"',
+        { cause },
+      );
+    }
   }
 
   /**

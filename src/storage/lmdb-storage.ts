@@ -101,13 +101,23 @@ export class LmdbStorage implements DurableLog {
   /**
    * Saves the state at an applied index, together with the membership at that index, in one write. A restart begins from this
    * snapshot, and followers that need compacted entries receive it. The log keeps its entries until you call `compact`.
-   * @param confState the result of `applyConfChange`, if the entry at `index` changed the membership
-   * @throws InvariantViolation unless the log was opened with `snapshots: "inline"`, or if `index` is before the last snapshot
+   * @param index the last entry that the state includes
+   * @param data the encoded state, which is copied
+   * @param confState the membership at `index`, such as `raft.status().confState` right after that entry is applied. Required if
+   *   the snapshot covers a membership change, even a rejected one, since the membership was last saved. Default: the saved one.
+   * @throws InvariantViolation if the log was opened without `snapshots: "inline"`, if `index` is not committed or is before the last
+   *   snapshot, or if a required `confState` is missing. The log is left unchanged.
+   * @throws TypeError if `index` is not a bigint, or `data` is not a `Uint8Array`
    */
   saveSnapshot(index: LogIndex, data: Uint8Array, confState?: ConfState): Promise<void> {
     return this.log.saveSnapshot(index, data, confState);
   }
 
+  /**
+   * Discards the entries up to and including `index`, but keeps that entry's term. A snapshot or the state machine must already
+   * hold them.
+   * @throws InvariantViolation if `index` is not committed, or with `snapshots: "inline"`, if it is beyond the saved snapshot
+   */
   compact(index: LogIndex): Promise<void> {
     return this.log.compact(index);
   }

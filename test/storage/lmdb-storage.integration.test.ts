@@ -6,7 +6,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
 import { InvariantViolation, StorageError } from "../../src/core/errors.js";
 import { newConfState, newHardState, newSnapshot } from "../../src/core/messages.js";
-import type { Entry, Snapshot } from "../../src/gen/eraftpb_pb.js";
+import { type Entry, EntryType, type Snapshot } from "../../src/gen/eraftpb_pb.js";
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../src/gen/records_pb.js";
 import type { LogWrite } from "../../src/node/ports.js";
 import { LmdbStorage } from "../../src/storage/lmdb-storage.js";
@@ -343,9 +343,15 @@ describe("an inline snapshot", () => {
   const state = Uint8Array.of(0xff, 0xff, 0xff);
   const confState = newConfState({ voters: [1n, 2n, 3n, 4n] });
 
-  async function logWithEntries(dir: string): Promise<LmdbStorage> {
+  /** Holds the entries 2 to 9, which are committed up to 6. */
+  async function logWithEntries(dir: string, typeOfFifth = EntryType.EntryNormal): Promise<LmdbStorage> {
     const log = await openLog(dir, { bootstrap: MEMBERS, snapshots: "inline" });
-    await log.append(writeOf(entriesOf(2, 9, 1), 4));
+    const entries = entriesOf(2, 9, 1).map((entry) =>
+      entry.index === 5n ? { ...entry, entryType: typeOfFifth } : entry,
+    );
+    await log.append(writeOf(entries, 4));
+    // As for a LightReady, the core reads committed entries that no stored hard state covers.
+    log.storage.entries(2n, 7n, Infinity, { canAsync: false, purpose: "ready" });
     return log;
   }
 
@@ -369,14 +375,51 @@ describe("an inline snapshot", () => {
     expect(peer.storage.initialState().confState).toEqual(confState);
   });
 
-  test.each([5n, 10n])(
-    "is refused at index %i, outside the last snapshot and the last entry",
+  test.each([5n, 7n, 10n])(
+    "is refused at index %i, outside the last snapshot and the commit index",
     async (index) => {
       const log = await logWithEntries(temporaryFolder());
       await log.saveSnapshot(6n, state);
-      await expect(log.saveSnapshot(index, state)).rejects.toThrow("from 6 to 9");
+      await expect(log.saveSnapshot(index, state)).rejects.toThrow("from 6 to 6");
     },
   );
+
+  test.each([
+    ["a number as its index", [6, state]],
+    ["a string as its data", [6n, "abc"]],
+  ])("is refused with %s", async (_, args) => {
+    const log = await logWithEntries(temporaryFolder());
+    await expect(Reflect.apply(log.saveSnapshot, log, args)).rejects.toThrow("a bigint and a Uint8Array");
+    expect(log.installedSnapshot).toBeUndefined();
+  });
+
+  test.each([EntryType.EntryConfChange, EntryType.EntryConfChangeV2])(
+    "needs a membership only if it covers an unsaved change of type %i",
+    async (entryType) => {
+      const log = await logWithEntries(temporaryFolder(), entryType);
+      await log.saveSnapshot(4n, state);
+      await expect(log.saveSnapshot(5n, state)).rejects.toThrow("entry 5 is a membership change");
+      await expect(log.saveSnapshot(6n, state)).rejects.toThrow("entry 5 is a membership change");
+      await log.saveSnapshot(5n, state, confState);
+      await log.saveSnapshot(6n, state);
+      expect(log.installedSnapshot).toEqual(newSnapshot(6n, 1n, confState, state));
+    },
+  );
+
+  test("must cover the entries that are compacted", async () => {
+    const log = await logWithEntries(temporaryFolder());
+    await expect(log.compact(2n)).rejects.toThrow("call saveSnapshot");
+    await log.saveSnapshot(3n, state);
+    await expect(log.compact(4n)).rejects.toThrow("call saveSnapshot");
+    await log.compact(3n);
+    expect(contents(log)).toEqual(numbered(4, 9, 1));
+  });
+
+  test("names the missing option when it is appended to a log without it", async () => {
+    const log = await openLog(temporaryFolder(), { snapshots: undefined });
+    const snapshot = newSnapshot(6n, 1n, confState, state);
+    await expect(log.append({ ...writeOf([], 6), snapshot })).rejects.toThrow('snapshots: "inline"');
+  });
 
   test("is refused by a log whose snapshots are files", async () => {
     const log = await openLog(temporaryFolder(), { bootstrap: MEMBERS });

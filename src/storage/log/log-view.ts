@@ -56,6 +56,11 @@ export class LogView implements CachingLog {
     return this.#boundary;
   }
 
+  /** The last index that was read to be applied. */
+  get applied(): LogIndex {
+    return this.#applied;
+  }
+
   /** The terms of all entries. */
   get terms(): TermRuns {
     return this.#terms;
