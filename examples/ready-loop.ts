@@ -10,6 +10,7 @@ import { connectNodeAdapter, createGrpcTransport } from "@connectrpc/connect-nod
 import PQueue from "p-queue";
 import { LmdbStorage, PlacementCenterService } from "raft-node/advanced";
 import {
+  ConfChangeError,
   ConfChangeType,
   ConfChangeV2Schema,
   type ConfState,
@@ -47,10 +48,19 @@ function restore({ data, metadata }: Snapshot): void {
   console.log(`restored ${applied}: ${state.size} keys`);
 }
 
-/** Returns the new membership if the entry changes it. */
+/** Returns the membership if the entry is a membership change. */
 function apply({ index, entryType, data }: Entry): ConfState | undefined {
   applied = index;
-  if (entryType !== EntryType.EntryNormal) return raft.applyConfChange(decodeConfChange(entryType, data));
+  if (entryType !== EntryType.EntryNormal) {
+    try {
+      return raft.applyConfChange(decodeConfChange(entryType, data));
+    } catch (error) {
+      // An invalid change can be committed. Every node skips it, and keeps the same members.
+      if (!(error instanceof ConfChangeError)) throw error;
+      console.log(`skipped ${index}: ${error.message}`);
+      return raft.status().confState;
+    }
+  }
   // Each new leader appends an empty entry.
   if (data.length === 0) return undefined;
   const [key, value] = decode<[string, string]>(data);

@@ -120,7 +120,13 @@ export class RawNode {
 
   /**
    * Proposes a membership change. Even if the proposal is accepted, it becomes an empty normal entry when another change is
-   * pending or it does not fit the current configuration.
+   * pending, when it leaves a joint configuration that the group is not in, or when the group must leave one first.
+   *
+   * The resulting membership is not checked. An invalid change, such as removing the last voter, is committed, and
+   * `applyConfChange` then throws.
+   * @param context stored in the entry, for example to recognize the proposal
+   * @param change for example `create(ConfChangeV2Schema, { changes: [{ type: ConfChangeType.AddNode, nodeId: 4n }] })`, with
+   *   `create` from `@bufbuild/protobuf`
    * @throws ConfChangeError for a change that cannot be encoded.
    */
   proposeConfChange(context: Uint8Array, change: ConfChange | ConfChangeV2): StepOutcome {
@@ -133,7 +139,8 @@ export class RawNode {
   /**
    * Applies a membership change. Call it when applying the change's entry, before `advanceApplyTo` covers that entry. Do not call
    * it for a change that the embedder rejects.
-   * @throws ConfChangeError when the change is invalid for the current membership, which is left unchanged.
+   * @throws ConfChangeError when the change is invalid for the current membership, which is left unchanged. Every node gets the
+   *   same error: catch it, and count the entry as applied.
    */
   applyConfChange(change: ConfChange | ConfChangeV2): ConfState {
     return applyConfChange(this.raft, change);

@@ -2,14 +2,21 @@
 
 import { symlinkSync } from "node:fs";
 import { join } from "node:path";
+import { create } from "@bufbuild/protobuf";
+import { createClient } from "@connectrpc/connect";
+import { createGrpcTransport } from "@connectrpc/connect-node";
 import { build } from "esbuild";
 import { expect, onTestFinished, test } from "vitest";
+import { encodeConfChange } from "../../src/core/confchange/conf-change.js";
+import { encodeMessage } from "../../src/core/index.js";
+import { ConfChangeType, ConfChangeV2Schema, MessageSchema, MessageType } from "../../src/gen/eraftpb_pb.js";
+import { PlacementCenterService } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
 
-async function installExample(): Promise<(id: number) => TestProcess> {
+async function installExample(): Promise<{ start: (id: number) => TestProcess; base: number }> {
   const cwd = temporaryFolder();
   symlinkSync(join(PROJECT_ROOT, "node_modules"), join(cwd, "node_modules"), "junction");
   const dist = (path: string): string => join(PROJECT_ROOT, "dist", path);
@@ -23,13 +30,14 @@ async function installExample(): Promise<(id: number) => TestProcess> {
     packages: "external",
     tsconfigRaw: {},
   });
-  const [base] = await freePorts(5);
-  return (id) => {
+  const [base = 0] = await freePorts(5);
+  const start = (id: number): TestProcess => {
     const env = { BASE_PORT: `${base}` };
     const node = new TestProcess(process.execPath, ["ready-loop.mjs", `${id}`], { cwd, env, stdin: true });
     onTestFinished(() => node.kill());
     return node;
   };
+  return { start, base };
 }
 
 /** Repeats a line until it has had its effect, because a proposal is lost if there is no leader. */
@@ -46,7 +54,7 @@ async function setKeys(node: TestProcess, first: number, last: number): Promise<
 }
 
 test("an own Ready loop keeps its keys through a compaction, a new member and a crash of all nodes", async () => {
-  const start = await installExample();
+  const { start } = await installExample();
   const [one, two, three] = [start(1), start(2), start(3)];
   await setKeys(one, 1, 2);
   await three.says(/k2=v, 2 keys/);
@@ -67,4 +75,28 @@ test("an own Ready loop keeps its keys through a compaction, a new member and a 
   start(2);
   start(3);
   await setKeys(start(4), 28, 28);
+});
+
+test("an own Ready loop skips a committed change that would remove all voters", async () => {
+  const { start, base } = await installExample();
+  const [one, two] = [start(1), start(2)];
+  await setKeys(one, 1, 1);
+
+  const changes = [1n, 2n, 3n].map((nodeId) => ({ type: ConfChangeType.RemoveNode, nodeId }));
+  const entries = [encodeConfChange(create(ConfChangeV2Schema, { changes }))];
+  const proposal = create(MessageSchema, { msgType: MessageType.MsgPropose, from: 3n, to: 1n, entries });
+  const peer = createClient(
+    PlacementCenterService,
+    createGrpcTransport({ baseUrl: `http://127.0.0.1:${base + 1}` }),
+  );
+  const propose = async (): Promise<string> => {
+    await peer.sendRaftMessage({ message: [encodeMessage(proposal)] });
+    return one.stdout;
+  };
+  await expect.poll(propose, { interval: 100 }).toContain("skipped");
+  await setKeys(one, 2, 12);
+
+  await Promise.all([one.kill(), two.kill()]);
+  start(2);
+  await setKeys(start(1), 13, 13);
 });
