@@ -18,7 +18,7 @@ import type { GetEntriesContext, InitialState, Storage } from "./storage.js";
 
 /**
  * An in-memory `Storage`, for tests and for driving a `RawNode` by hand. It implements the whole contract, including the term
- * before the first entry.
+ * before the first entry. raft-rs: `MemStorage`.
  */
 export class MemoryStorage implements Storage {
   #hardState: HardState = newHardState(0n, 0n, 0n);
