@@ -53,9 +53,9 @@ function writePage(root, path, outDir) {
 <meta name="color-scheme" content="light dark">
 <link rel="icon" href="data:,">
 <title>${escapeHtml(path)}</title>
-<body style="margin: 2rem; font: 1rem/1.5 system-ui">
+<body style="margin: 2rem; font: 1rem/1.5 system-ui; overflow-wrap: anywhere">
 <h1 style="font-size: 1.25rem"><a href="${"../".repeat(path.split("/").length)}">raft-node</a> / ${escapeHtml(path)}</h1>
-<pre>${body}</pre>
+<pre style="white-space: pre-wrap">${body}</pre>
 `,
   );
 }

@@ -46,6 +46,8 @@ export function tailor(app, specifiers) {
   app.renderer.on(MarkdownPageEvent.END, (page) => {
     page.contents = page.contents
       .replace(/\bdocs\/([\w-]+)\.md\b/g, "[$&](/docs/$1.md)")
+      // The generated code renames protobuf's `Message`, because Raft has one too.
+      .replaceAll("`Message$1`", "`protobuf.Message`")
       // The signatures and the lists of members already say this.
       .replace(/^#+ Type Parameters\n\n(.+\n)+/gm, "")
       .replace(/^#+ Returns\n\n`[^`\n]+`\n(?=\n[#*]|$(?!\n))/gm, "")
@@ -140,5 +142,7 @@ function introductionOf(page, exported) {
   const statement = `\`\`\`ts\n${keyword} { ${page.name} } from "${specifier}";${remark}\n\`\`\``;
   const guide =
     "[Services](/docs/services.md) explains its methods, and [service.proto](../../proto/service.proto) their messages.";
-  return isService(page) ? `${statement}\n\n${guide}` : statement;
+  const ownLoop = " [Drive it yourself](/docs/ready-loop.md) shows how to serve and call `SendRaftMessage`.";
+  if (!isService(page)) return statement;
+  return `${statement}\n\n${guide}${page.name === "PlacementCenterService" ? ownLoop : ""}`;
 }

@@ -50,6 +50,7 @@ export class LmdbStorage implements DurableLog {
     return this.log.onSnapshotWanted;
   }
 
+  /** Replaces the listener. With `snapshots: "inline"`, it should schedule a call of `saveSnapshot`. */
   set onSnapshotWanted(listener: (index: LogIndex, to: NodeId) => void) {
     this.log.onSnapshotWanted = listener;
   }
