@@ -71,7 +71,7 @@ test("every entry point loads, and has types for ES modules and CommonJS", () =>
   const entries = ["", "/core", "/client", "/advanced", "/testing"].map((path) => `raft-node${path}`);
   const imports = entries.map((entry, at) => `export * as entry${at} from "${entry}";\n`).join("");
   for (const ending of ["mts", "cts"]) project.write(`entries.${ending}`, imports);
-  expect(compile("entries.mts", "entries.cts")).toBe("");
+  expect(compile("--lib", "esnext,dom", "entries.mts", "entries.cts")).toBe("");
   project.node("entries.mjs");
   project.node("--no-experimental-require-module", "entries.cjs");
   const web = "node_modules/@connectrpc/connect-web";

@@ -15,7 +15,7 @@ interface Block {
 
 export type ReadonlyLeaseKeys = Omit<LeaseKeys, "add" | "delete">;
 
-export class LeaseKeys implements ReadonlySet<string> {
+export class LeaseKeys {
   /** Only the first block may be empty. */
   readonly #blocks: Block[] = [{ key: "", keys: [] }];
   #size = 0;
