@@ -341,7 +341,7 @@ export function checkVersions(responses: readonly NodeResponse[]): Finding[] {
   }
   const each = responses
     .map((response) => {
-      const limit = isBehind(response) ? ", which cannot read everything that the newest version can" : "";
+      const limit = isBehind(response) ? ", in a program that cannot read the newest commands" : "";
       return `${nodeName(response)} runs ${response.metrics.version}${limit}`;
     })
     .join("; ");
