@@ -509,6 +509,17 @@ test.each([
   await expect(commands.slow("a", { signal })).rejects.toMatchObject({ code, outcome: "notApplied" });
 });
 
+test("a schema that never finishes does not hold up a call whose key was used before", async () => {
+  const input = z.string().refine(async (text) => text === "quick" || new Promise(() => {}));
+  const machine = defineMachine({ initial: {}, commands: { run: { input, apply: () => {} } } });
+  const { commands } = await standalone(machine);
+  await commands.run("quick", { idempotencyKey: "k" });
+  await expect(commands.run("slow", { idempotencyKey: "k" })).rejects.toMatchObject({
+    code: "deadlineExceeded",
+    outcome: "unknown",
+  });
+});
+
 describe("a command that overflows the call stack", () => {
   const descend = (): number => descend() + 1;
   const machine = defineDurableMachine({

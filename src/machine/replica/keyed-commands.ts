@@ -2,12 +2,14 @@
 // release may refuse an input that an earlier one has applied. Only the ledger knows.
 
 import { RaftNodeError } from "../../node/errors.js";
+import { tryAsync } from "../../util/try-async.js";
 import { fingerprintOfBytes, fingerprintOfInput } from "../fingerprint.js";
 import type { Payload } from "../input.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CALL_KEYS, type OptionsWithKeys } from "./call-keys.js";
+import { CommandRequest } from "./command-request.js";
 import { type CommandOptions, type CommandSender, resultOf } from "./command-sender.js";
 import { payloadsOf } from "./payloads.js";
 import type { ReplicaServices } from "./replica-port.js";
@@ -45,12 +47,21 @@ export class KeyedCommands {
       return await this.sender.send(command, input, options, fingerprint);
     } catch (error) {
       if (!(error instanceof RaftNodeError) || error.outcome !== "notApplied") throw error;
-      const readOptions = { deadlineMs: Math.max(1, deadlineAtMs - port.clock.nowMs()), signal };
+      const remaining = (): CommandOptions => ({
+        deadlineMs: Math.max(1, deadlineAtMs - port.clock.nowMs()),
+        signal,
+      });
       const first = await port
-        .read(() => stateMachine.ledger.findKey(idempotencyKey), readOptions)
+        .read(() => stateMachine.ledger.findKey(idempotencyKey), remaining())
         .catch(() => Promise.reject(uncertain(error, UNCHECKED)));
       if (first === undefined) throw error;
-      if (!(await this.#isRetryOf(first, command.name, input, fingerprint))) throw uncertain(error);
+      const isRetry = await tryAsync(() =>
+        new CommandRequest(port, remaining()).waitFor(
+          this.#isRetryOf(first, command.name, input, fingerprint),
+          error.message,
+        ),
+      ).catch(() => false);
+      if (!isRetry) throw uncertain(error);
       return resultOf(command.name, first.outcome);
     }
   }
