@@ -19,8 +19,8 @@ const PARSED_BY_BYTES = 3;
  */
 export const EXACT_FORMAT = 2;
 /**
- * The format in which a command means the same on every runtime and in every release: it names the definition whose schema has parsed
- * its input, a stack overflow is not its outcome, and its idempotency key does not age when the time jumps.
+ * The format in which a command means the same in every release: it names the definition whose schema has parsed its input, and
+ * its idempotency key does not age when the time jumps.
  */
 export const PORTABLE_FORMAT = 3;
 export const NEWEST_FORMAT = PORTABLE_FORMAT;
@@ -67,7 +67,7 @@ export interface SetupEntry {
 export interface MigrationEntry {
   readonly kind: "migration";
   readonly version: number;
-  /** The entry has no effect unless this is still the `Ledger.lastCommandIndex`. */
+  /** The entry has no effect if the `Ledger.lastCommandIndex` has passed this. */
   readonly lastCommandIndex: bigint;
   /** What the backend of the new version records about its initial state. */
   readonly initial: string;

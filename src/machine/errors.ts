@@ -57,7 +57,9 @@ export class RuntimeLimitExceeded extends Error {
     command: string,
     override readonly cause: Error,
   ) {
-    super(`command ${command} at index ${index} has exceeded a limit of this process: ${cause.message}`);
+    super(
+      `command ${command} at index ${index} has exceeded a limit of this process (${cause.message}): give it a larger stack or more memory, or correct the handler`,
+    );
   }
 }
 

@@ -92,10 +92,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   commandMetrics: Pick<CommandMetrics, "measure"> | undefined;
   /** The failures of the `whileLeader` tasks of this replica. */
   readonly leaderTasks = new TaskHealth();
-  /**
-   * Resolves if a replay might not reproduce the state, so that a snapshot should save it: the log lacks its initial values, or has
-   * commands of a format in which a stack overflow counts as a result.
-   */
+  /** Resolves if the log lacks the initial values of the state, so that a snapshot should save it. */
   readonly needsSnapshot: Promise<void>;
   #requestSnapshot: () => void = () => {};
   readonly #state: ReplicaState;
@@ -353,7 +350,6 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     if (initial !== undefined && record === undefined) return Buffer.from(NOT_A_COMMAND);
     ledger.format = format;
     record?.(isUpgrade);
-    if (isUpgrade && format >= PORTABLE_FORMAT && this.inMemory && !ledger.isBlank) this.#requestSnapshot();
     return Buffer.from(Outcome.applied);
   }
 
@@ -395,7 +391,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
         return this.#abort(name, index, error);
       }
     }
-    const limit = this.#backend.ledger.format >= PORTABLE_FORMAT ? runtimeLimitIn(reason) : undefined;
+    const limit = runtimeLimitIn(reason);
     if (limit !== undefined) throw new RuntimeLimitExceeded(index, name, limit);
     const message = describeThrown(reason);
     const start = message.slice(0, MAX_MESSAGE_LENGTH);

@@ -539,32 +539,23 @@ describe("a command that overflows the call stack", () => {
     },
   });
 
-  test("fails in format 2, whose logs contain such failures", async () => {
-    const { commands } = await standalone(machine, { format: 2 });
-    await expect(commands.note("overflows")).rejects.toMatchObject({ name: "CommandFailed" });
-  });
-
-  test("is not replayed once format 3 is enabled, because the machine asks for a snapshot", async () => {
-    const { commands, stateMachine } = await standalone(inMemory, { format: 2 });
-    await commands.add(1);
-    const snapshot = () => Promise.race([stateMachine.needsSnapshot, "not needed"]);
-    expect(await snapshot()).toBe("not needed");
-    await applyEntry(stateMachine, stateMachine.setupEntry(3, true));
-    expect(await snapshot()).toBeUndefined();
-  });
-
-  test.each(["overflows", "wraps"] as const)("has no outcome and leaves no trace if it %s", async (how) => {
-    const [source, replica] = [await standalone(machine), await standalone(machine)];
+  test.each([
+    ["overflows", 3],
+    ["wraps", 3],
+    ["overflows", 2],
+    ["overflows", 1],
+  ] as const)("has no outcome and leaves no trace if it %s in format %i", async (how, format) => {
+    const open = () => standalone(machine, { format });
+    const [source, replica, expected] = [await open(), await open(), await open()];
     await source.commands.note("fits");
     source.world.timeMs += 60_000;
     await expect(source.commands.note(how)).rejects.toThrow("exceeded a limit");
     const batch = source.log.map((data, at) => ({ index: BigInt(at + 1), term: 1n, data }));
     expect(await replica.stateMachine.apply(batch, 2n, 1_000)).toHaveLength(1);
     expect(() => replica.stateMachine.apply(batch.slice(1), 2n, 1_000)).toThrow("exceeded a limit");
-    await applyEntry(replica.stateMachine, Buffer.from("skipped"));
-    const expected = await standalone(machine);
     await expected.stateMachine.apply(batch.slice(0, 1), 1n);
-    await applyEntry(expected.stateMachine, Buffer.from("skipped"));
+    for (const { stateMachine } of [replica, expected])
+      await applyEntry(stateMachine, stateMachine.setupEntry(3, true));
     expect(String(await snapshotOf(replica.stateMachine))).toBe(
       String(await snapshotOf(expected.stateMachine)),
     );

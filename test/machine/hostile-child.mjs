@@ -71,17 +71,22 @@ for (const machine of machines) {
   const stateMachine = await openMachine(machine);
   const apply = async (data) => {
     const index = stateMachine.appliedIndex + 1n;
-    return String((await stateMachine.apply([{ index, term: 1n, data }], index))[0].subarray(0, 100));
+    return String((await stateMachine.apply([{ index, term: 1n, data }], index, 1_000))[0].subarray(0, 100));
   };
   const send = (name, payload) => {
     const sequence = stateMachine.appliedIndex;
     const id = { session: "s".repeat(16), sequence, finishedBelow: sequence, knownRevision: 0n };
     return apply(encodeCommand(id, 0, "", name, payload));
   };
+  const skip = async (error) => {
+    if (!(error.cause instanceof RangeError)) throw error;
+    await stateMachine.apply([], stateMachine.appliedIndex + 1n);
+    return error.message;
+  };
   await apply(stateMachine.setupEntry(2, true));
   const attacks = [];
   for (const attack of JSON.parse(process.argv[2]))
-    attacks.push(await send("attack", JSON.stringify(attack)));
+    attacks.push(await send("attack", JSON.stringify(attack)).catch(skip));
   outcomes.push({ attacks, probe: await send("probe", "") });
   await stateMachine.close();
 }

@@ -9,7 +9,7 @@ const CHILD = fileURLToPath(new URL("hostile-child.mjs", import.meta.url));
 const ATTACKS = ["write", "rewrite", "read", "spin", "swallow", "gaps", "result", "recurse", "raise"];
 const ENDLESS = 2 ** 32 - 1;
 
-test("hostile commands fail without exhausting a heap of 400 MiB or stopping the node", async () => {
+test("hostile commands are rolled back without exhausting a heap of 400 MiB", async () => {
   const runs = propertyRuns(8);
   const shape = fc.nat(3);
   const random = fc.sample(fc.tuple(fc.constantFrom(...ATTACKS), fc.constantFrom(1, 20, 2_000), shape), runs);
@@ -25,7 +25,9 @@ test("hostile commands fail without exhausting a heap of 400 MiB or stopping the
   expect(machines).toHaveLength(2);
   for (const { attacks: outcomes, probe } of machines) {
     expect(outcomes.slice(0, ATTACKS.length), `seed ${runs.seed}`).toEqual(
-      ATTACKS.map((attack) => expect.stringMatching(attack === "swallow" ? /^[RF]/ : /^F/)),
+      ATTACKS.map((attack) =>
+        expect.stringMatching({ swallow: /^[RF]/, recurse: /exceeded a limit/ }[attack] ?? /^F/),
+      ),
     );
     expect(probe).toBe('A[{"$":"undefined"},{"$":"undefined"},"alive"]');
   }

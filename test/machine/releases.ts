@@ -31,9 +31,9 @@ export function inMemory(credit = (amount: number, _version: number) => amount, 
 
 export const first = inMemory();
 
-export function inCents(currency = "EUR") {
+export function inCents(currency = "EUR", previous = first) {
   return defineMachine({
-    previous: first,
+    previous,
     initial: () => ({ cents: new Map<string, number>(), bank: "second", currency }),
     migrate(state, old) {
       for (const [name, balance] of old.balances) state.cents.set(name, balance * 100);

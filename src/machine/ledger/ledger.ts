@@ -96,7 +96,8 @@ export class Ledger {
     if (this.format >= PORTABLE_FORMAT && (entry.parsedBy ?? 1) !== migratedTo)
       return Outcome.outdated + migratedTo;
     if (entry.timeMs > nowMs || entry.timeMs < nowMs - MAX_CLOCK_SKEW_MS) this.nowMs = entry.timeMs;
-    if (this.format < PORTABLE_FORMAT) this.#ageKeys();
+    // In earlier formats, a command can expire its own key.
+    if (this.format < PORTABLE_FORMAT && this.#keys.get(entry.idempotencyKey) !== undefined) this.#ageKeys();
     let outcome: string;
     try {
       outcome = entry.idempotencyKey === "" ? apply() : this.#oncePerKey(entry, index, apply);

@@ -247,7 +247,8 @@ export class Migrator implements CommandFormats {
   }
 
   #isCurrent({ version, lastCommandIndex }: Pick<MigrationEntry, "version" | "lastCommandIndex">): boolean {
-    return version > this.allowed && lastCommandIndex === this.state.backend.ledger.lastCommandIndex;
+    // The ledger's index is lower if an operator has skipped a command that an earlier version counted as failed.
+    return version > this.allowed && lastCommandIndex >= this.state.backend.ledger.lastCommandIndex;
   }
 
   #wasTried(entry: MigrationEntry): boolean {

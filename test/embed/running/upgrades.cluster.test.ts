@@ -203,6 +203,23 @@ test.each<[string, Machine, Machine]>([
   expect(await depositWith(right, dir, "typed")).toBe(8);
 });
 
+// The folder has a snapshot with the deposit 1, and a log with the deposit 2, a migration, and the deposit 4.
+test.each([
+  ["a restart applies it", false, 8],
+  ["skipping it keeps the migration that follows", true, 6],
+])("a node waits at a command of format 2 that overflows the stack, and %s", async (_, skips, balance) => {
+  const descend = (): number => descend() + 1;
+  const tooDeep = inCents("EUR", inMemory(descend));
+  const dir = releasedFolder(2, "migrated-in-memory");
+  {
+    await using replica = await start(tooDeep, dir, "typed");
+    await expect.poll(() => replica.node.impairment?.kind).toBe("poisonEntry");
+    const index = `${replica.node.impairment?.index}`;
+    if (skips) await runInProcess("skip-entry", index, "--endpoints", members[0]?.address ?? "");
+  }
+  expect(await depositWith(skips ? tooDeep : inCents(), dir, "typed")).toBe(balance);
+});
+
 test("status and doctor report a failed migration", async () => {
   await using replica = await start(inTables(broken), await folderOf(first));
   const outputOf = async (command: string): Promise<string> =>
