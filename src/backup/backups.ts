@@ -91,6 +91,8 @@ export interface RestoreOptions extends BackupOptions {
   readonly members: MembersOption;
   /** Allow the id of the cluster that the backup came from, because all its nodes are gone for good. Default false. */
   readonly reuseClusterId?: boolean | undefined;
+  /** The new cluster is only a copy, such as for a test or for staging, so clients of the old one never switch to it. Default false. */
+  readonly rehearsal?: boolean | undefined;
   /** The number of restores since the backup was made. It keeps revisions and feed positions from being used twice. Default 0. */
   readonly restoredBefore?: number | undefined;
   /** Check the backups and the folder, but write nothing. Default false. */
@@ -167,6 +169,7 @@ export async function restoreGroups(
     dataDir,
     clusterId,
     reuseClusterId = false,
+    rehearsal = false,
     restoredBefore = 0,
     dryRun = false,
     outdated = false,
@@ -179,6 +182,11 @@ export async function restoreGroups(
   }
   checkMembers(nodeId, members, usage);
   if (!dataDir || !clusterId) throw usage("dataDir and clusterId must not be empty");
+  if (typeof rehearsal !== "boolean") throw usage("rehearsal must be true or false");
+  if (rehearsal && reuseClusterId)
+    throw usage(
+      "a rehearsal needs a cluster id of its own: choose one, and omit reuseClusterId (--reuse-cluster-id)",
+    );
   const format = storeFormat(restoredBefore);
   const byGroup = new Map([...files].map(([id, file]) => [readGroupId(id, usage), file]));
   if (byGroup.size === 0 || byGroup.size < files.size) throw usage("name exactly one backup for each group");
@@ -204,7 +212,7 @@ export async function restoreGroups(
         throw usage(`${file} is a snapshot of etcd: restore it without groups`);
       return new Map([[id, descriptionOf(await restoreEtcdSnapshot(file, { ...request, outdated }))]]);
     }
-    const summaries = await restoreFiles({ ...request, files: paths, reuseClusterId, format });
+    const summaries = await restoreFiles({ ...request, files: paths, reuseClusterId, rehearsal, format });
     return new Map([...summaries].map(([id, summary]) => [id, descriptionOf(summary)]));
   });
 }

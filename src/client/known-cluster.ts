@@ -45,16 +45,15 @@ export function successorOf(
   return clusters.find((other) => {
     const holdsMostOf = (endpoints: readonly string[]): boolean =>
       endpoints.filter((endpoint) => isSame(other, found.get(endpoint))).length > endpoints.length / 2;
-    const hasSameId = other.clusterId === own.clusterId;
-    const isRestored = wasRestoredFrom(own, other);
-    if (holdsMostOf(own.addresses) || (hasFrontEnd && holdsMostOf(configured)))
-      return hasSameId || isRestored;
-    // A smaller cluster looks like a rehearsal, unless the operator has reused the id, which declares the old nodes gone.
-    return hasSameId && isRestored && other.addresses.some((address) => known.includes(address));
+    const holdsMost = holdsMostOf(own.addresses) || (hasFrontEnd && holdsMostOf(configured));
+    // A name or an IP address can pass to another node by accident, but an operator has chosen the addresses of its members.
+    const hasKnownMember = other.addresses.some((address) => known.includes(address));
+    if (wasRestoredFrom(own, other)) return holdsMost || hasKnownMember;
+    return other.clusterId === own.clusterId && holdsMost && hasKnownMember;
   });
 }
 
-/** A backup may not name its cluster, and may be restored a second time. */
+/** A backup may not name its cluster, and may be restored a second time. A rehearsal names no origin. */
 function wasRestoredFrom(own: KnownCluster, other: KnownCluster): boolean {
   const origin = other.identity?.restoredFrom;
   return origin !== undefined && ["", own.clusterId, own.identity?.restoredFrom].includes(origin);

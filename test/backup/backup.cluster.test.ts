@@ -372,6 +372,7 @@ test("snapshot restore honours --members and --reuse-cluster-id", async () => {
     { id: "2", address: "b:1" },
   ];
   expect(await restore("1", "old")).toEqual([2]);
+  expect(await restore("1", "old", "--reuse-cluster-id", "--rehearsal")).toEqual([2]);
   expect(await restore("1", "old", "--reuse-cluster-id")).toMatchObject([
     0,
     { nodeId: "1", clusterId: "old", members, keys: "5" },

@@ -20,7 +20,9 @@ test.each<[string, KnownCluster, string, string, boolean]>([
   ["a cluster that was restored from a stranger", cluster("1", "mail-2", "abc", "mail"), "abc", "", false],
   ["a restored copy with addresses of its own", cluster("1", "test", "xyz", "shop"), "a", "", false],
   ["a restored cluster, while its own responds", cluster("1", "shop-2", "a", "shop"), "a", "c", false],
-  ["a rehearsal at one address, while its own is down", cluster("1", "test", "a", "shop"), "a", "", false],
+  ["a rehearsal at one address, while its own is down", cluster("1", "test", "a"), "a", "", false],
+  ["a twin with other members behind all its names", cluster("1", "shop", "xyz"), "abc", "", false],
+  ["a single node that was restored under a new id", cluster("1", "shop-2", "a", "shop"), "a", "", true],
   ["a cluster that was rebuilt under its id", cluster("1", "shop", "abc"), "ab", "", true],
   ["a restored cluster with fewer nodes", cluster("1", "shop-2", "ab", "shop"), "ab", "", true],
   ["a single node that was restored under its id", cluster("1", "shop", "a", "shop"), "a", "", true],
@@ -34,7 +36,8 @@ test.each<[string, KnownCluster, string, string, boolean]>([
 
 test.each<[string, string, KnownCluster, boolean]>([
   ["one member's address rejects a twin", "a", cluster("1", "shop", "a"), false],
-  ["one member's address rejects a rehearsal", "a", cluster("1", "test", "ayz", "shop"), false],
+  ["a load balancer rejects a twin", "l", cluster("1", "shop", "xyz"), false],
+  ["a load balancer accepts a rebuilt cluster", "l", cluster("1", "shop", "abc"), true],
   ["a load balancer accepts a restored cluster", "l", cluster("1", "shop-2", "x", "shop"), true],
 ])("a client that was given only %s there", (_, endpoint, other, movesOn) => {
   expect(successorOf(OWN, new Map([[endpoint, other]]), [endpoint])).toBe(movesOn ? other : undefined);

@@ -33,6 +33,29 @@ async function clusterOfOne() {
   return { cluster, client };
 }
 
+test("a client writes nothing to a rehearsal at its only address, but follows the restore after it", async () => {
+  let overrides = {};
+  const cluster = await TestCluster.start(onTestFinished, 1, { perNode: () => overrides });
+  const client = clientOf(cluster.endpoints);
+  await client.set("owner", "production");
+  const file = join(temporaryFolder(), "backup");
+  await saveBackup(client, file, { deadlineMs: 15_000 });
+  const restore = async (clusterId: string, rehearsal: boolean) => {
+    await cluster.stopNode(1n);
+    const place = { clusterId, dataDir: join(temporaryFolder(), "data") };
+    await restoreBackup(file, { ...place, id: 1n, members: cluster.addresses, rehearsal });
+    overrides = place;
+    await cluster.startNode(1n);
+  };
+
+  await restore("drill", true);
+  await expect(client.set("owner", "nobody", { deadlineMs: 3_000 })).rejects.toThrow();
+  expect((await clientOf(cluster.endpoints).get("owner"))?.text).toBe("production");
+  await restore("successor", false);
+  await client.set("owner", "successor");
+  expect((await clientOf(cluster.endpoints).get("owner"))?.text).toBe("successor");
+});
+
 test("after a restore, old watches fail as compacted and new revisions exceed all old ones", async () => {
   const { cluster, client } = await clusterOfOne();
   await client.set("a/before", "");

@@ -39,6 +39,8 @@ export interface RestoreRequest<Contents> extends RestoredMember {
   readonly files: ReadonlyMap<GroupId, string>;
   readonly dataDir: string;
   readonly reuseClusterId: boolean;
+  /** Leaves out the record by which the clients of the old cluster recognise its successor. */
+  readonly rehearsal?: boolean;
   /** Only checks the backups and the target. */
   readonly dryRun?: boolean;
   readonly format: StateFormat<Contents>;
@@ -83,7 +85,8 @@ export async function restoreFiles<C>(
         await restoreGroup(id, backup, known, onProgress).finally(() => backup.close());
       });
     });
-    await new DurableTextFile(restoredFromFile(folder), SILENT).write(restoredFrom);
+    if (request.rehearsal !== true)
+      await new DurableTextFile(restoredFromFile(folder), SILENT).write(restoredFrom);
     return summaries;
   });
 }

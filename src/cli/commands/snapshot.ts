@@ -50,6 +50,7 @@ interface RestoreOptions extends FileOptions {
   readonly members: ReadonlyMap<bigint, string>;
   readonly group?: GroupFiles;
   readonly reuseClusterId?: boolean;
+  readonly rehearsal?: boolean;
   readonly restoredBefore?: number;
   readonly dryRun?: boolean;
   readonly outdated?: boolean;
@@ -181,6 +182,10 @@ function restoreCommand(output: Output): Command {
       addGroupFile,
     )
     .option("--reuse-cluster-id", "allow reusing the id of the old cluster, which must be permanently gone")
+    .option(
+      "--rehearsal",
+      "the new cluster is only a copy, such as for a test: clients of the old one never switch to it",
+    )
     .option(
       "--restored-before <count>",
       "how many times the cluster was restored, from any file, since this backup was taken. Revisions, feed positions and fencing " +
