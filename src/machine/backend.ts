@@ -46,6 +46,9 @@ export interface StateBackend<State> {
   /** Absent if the state always begins empty. */
   readonly initial?: InitialRecorder;
 
+  /** Tells for each table or top-level field of the definition whether it differs from how it begins. */
+  usage?(): ReadonlyMap<string, boolean>;
+
   /** Pins the ledger and the state as they are now. */
   pin(): Promise<PinnedRecords>;
   /** See `StateMachine.contents`. @param version the version of the program */

@@ -85,7 +85,7 @@ export function defineDurableMachine<
   Previous extends Machine = never,
 >(
   definition: {
-    /** The tables by name, each declared with `table<Key, Value>()`. Names are stored: a renamed table starts empty. */
+    /** The tables by name, each declared with `table<Key, Value>()`. Names are stored: renaming a table needs a migration. */
     readonly tables: Tables;
   } & MigrationOptions<Transaction<NoInfer<Tables>>, Previous> &
     MachineOptions<

@@ -20,11 +20,14 @@ import {
   type RequiredProgram,
   requireProgram,
   requireProgramFor,
+  withUsage,
 } from "./required-program.js";
 
 export class ReplicaState {
   /** It stays open once it exists, because all definitions with tables share one file. */
   #durable: StateBackend<unknown> | undefined;
+  /** The batches of entries since the start, or since the format or version has changed. */
+  #batches = 0;
 
   private constructor(
     readonly machine: Machine,
@@ -55,15 +58,22 @@ export class ReplicaState {
   }
 
   /** Records which program the state needs, unless it is still being replayed up to an earlier record. */
-  recordProgram(logger: Logger): void {
-    const { ledger } = this.backend;
-    const { format = 1, version = 1 } = this.recorded ?? {};
+  recordProgram(logger: Logger, isClosing = false): void {
+    const { backend, recorded } = this;
+    const { ledger } = backend;
+    const { format = 1, version = 1 } = recorded ?? {};
     // In format 1, nothing may have confirmed that this program has the right kind of storage.
     if (!ledger.isExact || ledger.version < version) return;
-    if (ledger.version === version && ledger.format <= format) return;
-    this.recorded = programOf(this.machine, ledger);
+    const isNew = recorded === undefined || ledger.version > version || ledger.format > format;
+    // A batch has ended halfway, perhaps because this is the wrong release.
+    if (isNew && isClosing) return;
+    this.#batches = isNew ? 0 : this.#batches + 1;
+    // Most names get their first data early, and a look at the state is too costly for every batch.
+    if (!isNew && !isClosing && !Number.isInteger(Math.log2(this.#batches))) return;
     try {
-      this.programFile?.write(`${JSON.stringify(this.recorded)}\n`);
+      this.recorded = withUsage(isNew ? programOf(this.machine, ledger) : recorded, backend);
+      const text = JSON.stringify(this.recorded);
+      if (text !== JSON.stringify(recorded)) this.programFile?.write(`${text}\n`);
     } catch (error) {
       logger.warn({ dir: this.dir, error }, "the version of the machine could not be recorded");
     }

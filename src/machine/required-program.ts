@@ -3,6 +3,7 @@
 
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import type { StateBackend } from "./backend.js";
 import { NEWEST_FORMAT, PORTABLE_FORMAT } from "./entry-format.js";
 import { WrongRelease } from "./errors.js";
 import type { Ledger } from "./ledger/ledger.js";
@@ -18,6 +19,8 @@ interface Stage {
   readonly storage?: StorageKind | undefined;
   /** Its tables or top-level fields. */
   readonly names?: readonly string[] | undefined;
+  /** Those of `names` that hold data. Only the current stage has it. */
+  readonly filled?: readonly string[] | undefined;
 }
 
 export interface RequiredProgram {
@@ -50,7 +53,9 @@ export function parseProgram(text: string | undefined): RequiredProgram | undefi
   try {
     const program: RequiredProgram = JSON.parse(text ?? "");
     const numbers = [program.format, program.version, ...program.stages.map(({ since }) => since)];
-    const hasLists = program.stages.every(({ names = [] }) => Array.isArray(names));
+    const hasLists = program.stages.every(({ names = [], filled = [] }) =>
+      [names, filled].every(Array.isArray),
+    );
     return program.stages.length > 0 && hasLists && numbers.every(Number.isInteger) ? program : undefined;
   } catch {
     return undefined;
@@ -66,6 +71,17 @@ export function programOf(machine: Machine, { format, version }: Ledger): Requir
     names: format >= PORTABLE_FORMAT ? namesOf(stage) : undefined,
   }));
   return { format, version, stages };
+}
+
+/** Adds the names of the running release, and which of them hold data. Earlier names remain, so that a rollback brings no new one. */
+export function withUsage(program: RequiredProgram, backend: StateBackend<unknown>): RequiredProgram {
+  const stage = program.stages.at(-1);
+  if (stage?.names === undefined || backend.usage === undefined) return program;
+  const usage = backend.usage();
+  const names = [...new Set([...stage.names, ...usage.keys()])];
+  // The state may still be behind the record, during a replay.
+  const filled = [...usage.keys()].filter((name) => usage.get(name) || stage.filled?.includes(name));
+  return { ...program, stages: program.stages.with(-1, { ...stage, names, filled }) };
 }
 
 /** A ledger names only the latest migration. @throws WrongRelease */
@@ -110,15 +126,18 @@ export function requireProgram(machine: Machine, { format, version, stages }: Re
 
 /**
  * Versions are counted along `previous`, so a release that has dropped a definition gives its number to the next one. A definition
- * never changes after a migration from it. The current one may gain and lose names, so only the loss of all proves a mistake.
+ * never changes after a migration from it. The current one may gain or lose names, but only a migration can move data to a new one.
  */
-function requireNames(machine: Machine, { since, names = [] }: Stage, isCurrent: boolean): void {
-  const definitions = isCurrent ? definitionsOf(machine) : [machine.at(since)];
-  const known = new Set(definitions.flatMap((definition) => namesOf(definition) ?? names));
-  const missing = names.filter((name) => !known.has(name));
-  if (missing.length === 0 || (isCurrent && missing.length < names.length)) return;
+function requireNames(machine: Machine, { since, names = [], filled = [] }: Stage, isCurrent: boolean): void {
+  const definitions = isCurrent
+    ? definitionsOf(machine).filter((each) => each.since >= since)
+    : [machine.at(since)];
+  const own = definitions.flatMap((definition) => namesOf(definition) ?? names);
+  if (isCurrent && own.every((name) => names.includes(name))) return;
+  const missing = (isCurrent ? filled : names).find((name) => !own.includes(name));
+  if (missing === undefined) return;
   throw new WrongRelease(
-    `the state has ${JSON.stringify(missing[0])} in version ${since} of the machine, but this program does not: start the last deployed release, or one that keeps all its definitions in \`previous\``,
+    `the state has ${JSON.stringify(missing)} in version ${since} of the machine, but this program does not: start the last deployed release, or one that keeps all its definitions in \`previous\`. If that data is no longer needed, still declare its name`,
   );
 }
 

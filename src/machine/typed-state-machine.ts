@@ -289,6 +289,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   async close(): Promise<void> {
+    this.#state.recordProgram(SILENT, true);
     await this.#migrator.close().finally(() => this.#state.close());
   }
 

@@ -114,6 +114,12 @@ export class DurableBackend implements StateBackend<unknown> {
     else this.#cancelTimer ??= systemClock.after(FLUSH_DELAY_MS, flush);
   }
 
+  usage(): ReadonlyMap<string, boolean> {
+    return new Map(
+      Object.entries(this.state).map(([name, table]) => [name, [...table.range({ limit: 1 })].length > 0]),
+    );
+  }
+
   pin(start?: string): Promise<PinnedRecords> {
     return this.#enqueue(async () => {
       await this.#writePending();

@@ -1,6 +1,7 @@
 // Tracks where the top-level fields of a state in memory come from. `initial` differs between the releases of a program, so a
 // field belongs to the replicated state only once the log has recorded it.
 
+import { isDeepStrictEqual } from "node:util";
 import { type Fields, isObject, kindOf, setField } from "../object-kinds.js";
 import { copyValue, decodeValue, encodeValue } from "../plain-data.js";
 
@@ -48,6 +49,14 @@ export class InitialFields {
 
   get hasUnrecorded(): boolean {
     return this.names.some((name) => !this.#recorded.has(name));
+  }
+
+  /** Whether the field has another value than in this program's `initial`. */
+  isChanged(state: object, name: string): boolean {
+    return (
+      Object.hasOwn(state, name) &&
+      !isDeepStrictEqual((state as Fields)[name], (this.initial as Fields)[name])
+    );
   }
 
   /** Describes this program's `initial` for a setup entry. */

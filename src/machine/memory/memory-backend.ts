@@ -120,6 +120,10 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     this.#state = decodeValue(encodeValue(this.#state, { isExact: true })) as State;
   }
 
+  usage(): ReadonlyMap<string, boolean> {
+    return new Map(this.#fields.names.map((name) => [name, this.#fields.isChanged(this.#state, name)]));
+  }
+
   async pin(): Promise<PinnedRecords> {
     const state: StateRecord = [RecordKind.state, encodeValue(this.#saved())];
     const fields: StateRecord = [RecordKind.initialFields, encodeValue(this.#fields.save(this.#state))];

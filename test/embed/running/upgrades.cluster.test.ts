@@ -158,8 +158,24 @@ test("releases that start in any order keep every deposit, or refuse the folder 
 const onlyCents = defineMachine({ initial: { cents: new Map() }, commands: {} });
 const withBank = { initial: { cents: new Map(), bank: "second" }, commands: {} };
 
+/** Deposits go to the first table. */
+function withTables(used: string, ...others: string[]): Machine {
+  return defineDurableMachine({
+    tables: Object.fromEntries([used, ...others].map((name) => [name, table<string, number>()])),
+    commands: {
+      deposit: {
+        input: z.object({ name: z.string(), amount: z.number() }),
+        apply: (tables, { name, amount }) => tables[used]?.put(name, (tables[used].get(name) ?? 0) + amount),
+      },
+    },
+    queries: { balance: (tables, name: string) => tables[used]?.get(name) },
+  });
+}
+
 test.each<[string, Machine, Machine]>([
   ["its predecessor in memory", first, onlyCents],
+  ["a predecessor with which it shares a field", first, defineMachine(withBank)],
+  ["a predecessor with which it shares a table", withTables("balances", "fees"), withTables("cents", "fees")],
   [
     "its predecessor with tables",
     durableFromTheStart(),
@@ -187,6 +203,32 @@ test.each<[string, Machine]>([
   const dir = temporaryFolder();
   await depositWith(first, dir);
   await expect(openMachine(machine, { dir: join(dir, "state") })).resolves.toMatchObject({ machine });
+});
+
+test.each<[string, Machine[]]>([
+  ["rename an empty table", [withTables("balances", "fees"), withTables("balances", "rates")]],
+  [
+    "add a table and are rolled back",
+    [withTables("balances"), withTables("fees", "balances"), withTables("balances")],
+  ],
+  [
+    "retire a table and add another later",
+    [withTables("fees", "balances"), withTables("balances"), withTables("balances", "rates")],
+  ],
+])("releases that %s need no migration", async (_, releases) => {
+  const dir = temporaryFolder();
+  let balance: unknown;
+  for (const machine of releases) balance = await depositWith(machine, dir);
+  expect(balance).toBe(2);
+});
+
+test("a release without its predecessor is refused although the node was never closed", async () => {
+  const dir = temporaryFolder();
+  await using replica = await start(first, dir);
+  await replica.commands.deposit({ name: "ada", amount: 1 }, PATIENT);
+  await expect(openMachine(defineMachine(withBank), { dir: join(dir, "state") })).rejects.toThrow(
+    "`previous`",
+  );
 });
 
 test.each<[string, Machine, Machine]>([
