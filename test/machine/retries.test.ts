@@ -1,5 +1,6 @@
 // Retries with an idempotency key: by other releases, after failures, and of handlers that send several commands.
 
+import { createHash } from "node:crypto";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { z } from "zod";
@@ -105,4 +106,32 @@ test("a handler that runs again pays each item once, whichever commands have fai
     },
   );
   await fc.assert(property, propertyRuns(60));
+});
+
+test.each([
+  ["the earlier version has completed it", 3, 4],
+  ["the earlier version has stopped after the repetition", 3, 2],
+  ["the earlier version retries it", 2, 0],
+])("a handler that repeats a command pays each item once if %s", async (_, format, paidBefore) => {
+  const machine = defineMachine({
+    initial: { paid: "" },
+    commands: { pay: { input: z.string(), apply: (state, name) => (state.paid += name) } },
+  });
+  const { commands, stateMachine } = await standalone(machine, { format });
+  const names = [..."aaba"];
+  const hash = createHash("sha256").update("batch").digest("base64url");
+  const runEarlierVersion = async (count: number): Promise<void> => {
+    for (const [at, name] of names.slice(0, count).entries())
+      await commands.pay(name, { idempotencyKey: at === 0 ? "batch" : `${hash}#${at + 1}` });
+  };
+  await runEarlierVersion(paidBefore);
+  const requestHeader = new Headers({ "idempotency-key": "batch" });
+  const options = commandOptions({
+    signal: new AbortController().signal,
+    timeoutMs: () => undefined,
+    requestHeader,
+  });
+  for (const name of names) await commands.pay(name, options);
+  await runEarlierVersion(names.length);
+  expect(stateMachine.state.paid).toBe("aaba");
 });

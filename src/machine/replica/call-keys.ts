@@ -16,34 +16,62 @@ interface EqualCommands {
   readonly position: number;
   count: number;
   /** The keys of those that got no outcome. A handler that retries such a command must not apply it twice. */
-  readonly unresolved: string[];
+  readonly unresolved: Keys[];
+}
+
+/** The two differ from a run's first repeated command on. */
+interface Keys {
+  readonly current: string;
+  /** Earlier versions of the library number all commands in sequence. */
+  readonly sequential: string;
 }
 
 export class CallKeys {
   readonly #byRequest = new Map<unknown, EqualCommands>();
+  #count = 0;
+  #askFirstRepetition: (() => Promise<boolean>) | undefined;
+  #isSequential: Promise<boolean> | undefined;
 
   constructor(readonly clientKey: string) {}
 
-  /** @param request is the same for commands with the same name and input */
-  async use<T>(request: unknown, send: (key: string) => Promise<T>): Promise<T> {
+  /**
+   * @param request is the same for commands with the same name and input
+   * @param isSequential resolves with whether an earlier version may run this call too, and give this command that key
+   */
+  async use<T>(
+    request: unknown,
+    send: (key: string) => Promise<T>,
+    isSequential: (key: string) => Promise<boolean>,
+  ): Promise<T> {
     const equal = this.#byRequest.get(request) ?? {
       position: this.#byRequest.size + 1,
       count: 0,
       unresolved: [],
     };
     this.#byRequest.set(request, equal);
-    const key = equal.unresolved.shift() ?? this.#next(equal);
+    const keys = equal.unresolved.shift() ?? this.#next(equal);
     try {
-      return await send(key);
+      if (keys.current === keys.sequential) return await send(keys.current);
+      this.#askFirstRepetition ??= () => isSequential(keys.sequential);
+      this.#isSequential ??= this.#askFirstRepetition().catch((error: unknown) => {
+        this.#isSequential = undefined;
+        throw error;
+      });
+      return await send((await this.#isSequential) ? keys.sequential : keys.current);
     } catch (error) {
-      if (!(error instanceof CommandRejected)) equal.unresolved.push(key);
+      if (!(error instanceof CommandRejected)) equal.unresolved.push(keys);
       throw error;
     }
   }
 
-  #next(equal: EqualCommands): string {
+  #next(equal: EqualCommands): Keys {
     equal.count += 1;
+    this.#count += 1;
     const suffix = equal.count === 1 ? `${equal.position}` : `${equal.position}.${equal.count}`;
+    return { current: this.#keyWith(suffix), sequential: this.#keyWith(`${this.#count}`) };
+  }
+
+  #keyWith(suffix: string): string {
     // The client's key may already have the maximum length.
     return suffix === "1"
       ? this.clientKey

@@ -2,7 +2,7 @@
 // release may refuse an input that an earlier one has applied. Only the ledger knows.
 
 import { RaftNodeError } from "../../node/errors.js";
-import { tryAsync } from "../../util/try-async.js";
+import { EXACT_FORMAT } from "../entry-format.js";
 import { fingerprintOfBytes, fingerprintOfInput } from "../fingerprint.js";
 import type { Payload } from "../input.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
@@ -29,8 +29,21 @@ export class KeyedCommands {
     const keys = options[CALL_KEYS];
     if (keys === undefined || keys.clientKey !== options.idempotencyKey)
       return this.#send(command, input, options, fingerprint);
-    return keys.use(fingerprint ?? input, (idempotencyKey) =>
-      this.#send(command, input, { ...options, idempotencyKey }, fingerprint),
+    return keys.use(
+      fingerprint ?? input,
+      (idempotencyKey) => this.#send(command, input, { ...options, idempotencyKey }, fingerprint),
+      async (idempotencyKey) => {
+        const first = await this.#findFirst(
+          command,
+          input,
+          { ...options, idempotencyKey },
+          fingerprint,
+        ).catch((error: unknown) =>
+          Promise.reject(error instanceof RaftNodeError ? uncertain(error, UNCHECKED) : error),
+        );
+        // Only the version with format 2 numbers commands, and it can be a member until format 3 is enabled.
+        return first?.isSame ?? this.stateMachine.ledger.format === EXACT_FORMAT;
+      },
     );
   }
 
@@ -40,30 +53,37 @@ export class KeyedCommands {
     options: CommandOptions,
     fingerprint: string | undefined,
   ): Promise<unknown> {
-    const { port, stateMachine } = this;
-    const { idempotencyKey = "", deadlineMs = port.defaultDeadlineMs, signal } = options;
-    const deadlineAtMs = port.clock.nowMs() + Math.min(deadlineMs, port.maxDeadlineMs);
+    const { port } = this;
+    const deadlineAtMs =
+      port.clock.nowMs() + Math.min(options.deadlineMs ?? port.defaultDeadlineMs, port.maxDeadlineMs);
     try {
       return await this.sender.send(command, input, options, fingerprint);
     } catch (error) {
       if (!(error instanceof RaftNodeError) || error.outcome !== "notApplied") throw error;
-      const remaining = (): CommandOptions => ({
-        deadlineMs: Math.max(1, deadlineAtMs - port.clock.nowMs()),
-        signal,
-      });
-      const first = await port
-        .read(() => stateMachine.ledger.findKey(idempotencyKey), remaining())
-        .catch(() => Promise.reject(uncertain(error, UNCHECKED)));
+      const deadlineMs = Math.max(1, deadlineAtMs - port.clock.nowMs());
+      const first = await this.#findFirst(command, input, { ...options, deadlineMs }, fingerprint).catch(() =>
+        Promise.reject(uncertain(error, UNCHECKED)),
+      );
       if (first === undefined) throw error;
-      const isRetry = await tryAsync(() =>
-        new CommandRequest(port, remaining()).waitFor(
-          this.#isRetryOf(first, command.name, input, fingerprint),
-          error.message,
-        ),
-      ).catch(() => false);
-      if (!isRetry) throw uncertain(error);
+      if (!first.isSame) throw uncertain(error);
       return resultOf(command.name, first.outcome);
     }
+  }
+
+  /** Looks up the command that has used the key, and whether it had the same name and input. */
+  async #findFirst(
+    { name }: CompiledCommand,
+    input: unknown,
+    { idempotencyKey = "", deadlineMs, signal }: CommandOptions,
+    fingerprint: string | undefined,
+  ): Promise<{ readonly outcome: string; readonly isSame: boolean } | undefined> {
+    const { port, stateMachine } = this;
+    const request = new CommandRequest(port, { deadlineMs, signal });
+    const first = await port.read(() => stateMachine.ledger.findKey(idempotencyKey), { deadlineMs, signal });
+    if (first === undefined) return undefined;
+    const problem = `the schema of command ${name} did not validate the input in time`;
+    const isSame = await request.waitFor(this.#isRetryOf(first, name, input, fingerprint), problem);
+    return { outcome: first.outcome, isSame };
   }
 
   /** Earlier versions of the library have recorded only the hashes of what their schema produced. */
