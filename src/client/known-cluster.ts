@@ -21,9 +21,10 @@ export function knownCluster({ clusterId, identity, membership }: MembersRespons
   return { clusterId, identity, index: membership?.index ?? 0n, addresses };
 }
 
-/** Returns the value of `EXPECTED_CLUSTER_HEADER`. */
+/** Returns the value of `EXPECTED_CLUSTER_HEADER`. A cluster of an earlier version is known only by its id. */
 export function expectationOf({ clusterId, identity }: KnownCluster): string | undefined {
-  return identity && `${identity.folders} ${encodeURIComponent(clusterId)}`;
+  if (identity === undefined && clusterId === "") return undefined;
+  return `${identity?.folders ?? "-"} ${encodeURIComponent(clusterId)}`;
 }
 
 /**
@@ -38,7 +39,7 @@ export function successorOf(
   configured: readonly string[],
 ): KnownCluster | undefined {
   const clusters = [...found.values()];
-  if (clusters.some((other) => isSame(other, own))) return undefined;
+  if (clusters.some((other) => isSame(own, other))) return undefined;
   const known = [...configured, ...own.addresses];
   // Some of the members' addresses do not speak for the rest. Other endpoints, such as a load balancer, stand for the whole cluster.
   const hasFrontEnd = configured.some((endpoint) => !own.addresses.includes(endpoint));
@@ -47,9 +48,9 @@ export function successorOf(
       endpoints.filter((endpoint) => isSame(other, found.get(endpoint))).length > endpoints.length / 2;
     const holdsMost = holdsMostOf(own.addresses) || (hasFrontEnd && holdsMostOf(configured));
     // A name or an IP address can pass to another node by accident, but an operator has chosen the addresses of its members.
-    const hasKnownMember = other.addresses.some((address) => known.includes(address));
-    if (wasRestoredFrom(own, other)) return holdsMost || hasKnownMember;
-    return other.clusterId === own.clusterId && holdsMost && hasKnownMember;
+    const knownMembers = other.addresses.filter((address) => known.includes(address)).length;
+    if (wasRestoredFrom(own, other)) return holdsMost || knownMembers > 0;
+    return other.clusterId === own.clusterId && holdsMost && knownMembers > own.addresses.length / 2;
   });
 }
 
@@ -60,6 +61,7 @@ function wasRestoredFrom(own: KnownCluster, other: KnownCluster): boolean {
 }
 
 function isSame(one: KnownCluster, other: KnownCluster | undefined): boolean {
+  if (one.identity === undefined) return one.clusterId === other?.clusterId;
   return shareFolder(foldersOf(one), foldersOf(other));
 }
 

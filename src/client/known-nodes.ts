@@ -160,6 +160,8 @@ export class KnownNodes {
     const expected = expectationOf(newest);
     // A node that waits to be added belongs to no cluster yet.
     if (expected === undefined || newest.addresses.length === 0) return;
+    // While versions are mixed, an older node must not make the client forget the folders.
+    if (newest.identity === undefined && this.#cluster?.identity !== undefined) return;
     this.#cluster = newest;
     this.#headers = { ...this.groupHeaders, [EXPECTED_CLUSTER_HEADER]: expected };
   }

@@ -37,6 +37,7 @@ test.each<[string, KnownCluster, string, string, boolean]>([
 test.each<[string, string, KnownCluster, boolean]>([
   ["one member's address rejects a twin", "a", cluster("1", "shop", "a"), false],
   ["a load balancer rejects a twin", "l", cluster("1", "shop", "xyz"), false],
+  ["a load balancer rejects a smaller twin", "l", cluster("1", "shop", "a"), false],
   ["a load balancer accepts a rebuilt cluster", "l", cluster("1", "shop", "abc"), true],
   ["a load balancer accepts a restored cluster", "l", cluster("1", "shop-2", "x", "shop"), true],
 ])("a client that was given only %s there", (_, endpoint, other, movesOn) => {

@@ -6,6 +6,8 @@ import { expect, onTestFinished, test } from "vitest";
 import { restoreBackup, saveBackup } from "../../../src/backup/backups.js";
 import { PlacementClient } from "../../../src/client/client.js";
 import { clusterTransport } from "../../../src/client/cluster/node.js";
+import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
+import { expectationOf } from "../../../src/client/known-cluster.js";
 import { RaftClientService } from "../../../src/gen/service_pb.js";
 import { clientRoutes } from "../../../src/services/client-service.js";
 import { runInProcess } from "../../cli/recorded-output.js";
@@ -80,6 +82,23 @@ test("a client rejects a stranger at its only address, and continues in a restor
   const restored = await startWritable(at, options);
   await write("b");
   expect(restored.stateMachine.text).toBe("ab");
+});
+
+test("a client that has met only an earlier version is recognised by the cluster id", async () => {
+  const { addresses, leader } = await startGroup(1);
+  const dialer = new ConnectDialer({});
+  onTestFinished(() => dialer.close());
+  const client = createClient(RaftClientService, dialer.dial(addresses[0]?.address ?? ""));
+  const writeAsClientOf = (clusterId: string) => {
+    const expected = expectationOf({ clusterId, identity: undefined, index: 1n, addresses: [] }) ?? "";
+    return client.write(
+      { command: Buffer.from("a") },
+      { headers: { "raft-expected-cluster": expected }, timeoutMs: PATIENT.deadlineMs },
+    );
+  };
+  await writeAsClientOf(leader.node.clusterId);
+  await expect(writeAsClientOf("production")).rejects.toThrow("belongs to another cluster");
+  expect(leader.stateMachine.text).toBe("a");
 });
 
 test("deleting a group does not delete the group of a twin that has a member's address", async () => {

@@ -5,7 +5,12 @@ import { type NodeIdentity, NodeIdentitySchema } from "../../../gen/service_pb.j
 import { ServiceError } from "../../../routing/errors.js";
 import { NO_LEADER, toConnectError } from "../../../services/connect-errors.js";
 import { markAsNotStarted } from "../../../services/leader/retry-safety.js";
-import { areDifferentClusters, parseRecords, shareFolder } from "../../../util/folder-records.js";
+import {
+  areDifferentClusters,
+  type Folders,
+  parseRecords,
+  shareFolder,
+} from "../../../util/folder-records.js";
 import type { HostIdentities } from "./host-identities.js";
 
 export interface ClusterIdentityOptions {
@@ -42,15 +47,14 @@ export class ClusterIdentity {
     const { identities, clusterId, manyGroups } = this.options;
     const { report } = identities;
     const [records = "", name] = expected.split(" ", 2);
-    const folders = parseRecords(records)?.folders;
-    if (folders === undefined) return;
+    const folders: Folders = parseRecords(records)?.folders ?? new Map();
     if (shareFolder(report.folders, folders)) {
       if (this.#recognised.size >= MAX_REMEMBERED) this.#recognised.clear();
       this.#recognised.add(expected);
       return;
     }
     // With many groups, a caller may know only nodes that share no group with this one.
-    const knowsAllNodes = !manyGroups && identities.knowsAllMembers;
+    const knowsAllNodes = folders.size > 0 && !manyGroups && identities.knowsAllMembers;
     const hasOtherName = name !== undefined && name !== encodeURIComponent(clusterId);
     if (!knowsAllNodes && !hasOtherName && !areDifferentClusters(report.folders, folders)) return;
     const problem =
