@@ -119,3 +119,17 @@ export function rescaled(previous: Machine = inTables()) {
 export function broken(): never {
   throw new Error("no exchange rate");
 }
+
+/** Deposits go to the first table. */
+export function withTables(used: string, ...others: string[]): Machine {
+  return defineDurableMachine({
+    tables: Object.fromEntries([used, ...others].map((name) => [name, table<string, number>()])),
+    commands: {
+      deposit: {
+        input,
+        apply: (tables, { name, amount }) => tables[used]?.put(name, (tables[used].get(name) ?? 0) + amount),
+      },
+    },
+    queries: { balance: (tables, name: string) => tables[used]?.get(name) },
+  });
+}

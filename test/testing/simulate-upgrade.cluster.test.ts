@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { defineMachine, type Machine } from "../../src/machine/index.js";
+import { defineDurableMachine, defineMachine, type Machine, table } from "../../src/machine/index.js";
 import { simulate } from "../../src/testing.js";
 import {
   broken,
@@ -13,6 +13,7 @@ import {
   inTables,
   rescaled,
   transforming,
+  withTables,
 } from "../machine/releases.js";
 
 function upgrade(upgradeFrom: Machine, machine: Machine) {
@@ -97,6 +98,16 @@ test.each<[string, Machine, Machine, string, RegExp]>([
     ),
     "upgrade",
     /NaN/,
+  ],
+  [
+    "a dropped table",
+    withTables("fees", "balances"),
+    defineDurableMachine({
+      tables: { balances: table() },
+      commands: { deposit: { input: z.any(), apply() {} } },
+    }),
+    "upgrade",
+    /state.fees/,
   ],
   ["a changed durable handler", durableFromTheStart(1), durableFromTheStart(2), "upgrade", /command deposit/],
   [

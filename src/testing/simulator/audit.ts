@@ -9,12 +9,12 @@ import type { LogIndex } from "../../core/types.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver, OpenMachine } from "../cluster/machine-driver.js";
 import type { Random } from "../time/random.js";
-import { canFollow, isBlank, RELEASES_DIFFER, VERSION_HINT } from "../upgrade/compatibility.js";
+import { canFollow, dropsTables, isBlank, RELEASES_DIFFER, VERSION_HINT } from "../upgrade/compatibility.js";
 import { Ambient } from "./ambient.js";
 import { type FailureKind, Finding } from "./failure.js";
 import { type Inspector, snapshotOf } from "./inspector.js";
 import { resultText, type Step, type Witness } from "./recording.js";
-import { difference, differences, type StateView } from "./state-view.js";
+import { difference, differences, type StateView, viewOf } from "./state-view.js";
 
 /** The twin's clock is off by up to two years, so that every comparison with a deadline can go the other way. */
 const MAX_SKEW_MS = 2 * 365 * 24 * 3_600_000;
@@ -156,10 +156,16 @@ export class Audit<Subject> {
         throw new Finding("upgrade", summary, ["previous vs new:", ...found, VERSION_HINT]);
     };
     await requireSame(previous, RELEASES_DIFFER);
-    await requireSame(
-      await copy(reference, "downgraded"),
-      "the previous release loses part of the new release's snapshot",
-    );
+    const downgraded = await copy(reference, "downgraded");
+    await requireSame(downgraded, "the previous release loses part of the new release's snapshot");
+    if (!dropsTables(previous.stateMachine, reference.stateMachine)) return;
+    const [before, after] = [viewOf({ state: previous.state() }), viewOf({ state: downgraded.state() })];
+    if (before !== after)
+      throw new Finding("upgrade", RELEASES_DIFFER, [
+        "previous vs new:",
+        ...differences(before, after),
+        VERSION_HINT,
+      ]);
   }
 
   async #checkInvariant(before: StateView): Promise<void> {

@@ -17,3 +17,10 @@ export function canFollow(previous: StateMachine, next: StateMachine): boolean {
 export function isBlank(machine: StateMachine): boolean {
   return machine instanceof TypedStateMachine && machine.ledger.isBlank;
 }
+
+/** Whether the previous release has tables in which the new one cannot see a difference. */
+export function dropsTables(previous: StateMachine, next: StateMachine): boolean {
+  const tablesOf = (machine: StateMachine): readonly string[] =>
+    machine instanceof TypedStateMachine ? (machine.definition.storage.tables ?? []) : [];
+  return tablesOf(previous).some((name) => !tablesOf(next).includes(name));
+}
