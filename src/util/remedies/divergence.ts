@@ -12,6 +12,7 @@ export const DIVERGENCE_REMEDIES = {
     see: "diverged-replicas.md",
     options: (id: Id = "ID", group: Id | undefined = undefined) => [
       option`see what differs with ${run("state", "diff", ...inGroup(group))}, make sure that the node runs the same program as the others, then run ${run("state", "rebuild", id, ...inGroup(group))}`,
+      option`but if only this node has an acknowledged write, keep its state instead (docs/diverged-replicas.md, If the majority is wrong)`,
     ],
   },
   disputed: {
