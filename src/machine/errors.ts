@@ -56,6 +56,8 @@ export class RuntimeLimitExceeded extends Error {
     readonly index: LogIndex,
     command: string,
     override readonly cause: Error,
+    /** Whether an earlier version of the library may have run the command. Those record neither its success nor its failure. */
+    readonly isOfEarlierFormat: boolean,
   ) {
     super(
       `command ${command} at index ${index} has exceeded a limit of this process (${cause.message}): give it a larger stack or more memory, or correct the handler`,

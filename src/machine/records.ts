@@ -5,8 +5,10 @@ import type { SnapshotSink } from "../node/ports.js";
 /** The key has one character for each byte. The value is text. */
 export type StateRecord = readonly [key: string, value: string];
 
-/** The first character of a record's key. The change history sorts first, then the ledger, then the user's state. */
+/** The first character of a record's key. The change history sorts before the ledger, and that before the user's state. */
 export const RecordKind = {
+  /** The `RequiredProgram`. Only snapshots have it, and it is no part of the state. */
+  program: "b",
   changes: "c",
   header: "h",
   idempotencyKey: "i",

@@ -5,11 +5,12 @@ import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { LogIndex } from "../core/types.js";
 import type { Logger } from "../node/ports.js";
-import type { StateBackend } from "./backend.js";
+import type { PinnedRecords, StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";
 import { DurableBackend } from "./durable/durable-backend.js";
 import { MemoryRecordStore } from "./durable/memory-record-store.js";
 import { MACHINE_FILE, type RecordBatches, type RecordStore } from "./durable/record-store.js";
+import { PORTABLE_FORMAT } from "./entry-format.js";
 import { Ledger } from "./ledger/ledger.js";
 import type { Machine } from "./machine.js";
 import { inBatches, RecordKind, type StateRecord } from "./records.js";
@@ -57,19 +58,21 @@ export class ReplicaState {
     return new ReplicaState(machine, dir, backend, programFile, recorded);
   }
 
-  /** Records which program the state needs, unless it is still being replayed up to an earlier record. */
-  recordProgram(logger: Logger, isClosing = false): void {
+  /**
+   * Records which program the state needs, unless it is still being replayed up to an earlier record.
+   * @param isRefresh whether to update only which names hold data, outside a batch of entries
+   */
+  recordProgram(logger: Logger, isRefresh = false): void {
     const { backend, recorded } = this;
     const { ledger } = backend;
-    const { format = 1, version = 1 } = recorded ?? {};
     // In format 1, nothing may have confirmed that this program has the right kind of storage.
-    if (!ledger.isExact || ledger.version < version) return;
-    const isNew = recorded === undefined || ledger.version > version || ledger.format > format;
+    if (!ledger.isExact || ledger.version < (recorded?.version ?? 1)) return;
+    const isNew = recorded === undefined || isAhead(ledger, recorded);
     // A batch has ended halfway, perhaps because this is the wrong release.
-    if (isNew && isClosing) return;
+    if (isNew && isRefresh) return;
     this.#batches = isNew ? 0 : this.#batches + 1;
     // Most names get their first data early, and a look at the state is too costly for every batch.
-    if (!isNew && !isClosing && !Number.isInteger(Math.log2(this.#batches))) return;
+    if (!isNew && !isRefresh && !Number.isInteger(Math.log2(this.#batches))) return;
     try {
       this.recorded = withUsage(isNew ? programOf(this.machine, ledger) : recorded, backend);
       const text = JSON.stringify(this.recorded);
@@ -84,12 +87,26 @@ export class ReplicaState {
     return this.machine.at(this.backend.ledger.version);
   }
 
+  /** Pins the records of a snapshot. They name the program, because a new or restored replica has no record of its own. */
+  async pin(logger: Logger): Promise<PinnedRecords> {
+    this.recordProgram(logger, true);
+    const program = this.backend.ledger.format >= PORTABLE_FORMAT ? this.recorded : undefined;
+    const pinned = await this.backend.pin();
+    function* records(): Generator<StateRecord> {
+      if (program !== undefined) yield [RecordKind.program, JSON.stringify(program)];
+      yield* pinned.records;
+    }
+    return { records: records(), release: pinned.release };
+  }
+
   /** Replaces the state atomically. Readers see the old one until then. */
   async restore(appliedIndex: LogIndex, records: RecordBatches): Promise<void> {
     const iterator = records[Symbol.asyncIterator]();
     try {
-      const { ledger, batches } = await peekLedger(iterator);
+      const { ledger, program, batches } = await peekLedger(iterator);
       requireProgramFor(this.machine, ledger);
+      // This replica's own record may be later than the snapshot.
+      if (program !== undefined && isAhead(program, this.recorded)) requireProgram(this.machine, program);
       const backend = await this.#backendFor(this.machine.at(ledger.version));
       backend.owner = this.backend.owner;
       await backend.restore(appliedIndex, batches);
@@ -115,6 +132,13 @@ export class ReplicaState {
     await this.#durable?.restore(0n, inBatches([]));
     return openMemory(history);
   }
+}
+
+function isAhead(
+  { format, version }: Pick<Ledger, "format" | "version">,
+  recorded: RequiredProgram | undefined,
+): boolean {
+  return recorded === undefined || version > recorded.version || format > recorded.format;
 }
 
 /** Returns the folder in which a migration builds its tables. */
@@ -157,13 +181,18 @@ async function openDurable(
   );
 }
 
-/** Reads up to the header, which only the change history precedes. The returned batches start at the beginning. */
-async function peekLedger(
-  iterator: AsyncIterator<readonly StateRecord[]>,
-): Promise<{ readonly ledger: Ledger; readonly batches: RecordBatches }> {
+/** Reads up to the header, which precedes the state. The returned batches start at the beginning, without the program. */
+async function peekLedger(iterator: AsyncIterator<readonly StateRecord[]>): Promise<{
+  readonly ledger: Ledger;
+  readonly program: RequiredProgram | undefined;
+  readonly batches: RecordBatches;
+}> {
   const seen: (readonly StateRecord[])[] = [];
+  let program: RequiredProgram | undefined;
   for (let next = await iterator.next(); next.done !== true; next = await iterator.next()) {
-    seen.push(next.value);
+    const [kind, text] = next.value[0] ?? [];
+    if (kind === RecordKind.program) program = parseProgram(text);
+    seen.push(kind === RecordKind.program ? next.value.slice(1) : next.value);
     if (next.value.some(([key]) => key >= RecordKind.header)) break;
   }
   const ledger = new Ledger(false);
@@ -172,5 +201,5 @@ async function peekLedger(
     yield* seen.splice(0);
     yield* { [Symbol.asyncIterator]: () => iterator };
   }
-  return { ledger, batches: batches() };
+  return { ledger, program, batches: batches() };
 }

@@ -266,7 +266,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   async snapshot(): Promise<StateMachineSnapshot> {
     const { appliedIndex } = this;
-    const { records, release } = await this.#backend.pin();
+    const { records, release } = await this.#state.pin(this.#logger);
     return { appliedIndex, write: (sink) => writeRecords(records, sink), release };
   }
 
@@ -393,7 +393,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
       }
     }
     const limit = runtimeLimitIn(reason);
-    if (limit !== undefined) throw new RuntimeLimitExceeded(index, name, limit);
+    if (limit !== undefined)
+      throw new RuntimeLimitExceeded(index, name, limit, this.#backend.ledger.format < PORTABLE_FORMAT);
     const message = describeThrown(reason);
     const start = message.slice(0, MAX_MESSAGE_LENGTH);
     // A message may repeat the input, and a logger makes several copies of it.

@@ -12,8 +12,10 @@ export function cannotServe(
   group: GroupId,
   { impairment, heldIndex }: Pick<MetricsResponse, "impairment" | "heldIndex">,
 ): Finding {
-  const applied = remedy("appliedEntry");
-  const held = impairment.endsWith(adviceOf(applied)) ? applied : remedy("poisonEntry", heldIndex, group);
+  const withoutSkip = [remedy("appliedEntry"), remedy("entryOfEarlierVersion")];
+  const held =
+    withoutSkip.find((each) => impairment.endsWith(adviceOf(each))) ??
+    remedy("poisonEntry", heldIndex, group);
   const fix = heldIndex === 0n ? remedy("impaired") : held;
   // The node's message may end with the same advice.
   return problem(

@@ -85,6 +85,13 @@ export const DATA_REMEDIES = {
       option`the node has applied it before, so its write may have been acknowledged: restart it with the release that it had then, or with more memory or a larger stack`,
     ],
   },
+  entryOfEarlierVersion: {
+    when: "an earlier version of raft-node may have applied that entry",
+    see: "upgrading.md#a-stack-overflow-in-an-old-log",
+    options: () => [
+      option`an earlier version of raft-node may have acknowledged or failed this command: unless the node can fetch a leader's state, find out which before you apply or skip it (docs/upgrading.md, A stack overflow in an old log)`,
+    ],
+  },
   finishSkip: {
     when: "`skip-entry` did not reach every node",
     see: "operations.md#an-entry-that-kills-nodes",

@@ -25,6 +25,7 @@ import {
   inMemory,
   inTables,
   rescaled,
+  withTables,
 } from "../../machine/releases.js";
 import { freePorts } from "../../support/ports.js";
 import { propertyRuns } from "../../support/property.js";
@@ -158,20 +159,6 @@ test("releases that start in any order keep every deposit, or refuse the folder 
 const onlyCents = defineMachine({ initial: { cents: new Map() }, commands: {} });
 const withBank = { initial: { cents: new Map(), bank: "second" }, commands: {} };
 
-/** Deposits go to the first table. */
-function withTables(used: string, ...others: string[]): Machine {
-  return defineDurableMachine({
-    tables: Object.fromEntries([used, ...others].map((name) => [name, table<string, number>()])),
-    commands: {
-      deposit: {
-        input: z.object({ name: z.string(), amount: z.number() }),
-        apply: (tables, { name, amount }) => tables[used]?.put(name, (tables[used].get(name) ?? 0) + amount),
-      },
-    },
-    queries: { balance: (tables, name: string) => tables[used]?.get(name) },
-  });
-}
-
 test.each<[string, Machine, Machine]>([
   ["its predecessor in memory", first, onlyCents],
   ["a predecessor with which it shares a field", first, defineMachine(withBank)],
@@ -191,6 +178,15 @@ test.each<[string, Machine, Machine]>([
   await depositWith(deployed, dir);
   await expect(start(wrong, dir).then((replica) => replica.close())).rejects.toThrow(/balances.*`previous`/);
   expect(await depositWith(deployed, dir)).toBe(2);
+
+  const [file, dataDir] = [join(temporaryFolder(), "backup"), join(temporaryFolder(), "restored")];
+  const source = await start(deployed, dir);
+  await saveBackup(source, file, PATIENT).finally(() => source.close());
+  await restoreBackup(file, { id: 1, members, clusterId: "restored", dataDir });
+  await expect(start(wrong, dataDir, "restored").then((replica) => replica.close())).rejects.toThrow(
+    /balances.*`previous`/,
+  );
+  expect(await depositWith(deployed, dataDir, "restored")).toBe(3);
 });
 
 test.each<[string, Machine]>([
@@ -257,6 +253,9 @@ test.each([
     await using replica = await start(tooDeep, dir, "typed");
     await expect.poll(() => replica.node.impairment?.kind).toBe("poisonEntry");
     const index = `${replica.node.impairment?.index}`;
+    const advice = (await runInProcess("doctor", "--endpoints", members[0]?.address ?? "")).lines.join("\n");
+    expect(advice).toContain("may have acknowledged");
+    expect(advice).not.toContain("skip-entry");
     if (skips) await runInProcess("skip-entry", index, "--endpoints", members[0]?.address ?? "");
   }
   expect(await depositWith(skips ? tooDeep : inCents(), dir, "typed")).toBe(balance);

@@ -21,7 +21,7 @@ import type {
 import type { SkipAudit, SkippingReplica } from "../../../services/skip-entry.js";
 import { StorageFault } from "../../../storage/storage-fault.js";
 import { endsWithin } from "../../../util/delay.js";
-import { adviceOf, remedy } from "../../../util/remedies/remedy.js";
+import { adviceOf, type Remedy, remedy } from "../../../util/remedies/remedy.js";
 import { Wakeup } from "../../../util/wakeup.js";
 import { AppliedMark } from "./applied-mark.js";
 import { Attempts, poisonOf } from "./attempts.js";
@@ -212,7 +212,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     const message =
       this.#stateOf(index) === "promised"
         ? `skipping entry ${index} (${command}) has begun: ${adviceOf(remedy("finishSkip", index, groupId))}`
-        : `the node ${event}, and waits in front of it: ${adviceOf(index <= this.#mark.index ? remedy("appliedEntry") : remedy("poisonEntry", index, groupId))}`;
+        : `the node ${event}, and waits in front of it: ${adviceOf(this.#remedyFor(index))}`;
     this.#held = entry;
     this.#stopChecking = clock.every(HELD_CHECK_MS, () => {
       if (this.#stateOf(index) === undefined) this.whileHeld?.(index);
@@ -223,6 +223,13 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     };
     if (index === poisonOf(this.#attempts.suspects)) this.#attempts.allowRetry();
     logger.error({ index, command, error }, message);
+  }
+
+  #remedyFor(index: LogIndex): Remedy {
+    if (index <= this.#mark.index) return remedy("appliedEntry");
+    if (index === this.#exceeded?.index && this.#exceeded.isOfEarlierFormat)
+      return remedy("entryOfEarlierVersion");
+    return remedy("poisonEntry", index, this.parts.groupId);
   }
 
   #release(): void {
