@@ -373,6 +373,7 @@ test("snapshot restore honours --members and --reuse-cluster-id", async () => {
   ];
   expect(await restore("1", "old")).toEqual([2]);
   expect(await restore("1", "old", "--reuse-cluster-id", "--rehearsal")).toEqual([2]);
+  expect(await restore("1", "new", "--rehearsal", "--dry-run")).toMatchObject([0, { clusterId: "new" }]);
   expect(await restore("1", "old", "--reuse-cluster-id")).toMatchObject([
     0,
     { nodeId: "1", clusterId: "old", members, keys: "5" },
