@@ -22,6 +22,17 @@ function payments(input: z.ZodType = z.unknown()) {
   });
 }
 
+/** Returns the options for one run of a service handler. */
+function optionsOfRun() {
+  return commandOptions({
+    signal: new AbortController().signal,
+    timeoutMs: () => undefined,
+    requestHeader: new Headers({ "idempotency-key": "batch" }),
+  });
+}
+
+const withoutLeader = () => Promise.reject(new RaftNodeError("noLeader", "there is no leader"));
+
 const euros = z.object({ euros: z.number() });
 let serial = 0;
 
@@ -65,7 +76,7 @@ test("a failure says that nothing was applied only if the ledger lacks the key",
   expect(await commands.pay("ann", KEY)).toBe(1);
   const unused = { idempotencyKey: "unused" };
   await expect(commands.pay("bob", unused)).rejects.toMatchObject({ code: "noSpace", mayBeApplied: false });
-  world.readFailure = new RaftNodeError("noLeader", "there is no leader");
+  world.confirmRead = withoutLeader;
   await expect(commands.pay("ann", KEY)).rejects.toMatchObject({ code: "noSpace", mayBeApplied: true });
 });
 
@@ -87,12 +98,7 @@ test("a handler that runs again pays each item once, whichever commands have fai
         throw new RaftNodeError("deadlineExceeded", "no response");
       };
       const run = async (): Promise<void> => {
-        const requestHeader = new Headers({ "idempotency-key": "batch" });
-        const options = commandOptions({
-          signal: new AbortController().signal,
-          timeoutMs: () => undefined,
-          requestHeader,
-        });
+        const options = optionsOfRun();
         for (const name of names) {
           const pay = () => commands.pay(isPlain ? name : new String(name), options);
           await pay().catch(() => (retries ? pay().catch(() => {}) : undefined));
@@ -125,13 +131,43 @@ test.each([
       await commands.pay(name, { idempotencyKey: at === 0 ? "batch" : `${hash}#${at + 1}` });
   };
   await runEarlierVersion(paidBefore);
-  const requestHeader = new Headers({ "idempotency-key": "batch" });
-  const options = commandOptions({
-    signal: new AbortController().signal,
-    timeoutMs: () => undefined,
-    requestHeader,
-  });
+  const options = optionsOfRun();
   for (const name of names) await commands.pay(name, options);
   await runEarlierVersion(names.length);
   expect(stateMachine.state.paid).toBe("aaba");
+});
+
+test("a handler may change an input once it has passed it to a command", async () => {
+  const { commands, queries } = await standalone(payments());
+  // Commands that wait for the group's setup may be overtaken.
+  await commands.pay("first");
+  const item = { name: "" };
+  const names = [..."aabcb"];
+  for (const options of [optionsOfRun(), optionsOfRun()])
+    await Promise.all(names.map((name) => commands.pay(Object.assign(item, { name }), options)));
+  expect(await queries.paid()).toEqual(["first", ...names.map((name) => ({ name }))]);
+});
+
+test.each<[string, () => Promise<void>, string]>([
+  ["fails", withoutLeader, "noLeader"],
+  ["outlasts the deadline", () => new Promise(() => {}), "deadlineExceeded"],
+])("a repeated command has an unknown outcome if the lookup of its key %s", async (_, confirmRead, code) => {
+  const { commands, queries, world } = await standalone(payments());
+  const options = optionsOfRun();
+  await commands.pay("ann", options);
+  world.confirmRead = confirmRead;
+  await expect(commands.pay("ann", options)).rejects.toMatchObject({ code, outcome: "unknown" });
+  world.confirmRead = async () => {};
+  expect(await queries.paid()).toEqual(["ann"]);
+});
+
+test("a repeated command that was cancelled is applied once by its retry", async () => {
+  const { commands, queries } = await standalone(payments());
+  for (const options of [optionsOfRun(), optionsOfRun()]) {
+    await commands.pay("ann", options);
+    const cancelled = commands.pay("ann", { ...options, signal: AbortSignal.abort() });
+    await expect(cancelled).rejects.toMatchObject({ code: "aborted", outcome: "unknown" });
+    await commands.pay("ann", options);
+  }
+  expect(await queries.paid()).toEqual(["ann", "ann"]);
 });

@@ -66,7 +66,8 @@ export async function standalone<Types extends MachineTypes>(
     format,
     /** The clocks of the other members. By default, there is one that agrees with `timeMs`. */
     clocks: undefined as readonly (number | undefined)[] | undefined,
-    readFailure: undefined as Error | undefined,
+    /** Stands for the round trip of a linearizable read. */
+    confirmRead: async (): Promise<void> => {},
     apply: (data: Uint8Array) => {
       log.push(data);
       entries.push(data);
@@ -104,8 +105,7 @@ export async function standalone<Types extends MachineTypes>(
           wallClockMs === undefined ? undefined : { wallClockMs, format: world.format },
         ),
       write: (data) => (isSetup(data) ? setUp(data) : world.write(data)),
-      read: async (reader) =>
-        world.readFailure === undefined ? reader() : Promise.reject(world.readFailure),
+      read: (reader) => world.confirmRead().then(reader),
     });
   };
   return { ...connect(), connect, stateMachine, world, log, replayInto };

@@ -26,22 +26,26 @@ interface Keys {
   readonly sequential: string;
 }
 
+/** Resolves with whether an earlier version may run this call too, and give a command that key. */
+type IsSequential = (key: string, options: CommandOptions) => Promise<boolean>;
+
 export class CallKeys {
   readonly #byRequest = new Map<unknown, EqualCommands>();
   #count = 0;
-  #askFirstRepetition: (() => Promise<boolean>) | undefined;
+  #askFirstRepetition: ((options: CommandOptions) => Promise<boolean>) | undefined;
   #isSequential: Promise<boolean> | undefined;
 
   constructor(readonly clientKey: string) {}
 
   /**
    * @param request is the same for commands with the same name and input
-   * @param isSequential resolves with whether an earlier version may run this call too, and give this command that key
+   * @param send is called at once, even if the key is not known yet
    */
   async use<T>(
     request: unknown,
-    send: (key: string) => Promise<T>,
-    isSequential: (key: string) => Promise<boolean>,
+    options: CommandOptions,
+    send: (key: string | Promise<string>) => Promise<T>,
+    isSequential: IsSequential,
   ): Promise<T> {
     const equal = this.#byRequest.get(request) ?? {
       position: this.#byRequest.size + 1,
@@ -52,12 +56,15 @@ export class CallKeys {
     const keys = equal.unresolved.shift() ?? this.#next(equal);
     try {
       if (keys.current === keys.sequential) return await send(keys.current);
-      this.#askFirstRepetition ??= () => isSequential(keys.sequential);
-      this.#isSequential ??= this.#askFirstRepetition().catch((error: unknown) => {
+      this.#askFirstRepetition ??= (limits) => isSequential(keys.sequential, limits);
+      this.#isSequential ??= this.#askFirstRepetition(options).catch((error: unknown) => {
         this.#isSequential = undefined;
         throw error;
       });
-      return await send((await this.#isSequential) ? keys.sequential : keys.current);
+      const key = this.#isSequential.then((isInSequence) => (isInSequence ? keys.sequential : keys.current));
+      // The command may fail before it needs the key.
+      key.catch(() => {});
+      return await send(key);
     } catch (error) {
       if (!(error instanceof CommandRejected)) equal.unresolved.push(keys);
       throw error;

@@ -109,27 +109,38 @@ export class CommandSender {
     this.#session = String.fromCharCode(...bytes);
   }
 
-  /** @param fingerprint identifies the input of a command with an idempotency key */
+  /**
+   * Encodes the input at once, because the caller may change it afterwards.
+   * @param fingerprint identifies the input of a command with an idempotency key
+   * @param pendingKey replaces the key in `options`
+   */
   send(
     command: CompiledCommand,
     input: unknown,
     options: CommandOptions = {},
     fingerprint?: string,
+    pendingKey?: Promise<string>,
   ): Promise<unknown> {
     return tryAsync(() => {
       const { machine } = this.versions;
-      const key = checkKey(options.idempotencyKey);
+      const ownKey = checkKey(options.idempotencyKey);
       const request = new NumberedCommand(this.port, options, this.#session, this.#sequence);
-      const run = (payload: Payload, earlier?: Contents["earlier"]): Promise<unknown> => {
+      const run = (payload: Payload, earlier?: Contents["earlier"], key = ownKey): Promise<unknown> => {
         const contents = { command, key, fingerprint, payload, earlier };
         return this.route.retrier.run(request, () => this.#attempt(request, contents));
       };
       const earlier =
         this.#definition === machine ? undefined : payloadsOf(machine.previous, command.name, input);
       const payload = command.input.encode(input);
-      if (earlier === undefined && !(payload instanceof Promise)) return run(payload);
-      const problem = `the schema of command ${command.name} did not validate the input in time`;
-      return request.waitFor(Promise.all([payload, earlier]), problem).then((payloads) => run(...payloads));
+      if (earlier === undefined && pendingKey === undefined && !(payload instanceof Promise))
+        return run(payload);
+      const problem =
+        pendingKey === undefined
+          ? `the schema of command ${command.name} did not validate the input in time`
+          : `command ${command.name} could not be sent in time`;
+      return request
+        .waitFor(Promise.all([payload, earlier, pendingKey]), problem)
+        .then((parts) => run(...parts));
     });
   }
 

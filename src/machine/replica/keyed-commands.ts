@@ -7,6 +7,7 @@ import { fingerprintOfBytes, fingerprintOfInput } from "../fingerprint.js";
 import type { Payload } from "../input.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
+import { copyValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CALL_KEYS, type OptionsWithKeys } from "./call-keys.js";
 import { CommandRequest } from "./command-request.js";
@@ -15,6 +16,14 @@ import { payloadsOf } from "./payloads.js";
 import type { ReplicaServices } from "./replica-port.js";
 
 const UNCHECKED = "; the node could not check whether an earlier call with this idempotencyKey was applied";
+
+/** What the caller has passed. */
+interface Passed {
+  readonly command: CompiledCommand;
+  /** A copy if it is plain data, because the caller may change the original before the ledger is read. */
+  readonly input: unknown;
+  readonly fingerprint: string | undefined;
+}
 
 export class KeyedCommands {
   constructor(
@@ -25,22 +34,19 @@ export class KeyedCommands {
 
   /** Uses the next key of the command's call, unless the handler has chosen another key. */
   send(command: CompiledCommand, input: unknown, options: OptionsWithKeys): Promise<unknown> {
-    const fingerprint = fingerprintOfRequest(command, input);
+    const passed = { command, input: copyIfPlain(input), fingerprint: fingerprintOfRequest(command, input) };
     const keys = options[CALL_KEYS];
     if (keys === undefined || keys.clientKey !== options.idempotencyKey)
-      return this.#send(command, input, options, fingerprint);
+      return this.#send(passed, input, options);
     return keys.use(
-      fingerprint ?? input,
-      (idempotencyKey) => this.#send(command, input, { ...options, idempotencyKey }, fingerprint),
-      async (idempotencyKey) => {
-        const first = await this.#findFirst(
-          command,
-          input,
-          { ...options, idempotencyKey },
-          fingerprint,
-        ).catch((error: unknown) =>
-          Promise.reject(error instanceof RaftNodeError ? uncertain(error, UNCHECKED) : error),
-        );
+      passed.fingerprint ?? input,
+      options,
+      (key) =>
+        typeof key === "string"
+          ? this.#send(passed, input, { ...options, idempotencyKey: key })
+          : this.#send(passed, input, options, key),
+      async (key, limits) => {
+        const first = await this.#findFirst(passed, key, limits);
         // Only the version with format 2 numbers commands, and it can be a member until format 3 is enabled.
         return first?.isSame ?? this.stateMachine.ledger.format === EXACT_FORMAT;
       },
@@ -48,20 +54,22 @@ export class KeyedCommands {
   }
 
   async #send(
-    command: CompiledCommand,
+    passed: Passed,
     input: unknown,
     options: CommandOptions,
-    fingerprint: string | undefined,
+    pendingKey?: Promise<string>,
   ): Promise<unknown> {
     const { port } = this;
+    const { command, fingerprint } = passed;
     const deadlineAtMs =
       port.clock.nowMs() + Math.min(options.deadlineMs ?? port.defaultDeadlineMs, port.maxDeadlineMs);
     try {
-      return await this.sender.send(command, input, options, fingerprint);
+      return await this.sender.send(command, input, options, fingerprint, pendingKey);
     } catch (error) {
       if (!(error instanceof RaftNodeError) || error.outcome !== "notApplied") throw error;
       const deadlineMs = Math.max(1, deadlineAtMs - port.clock.nowMs());
-      const first = await this.#findFirst(command, input, { ...options, deadlineMs }, fingerprint).catch(() =>
+      const key = pendingKey ?? options.idempotencyKey ?? "";
+      const first = await this.#findFirst(passed, key, { ...options, deadlineMs }).catch(() =>
         Promise.reject(uncertain(error, UNCHECKED)),
       );
       if (first === undefined) throw error;
@@ -72,27 +80,22 @@ export class KeyedCommands {
 
   /** Looks up the command that has used the key, and whether it had the same name and input. */
   async #findFirst(
-    { name }: CompiledCommand,
-    input: unknown,
-    { idempotencyKey = "", deadlineMs, signal }: CommandOptions,
-    fingerprint: string | undefined,
+    passed: Passed,
+    pendingKey: string | Promise<string>,
+    { deadlineMs, signal }: CommandOptions,
   ): Promise<{ readonly outcome: string; readonly isSame: boolean } | undefined> {
     const { port, stateMachine } = this;
     const request = new CommandRequest(port, { deadlineMs, signal });
-    const first = await port.read(() => stateMachine.ledger.findKey(idempotencyKey), { deadlineMs, signal });
+    const problem = `command ${passed.command.name} could not be compared with earlier ones in time`;
+    const key = typeof pendingKey === "string" ? pendingKey : await request.waitFor(pendingKey, problem);
+    const limits = { deadlineMs: request.requireTime(), signal };
+    const first = await port.read(() => stateMachine.ledger.findKey(key), limits);
     if (first === undefined) return undefined;
-    const problem = `the schema of command ${name} did not validate the input in time`;
-    const isSame = await request.waitFor(this.#isRetryOf(first, name, input, fingerprint), problem);
-    return { outcome: first.outcome, isSame };
+    return { outcome: first.outcome, isSame: await request.waitFor(this.#isRetryOf(first, passed), problem) };
   }
 
   /** Earlier versions of the library have recorded only the hashes of what their schema produced. */
-  async #isRetryOf(
-    first: KeyedOutcome,
-    name: string,
-    input: unknown,
-    fingerprint: string | undefined,
-  ): Promise<boolean> {
+  async #isRetryOf(first: KeyedOutcome, { command: { name }, input, fingerprint }: Passed): Promise<boolean> {
     const known = first.fingerprint.split(",");
     if (fingerprint !== undefined && known.includes(fingerprint)) return true;
     const hashes: (string | undefined)[] = [];
@@ -101,6 +104,14 @@ export class KeyedCommands {
       hashes.push(fingerprintOfBytes(name, payload), command && fingerprintOfParsed(command, payload));
     }
     return known.some((hash) => hashes.includes(hash));
+  }
+}
+
+function copyIfPlain(input: unknown): unknown {
+  try {
+    return copyValue(input);
+  } catch {
+    return input;
   }
 }
 
