@@ -1,6 +1,7 @@
 // Errors of typed commands and of the change feed. Failures of the cluster itself are RaftNodeErrors.
 
 import type { LogIndex } from "../core/types.js";
+import { adviceOf, remedy } from "../util/remedies/remedy.js";
 
 /** The value that `context.reject` creates. It is not an Error, because every node would pay for a stack trace. */
 export class Rejection<Code extends string = string, Details = unknown> {
@@ -59,8 +60,11 @@ export class RuntimeLimitExceeded extends Error {
     /** Whether an earlier version of the library may have run the command. Those record neither its success nor its failure. */
     readonly isOfEarlierFormat: boolean,
   ) {
+    const advice = isOfEarlierFormat
+      ? adviceOf(remedy("entryOfEarlierVersion"))
+      : "give it a larger stack or more memory, or correct the handler";
     super(
-      `command ${command} at index ${index} has exceeded a limit of this process (${cause.message}): give it a larger stack or more memory, or correct the handler`,
+      `command ${command} at index ${index} has exceeded a limit of this process (${cause.message}): ${advice}`,
     );
   }
 }

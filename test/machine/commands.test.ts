@@ -549,7 +549,9 @@ describe("a command that overflows the call stack", () => {
     const [source, replica, expected] = [await open(), await open(), await open()];
     await source.commands.note("fits");
     source.world.timeMs += 60_000;
-    await expect(source.commands.note(how)).rejects.toThrow("exceeded a limit");
+    await expect(source.commands.note(how)).rejects.toThrow(
+      format < 3 ? "may have acknowledged" : "larger stack",
+    );
     const batch = source.log.map((data, at) => ({ index: BigInt(at + 1), term: 1n, data }));
     expect(await replica.stateMachine.apply(batch, 2n, 1_000)).toHaveLength(1);
     expect(() => replica.stateMachine.apply(batch.slice(1), 2n, 1_000)).toThrow("exceeded a limit");
