@@ -1,9 +1,11 @@
 // Which cluster a client moves on to when its endpoints reject it.
 
 import { create } from "@bufbuild/protobuf";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { type KnownCluster, successorOf } from "../../src/client/known-cluster.js";
 import { NodeIdentitySchema } from "../../src/gen/service_pb.js";
+import { EXPECTED_CLUSTER_HEADER } from "../../src/util/folder-records.js";
+import { endOf, inOrder, scriptedClient } from "./scripted-nodes.js";
 
 /** @param addresses one letter each */
 function cluster(folder: string, clusterId: string, addresses: string, restoredFrom?: string): KnownCluster {
@@ -42,4 +44,16 @@ test.each<[string, string, KnownCluster, boolean]>([
   ["a load balancer accepts a restored cluster", "l", cluster("1", "shop-2", "x", "shop"), true],
 ])("a client that was given only %s there", (_, endpoint, other, movesOn) => {
   expect(successorOf(OWN, new Map([[endpoint, other]]), [endpoint])).toBe(movesOn ? other : undefined);
+});
+
+test("a client still names its cluster's folders after a node of an earlier version has responded", async () => {
+  const folders = OWN.identity?.folders ?? "";
+  const older = { clusterId: "shop", membership: { members: [{ address: "a:1" }] } };
+  const { client, callsOf } = scriptedClient(inOrder("Members", { ...older, identity: { folders } }, older));
+  for (const key of ["first", "second", "third"]) {
+    await endOf(client.get(key));
+    await vi.advanceTimersByTimeAsync(3_600_000);
+  }
+  expect(callsOf("Members")).toHaveLength(3);
+  expect(callsOf("Get").at(-1)?.headers.get(EXPECTED_CLUSTER_HEADER)).toBe(`${folders} shop`);
 });
