@@ -46,8 +46,10 @@ export interface StateBackend<State> {
   /** Absent if the state always begins empty. */
   readonly initial?: InitialRecorder;
 
-  /** Tells for each table or top-level field of the definition whether it differs from how it begins. */
-  usage?(): ReadonlyMap<string, boolean>;
+  /** The tables or top-level fields of the definition. */
+  readonly names?: readonly string[];
+  /** Whether one of `names` holds data. It is asked after every batch until it does, so it must be cheap. */
+  holdsData?(name: string): boolean;
 
   /** Pins the ledger and the state as they are now. */
   pin(): Promise<PinnedRecords>;

@@ -21,14 +21,15 @@ import {
   type RequiredProgram,
   requireProgram,
   requireProgramFor,
+  unfilledNames,
   withUsage,
 } from "./required-program.js";
 
 export class ReplicaState {
   /** It stays open once it exists, because all definitions with tables share one file. */
   #durable: StateBackend<unknown> | undefined;
-  /** The batches of entries since the start, or since the format or version has changed. */
-  #batches = 0;
+  /** Undefined until this process has updated the record. */
+  #unfilled: readonly string[] | undefined;
 
   private constructor(
     readonly machine: Machine,
@@ -58,23 +59,17 @@ export class ReplicaState {
     return new ReplicaState(machine, dir, backend, programFile, recorded);
   }
 
-  /**
-   * Records which program the state needs, unless it is still being replayed up to an earlier record.
-   * @param isRefresh whether to update only which names hold data, outside a batch of entries
-   */
-  recordProgram(logger: Logger, isRefresh = false): void {
+  /** Records which program the state needs, unless it is still being replayed up to an earlier record. */
+  recordProgram(logger: Logger): void {
     const { backend, recorded } = this;
     const { ledger } = backend;
     // In format 1, nothing may have confirmed that this program has the right kind of storage.
     if (!ledger.isExact || ledger.version < (recorded?.version ?? 1)) return;
     const isNew = recorded === undefined || isAhead(ledger, recorded);
-    // A batch has ended halfway, perhaps because this is the wrong release.
-    if (isNew && isRefresh) return;
-    this.#batches = isNew ? 0 : this.#batches + 1;
-    // Most names get their first data early, and a look at the state is too costly for every batch.
-    if (!isNew && !isRefresh && !Number.isInteger(Math.log2(this.#batches))) return;
     try {
+      if (!isNew && this.#unfilled?.some((name) => backend.holdsData?.(name)) === false) return;
       this.recorded = withUsage(isNew ? programOf(this.machine, ledger) : recorded, backend);
+      this.#unfilled = unfilledNames(this.recorded, backend);
       const text = JSON.stringify(this.recorded);
       if (text !== JSON.stringify(recorded)) this.programFile?.write(`${text}\n`);
     } catch (error) {
@@ -88,8 +83,7 @@ export class ReplicaState {
   }
 
   /** Pins the records of a snapshot. They name the program, because a new or restored replica has no record of its own. */
-  async pin(logger: Logger): Promise<PinnedRecords> {
-    this.recordProgram(logger, true);
+  async pin(): Promise<PinnedRecords> {
     const program = this.backend.ledger.format >= PORTABLE_FORMAT ? this.recorded : undefined;
     const pinned = await this.backend.pin();
     function* records(): Generator<StateRecord> {

@@ -76,12 +76,16 @@ export function programOf(machine: Machine, { format, version }: Ledger): Requir
 /** Adds the names of the running release, and which of them hold data. Earlier names remain, so that a rollback brings no new one. */
 export function withUsage(program: RequiredProgram, backend: StateBackend<unknown>): RequiredProgram {
   const stage = program.stages.at(-1);
-  if (stage?.names === undefined || backend.usage === undefined) return program;
-  const usage = backend.usage();
-  const names = [...new Set([...stage.names, ...usage.keys()])];
+  if (stage?.names === undefined || backend.names === undefined) return program;
+  const names = [...new Set([...stage.names, ...backend.names])];
   // The state may still be behind the record, during a replay.
-  const filled = [...usage.keys()].filter((name) => usage.get(name) || stage.filled?.includes(name));
+  const filled = backend.names.filter((name) => stage.filled?.includes(name) || backend.holdsData?.(name));
   return { ...program, stages: program.stages.with(-1, { ...stage, names, filled }) };
+}
+
+/** Returns the names whose first data would change the record. */
+export function unfilledNames({ stages }: RequiredProgram, { names = [] }: StateBackend<unknown>): string[] {
+  return names.filter((name) => stages.at(-1)?.filled?.includes(name) === false);
 }
 
 /** A ledger names only the latest migration. @throws WrongRelease */

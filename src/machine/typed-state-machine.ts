@@ -266,7 +266,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   async snapshot(): Promise<StateMachineSnapshot> {
     const { appliedIndex } = this;
-    const { records, release } = await this.#state.pin(this.#logger);
+    const { records, release } = await this.#state.pin();
     return { appliedIndex, write: (sink) => writeRecords(records, sink), release };
   }
 
@@ -289,7 +289,6 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   async close(): Promise<void> {
-    this.#state.recordProgram(SILENT, true);
     await this.#migrator.close().finally(() => this.#state.close());
   }
 

@@ -46,6 +46,8 @@ export class DurableBackend implements StateBackend<unknown> {
   #fault: Error | undefined;
   #closing: Promise<void> | undefined;
   #compactions = 0;
+  /** The tables that were found empty, and have not been written since. */
+  readonly #emptyTables = new Set<string>();
 
   /** @param tablesAt returns the names of the tables in a version of the machine */
   constructor(
@@ -114,10 +116,15 @@ export class DurableBackend implements StateBackend<unknown> {
     else this.#cancelTimer ??= systemClock.after(FLUSH_DELAY_MS, flush);
   }
 
-  usage(): ReadonlyMap<string, boolean> {
-    return new Map(
-      Object.entries(this.state).map(([name, table]) => [name, [...table.range({ limit: 1 })].length > 0]),
-    );
+  get names(): readonly string[] {
+    return this.tablesAt(this.ledger.version);
+  }
+
+  holdsData(name: string): boolean {
+    if (this.#emptyTables.has(name)) return false;
+    const [first] = this.state[name]?.range({ limit: 1 }) ?? [];
+    if (first === undefined) this.#emptyTables.add(name);
+    return first !== undefined;
   }
 
   pin(start?: string): Promise<PinnedRecords> {
@@ -185,15 +192,18 @@ export class DurableBackend implements StateBackend<unknown> {
     this.ledger.load(this.#records.range(LEDGER_BOUNDS));
     this.#storedHistory.load(appliedIndex, [...this.#records.range(HISTORY_BOUNDS)]);
     this.appliedIndex = appliedIndex;
-    const access: RecordAccess = {
+    this.#emptyTables.clear();
+    const accessTo = (name: string): RecordAccess => ({
       budget: () => this.#budget,
       get: (key) => this.#get(key),
-      set: (key, value, before) => this.#set(key, value, before),
+      set: (key, value, before) => {
+        this.#emptyTables.delete(name);
+        this.#set(key, value, before);
+      },
       range: (bounds) => this.#range(bounds),
-    };
-    const names = this.tablesAt(this.ledger.version);
+    });
     this.state = Object.freeze(
-      Object.fromEntries(names.map((name) => [name, new RecordTable(name, access)])),
+      Object.fromEntries(this.names.map((name) => [name, new RecordTable(name, accessTo(name))])),
     );
   }
 

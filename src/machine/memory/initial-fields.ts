@@ -34,11 +34,15 @@ export interface SavedFields {
 
 export const NO_SAVED_FIELDS: SavedFields = { recorded: [], deleted: [], local: [] };
 
+/** A longer initial value counts as data, because it would be too costly to compare after every batch. */
+const MAX_BLANK_LENGTH = 256;
+
 export class InitialFields {
   /** The fields that the log has recorded. They never get an initial value again. */
   #recorded = new Set<string>();
   /** The fields that this replica has taken from its own `initial` until the log records them, with their encoded values. */
   #local = new Map<string, string>();
+  #large: readonly string[] | undefined;
 
   /** The fields of this program's `initial`. */
   readonly names: readonly string[];
@@ -51,12 +55,12 @@ export class InitialFields {
     return this.names.some((name) => !this.#recorded.has(name));
   }
 
-  /** Whether the field has another value than in this program's `initial`. */
-  isChanged(state: object, name: string): boolean {
-    return (
-      Object.hasOwn(state, name) &&
-      !isDeepStrictEqual((state as Fields)[name], (this.initial as Fields)[name])
-    );
+  /** Whether the field has another value than in this program's `initial`, or begins with a large one. */
+  holdsData(state: object, name: string): boolean {
+    const initial = this.initial as Fields;
+    this.#large ??= this.names.filter((each) => encodeValue(initial[each]).length > MAX_BLANK_LENGTH);
+    if (!Object.hasOwn(state, name)) return false;
+    return this.#large.includes(name) || !isDeepStrictEqual((state as Fields)[name], initial[name]);
   }
 
   /** Describes this program's `initial` for a setup entry. */

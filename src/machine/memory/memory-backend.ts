@@ -120,8 +120,12 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     this.#state = decodeValue(encodeValue(this.#state, { isExact: true })) as State;
   }
 
-  usage(): ReadonlyMap<string, boolean> {
-    return new Map(this.#fields.names.map((name) => [name, this.#fields.isChanged(this.#state, name)]));
+  get names(): readonly string[] {
+    return this.#fields.names;
+  }
+
+  holdsData(name: string): boolean {
+    return this.#fields.holdsData(this.#state, name);
   }
 
   async pin(): Promise<PinnedRecords> {

@@ -1,6 +1,6 @@
 // Replays and migrates the folders and backups that real nodes have written.
 
-import { readdirSync, readFileSync, statSync } from "node:fs";
+import { cpSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -27,6 +27,7 @@ import {
   rescaled,
   withTables,
 } from "../../machine/releases.js";
+import { standalone } from "../../machine/support.js";
 import { freePorts } from "../../support/ports.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -218,13 +219,24 @@ test.each<[string, Machine[]]>([
   expect(balance).toBe(2);
 });
 
-test("a release without its predecessor is refused although the node was never closed", async () => {
-  const dir = temporaryFolder();
-  await using replica = await start(first, dir);
-  await replica.commands.deposit({ name: "ada", amount: 1 }, PATIENT);
-  await expect(openMachine(defineMachine(withBank), { dir: join(dir, "state") })).rejects.toThrow(
-    "`previous`",
-  );
+const manyAccounts = defineMachine({
+  initial: { balances: new Map(Array.from({ length: 100 }, (_, at) => [`${at}`, 0])) },
+  commands: { deposit: { input: z.unknown(), apply: ({ balances }) => void balances.set("0", 1) } },
+});
+
+test.each<[string, Machine, Machine]>([
+  ["a field", first, defineMachine(withBank)],
+  ["a field with a large initial value", manyAccounts, defineMachine(withBank)],
+  ["a table", withTables("balances"), withTables("cents")],
+])("a release that lacks %s is refused after a crash at its first write", async (_, deployed, wrong) => {
+  for (const earlierBatches of [0, 10]) {
+    const [dir, crashed] = [temporaryFolder(), temporaryFolder()];
+    const { commands, world } = await standalone(deployed, { dir });
+    for (let batch = 0; batch < earlierBatches; batch += 1) await world.apply(Buffer.from("no command"));
+    await commands["deposit"]?.({ name: "ada", amount: 1 });
+    cpSync(dir, crashed, { recursive: true });
+    await expect(openMachine(wrong, { dir: crashed })).rejects.toThrow(/balances.*`previous`/);
+  }
 });
 
 test.each<[string, Machine, Machine]>([
