@@ -171,3 +171,14 @@ test("a repeated command that was cancelled is applied once by its retry", async
   }
   expect(await queries.paid()).toEqual(["ann", "ann"]);
 });
+
+test("a handler repeats no command of an earlier version whose input it cannot recognise", async () => {
+  const { commands, queries } = await standalone(payments());
+  const hash = createHash("sha256").update("batch").digest("base64url");
+  // That version has hashed the input together with its random default.
+  for (const idempotencyKey of ["batch", `${hash}#2`, `${hash}#3`])
+    await commands.pay({ euros: 5, id: serial++ }, { idempotencyKey });
+  const options = optionsOfRun();
+  await Promise.allSettled([1, 2, 3].map(() => commands.pay({ euros: 5 }, options)));
+  expect(await queries.paid()).toHaveLength(3);
+});

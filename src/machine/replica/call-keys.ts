@@ -26,8 +26,11 @@ interface Keys {
   readonly sequential: string;
 }
 
-/** Resolves with whether an earlier version may run this call too, and give a command that key. */
-type IsSequential = (key: string, options: CommandOptions) => Promise<boolean>;
+/**
+ * Resolves with whether an earlier version may run this call too.
+ * @param keys those that it would give a command and its first repetition
+ */
+type IsSequential = (keys: readonly string[], options: CommandOptions) => Promise<boolean>;
 
 export class CallKeys {
   readonly #byRequest = new Map<unknown, EqualCommands>();
@@ -56,7 +59,8 @@ export class CallKeys {
     const keys = equal.unresolved.shift() ?? this.#next(equal);
     try {
       if (keys.current === keys.sequential) return await send(keys.current);
-      this.#askFirstRepetition ??= (limits) => isSequential(keys.sequential, limits);
+      this.#askFirstRepetition ??= (limits) =>
+        isSequential([this.#keyWith(`${equal.position}`), keys.sequential], limits);
       this.#isSequential ??= this.#askFirstRepetition(options).catch((error: unknown) => {
         this.#isSequential = undefined;
         throw error;

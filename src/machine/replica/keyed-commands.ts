@@ -45,10 +45,14 @@ export class KeyedCommands {
         typeof key === "string"
           ? this.#send(passed, input, { ...options, idempotencyKey: key })
           : this.#send(passed, input, options, key),
-      async (key, limits) => {
-        const first = await this.#findFirst(passed, key, limits);
+      async (sequential, limits) => {
+        const [original, repetition] = await Promise.all(
+          sequential.map((key) => this.#findFirst(passed, key, limits)),
+        );
+        // An earlier version has hashed a random default. New keys would apply its commands again.
+        if (original?.isSame === false) return true;
         // Only the version with format 2 numbers commands, and it can be a member until format 3 is enabled.
-        return first?.isSame ?? this.stateMachine.ledger.format === EXACT_FORMAT;
+        return repetition?.isSame ?? this.stateMachine.ledger.format === EXACT_FORMAT;
       },
     );
   }
