@@ -29,7 +29,7 @@ import {
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import { MAX_DELAY_MS, systemClock } from "../../node/loop/system-clock.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
-import { ensureIdempotencyKey, isIdempotent } from "../../services/leader/retry-safety.js";
+import { ensureIdempotencyKey, isIdempotent, mayBeRetry } from "../../services/leader/retry-safety.js";
 import { GROUP_HEADER, parseGroupId } from "../../transport/headers.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { abortedWith } from "../abort.js";
@@ -53,6 +53,11 @@ export interface Network {
 type Request<M> = Pick<StreamRequest, "service" | "requestMethod" | "url" | "header" | "contextValues"> & {
   readonly method: M;
 };
+
+interface Call extends CallLimits {
+  /** The idempotency key that the transport has generated. An interceptor may replace it. */
+  readonly randomKey: string | undefined;
+}
 
 interface Attempt {
   readonly endpoint: string;
@@ -111,20 +116,24 @@ export class FailoverTransport implements ClusterTransport {
     const deadlineMs =
       timeoutMs !== undefined && timeoutMs <= 0 ? MAX_DELAY_MS : (timeoutMs ?? this.#failover.deadlineMs);
     const startedMs = performance.now();
+    const base = requestOf(method, headers, values);
+    const randomKey = ensureIdempotencyKey(method, base.header);
+    const hasOwnKey = mayBeRetry(method, base.header, randomKey);
     const ending = abortedWith(checkedSignal(signal, invalidCall), this.#nodes.closing);
-    const deadline = this.#interceptors.length > 0 ? new InterceptorDeadline(deadlineMs, ending) : undefined;
+    const deadline =
+      this.#interceptors.length > 0 ? new InterceptorDeadline(deadlineMs, ending, hasOwnKey) : undefined;
     const send = async (request: UnaryRequest<I, O>): Promise<UnaryResponse<I, O>> => {
       const message = snapshotOf(method.input, request.message);
       return await this.#run(
         request,
-        { deadlineMs, startedMs },
+        { deadlineMs, startedMs, randomKey },
         ({ transport, signal, remainingMs, headers }) =>
           transport.unary(method, signal, remainingMs, headers, message),
       );
     };
     try {
       const response = runUnaryCall<I, O>({
-        req: { ...requestOf(method, headers, values), stream: false, message: input },
+        req: { ...base, stream: false, message: input },
         signal: ending.signal,
         interceptors: this.#interceptors,
         next: deadline === undefined ? send : (request) => deadline.whileSending(() => send(request)),
@@ -146,32 +155,29 @@ export class FailoverTransport implements ClusterTransport {
     checkedSignal(signal, invalidCall);
     const deadlineMs = timeoutMs !== undefined && timeoutMs > 0 ? timeoutMs : undefined;
     const limits = deadlineMs === undefined ? {} : { deadlineMs, startedMs: performance.now() };
+    const base = requestOf(method, headers, values);
+    const randomKey = ensureIdempotencyKey(method, base.header);
+    const hasOwnKey = mayBeRetry(method, base.header, randomKey);
     return await runStreamingCall<I, O>({
-      req: { ...requestOf(method, headers, values), stream: true, message: input },
+      req: { ...base, stream: true, message: input },
       ...(signal && { signal }),
       ...(deadlineMs && { timeoutMs: deadlineMs }),
-      interceptors: limitedForStream(this.#interceptors, deadlineMs ?? this.#failover.deadlineMs),
-      next: (request) => this.#openStream(request, limits),
+      interceptors: limitedForStream(this.#interceptors, deadlineMs ?? this.#failover.deadlineMs, hasOwnKey),
+      next: (request) => this.#openStream(request, { ...limits, randomKey }),
     });
   }
 
   async #openStream<I extends DescMessage, O extends DescMessage>(
     request: StreamRequest<I, O>,
-    limits: CallLimits,
+    call: Call,
   ): Promise<StreamResponse<I, O>> {
     const { method } = request;
     const single: MessageInitShape<I>[] = [];
     if (hasOneRequest(method))
       for await (const message of request.message) single.push(snapshotOf(method.input, message));
-    return this.#run(request, limits, async ({ endpoint, transport, signal, remainingMs, headers }) => {
+    return this.#run(request, call, async ({ endpoint, transport, signal, remainingMs, headers }) => {
       const input = hasOneRequest(method) ? createAsyncIterable(single) : request.message;
-      const response = await transport.stream(
-        method,
-        signal,
-        limits.deadlineMs && remainingMs,
-        headers,
-        input,
-      );
+      const response = await transport.stream(method, signal, call.deadlineMs && remainingMs, headers, input);
       const messages = response.message[Symbol.asyncIterator]();
       // A refusal arrives in place of the first message.
       const first = hasOneRequest(method) ? await messages.next() : undefined;
@@ -199,7 +205,7 @@ export class FailoverTransport implements ClusterTransport {
   /** @param request its signal aborts when the call ends, which releases the last attempt */
   async #run<T>(
     { method, header, signal }: Request<DescMethod> & { readonly signal: AbortSignal },
-    limits: CallLimits,
+    { randomKey, ...limits }: Call,
     send: (attempt: Attempt) => Promise<T>,
   ): Promise<T> {
     this.#requireOpen();
@@ -246,7 +252,9 @@ export class FailoverTransport implements ClusterTransport {
       );
     } catch (error) {
       this.#requireOpen();
-      throw error instanceof PlacementError ? callError(method, error, failures) : error;
+      throw error instanceof PlacementError
+        ? callError(method, error, failures, mayBeRetry(method, header, randomKey))
+        : error;
     }
   }
 
@@ -280,14 +288,12 @@ function requestOf<M extends DescMethod>(
   headers: HeadersInit | undefined,
   contextValues = createContextValues(),
 ): Request<M> {
-  const header = new Headers(headers);
-  ensureIdempotencyKey(method, header);
   return {
     service: method.parent,
     method,
     requestMethod: "POST",
     url: createMethodUrl("http://cluster.invalid", method),
-    header,
+    header: new Headers(headers),
     contextValues,
   };
 }

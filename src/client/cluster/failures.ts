@@ -48,11 +48,15 @@ export function attemptFailure(
   };
 }
 
-/** Returns a node's final response unchanged. Any other failure gets an ErrorDetail with the outcome of the whole call. */
+/**
+ * Returns a node's final response unchanged. Any other failure gets an ErrorDetail with the outcome of the whole call.
+ * @param hasOwnKey whether an earlier call may have had the same idempotency key
+ */
 export function callError(
   method: DescMethod,
   error: PlacementError,
   failures: readonly AttemptFailure[],
+  hasOwnKey = false,
 ): ConnectError {
   const cause = ConnectError.from(error.cause);
   const last = failures.at(-1);
@@ -68,19 +72,23 @@ export function callError(
     : "";
   const result = new ConnectError(error.message + note, code ?? cause.code, cause.metadata, undefined, cause);
   result.details = [
-    encoded({ ...create(ErrorDetailSchema, detail), reason: error.reason, outcome }),
+    encoded({
+      ...create(ErrorDetailSchema, detail),
+      reason: error.reason,
+      outcome: hasOwnKey ? UNKNOWN : outcome,
+    }),
     ...(detail === undefined ? cause.details : []),
   ];
   return result;
 }
 
 /** The error of a call whose deadline has passed in an interceptor. */
-export function interceptorTimeout(deadlineMs: number, hasBeenSent: boolean): ConnectError {
+export function interceptorTimeout(deadlineMs: number, mayBeApplied: boolean): ConnectError {
   const error = new ConnectError(
     `an interceptor did not finish within ${deadlineMs} ms`,
     Code.DeadlineExceeded,
   );
-  const outcome = hasBeenSent ? UNKNOWN : NOT_APPLIED;
+  const outcome = mayBeApplied ? UNKNOWN : NOT_APPLIED;
   error.details = [encoded(create(ErrorDetailSchema, { reason: "deadlineExceeded", outcome }))];
   return error;
 }

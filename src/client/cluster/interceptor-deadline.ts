@@ -17,7 +17,7 @@ export class InterceptorDeadline {
   #hasBeenSent = false;
 
   /** @param ending is aborted at the deadline, and must be aborted when the call ends */
-  constructor(deadlineMs: number, ending: AbortController) {
+  constructor(deadlineMs: number, ending: AbortController, hasOwnKey: boolean) {
     this.expired = new Promise((_, reject) => {
       const check = (wasSending: boolean): void => {
         const isSending = this.#sending > 0;
@@ -25,7 +25,7 @@ export class InterceptorDeadline {
           cancel = systemClock.after(GRACE_MS, () => check(isSending));
           return;
         }
-        const error = interceptorTimeout(deadlineMs, this.#hasBeenSent);
+        const error = interceptorTimeout(deadlineMs, this.#hasBeenSent || hasOwnKey);
         reject(error);
         ending.abort(error);
       };
@@ -50,14 +50,18 @@ export class InterceptorDeadline {
  * Wraps the interceptors of a stream, so that it ends when its signal aborts, even if they ignore that.
  * @param sendWithinMs limits the time until they pass the request on, also for a stream without a deadline
  */
-export function limitedForStream(interceptors: Interceptor[], sendWithinMs: number): Interceptor[] {
+export function limitedForStream(
+  interceptors: Interceptor[],
+  sendWithinMs: number,
+  hasOwnKey: boolean,
+): Interceptor[] {
   if (interceptors.length === 0) return interceptors;
   let cancel: (() => void) | undefined;
   const first: Interceptor = (next) => async (request) => {
     const { signal } = request;
     signal.throwIfAborted();
     const response = await new Promise<Awaited<ReturnType<typeof next>>>((resolve, reject) => {
-      cancel = systemClock.after(sendWithinMs, () => reject(interceptorTimeout(sendWithinMs, false)));
+      cancel = systemClock.after(sendWithinMs, () => reject(interceptorTimeout(sendWithinMs, hasOwnKey)));
       onAbortOf(signal, () => reject(signal.reason));
       next(request).then(resolve, reject);
     }).finally(cancel);

@@ -19,11 +19,18 @@ export function hasSideEffects({ idempotency }: DescMethod): boolean {
   return idempotency !== MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS;
 }
 
-/** Adds a random key, unless the caller has chosen one or the method needs none. */
-export function ensureIdempotencyKey(method: DescMethod, headers: Headers): void {
-  if (!hasSideEffects(method) || headers.has(IDEMPOTENCY_KEY_HEADER)) return;
+/** Adds a random key and returns it, unless the caller has chosen one or the method needs none. */
+export function ensureIdempotencyKey(method: DescMethod, headers: Headers): string | undefined {
+  if (!hasSideEffects(method) || headers.has(IDEMPOTENCY_KEY_HEADER)) return undefined;
   // Browsers have `randomUUID` only on secure pages.
-  headers.set(IDEMPOTENCY_KEY_HEADER, base64Encode(crypto.getRandomValues(new Uint8Array(KEY_BYTES)), "url"));
+  const key = base64Encode(crypto.getRandomValues(new Uint8Array(KEY_BYTES)), "url");
+  headers.set(IDEMPOTENCY_KEY_HEADER, key);
+  return key;
+}
+
+/** Whether the application has chosen the key, so that an earlier call with it may have been applied. */
+export function mayBeRetry(method: DescMethod, headers: Headers, randomKey: string | undefined): boolean {
+  return hasSideEffects(method) && (headers.get(IDEMPOTENCY_KEY_HEADER) ?? randomKey) !== randomKey;
 }
 
 export function markAsNotStarted(error: ConnectError, method: DescMethod): ConnectError {

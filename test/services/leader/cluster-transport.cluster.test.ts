@@ -268,6 +268,22 @@ test("a call leaves a node that has lost its leader", async () => {
   expect((await clientOf(nodes.map(({ address }) => address)).touch({})).value).toBe("done");
 });
 
+const OWN_KEY = { "idempotency-key": "order-1" };
+
+test.each<[string, Interceptor[], Record<string, string>]>([
+  ["its caller", [], OWN_KEY],
+  ["an interceptor", [(next) => (request) => next({ ...request, header: new Headers(OWN_KEY) })], {}],
+  ["its caller, and an interceptor hangs", [() => () => new Promise(() => {})], OWN_KEY],
+])(
+  "a call that was never sent has an unknown outcome if its key is from %s",
+  async (_, interceptors, headers) => {
+    const { address, listener } = await serve(() => {});
+    await listener.close();
+    const error = await errorOf(clientOf([address], { interceptors }).touch({}, { headers, timeoutMs: 200 }));
+    expect(errorDetail(error)?.outcome).toBe(UNKNOWN);
+  },
+);
+
 test("without a node, a call ends with its deadline, its signal or the transport", async () => {
   const { address, listener } = await serve(() => {});
   await listener.close();
