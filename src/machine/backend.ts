@@ -48,6 +48,8 @@ export interface StateBackend<State> {
 
   /** The tables or top-level fields of the definition. */
   readonly names?: readonly string[];
+  /** The tables or fields that the state itself knows of, which other releases may have declared. */
+  storedNames?(): Iterable<string>;
   /** Whether one of `names` holds data. It is asked after every batch until it does, so it must be cheap. */
   holdsData?(name: string): boolean;
 

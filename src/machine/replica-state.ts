@@ -22,6 +22,7 @@ import {
   requireProgram,
   requireProgramFor,
   unfilledNames,
+  withRetiredOf,
   withUsage,
 } from "./required-program.js";
 
@@ -59,16 +60,21 @@ export class ReplicaState {
     return new ReplicaState(machine, dir, backend, programFile, recorded);
   }
 
-  /** Records which program the state needs, unless it is still being replayed up to an earlier record. */
-  recordProgram(logger: Logger): void {
+  /**
+   * Records which program the state needs, unless it is still being replayed up to an earlier record.
+   * @param snapshot what `restore` has returned
+   */
+  recordProgram(logger: Logger, snapshot?: RequiredProgram): void {
     const { backend, recorded } = this;
     const { ledger } = backend;
     // In format 1, nothing may have confirmed that this program has the right kind of storage.
     if (!ledger.isExact || ledger.version < (recorded?.version ?? 1)) return;
-    const isNew = recorded === undefined || isAhead(ledger, recorded);
+    const isNew =
+      recorded === undefined || ledger.version > recorded.version || ledger.format > recorded.format;
     try {
-      if (!isNew && this.#unfilled?.some((name) => backend.holdsData?.(name)) === false) return;
-      this.recorded = withUsage(isNew ? programOf(this.machine, ledger) : recorded, backend);
+      const hasNewData = this.#unfilled?.some((name) => backend.holdsData?.(name)) ?? true;
+      if (!isNew && !hasNewData && snapshot === undefined) return;
+      this.recorded = withUsage(isNew ? programOf(this.machine, ledger) : recorded, backend, snapshot);
       this.#unfilled = unfilledNames(this.recorded, backend);
       const text = JSON.stringify(this.recorded);
       if (text !== JSON.stringify(recorded)) this.programFile?.write(`${text}\n`);
@@ -93,18 +99,19 @@ export class ReplicaState {
     return { records: records(), release: pinned.release };
   }
 
-  /** Replaces the state atomically. Readers see the old one until then. */
-  async restore(appliedIndex: LogIndex, records: RecordBatches): Promise<void> {
+  /** Replaces the state atomically. Readers see the old one until then. Resolves with the program that the records name. */
+  async restore(appliedIndex: LogIndex, records: RecordBatches): Promise<RequiredProgram | undefined> {
     const iterator = records[Symbol.asyncIterator]();
     try {
       const { ledger, program, batches } = await peekLedger(iterator);
       requireProgramFor(this.machine, ledger);
-      // This replica's own record may be later than the snapshot.
-      if (program !== undefined && isAhead(program, this.recorded)) requireProgram(this.machine, program);
+      if (program !== undefined && program.version >= (this.recorded?.version ?? 1))
+        requireProgram(this.machine, withRetiredOf(this.recorded, program));
       const backend = await this.#backendFor(this.machine.at(ledger.version));
       backend.owner = this.backend.owner;
       await backend.restore(appliedIndex, batches);
       this.backend = backend;
+      return program;
     } finally {
       await iterator.return?.();
     }
@@ -126,13 +133,6 @@ export class ReplicaState {
     await this.#durable?.restore(0n, inBatches([]));
     return openMemory(history);
   }
-}
-
-function isAhead(
-  { format, version }: Pick<Ledger, "format" | "version">,
-  recorded: RequiredProgram | undefined,
-): boolean {
-  return recorded === undefined || version > recorded.version || format > recorded.format;
 }
 
 /** Returns the folder in which a migration builds its tables. */

@@ -19,8 +19,10 @@ interface Stage {
   readonly storage?: StorageKind | undefined;
   /** Its tables or top-level fields. */
   readonly names?: readonly string[] | undefined;
-  /** Those of `names` that hold data. Only the current stage has it. */
+  /** Those of `names` that have held data. Only the current stage has it. */
   readonly filled?: readonly string[] | undefined;
+  /** Those of `filled` that the latest release no longer declares. */
+  readonly retired?: readonly string[] | undefined;
 }
 
 export interface RequiredProgram {
@@ -53,8 +55,8 @@ export function parseProgram(text: string | undefined): RequiredProgram | undefi
   try {
     const program: RequiredProgram = JSON.parse(text ?? "");
     const numbers = [program.format, program.version, ...program.stages.map(({ since }) => since)];
-    const hasLists = program.stages.every(({ names = [], filled = [] }) =>
-      [names, filled].every(Array.isArray),
+    const hasLists = program.stages.every(({ names = [], filled = [], retired = [] }) =>
+      [names, filled, retired].every(Array.isArray),
     );
     return program.stages.length > 0 && hasLists && numbers.every(Number.isInteger) ? program : undefined;
   } catch {
@@ -73,14 +75,39 @@ export function programOf(machine: Machine, { format, version }: Ledger): Requir
   return { format, version, stages };
 }
 
-/** Adds the names of the running release, and which of them hold data. Earlier names remain, so that a rollback brings no new one. */
-export function withUsage(program: RequiredProgram, backend: StateBackend<unknown>): RequiredProgram {
-  const stage = program.stages.at(-1);
-  if (stage?.names === undefined || backend.names === undefined) return program;
-  const names = [...new Set([...stage.names, ...backend.names])];
+/**
+ * Adds the names of the running release, and which of them hold data. Earlier names remain, so that a rollback brings no new one.
+ * @param snapshot the record of a snapshot that was just restored
+ */
+export function withUsage(
+  program: RequiredProgram,
+  backend: StateBackend<unknown>,
+  snapshot?: RequiredProgram,
+): RequiredProgram {
+  const [stage, restored] = [program.stages.at(-1), snapshot?.stages.at(-1)];
+  const { names: declared } = backend;
+  if (stage?.names === undefined || declared === undefined) return program;
+  const names = union(stage.names, restored?.names, declared, backend.storedNames?.());
   // The state may still be behind the record, during a replay.
-  const filled = backend.names.filter((name) => stage.filled?.includes(name) || backend.holdsData?.(name));
-  return { ...program, stages: program.stages.with(-1, { ...stage, names, filled }) };
+  const filled = union(
+    stage.filled,
+    restored?.filled,
+    declared.filter((name) => backend.holdsData?.(name)),
+  );
+  const retired = filled.filter((name) => !declared.includes(name));
+  return { ...program, stages: program.stages.with(-1, { ...stage, names, filled, retired }) };
+}
+
+/** A snapshot may be older than the release that has retired a name on this replica. */
+export function withRetiredOf(own: RequiredProgram | undefined, snapshot: RequiredProgram): RequiredProgram {
+  const stage = snapshot.stages.at(-1);
+  if (stage === undefined || own?.version !== snapshot.version) return snapshot;
+  const retired = union(stage.retired, own.stages.at(-1)?.retired);
+  return { ...snapshot, stages: snapshot.stages.with(-1, { ...stage, retired }) };
+}
+
+function union(...lists: (Iterable<string> | undefined)[]): string[] {
+  return [...new Set(lists.flatMap((list = []) => [...list]))];
 }
 
 /** Returns the names whose first data would change the record. */
@@ -132,13 +159,17 @@ export function requireProgram(machine: Machine, { format, version, stages }: Re
  * Versions are counted along `previous`, so a release that has dropped a definition gives its number to the next one. A definition
  * never changes after a migration from it. The current one may gain or lose names, but only a migration can move data to a new one.
  */
-function requireNames(machine: Machine, { since, names = [], filled = [] }: Stage, isCurrent: boolean): void {
+function requireNames(
+  machine: Machine,
+  { since, names = [], filled = [], retired = [] }: Stage,
+  isCurrent: boolean,
+): void {
   const definitions = isCurrent
     ? definitionsOf(machine).filter((each) => each.since >= since)
     : [machine.at(since)];
   const own = definitions.flatMap((definition) => namesOf(definition) ?? names);
   if (isCurrent && own.every((name) => names.includes(name))) return;
-  const missing = (isCurrent ? filled : names).find((name) => !own.includes(name));
+  const missing = (isCurrent ? filled : names).find((name) => !own.includes(name) && !retired.includes(name));
   if (missing === undefined) return;
   throw new WrongRelease(
     `the state has ${JSON.stringify(missing)} in version ${since} of the machine, but this program does not: start the last deployed release, or one that keeps all its definitions in \`previous\`. If that data is no longer needed, still declare its name`,

@@ -271,8 +271,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
-    await this.#state.restore(appliedIndex, readRecords(body));
-    this.#state.recordProgram(this.#logger);
+    const program = await this.#state.restore(appliedIndex, readRecords(body));
+    this.#state.recordProgram(this.#logger, program);
     this.history.notify();
   }
 

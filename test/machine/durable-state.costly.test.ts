@@ -286,22 +286,26 @@ test("a snapshot keeps its contents while commands, a compaction and a restore f
   expect(await (await standalone(machine, { dir })).queries.names("")).toEqual(["during"]);
 });
 
-test("a restore that fails leaves the previous state and no temporary file", async () => {
-  const dir = temporaryFolder();
-  const { commands, queries, stateMachine } = await standalone(machine, { dir });
-  const truncated = (await snapshotOf(stateMachine)).subarray(0, -1);
-  const inMemory = await standalone(defineMachine({ initial: {}, commands: {} }));
-  await commands.name("kept");
-  await expect(stateMachine.restore(9n, inChunks(truncated))).rejects.toThrow("truncated");
-  await expect(copyState(inMemory.stateMachine, stateMachine)).rejects.toThrow("this machine is durable");
-  await expect(copyState(stateMachine, inMemory.stateMachine)).rejects.toThrow(
-    "written by a durable machine",
-  );
-  expect({ names: await queries.names(""), files: readdirSync(dir) }).toEqual({
-    names: ["kept"],
-    files: ["machine.mdb", "machine.mdb-lock", "program.json"],
-  });
-});
+test.each([
+  [2, "this machine is durable", "written by a durable machine"],
+  [3, "this program keeps it in tables", "this program keeps it in memory"],
+])(
+  "a restore that fails leaves the previous state and no temporary file (format %i)",
+  async (format, asTables, asMemory) => {
+    const dir = temporaryFolder();
+    const { commands, queries, stateMachine } = await standalone(machine, { dir, format });
+    const truncated = (await snapshotOf(stateMachine)).subarray(0, -1);
+    const inMemory = await standalone(defineMachine({ initial: {}, commands: {} }), { format });
+    await commands.name("kept");
+    await expect(stateMachine.restore(9n, inChunks(truncated))).rejects.toThrow("truncated");
+    await expect(copyState(inMemory.stateMachine, stateMachine)).rejects.toThrow(asTables);
+    await expect(copyState(stateMachine, inMemory.stateMachine)).rejects.toThrow(asMemory);
+    expect({ names: await queries.names(""), files: readdirSync(dir) }).toEqual({
+      names: ["kept"],
+      files: ["machine.mdb", "machine.mdb-lock", "program.json"],
+    });
+  },
+);
 
 test("a damaged record stops a running node, and is found at the next start", async () => {
   const dir = temporaryFolder();

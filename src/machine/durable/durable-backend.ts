@@ -120,6 +120,16 @@ export class DurableBackend implements StateBackend<unknown> {
     return this.tablesAt(this.ledger.version);
   }
 
+  *storedNames(): Generator<string> {
+    for (let start: string = RecordKind.table; ; ) {
+      const [[key] = []] = this.#range({ start, end: RecordKind.initialFields });
+      if (key === undefined) return;
+      const prefix = key.slice(0, key.indexOf("\0"));
+      yield prefix.slice(RecordKind.table.length);
+      start = `${prefix}\x01`;
+    }
+  }
+
   holdsData(name: string): boolean {
     if (this.#emptyTables.has(name)) return false;
     const [first] = this.state[name]?.range({ limit: 1 }) ?? [];

@@ -42,6 +42,7 @@ export class InitialFields {
   #recorded = new Set<string>();
   /** The fields that this replica has taken from its own `initial` until the log records them, with their encoded values. */
   #local = new Map<string, string>();
+  #forgotten: readonly string[] = [];
   #large: readonly string[] | undefined;
 
   /** The fields of this program's `initial`. */
@@ -49,6 +50,10 @@ export class InitialFields {
 
   constructor(private readonly initial: object) {
     this.names = kindOf(initial) === "object" ? Object.keys(initial) : [];
+  }
+
+  get everRecorded(): readonly string[] {
+    return [...this.#forgotten, ...this.#recorded];
   }
 
   get hasUnrecorded(): boolean {
@@ -89,6 +94,7 @@ export class InitialFields {
 
   /** In format 1, replicas may disagree on what is recorded, because earlier versions ignore setup entries. */
   forgetRecorded(): void {
+    this.#forgotten = this.everRecorded;
     this.#recorded = new Set();
   }
 

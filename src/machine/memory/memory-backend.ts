@@ -124,6 +124,10 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     return this.#fields.names;
   }
 
+  storedNames(): Iterable<string> {
+    return this.#fields.everRecorded;
+  }
+
   holdsData(name: string): boolean {
     return this.#fields.holdsData(this.#state, name);
   }

@@ -15,7 +15,7 @@ import { resultText } from "../simulator/recording.js";
 import type { SubjectOf } from "../simulator/simulate.js";
 import { difference, shortened } from "../simulator/state-view.js";
 import { RELEASES_DIFFER, VERSION_HINT } from "./compatibility.js";
-import { stateDifferences } from "./state-differences.js";
+import { restoredBy, stateDifferences } from "./state-differences.js";
 import type { StoredReplica } from "./stored-replica.js";
 
 /** The options of `replay`. */
@@ -26,7 +26,7 @@ export interface ReplayOptions<M extends Machine = Machine, Subject = SubjectOf<
   readonly upgradeFrom: Machine;
   /** The group to read from the data folder of a host. Default: 0. */
   readonly group?: GroupId | number | undefined;
-  /** Checks the state after the upgrade. Throw or return false to report a violation. */
+  /** Checks the state after the upgrade, and one in memory again after a snapshot. Throw or return false to report a violation. */
   readonly invariant?: ((state: Subject) => unknown) | undefined;
   /** Receives the progress of migrations. */
   readonly logger?: Logger | undefined;
@@ -169,9 +169,19 @@ class Replay {
       isStillSupported: async () => true,
     });
     const durationMs = Math.round(performance.now() - startedMs);
-    if ((await this.options.invariant?.(detached(next.state))) === false)
-      throw new Error("the invariant is violated after the upgrade: it returned false");
+    await this.#checkInvariant(next, "the upgrade");
+    // Comparisons see only what `snapshot` returns, so they miss what it leaves out.
+    if (this.options.invariant !== undefined && next.definition.storage.tables === undefined)
+      await this.#checkInvariant(
+        await restoredBy(next.machine, next),
+        "the new release has restored its own snapshot",
+      );
     return durationMs;
+  }
+
+  async #checkInvariant({ state }: TypedStateMachine, event: string): Promise<void> {
+    if ((await this.options.invariant?.(detached(state))) === false)
+      throw new Error(`the invariant is violated after ${event}: it returned false`);
   }
 }
 

@@ -1,6 +1,7 @@
 // Compares the states of two releases, which may be larger than memory.
 
 import { Readable } from "node:stream";
+import type { Machine } from "../../machine/machine.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { ContentRecord, StateContents } from "../../node/ports.js";
 import { collectBody } from "../memory-snapshots.js";
@@ -12,11 +13,20 @@ export async function stateDifferences(
   next: TypedStateMachine,
 ): Promise<string[]> {
   if (next.definition.storage.tables !== undefined) return contentDifferences(previous, next);
-  const snapshot = await previous.snapshot();
-  const body = await collectBody((sink) => snapshot.write(sink)).finally(() => snapshot.release());
-  const upgraded = await openMachine(next.machine);
-  await upgraded.restore(previous.appliedIndex, Readable.from(body));
+  const upgraded = await restoredBy(next.machine, previous);
+  // `initial` may return other values each time, and a cluster records those of one replica.
+  const { appliedIndex: index, ledger } = upgraded;
+  await upgraded.apply([{ index, term: 1n, data: next.setupEntry(ledger.format, true) }], index);
   return contentDifferences(upgraded, next);
+}
+
+/** Returns what a release in memory makes of a replica's snapshot. */
+export async function restoredBy(machine: Machine, source: TypedStateMachine): Promise<TypedStateMachine> {
+  const snapshot = await source.snapshot();
+  const body = await collectBody((sink) => snapshot.write(sink)).finally(() => snapshot.release());
+  const restored = await openMachine(machine);
+  await restored.restore(source.appliedIndex, Readable.from(body));
+  return restored;
 }
 
 async function contentDifferences(previous: TypedStateMachine, next: TypedStateMachine): Promise<string[]> {

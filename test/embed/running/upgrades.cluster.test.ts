@@ -1,6 +1,6 @@
 // Replays and migrates the folders and backups that real nodes have written.
 
-import { cpSync, readdirSync, readFileSync, statSync } from "node:fs";
+import { cpSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -27,7 +27,7 @@ import {
   rescaled,
   withTables,
 } from "../../machine/releases.js";
-import { standalone } from "../../machine/support.js";
+import { copyState, standalone } from "../../machine/support.js";
 import { freePorts } from "../../support/ports.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -97,6 +97,29 @@ test.each<[string, Machine, Machine, number | undefined, number]>([
     expect(filesIn(dir)).toEqual(before);
   },
 );
+
+const ignoringDeposits = { deposit: { input: z.unknown(), apply: () => {} } };
+const withRate = defineMachine({ initial: { rate: 5 }, commands: ignoringDeposits });
+
+test("replay checks the invariant on what the new release restores from its own snapshot", async () => {
+  const machine = defineMachine({
+    initial: { rate: 5 },
+    commands: ignoringDeposits,
+    snapshot: () => ({}),
+    restore: (saved) => ({ rate: 0, ...saved }),
+  });
+  await expect(
+    replay(await folderOf(withRate), { machine, upgradeFrom: withRate, invariant: ({ rate }) => rate === 5 }),
+  ).rejects.toThrow(/invariant.*snapshot/);
+});
+
+test("replay accepts a new field whose initial value differs at each start", async () => {
+  let starts = 0;
+  const machine = defineMachine({ initial: () => ({ rate: 5, id: starts++ }), commands: ignoringDeposits });
+  expect(await replay(await folderOf(withRate), { machine, upgradeFrom: withRate })).toMatchObject({
+    commands: 8,
+  });
+});
 
 test("replay migrates a copy of the tables if the log is compacted, and refuses a running node", async () => {
   const upgradeFrom = durableFromTheStart();
@@ -238,6 +261,51 @@ test.each<[string, Machine, Machine]>([
     await expect(openMachine(wrong, { dir: crashed })).rejects.toThrow(/balances.*`previous`/);
   }
 });
+
+test.each<[string, Machine[], boolean]>([
+  ["has renamed", [withTables("cents"), withTables("cents")], true],
+  ["has retired", [withTables("fees"), withTables("fees", "rates"), withTables("fees", "rates")], false],
+])(
+  "a lagging replica checks a snapshot with the first data of a table that it %s",
+  async (_, releases, isWrong) => {
+    const [dir, deployed] = [temporaryFolder(), withTables("balances", "fees")];
+    await (await standalone(deployed, { dir })).stateMachine.close();
+    const leader = await standalone(deployed);
+    await leader.commands["deposit"]?.({ name: "ada", amount: 1 });
+    for (const machine of releases) {
+      const lagging = await openMachine(machine, { dir });
+      const restoring = copyState(leader.stateMachine, lagging).finally(() => lagging.close());
+      await (isWrong
+        ? expect(restoring).rejects.toThrow(/balances.*`previous`/)
+        : expect(restoring).resolves.toBeUndefined());
+    }
+  },
+);
+
+const renamedInMemory = defineMachine({
+  ...withBank,
+  commands: { deposit: { input: z.unknown(), apply: ({ cents }) => void cents.set("ada", 1) } },
+  queries: { balance: () => 0 },
+});
+
+test.each<[string, Machine, Machine]>([
+  ["memory", first, renamedInMemory],
+  ["durable", durableFromTheStart(), withTables("cents")],
+])(
+  "a wrong release can be rolled back if the folder had no record of names (%s)",
+  async (name, right, wrong) => {
+    const [lost, released] = [await folderOf(right), releasedFolder(2, name)];
+    rmSync(join(lost, "state", "program.json"));
+    await depositWith(wrong, lost);
+    await depositWith(wrong, released, "typed");
+    // A machine in memory also replays the deposit of the wrong release.
+    const added = name === "memory" ? 2 : 1;
+    expect([await depositWith(right, lost), await depositWith(right, released, "typed")]).toEqual([
+      36 + added,
+      7 + added,
+    ]);
+  },
+);
 
 test.each<[string, Machine, Machine]>([
   ["memory", durableFromTheStart(), inTables()],
