@@ -22,6 +22,7 @@ import {
   requireProgram,
   requireProgramFor,
   unfilledNames,
+  withoutFilled,
   withRetiredOf,
   withUsage,
 } from "./required-program.js";
@@ -31,6 +32,7 @@ export class ReplicaState {
   #durable: StateBackend<unknown> | undefined;
   /** Undefined until this process has updated the record. */
   #unfilled: readonly string[] | undefined;
+  #written: string | undefined;
 
   private constructor(
     readonly machine: Machine,
@@ -39,6 +41,7 @@ export class ReplicaState {
     private readonly programFile: ProgramFile | undefined,
     private recorded: RequiredProgram | undefined,
   ) {
+    this.#written = JSON.stringify(recorded);
     if (backend instanceof DurableBackend) this.#durable = backend;
   }
 
@@ -77,7 +80,8 @@ export class ReplicaState {
       this.recorded = withUsage(isNew ? programOf(this.machine, ledger) : recorded, backend, snapshot);
       this.#unfilled = unfilledNames(this.recorded, backend);
       const text = JSON.stringify(this.recorded);
-      if (text !== JSON.stringify(recorded)) this.programFile?.write(`${text}\n`);
+      if (text !== this.#written) this.programFile?.write(`${text}\n`);
+      this.#written = text;
     } catch (error) {
       logger.warn({ dir: this.dir, error }, "the version of the machine could not be recorded");
     }
@@ -109,7 +113,10 @@ export class ReplicaState {
         requireProgram(this.machine, withRetiredOf(this.recorded, program));
       const backend = await this.#backendFor(this.machine.at(ledger.version));
       backend.owner = this.backend.owner;
+      // At a start, the log may still fill more names than the snapshot has.
+      const isReplaced = program?.version === this.recorded?.version && this.backend.appliedIndex > 0n;
       await backend.restore(appliedIndex, batches);
+      if (isReplaced) this.recorded &&= withoutFilled(this.recorded);
       this.backend = backend;
       return program;
     } finally {

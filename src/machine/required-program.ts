@@ -98,6 +98,11 @@ export function withUsage(
   return { ...program, stages: program.stages.with(-1, { ...stage, names, filled, retired }) };
 }
 
+/** Forgets which of the declared names have held data, for a state that another replica's has replaced. */
+export function withoutFilled(program: RequiredProgram): RequiredProgram {
+  return { ...program, stages: program.stages.map((stage) => ({ ...stage, filled: stage.retired })) };
+}
+
 /** A snapshot may be older than the release that has retired a name on this replica. */
 export function withRetiredOf(own: RequiredProgram | undefined, snapshot: RequiredProgram): RequiredProgram {
   const stage = snapshot.stages.at(-1);

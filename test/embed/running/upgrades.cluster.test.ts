@@ -282,6 +282,17 @@ test.each<[string, Machine[], boolean]>([
   },
 );
 
+test("a rebuilt replica no longer needs a table that only it had filled", async () => {
+  const dir = temporaryFolder();
+  const leader = await standalone(withTables("balances"));
+  const diverged = await standalone(withTables("cents", "balances"), { dir });
+  for (const { commands } of [leader, diverged]) await commands["deposit"]?.({ name: "ada", amount: 1 });
+  await copyState(leader.stateMachine, diverged.stateMachine);
+  await diverged.stateMachine.close();
+  const { queries } = await standalone(withTables("balances", "rates"), { dir });
+  expect(await Reflect.get(queries, "balance")("ada")).toBe(1);
+});
+
 const renamedInMemory = defineMachine({
   ...withBank,
   commands: { deposit: { input: z.unknown(), apply: ({ cents }) => void cents.set("ada", 1) } },
