@@ -4,10 +4,26 @@ import { cpSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { expect, expectTypeOf, onTestFinished, test } from "vitest";
 import { encodeEnableVersion, encodeMigration } from "../../src/machine/entry-format.js";
-import { defineMachine, type Machine, openMachine, type TypedStateMachine } from "../../src/machine/index.js";
+import {
+  defineDurableMachine,
+  defineMachine,
+  type Machine,
+  openMachine,
+  type TypedStateMachine,
+  table,
+} from "../../src/machine/index.js";
 import { type TestCluster, type TestReplica, testCluster } from "../../src/testing.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { broken, first, inCents, inMemory, inTables, rescaled, transforming } from "./releases.js";
+import {
+  broken,
+  durableFromTheStart,
+  first,
+  inCents,
+  inMemory,
+  inTables,
+  rescaled,
+  transforming,
+} from "./releases.js";
 import { applyEntry, copyState, standalone } from "./support.js";
 
 const deposit = { name: "ada", amount: 5 };
@@ -213,6 +229,53 @@ test("entries that were written for the old state do not harm the new one", asyn
   for (const data of [setup, ...old.log]) await applyEntry(stateMachine, data);
   expect(Object.keys(stateMachine.state)).toEqual(["cents", "bank", "currency"]);
 });
+
+const migrate = (): void => {};
+const durable = durableFromTheStart();
+
+test.each<[string, Machine, Machine, Machine]>([
+  [
+    "field",
+    first,
+    defineMachine({ previous: first, migrate, initial: {}, commands: {} }),
+    defineMachine({
+      previous: first,
+      migrate,
+      initial: { balances: new Map() },
+      commands: {},
+      queries: { balance: ({ balances }, name: string) => balances.get(name) ?? 0 },
+    }),
+  ],
+  [
+    "table",
+    durable,
+    defineDurableMachine({ previous: durable, migrate, tables: { fees: table() }, commands: {} }),
+    defineDurableMachine({
+      previous: durable,
+      migrate,
+      tables: { fees: table(), balances: table() },
+      commands: {},
+      queries: { balance: ({ balances }, name: string) => balances.get(name) ?? 0 },
+    }),
+  ],
+])(
+  "a %s that a migration has dropped is empty in a release that adds it again",
+  async (_, oldest, dropping, adding) => {
+    const [old, leader, replaying] = [
+      await standalone(oldest),
+      await standalone(dropping),
+      await standalone(adding),
+    ];
+    await old.commands["deposit"]?.(deposit);
+    for (const data of old.log) await leader.world.apply(data);
+    await leader.stateMachine.commandFormats?.enable?.(2, {
+      propose: leader.world.apply,
+      isStillSupported: async () => true,
+    });
+    await leader.replayInto(replaying.stateMachine);
+    expect(balanceOf(replaying.stateMachine, "ada")).toBe(0);
+  },
+);
 
 test("between any two slices, readers see a whole state, and a crash leaves one", async () => {
   const old = await standalone(first);

@@ -3,15 +3,17 @@
 import { randomUUID } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { StateBackend } from "../backend.js";
+import { describeInitial, type StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
 import { ChangeHistory } from "../change-history.js";
 import { detached } from "../detached.js";
 import { DurableBackend } from "../durable/durable-backend.js";
 import { RecordTable } from "../durable/table.js";
+import { PORTABLE_FORMAT } from "../entry-format.js";
 import type { Machine } from "../machine.js";
+import { decodeInitialState } from "../memory/initial-fields.js";
 import { type Fields, isObject, kindOf, setField } from "../object-kinds.js";
-import { copyValue } from "../plain-data.js";
+import { copyValue, encodeValue } from "../plain-data.js";
 import { inBatches } from "../records.js";
 import { draftFolder, openStore } from "../replica-state.js";
 
@@ -31,15 +33,23 @@ export class Draft {
     return new Draft(target, new DurableBackend(() => tables, await openStore(dir), history), dir);
   }
 
+  /** Describes how the new state begins, which later releases may change. */
+  describe(): string {
+    const { tables } = this.target.storage;
+    return tables === undefined ? describeInitial(this.backend) : encodeValue({ names: tables });
+  }
+
   /**
-   * @param initial the leader's description of `initial`, which later releases may have changed
+   * @param initial what `describe` has returned on the leader
    * @param beforeStep throws to cancel the migration
    */
   async fill(source: StateBackend<unknown>, initial: string, beforeStep: () => Promise<void>): Promise<void> {
     const { backend } = this;
     backend.initial?.prepare(initial)?.(false);
+    // A later release may add a name again that this migration drops. Earlier formats keep their results.
+    const names = source.ledger.format >= PORTABLE_FORMAT ? decodeInitialState(initial)?.names : undefined;
     const run = async (state: unknown): Promise<void> => {
-      const steps = this.#steps(state as Fields, source);
+      const steps = this.#steps(state as Fields, source, names ?? Object.keys(state as Fields));
       do await beforeStep();
       while (await this.#step(steps));
     };
@@ -72,10 +82,10 @@ export class Draft {
     return done !== true;
   }
 
-  *#steps(state: Fields, source: StateBackend<unknown>): Generator<unknown> {
+  *#steps(state: Fields, source: StateBackend<unknown>, names: readonly string[]): Generator<unknown> {
     const old = detached(source.state) as Fields;
-    if (this.target.storage.tables === undefined) copyFields(state, old);
-    else yield* copyTables(state, old);
+    if (this.target.storage.tables === undefined) copyFields(state, old, new Set(names));
+    else yield* copyTables(state, old, names);
     const result = this.target.migrate?.(state, old, { now: source.ledger.nowMs });
     if (isGenerator(result)) yield* result;
     else if (result !== undefined)
@@ -83,15 +93,15 @@ export class Draft {
   }
 }
 
-function copyFields(state: Fields, old: Fields): void {
+function copyFields(state: Fields, old: Fields, names: ReadonlySet<string>): void {
   if (kindOf(state) !== "object") return;
-  const kept = copyValue(Object.entries(old).filter(([name]) => Object.hasOwn(state, name)));
+  const kept = copyValue(Object.entries(old).filter(([name]) => names.has(name)));
   for (const [name, value] of kept) setField(state, name, value);
 }
 
-function* copyTables(state: Fields, old: Fields): Generator<void> {
-  for (const [name, to] of Object.entries(state)) {
-    const from = old[name];
+function* copyTables(state: Fields, old: Fields, names: readonly string[]): Generator<void> {
+  for (const name of names) {
+    const [from, to] = [old[name], state[name]];
     if (!(from instanceof RecordTable && to instanceof RecordTable)) continue;
     for (const [key, value] of from.range()) yield to.put(key, value);
   }

@@ -164,7 +164,7 @@ export class Migrator implements CommandFormats {
       const entry: MigrationEntry = {
         kind: "migration",
         ...position,
-        initial: describeInitial(draft.backend),
+        initial: draft.describe(),
       };
       await this.#fill(draft, entry, (elapsedMs) => {
         if (!isWanted()) throw interrupted();
