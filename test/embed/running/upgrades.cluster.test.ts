@@ -244,14 +244,14 @@ test.each<[string, Machine[]]>([
 
 const manyAccounts = defineMachine({
   initial: { balances: new Map(Array.from({ length: 100 }, (_, at) => [`${at}`, 0])) },
-  commands: { deposit: { input: z.unknown(), apply: ({ balances }) => void balances.set("0", 1) } },
+  commands: ignoringDeposits,
 });
 
 test.each<[string, Machine, Machine]>([
   ["a field", first, defineMachine(withBank)],
   ["a field with a large initial value", manyAccounts, defineMachine(withBank)],
   ["a table", withTables("balances"), withTables("cents")],
-])("a release that lacks %s is refused after a crash at its first write", async (_, deployed, wrong) => {
+])("a release that lacks %s is refused after a crash at the first deposit", async (_, deployed, wrong) => {
   for (const earlierBatches of [0, 10]) {
     const [dir, crashed] = [temporaryFolder(), temporaryFolder()];
     const { commands, world } = await standalone(deployed, { dir });
