@@ -36,7 +36,7 @@ test("a command under lock runs exclusively and is stopped when the lock is lost
       "lock",
       "jobs",
       "--ttl-ms",
-      "1000",
+      String(TTL_MS),
       "--",
       "sh",
       "-c",
@@ -45,16 +45,19 @@ test("a command under lock runs exclusively and is stopped when the lock is lost
     env,
   );
   const [, token = ""] = await holder.says(/token (\d+)/);
-  const late = await run(["lock", "jobs", "--wait-ms", "200", "--", "true"], env);
+  const late = await run(["lock", "jobs", "--wait-ms", "0", "--", "true"], env);
   expect(late).toMatchObject({
     status: 6,
     stderr: expect.stringMatching(/^jobs: not locked: another client holds it$/m),
   });
   const next = start(["lock", "jobs", "--", "sh", "-c", "echo token $PLACEMENT_LOCK_REVISION; exit 9"], env);
+  await next.says(/waiting until the holder/);
 
   const client = newClient();
-  const [held] = await client.leases();
-  expect(await client.revokeLease(held?.id ?? 0n)).toBe(true);
+  // Waiters have leases too, so the fencing token identifies the holder's.
+  const { entries } = await client.range({ prefix: "jobs/" });
+  const held = entries.find(({ createRevision }) => createRevision === BigInt(token));
+  expect(await client.revokeLease(held?.leaseId ?? 0n)).toBe(true);
   expect(await holder.finished).toMatchObject({
     status: 7,
     stderr: expect.stringContaining("the lock was lost"),
