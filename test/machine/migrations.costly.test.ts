@@ -12,6 +12,7 @@ import {
   type TypedStateMachine,
   table,
 } from "../../src/machine/index.js";
+import { encodeValue } from "../../src/machine/plain-data.js";
 import { type TestCluster, type TestReplica, testCluster } from "../../src/testing.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import {
@@ -232,20 +233,16 @@ test("entries that were written for the old state do not harm the new one", asyn
 
 const migrate = (): void => {};
 const durable = durableFromTheStart();
+const withFieldAgain = defineMachine({
+  previous: first,
+  migrate,
+  initial: { balances: new Map() },
+  commands: {},
+  queries: { balance: ({ balances }, name: string) => balances.get(name) ?? 0 },
+});
 
 test.each<[string, Machine, Machine, Machine]>([
-  [
-    "field",
-    first,
-    defineMachine({ previous: first, migrate, initial: {}, commands: {} }),
-    defineMachine({
-      previous: first,
-      migrate,
-      initial: { balances: new Map() },
-      commands: {},
-      queries: { balance: ({ balances }, name: string) => balances.get(name) ?? 0 },
-    }),
-  ],
+  ["field", first, defineMachine({ previous: first, migrate, initial: {}, commands: {} }), withFieldAgain],
   [
     "table",
     durable,
@@ -276,6 +273,19 @@ test.each<[string, Machine, Machine, Machine]>([
     expect(balanceOf(replaying.stateMachine, "ada")).toBe(0);
   },
 );
+
+test("a migration of format 2 still copies a field that its entry does not name", async () => {
+  const [old, { stateMachine }] = [
+    await standalone(first, { format: 2 }),
+    await standalone(withFieldAgain, { format: 2 }),
+  ];
+  await old.commands.deposit(deposit);
+  await old.replayInto(stateMachine);
+  const position = { version: 2, lastCommandIndex: stateMachine.appliedIndex };
+  const initial = encodeValue({ names: [] });
+  await applyEntry(stateMachine, encodeMigration({ kind: "migration", ...position, initial }));
+  expect([stateMachine.definition.version, balanceOf(stateMachine, "ada")]).toEqual([2, 5]);
+});
 
 test("between any two slices, readers see a whole state, and a crash leaves one", async () => {
   const old = await standalone(first);

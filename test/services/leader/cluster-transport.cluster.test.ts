@@ -279,8 +279,10 @@ test.each<[string, Interceptor[], Record<string, string>]>([
   async (_, interceptors, headers) => {
     const { address, listener } = await serve(() => {});
     await listener.close();
-    const error = await errorOf(clientOf([address], { interceptors }).touch({}, { headers, timeoutMs: 200 }));
-    expect(errorDetail(error)?.outcome).toBe(UNKNOWN);
+    const client = clientOf([address], { interceptors, deadlineMs: 200 });
+    const unary = await errorOf(client.touch({}, { headers }));
+    const stream = await errorOf(client.watch({}, { headers })[Symbol.asyncIterator]().next());
+    expect([errorDetail(unary)?.outcome, errorDetail(stream)?.outcome]).toEqual([UNKNOWN, UNKNOWN]);
   },
 );
 
