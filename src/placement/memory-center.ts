@@ -9,12 +9,12 @@ import { systemClock } from "../node/loop/system-clock.js";
 import { TransportError } from "../rpc/transport-errors.js";
 import { encodeInput } from "../rpc/wire/encode-input.js";
 import { LeaderCalls } from "../services/leader/leader-calls.js";
+import { finish } from "../util/work.js";
 import { encodeAllowFormat } from "./kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "./kv/commands/kv-formats.js";
 import { commandLimitBytes, DEFAULT_MAX_VALUE_BYTES } from "./kv/kv-limits.js";
 import { kvRoutes } from "./kv/kv-service.js";
 import { KvState } from "./kv/kv-state.js";
-import { finish } from "./kv/kv-work.js";
 
 const NODE = { id: 1n, leaderId: 1n, leaderAddress: "in-memory:1", isLeader: true, term: 1n } as const;
 const MAX_COMMAND_BYTES = commandLimitBytes(DEFAULT_MAX_VALUE_BYTES);

@@ -1,8 +1,8 @@
 // Digests the state that all members must share. It is line-based, so that differences can be reported.
 
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { finish } from "../../src/placement/kv/kv-work.js";
 import { crc32 } from "../../src/util/checksum.js";
+import { finish } from "../../src/util/work.js";
 
 const CHECKPOINT = "a checkpoint of lease";
 

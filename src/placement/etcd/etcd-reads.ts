@@ -16,6 +16,7 @@ import { RaftNodeError } from "../../node/errors.js";
 import { ByteChain } from "../../rpc/wire/byte-chain.js";
 import { crc32 } from "../../util/checksum.js";
 import { encodeMessage } from "../../util/protobuf/codec.js";
+import type { Work } from "../../util/work.js";
 import {
   ETCD_ENTRY_BYTES,
   etcdKeyValue,
@@ -30,7 +31,6 @@ import { encodeInPieces } from "../kv/commands/sliced-protobuf.js";
 import { prefixSpan } from "../kv/kv-key-range.js";
 import { MAX_VALUE_BYTES } from "../kv/kv-limits.js";
 import type { KvReadView } from "../kv/kv-state.js";
-import type { Work } from "../kv/kv-work.js";
 import { type RangeQuery, type RangeResult, readRange } from "../kv/ranges/kv-range.js";
 import type { ReadMeter } from "../kv/ranges/read-memory.js";
 import type { KvReader } from "../kv/tables/kv-reader.js";

@@ -35,6 +35,7 @@ import { CallContext } from "../../rpc/calls/call-context.js";
 import { type ResponseMemory, UNLIMITED_MEMORY } from "../../rpc/memory/reservation.js";
 import { withEncoder } from "../../rpc/protocols/shared-encoding.js";
 import { callUnary } from "../../services/unary.js";
+import { runInTurns, type Work } from "../../util/work.js";
 import { encodeDelete, encodeEtcdTxn, encodeSet } from "../kv/commands/kv-command.js";
 import { etcdNestingProblem, etcdRangeProblem, etcdTxnProblem } from "../kv/commands/kv-etcd-check.js";
 import {
@@ -49,7 +50,6 @@ import { entriesOfTxn, forwardInSlices, preEncoded } from "../kv/commands/sliced
 import { keyText } from "../kv/kv-key.js";
 import { keyLengthProblem } from "../kv/kv-limits.js";
 import type { KvReadView } from "../kv/kv-state.js";
-import { runInTurns, type Work } from "../kv/kv-work.js";
 import { type ReadMeter, readWithin } from "../kv/ranges/read-memory.js";
 import { type Returned, withResultMemory } from "../kv/ranges/result-memory.js";
 import { etcdError, futureRevision } from "./etcd-errors.js";

@@ -16,8 +16,8 @@ import { type WatchEvent, WatchEvent_Kind } from "../../gen/service_pb.js";
 import { sharedFieldEncoder, withEncoder } from "../../rpc/protocols/shared-encoding.js";
 import { ByteChain, coalesced } from "../../rpc/wire/byte-chain.js";
 import { encodeMessage } from "../../util/protobuf/codec.js";
+import type { Work } from "../../util/work.js";
 import { etcdKeyValue } from "../kv/commands/kv-etcd-range.js";
-import type { Work } from "../kv/kv-work.js";
 
 /** etcd keeps fragments below its request limit plus this. */
 const GRPC_OVERHEAD_BYTES = 512 * 1024;

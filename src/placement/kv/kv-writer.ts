@@ -18,6 +18,7 @@ import { ServiceError } from "../../routing/errors.js";
 import type { Identity } from "../../services/access/authenticator.js";
 import type { CommandFormatMonitor } from "../../services/command-formats.js";
 import type { AuthorizedOptions } from "../../services/leader/current-rules.js";
+import { runInTurns } from "../../util/work.js";
 import {
   type AccessState,
   authRevisionOf,
@@ -31,7 +32,6 @@ import { decodeResult, encodeCompact, encodeTimeMark } from "./commands/kv-comma
 import { exceedsEarlierLimits } from "./commands/kv-command-check.js";
 import { formatWith, hasFeature } from "./commands/kv-formats.js";
 import { decodeInSlices, SLICE_BYTES } from "./commands/sliced-protobuf.js";
-import { runInTurns } from "./kv-work.js";
 import { Lessor, type LessorNode, type LessorOptions, leaseNotFound } from "./leases/kv-lessor.js";
 
 /** How often a command is proposed again because a change of other users was applied just before it. */

@@ -24,10 +24,10 @@ import { KvRecordSchema } from "../../../src/gen/records_pb.js";
 import { encodeEtcdRange, readEtcdRange } from "../../../src/placement/etcd/etcd-reads.js";
 import { encodeAllowFormat } from "../../../src/placement/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
-import { finish } from "../../../src/placement/kv/kv-work.js";
 import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
 import { joined } from "../../../src/rpc/wire/byte-chain.js";
 import { crc32 } from "../../../src/util/checksum.js";
+import { finish } from "../../../src/util/work.js";
 import { startMemoryNode } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));

@@ -22,7 +22,7 @@ import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/com
 import { MAX_SESSION_IDLE_ENTRIES } from "../../../src/placement/kv/kv-limits.js";
 import { KvSessions, writeIdProblem } from "../../../src/placement/kv/kv-sessions.js";
 import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
-import { finish } from "../../../src/placement/kv/kv-work.js";
+import { finish } from "../../../src/util/work.js";
 import { propertyRuns } from "../../support/property.js";
 import { openMachine } from "./open-machine.js";
 import { memoryStore, textOf } from "./support.js";

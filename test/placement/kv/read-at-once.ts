@@ -6,8 +6,8 @@ import { readEtcdTxn } from "../../../src/placement/etcd/etcd-reads.js";
 import type { KvEvent, KvHistory } from "../../../src/placement/kv/history/kv-history.js";
 import { prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
 import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
-import { finish } from "../../../src/placement/kv/kv-work.js";
 import { readRangePage } from "../../../src/placement/kv/ranges/kv-range-pages.js";
+import { finish } from "../../../src/util/work.js";
 
 export function readRange(
   machine: Parameters<typeof readRangePage>[0],

@@ -16,11 +16,11 @@ import type { KvEvent, KvHistory, KvHistoryLimits } from "../../../src/placement
 import { keySpan } from "../../../src/placement/kv/kv-key-range.js";
 import { KvState } from "../../../src/placement/kv/kv-state.js";
 import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
-import { finish } from "../../../src/placement/kv/kv-work.js";
 import { encodeRow } from "../../../src/placement/kv/tables/buffered-table.js";
 import { RECORD_CODEC } from "../../../src/placement/kv/tables/codecs.js";
 import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
 import type { StoredRow } from "../../../src/placement/kv/tables/rows.js";
+import { finish } from "../../../src/util/work.js";
 import { eventsAt } from "./read-at-once.js";
 
 export function setCommand(index: bigint, key: string, value: string): Command {

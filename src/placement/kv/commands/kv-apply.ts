@@ -12,9 +12,9 @@ import {
   SessionProblem,
 } from "../../../gen/records_pb.js";
 import type { Command } from "../../../node/ports.js";
+import type { Work } from "../../../util/work.js";
 import { commandDenial } from "../../users/command-caller.js";
 import type { KvSessions } from "../kv-sessions.js";
-import type { Work } from "../kv-work.js";
 import { checkpointLeases, grantLease, revokeLease } from "../leases/kv-lease-commands.js";
 import { decodeCommand } from "./kv-command.js";
 import { commandProblem } from "./kv-command-check.js";

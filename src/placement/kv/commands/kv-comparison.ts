@@ -1,8 +1,8 @@
 // The comparisons of a transaction. Pure.
 
 import type { KvRecord } from "../../../gen/records_pb.js";
+import type { Work } from "../../../util/work.js";
 import type { KeySpan } from "../kv-key-range.js";
-import type { Work } from "../kv-work.js";
 import type { KvReader } from "../tables/kv-reader.js";
 import type { ReadBudget } from "./kv-read-budget.js";
 import { compareModRevision } from "./kv-restores.js";

@@ -1,5 +1,6 @@
 // Deletes the keys of a span at one revision. Pure.
 
+import type { Work } from "../../../util/work.js";
 import { keyLength } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
 import {
@@ -8,7 +9,6 @@ import {
   MAX_DELETED_EVENT_BYTES,
   MAX_DELETED_KEYS,
 } from "../kv-limits.js";
-import type { Work } from "../kv-work.js";
 import type { KeyRecord } from "../tables/key-record.js";
 import type { KvView } from "./kv-view.js";
 

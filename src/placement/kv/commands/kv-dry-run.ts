@@ -1,10 +1,10 @@
 // Walks through the steps of a transaction before anything is written, to measure its result and what it reads. Each step sees
 // the writes of the earlier ones, as it will when it is executed. Pure.
 
+import type { Work } from "../../../util/work.js";
 import { keyLength } from "../kv-key.js";
 import { type KeySpan, singleSpan } from "../kv-key-range.js";
 import { MAX_CUT_RESULT_BYTES } from "../kv-limits.js";
-import type { Work } from "../kv-work.js";
 import { type RangeQuery, readEntries } from "../ranges/kv-range.js";
 import type { KeyRecord } from "../tables/key-record.js";
 import type { ScanOptions } from "../tables/kv-reader.js";

@@ -8,9 +8,9 @@ import {
   type RangeResponse,
 } from "../../../gen/etcd/rpc_pb.js";
 import type { KvRecord } from "../../../gen/records_pb.js";
+import { mapInSlices, type Work } from "../../../util/work.js";
 import { keyBytes, keyText } from "../kv-key.js";
 import { intervalSpan, type KeySpan, singleSpan } from "../kv-key-range.js";
-import { mapInSlices, type Work } from "../kv-work.js";
 import type { RangeQuery, RangeResult } from "../ranges/kv-range.js";
 import type { KeyRecord } from "../tables/key-record.js";
 

@@ -9,8 +9,8 @@ import {
   type TxnRequest,
   type TxnResponse,
 } from "../../../gen/etcd/rpc_pb.js";
+import type { Work } from "../../../util/work.js";
 import { keyText } from "../kv-key.js";
-import type { Work } from "../kv-work.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
 import type { Comparison, Relation } from "./kv-comparison.js";
 import { tooManyKeys } from "./kv-delete-range.js";

@@ -8,10 +8,10 @@ import {
   KvResultSchema,
   type SetCommand,
 } from "../../../gen/records_pb.js";
+import type { Work } from "../../../util/work.js";
 import { keyText } from "../kv-key.js";
 import { keySpan } from "../kv-key-range.js";
 import { keyValues } from "../kv-record.js";
-import type { Work } from "../kv-work.js";
 import { deleteRange, isBounded, tooManyKeys, visitDeletion } from "./kv-delete-range.js";
 import { hasFeature } from "./kv-formats.js";
 import { compareModRevision } from "./kv-restores.js";

@@ -2,7 +2,7 @@
 
 import { Denial, type KvResult, KvResultSchema, SessionProblem } from "../../../gen/records_pb.js";
 import { encodeMessage } from "../../../util/protobuf/codec.js";
-import type { Work } from "../kv-work.js";
+import type { Work } from "../../../util/work.js";
 import { encodeInSlices, entriesOfResult, MANY_ENTRIES } from "./sliced-protobuf.js";
 
 /** Creates the result of a successful write. It is a literal, because `create` would be much of the cost of a write. */

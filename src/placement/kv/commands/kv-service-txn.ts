@@ -12,6 +12,7 @@ import {
   type TxnResult,
   TxnResultSchema,
 } from "../../../gen/service_pb.js";
+import type { Work } from "../../../util/work.js";
 import { keyRangeProblem, keySpan, singleSpan } from "../kv-key-range.js";
 import {
   type CommandLimits,
@@ -23,7 +24,6 @@ import {
   MAX_TXN_RESULT_BYTES,
 } from "../kv-limits.js";
 import { keyValue, keyValues } from "../kv-record.js";
-import type { Work } from "../kv-work.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
 import type { Comparison, Relation } from "./kv-comparison.js";
 import { tooManyKeys } from "./kv-delete-range.js";

@@ -2,8 +2,8 @@
 // reads of its own writes, but old entries must be applied with the same outcome. Pure.
 
 import type { KvRecord } from "../../../gen/records_pb.js";
+import type { Work } from "../../../util/work.js";
 import { keyLength } from "../kv-key.js";
-import type { Work } from "../kv-work.js";
 import { readRange } from "../ranges/kv-range.js";
 import type { KeyRecord } from "../tables/key-record.js";
 import { DeletionBudget, isBounded, returnedBytes, visitDeletion } from "./kv-delete-range.js";

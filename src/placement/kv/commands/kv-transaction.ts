@@ -2,7 +2,7 @@
 // then executes them at one revision. Pure.
 
 import { InvariantViolation } from "../../../core/errors.js";
-import type { Work } from "../kv-work.js";
+import type { Work } from "../../../util/work.js";
 import { readRange } from "../ranges/kv-range.js";
 import type { KvReader } from "../tables/kv-reader.js";
 import { allHold, type ComparedStore } from "./kv-comparison.js";

@@ -23,7 +23,7 @@ import { ByteChain } from "../../../rpc/wire/byte-chain.js";
 import type { ForwardOptions } from "../../../services/leader/forwarding.js";
 import { callUnary } from "../../../services/unary.js";
 import { decodeMessage, encodeMessage } from "../../../util/protobuf/codec.js";
-import { runInTurns, type Work } from "../kv-work.js";
+import { runInTurns, type Work } from "../../../util/work.js";
 
 /** A message with fewer entries costs less when it is encoded at once. */
 export const MANY_ENTRIES = 32;

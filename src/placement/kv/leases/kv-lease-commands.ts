@@ -8,10 +8,10 @@ import {
   KvResultSchema,
   type RevokeLeaseCommand,
 } from "../../../gen/records_pb.js";
+import type { Work } from "../../../util/work.js";
 import { hasFeature } from "../commands/kv-formats.js";
 import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
 import type { KvView } from "../commands/kv-view.js";
-import type { Work } from "../kv-work.js";
 
 export function grantLease(view: KvView, command: GrantLeaseCommand, index: bigint): KvResult {
   const { leases, revision, commandFormat, limits } = view;

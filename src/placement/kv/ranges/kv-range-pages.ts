@@ -3,13 +3,13 @@
 import { create } from "@bufbuild/protobuf";
 import { type RangeRequest, type RangeResponse, RangeResponseSchema } from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
+import type { Work } from "../../../util/work.js";
 import { preEncoded } from "../commands/sliced-protobuf.js";
 import { keyRangeProblem, keySpan } from "../kv-key-range.js";
 import { DEFAULT_RANGE_ENTRIES, MAX_RANGE_ENTRIES } from "../kv-limits.js";
 import { keyValues } from "../kv-record.js";
 import type { KvStateMachine } from "../kv-state-machine.js";
 import { type IdentifiedStore, requireSameStore } from "../kv-store-id.js";
-import type { Work } from "../kv-work.js";
 import { decodePageToken, encodePageToken, spanAfter } from "./kv-page-token.js";
 import { type RangeQuery, readRange } from "./kv-range.js";
 import { limitEntries, MAX_RESPONSE_BYTES } from "./kv-response-limits.js";

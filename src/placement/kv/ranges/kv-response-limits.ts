@@ -13,11 +13,11 @@ import {
   WatchResponseSchema,
 } from "../../../gen/service_pb.js";
 import { ServiceError } from "../../../routing/errors.js";
+import type { Work } from "../../../util/work.js";
 import { type ComparedStore, holds } from "../commands/kv-comparison.js";
 import { ENTRY_BYTES, returnedBytes } from "../commands/kv-delete-range.js";
 import { comparisonOf } from "../commands/kv-service-txn.js";
 import { keySpan } from "../kv-key-range.js";
-import type { Work } from "../kv-work.js";
 import { readRange } from "./kv-range.js";
 
 /** Leaves a margin below 4 MiB for the rest of the message, and for the overhead of compressing incompressible data. */

@@ -4,7 +4,7 @@
 import { RaftNodeError } from "../../../node/errors.js";
 import type { Clock } from "../../../node/ports.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
-import { runInSlices, type Work } from "../kv-work.js";
+import { runInSlices, type Work } from "../../../util/work.js";
 
 /** A value is in memory as it was read and as it is sent, which is a third larger in JSON. */
 export const MESSAGE_COPIES = 2.5;

@@ -4,9 +4,9 @@
 import { RaftNodeError } from "../../../node/errors.js";
 import type { Clock } from "../../../node/ports.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
+import type { Work } from "../../../util/work.js";
 import type { KvReadView } from "../kv-state.js";
 import type { KvStateMachine } from "../kv-state-machine.js";
-import type { Work } from "../kv-work.js";
 import type { RangeQuery } from "./kv-range.js";
 import { type Cancellable, messageBytes, readWithin, waitForMemory } from "./read-memory.js";
 

@@ -2,9 +2,9 @@
 
 import type { KvRecord } from "../../../gen/records_pb.js";
 import { type Bounds, binaryString, boundsAfter } from "../../../util/rows.js";
+import type { Work } from "../../../util/work.js";
 import { binaryKey, keyOfBinary } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
-import type { Work } from "../kv-work.js";
 import { isBefore, type LogPosition, positionAfter } from "./change-pages.js";
 import type { KeyRecord } from "./key-record.js";
 import type { KvVersions } from "./kv-versions.js";

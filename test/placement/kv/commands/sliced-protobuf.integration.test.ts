@@ -6,7 +6,7 @@ import { KvResultSchema } from "../../../../src/gen/records_pb.js";
 import { encodeAllowFormat } from "../../../../src/placement/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { decodeInSlices, encodeInSlices } from "../../../../src/placement/kv/commands/sliced-protobuf.js";
-import { finish } from "../../../../src/placement/kv/kv-work.js";
+import { finish } from "../../../../src/util/work.js";
 import { followerOf } from "../../etcd/follower.js";
 import { startMemoryNode } from "../../memory-node.js";
 

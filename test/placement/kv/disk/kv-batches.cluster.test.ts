@@ -13,7 +13,7 @@ import { encodeDeleteRange, encodeTxn } from "../../../../src/placement/kv/comma
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import type { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
-import { finish } from "../../../../src/placement/kv/kv-work.js";
+import { finish } from "../../../../src/util/work.js";
 import { openFiles } from "../../../support/open-files.js";
 import { propertyRuns } from "../../../support/property.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";

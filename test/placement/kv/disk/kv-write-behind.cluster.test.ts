@@ -9,8 +9,8 @@ import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvWriteBehind } from "../../../../src/placement/kv/disk/kv-write-behind.js";
 import type { KvWriteLimits } from "../../../../src/placement/kv/disk/kv-write-limits.js";
 import { KvState } from "../../../../src/placement/kv/kv-state.js";
-import { finish } from "../../../../src/placement/kv/kv-work.js";
 import { toError } from "../../../../src/util/thrown.js";
+import { finish } from "../../../../src/util/work.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 
 const MIB = 1024 * 1024;

@@ -14,13 +14,13 @@ import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { keyRangeProblem, keySpan, prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import type { KvRangeQuery } from "../../../../src/placement/kv/kv-state.js";
 import type { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
-import { finish } from "../../../../src/placement/kv/kv-work.js";
 import {
   decodePageToken,
   encodePageToken,
   spanAfter,
 } from "../../../../src/placement/kv/ranges/kv-page-token.js";
 import { readRange } from "../../../../src/placement/kv/ranges/kv-range.js";
+import { finish } from "../../../../src/util/work.js";
 import { propertyRuns } from "../../../support/property.js";
 import { openMachine } from "../open-machine.js";
 import { applyAll, applyOne, deleteCommand, inChunks, setCommand, snapshotBytes } from "../support.js";

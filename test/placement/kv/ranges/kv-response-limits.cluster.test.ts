@@ -19,13 +19,13 @@ import {
 } from "../../../../src/gen/service_pb.js";
 import { decodeResult, encodeSet, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
 import { txnProblem } from "../../../../src/placement/kv/commands/kv-service-txn.js";
-import { finish } from "../../../../src/placement/kv/kv-work.js";
 import {
   limitEntries,
   limitTxnResponse,
   splitResponse,
   txnResponseProblem,
 } from "../../../../src/placement/kv/ranges/kv-response-limits.js";
+import { finish } from "../../../../src/util/work.js";
 import { propertyRuns } from "../../../support/property.js";
 import { memoryStore } from "../support.js";
 

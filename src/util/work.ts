@@ -1,8 +1,12 @@
 // Work of any size that must not block the event loop. It is a generator that yields wherever it may be paused.
 
-import type { Clock } from "../../node/ports.js";
-
 export type Work<T> = Generator<void, T, void>;
+
+export interface WorkClock {
+  nowMs(): number;
+  /** Runs the task in a later turn of the event loop. */
+  soon(task: () => void): void;
+}
 
 /** How long work may hold the event loop at a time. */
 const SLICE_MS = 5;
@@ -23,7 +27,7 @@ export function* mapInSlices<T, R>(items: Iterable<T>, map: (item: T) => R): Wor
 }
 
 export interface SliceOptions {
-  readonly clock: Pick<Clock, "nowMs">;
+  readonly clock: Pick<WorkClock, "nowMs">;
   /** Awaited between two slices. A rejection ends the work. */
   readonly pause: () => Promise<void>;
   /** Ends a slice early. */
@@ -56,7 +60,7 @@ function runSlice<T>(work: Work<T>, { clock, mustPause }: SliceOptions): Iterato
 /** Lets the event loop turn between slices. @param call ends the work when it is cancelled */
 export function runInTurns<T>(
   work: Work<T>,
-  clock: Pick<Clock, "nowMs" | "soon">,
+  clock: WorkClock,
   call?: { readonly signal: AbortSignal },
 ): T | Promise<T> {
   const pause = async (): Promise<void> => {
