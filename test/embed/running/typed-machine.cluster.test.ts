@@ -1,7 +1,7 @@
 // Typed machines on real nodes and hosts: their types, restarts, failover, and the folders of released formats.
 
 import * as v from "valibot";
-import { expect, expectTypeOf, test } from "vitest";
+import { describe, expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import { MemberAddressSchema } from "../../../src/gen/records_pb.js";
 import {
@@ -287,25 +287,27 @@ test("a folder of format 1 can be migrated by the first program that opens it", 
 });
 
 // Each has the deposits 1, 2 and 4. A snapshot follows the first one, and a migration the second.
-test.each<[string, Machine]>([
-  ["memory", first],
-  ["durable", durableFromTheStart()],
-  ["migrated-in-memory", inCents()],
-  ["migrated-to-tables", inTables()],
-])("the folder %s of format 2 opens with its state, keys and changes", async (name, machine) => {
-  const options = { ...hostOptions(releasedFolder(2, name)), machine, tickIntervalMs: 10 };
-  for (const balance of [7, 15]) {
-    await using replica = await embedRaftNode(options);
-    const { deposit = expect.fail() } = replica.commands;
-    const keyed = (amount: number, idempotencyKey: string) =>
-      deposit({ name: "ada", amount }, { idempotencyKey });
-    expect(await Reflect.get(replica.queries, "balance")("ada")).toBe(balance);
-    await Promise.all([keyed(1, "first"), keyed(4, "last"), keyed(8, "new")]);
-    const changes = replica.changes({ after: 1n });
-    for (const amount of [1, 2, 4, 8])
-      expect((await changes.next()).value?.input).toEqual({ name: "ada", amount });
-    expect(await Reflect.get(replica.queries, "balance")("ada")).toBe(15);
-  }
+describe.each([2, 3] as const)("format %i", (format) => {
+  test.each<[string, Machine]>([
+    ["memory", first],
+    ["durable", durableFromTheStart()],
+    ["migrated-in-memory", inCents()],
+    ["migrated-to-tables", inTables()],
+  ])("the folder %s opens with its state, keys and changes", async (name, machine) => {
+    const options = { ...hostOptions(releasedFolder(format, name)), machine, tickIntervalMs: 10 };
+    for (const balance of [7, 15]) {
+      await using replica = await embedRaftNode(options);
+      const { deposit = expect.fail() } = replica.commands;
+      const keyed = (amount: number, idempotencyKey: string) =>
+        deposit({ name: "ada", amount }, { idempotencyKey });
+      expect(await Reflect.get(replica.queries, "balance")("ada")).toBe(balance);
+      await Promise.all([keyed(1, "first"), keyed(4, "last"), keyed(8, "new")]);
+      const changes = replica.changes({ after: 1n });
+      for (const amount of [1, 2, 4, 8])
+        expect((await changes.next()).value?.input).toEqual({ name: "ada", amount });
+      expect(await Reflect.get(replica.queries, "balance")("ada")).toBe(15);
+    }
+  });
 });
 
 test("machine must be a defined machine, and excludes stateMachine", async () => {
