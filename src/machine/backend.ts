@@ -46,12 +46,8 @@ export interface StateBackend<State> {
   /** Absent if the state always begins empty. */
   readonly initial?: InitialRecorder;
 
-  /** The tables or top-level fields of the definition. */
-  readonly names?: readonly string[];
-  /** The tables or fields that the state itself knows of, which other releases may have declared. */
-  storedNames?(): Iterable<string>;
-  /** Whether one of `names` holds data. It is asked after every batch until it does, so it must be cheap. */
-  holdsData?(name: string): boolean;
+  /** Returns the tables or top-level fields of the state that only other releases have declared. */
+  undeclaredNames?(): string[];
 
   /** Pins the ledger and the state as they are now. */
   pin(): Promise<PinnedRecords>;

@@ -3,8 +3,7 @@
 import type { InferredTypes, MachineOptions, MigrationOptions, ReadonlyState } from "./definition.js";
 import type { ReadTransaction, TableDefinition, Transaction } from "./durable/table.js";
 import { entriesOf, Machine } from "./machine.js";
-import { InitialFields } from "./memory/initial-fields.js";
-import { initialOf, MemoryBackend, type MemoryStateOptions } from "./memory/memory-backend.js";
+import { MemoryBackend, type MemoryStateOptions } from "./memory/memory-backend.js";
 
 /**
  * Defines a state machine whose state is plain data in memory. Handlers change the state in place. Each command is atomic and
@@ -46,14 +45,8 @@ export function defineMachine<
       "defineMachine needs an initial state, as in { initial: () => ({ count: 0 }), commands }",
     );
   }
-  let names: readonly string[] | undefined;
-  const fields = (): readonly string[] => {
-    names ??= new InitialFields(initialOf(definition)).names;
-    return names;
-  };
   return new Machine(definition, {
     openMemory: (history) => new MemoryBackend<State, Saved>(definition, history),
-    fields: definition.restore === undefined ? fields : undefined,
   });
 }
 

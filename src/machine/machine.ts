@@ -21,13 +21,11 @@ type Migrate = (state: unknown, old: unknown, context: Pick<CommandContext, "now
 
 type OpenBackend<State> = (openStore: () => Promise<RecordStore>) => Promise<StateBackend<State>>;
 
-/** Where a definition keeps its state. Exactly one of the first three fields is set. */
+/** Where a definition keeps its state. Exactly one of the fields is set. */
 interface StateStorage {
   readonly tables?: readonly string[];
   readonly openMemory?: (history: ChangeHistory) => StateBackend<unknown>;
   readonly openCustom?: OpenBackend<unknown>;
-  /** Returns the top-level fields of a state in memory. Undefined if the definition converts snapshots of any shape. */
-  readonly fields?: (() => readonly string[]) | undefined;
 }
 
 /** Definitions also come from JavaScript, so nothing is assumed about them. */

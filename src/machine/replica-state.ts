@@ -21,18 +21,12 @@ import {
   type RequiredProgram,
   requireProgram,
   requireProgramFor,
-  unfilledNames,
-  withoutFilled,
-  withRetiredOf,
-  withUsage,
 } from "./required-program.js";
 
 export class ReplicaState {
   /** It stays open once it exists, because all definitions with tables share one file. */
   #durable: StateBackend<unknown> | undefined;
-  /** Undefined until this process has updated the record. */
-  #unfilled: readonly string[] | undefined;
-  #written: string | undefined;
+  readonly #reportedNames = new Set<string>();
 
   private constructor(
     readonly machine: Machine,
@@ -41,7 +35,6 @@ export class ReplicaState {
     private readonly programFile: ProgramFile | undefined,
     private recorded: RequiredProgram | undefined,
   ) {
-    this.#written = JSON.stringify(recorded);
     if (backend instanceof DurableBackend) this.#durable = backend;
   }
 
@@ -63,28 +56,33 @@ export class ReplicaState {
     return new ReplicaState(machine, dir, backend, programFile, recorded);
   }
 
-  /**
-   * Records which program the state needs, unless it is still being replayed up to an earlier record.
-   * @param snapshot what `restore` has returned
-   */
-  recordProgram(logger: Logger, snapshot?: RequiredProgram): void {
-    const { backend, recorded } = this;
-    const { ledger } = backend;
+  /** Records which program the state needs, unless it is still being replayed up to an earlier record. */
+  recordProgram(logger: Logger): void {
+    const { recorded } = this;
+    const { ledger } = this.backend;
     // In format 1, nothing may have confirmed that this program has the right kind of storage.
     if (!ledger.isExact || ledger.version < (recorded?.version ?? 1)) return;
     const isNew =
       recorded === undefined || ledger.version > recorded.version || ledger.format > recorded.format;
+    if (!isNew) return;
+    this.recorded = programOf(this.machine, ledger);
     try {
-      const hasNewData = this.#unfilled?.some((name) => backend.holdsData?.(name)) ?? true;
-      if (!isNew && !hasNewData && snapshot === undefined) return;
-      this.recorded = withUsage(isNew ? programOf(this.machine, ledger) : recorded, backend, snapshot);
-      this.#unfilled = unfilledNames(this.recorded, backend);
-      const text = JSON.stringify(this.recorded);
-      if (text !== this.#written) this.programFile?.write(`${text}\n`);
-      this.#written = text;
+      this.programFile?.write(`${JSON.stringify(this.recorded)}\n`);
     } catch (error) {
       logger.warn({ dir: this.dir, error }, "the version of the machine could not be recorded");
     }
+  }
+
+  /** Warns once about each table or field that the state has, but the definition does not declare. */
+  reportUndeclaredNames(logger: Logger): void {
+    const names = this.backend.undeclaredNames?.().filter((name) => !this.#reportedNames.has(name)) ?? [];
+    if (names.length === 0) return;
+    for (const name of names) this.#reportedNames.add(name);
+    logger.warn(
+      { names, needsAction: true },
+      `the state has data under ${names.map((name) => JSON.stringify(name)).join(", ")}, which this program does not declare. ` +
+        "It is kept until the next migration. If this release was meant to convert it, roll back, and give the release `previous` and `migrate`",
+    );
   }
 
   /** The definition whose handlers and queries fit the state. */
@@ -103,22 +101,18 @@ export class ReplicaState {
     return { records: records(), release: pinned.release };
   }
 
-  /** Replaces the state atomically. Readers see the old one until then. Resolves with the program that the records name. */
-  async restore(appliedIndex: LogIndex, records: RecordBatches): Promise<RequiredProgram | undefined> {
+  /** Replaces the state atomically. Readers see the old one until then. */
+  async restore(appliedIndex: LogIndex, records: RecordBatches): Promise<void> {
     const iterator = records[Symbol.asyncIterator]();
     try {
       const { ledger, program, batches } = await peekLedger(iterator);
       requireProgramFor(this.machine, ledger);
       if (program !== undefined && program.version >= (this.recorded?.version ?? 1))
-        requireProgram(this.machine, withRetiredOf(this.recorded, program));
+        requireProgram(this.machine, program);
       const backend = await this.#backendFor(this.machine.at(ledger.version));
       backend.owner = this.backend.owner;
-      // At a start, the log may still fill more names than the snapshot has.
-      const isReplaced = program?.version === this.recorded?.version && this.backend.appliedIndex > 0n;
       await backend.restore(appliedIndex, batches);
-      if (isReplaced) this.recorded &&= withoutFilled(this.recorded);
       this.backend = backend;
-      return program;
     } finally {
       await iterator.return?.();
     }

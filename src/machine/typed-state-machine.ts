@@ -59,7 +59,12 @@ export async function openMachine<Types extends MachineTypes>(
 ): Promise<TypedStateMachine<Types>> {
   dir &&= resolve(dir);
   const state = await ReplicaState.open(machine, dir, dir === undefined ? undefined : programFileIn(dir));
-  return new TypedStateMachine(machine, state, clock, safeLogger(logger));
+  try {
+    return new TypedStateMachine(machine, state, clock, safeLogger(logger));
+  } catch (error) {
+    await state.close();
+    throw error;
+  }
 }
 
 const NOT_A_COMMAND = `${Outcome.invalid}the bytes are not a typed command: use replica.commands instead of write`;
@@ -109,6 +114,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.#migrator = new Migrator(state, clock, logger);
     this.#logger = logger;
     state.recordProgram(logger);
+    state.reportUndeclaredNames(logger);
     this.needsSnapshot = new Promise((resolve) => {
       this.#requestSnapshot = resolve;
     });
@@ -271,8 +277,9 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
-    const program = await this.#state.restore(appliedIndex, readRecords(body));
-    this.#state.recordProgram(this.#logger, program);
+    await this.#state.restore(appliedIndex, readRecords(body));
+    this.#state.recordProgram(this.#logger);
+    this.#state.reportUndeclaredNames(this.#logger);
     this.history.notify();
   }
 
@@ -297,6 +304,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.#backend.advance(index - 1n);
     await this.#migrator.apply(entry, index);
     this.#state.recordProgram(this.#logger);
+    this.#state.reportUndeclaredNames(this.#logger);
     return Buffer.from(Outcome.applied);
   }
 
@@ -350,6 +358,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     if (initial !== undefined && record === undefined) return Buffer.from(NOT_A_COMMAND);
     ledger.format = format;
     record?.(isUpgrade);
+    this.#state.reportUndeclaredNames(this.#logger);
     return Buffer.from(Outcome.applied);
   }
 

@@ -46,8 +46,6 @@ export class DurableBackend implements StateBackend<unknown> {
   #fault: Error | undefined;
   #closing: Promise<void> | undefined;
   #compactions = 0;
-  /** The tables that were found empty, and have not been written since. */
-  readonly #emptyTables = new Set<string>();
 
   /** @param tablesAt returns the names of the tables in a version of the machine */
   constructor(
@@ -116,25 +114,15 @@ export class DurableBackend implements StateBackend<unknown> {
     else this.#cancelTimer ??= systemClock.after(FLUSH_DELAY_MS, flush);
   }
 
-  get names(): readonly string[] {
-    return this.tablesAt(this.ledger.version);
-  }
-
-  *storedNames(): Generator<string> {
+  undeclaredNames(): string[] {
+    const names: string[] = [];
     for (let start: string = RecordKind.table; ; ) {
       const [[key] = []] = this.#range({ start, end: RecordKind.initialFields });
-      if (key === undefined) return;
+      if (key === undefined) return names.filter((name) => !Object.hasOwn(this.state, name));
       const prefix = key.slice(0, key.indexOf("\0"));
-      yield prefix.slice(RecordKind.table.length);
+      names.push(prefix.slice(RecordKind.table.length));
       start = `${prefix}\x01`;
     }
-  }
-
-  holdsData(name: string): boolean {
-    if (this.#emptyTables.has(name)) return false;
-    const [first] = this.state[name]?.range({ limit: 1 }) ?? [];
-    if (first === undefined) this.#emptyTables.add(name);
-    return first !== undefined;
   }
 
   pin(start?: string): Promise<PinnedRecords> {
@@ -202,18 +190,15 @@ export class DurableBackend implements StateBackend<unknown> {
     this.ledger.load(this.#records.range(LEDGER_BOUNDS));
     this.#storedHistory.load(appliedIndex, [...this.#records.range(HISTORY_BOUNDS)]);
     this.appliedIndex = appliedIndex;
-    this.#emptyTables.clear();
-    const accessTo = (name: string): RecordAccess => ({
+    const access: RecordAccess = {
       budget: () => this.#budget,
       get: (key) => this.#get(key),
-      set: (key, value, before) => {
-        this.#emptyTables.delete(name);
-        this.#set(key, value, before);
-      },
+      set: (key, value, before) => this.#set(key, value, before),
       range: (bounds) => this.#range(bounds),
-    });
+    };
+    const names = this.tablesAt(this.ledger.version);
     this.state = Object.freeze(
-      Object.fromEntries(this.names.map((name) => [name, new RecordTable(name, accessTo(name))])),
+      Object.fromEntries(names.map((name) => [name, new RecordTable(name, access)])),
     );
   }
 

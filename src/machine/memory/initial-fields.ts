@@ -1,7 +1,6 @@
 // Tracks where the top-level fields of a state in memory come from. `initial` differs between the releases of a program, so a
 // field belongs to the replicated state only once the log has recorded it.
 
-import { isDeepStrictEqual } from "node:util";
 import { type Fields, isObject, kindOf, setField } from "../object-kinds.js";
 import { copyValue, decodeValue, encodeValue } from "../plain-data.js";
 
@@ -34,16 +33,11 @@ export interface SavedFields {
 
 export const NO_SAVED_FIELDS: SavedFields = { recorded: [], deleted: [], local: [] };
 
-/** A longer initial value counts as data, because it would be too costly to compare after every batch. */
-const MAX_BLANK_LENGTH = 256;
-
 export class InitialFields {
   /** The fields that the log has recorded. They never get an initial value again. */
   #recorded = new Set<string>();
   /** The fields that this replica has taken from its own `initial` until the log records them, with their encoded values. */
   #local = new Map<string, string>();
-  #forgotten: readonly string[] = [];
-  #large: readonly string[] | undefined;
 
   /** The fields of this program's `initial`. */
   readonly names: readonly string[];
@@ -52,20 +46,13 @@ export class InitialFields {
     this.names = kindOf(initial) === "object" ? Object.keys(initial) : [];
   }
 
-  get everRecorded(): readonly string[] {
-    return [...this.#forgotten, ...this.#recorded];
-  }
-
   get hasUnrecorded(): boolean {
     return this.names.some((name) => !this.#recorded.has(name));
   }
 
-  /** Whether the field has another value than in this program's `initial`, or begins with a large one. */
-  holdsData(state: object, name: string): boolean {
-    const initial = this.initial as Fields;
-    this.#large ??= this.names.filter((each) => encodeValue(initial[each]).length > MAX_BLANK_LENGTH);
-    if (!Object.hasOwn(state, name)) return false;
-    return this.#large.includes(name) || !isDeepStrictEqual((state as Fields)[name], initial[name]);
+  /** Returns the fields of the state that come from the `initial` of other releases only. Commands may add any others. */
+  undeclaredIn(state: object): string[] {
+    return [...this.#recorded].filter((name) => !this.names.includes(name) && Object.hasOwn(state, name));
   }
 
   /** Describes this program's `initial` for a setup entry. */
@@ -94,7 +81,6 @@ export class InitialFields {
 
   /** In format 1, replicas may disagree on what is recorded, because earlier versions ignore setup entries. */
   forgetRecorded(): void {
-    this.#forgotten = this.everRecorded;
     this.#recorded = new Set();
   }
 

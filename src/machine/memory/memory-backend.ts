@@ -39,7 +39,7 @@ export interface MemoryStateOptions<State, Saved> {
   readonly restore?: (saved: NoInfer<Saved>) => NoInfer<State>;
 }
 
-export function initialOf<State extends object>({
+function initialOf<State extends object>({
   initial,
 }: Pick<MemoryStateOptions<State, unknown>, "initial">): State {
   return requireObject(typeof initial === "function" ? initial() : initial, "initial");
@@ -120,16 +120,8 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     this.#state = decodeValue(encodeValue(this.#state, { isExact: true })) as State;
   }
 
-  get names(): readonly string[] {
-    return this.#fields.names;
-  }
-
-  storedNames(): Iterable<string> {
-    return this.#fields.everRecorded;
-  }
-
-  holdsData(name: string): boolean {
-    return this.#fields.holdsData(this.#state, name);
+  undeclaredNames(): string[] {
+    return this.#fields.undeclaredIn(this.#state);
   }
 
   async pin(): Promise<PinnedRecords> {

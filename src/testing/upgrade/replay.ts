@@ -7,6 +7,7 @@ import type { GroupId } from "../../core/types.js";
 import { detached } from "../../machine/detached.js";
 import { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { SILENT } from "../../node/options.js";
 import type { Command, Logger } from "../../node/ports.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver } from "../cluster/machine-driver.js";
@@ -28,7 +29,7 @@ export interface ReplayOptions<M extends Machine = Machine, Subject = SubjectOf<
   readonly group?: GroupId | number | undefined;
   /** Checks the state after the upgrade, and one in memory again after a snapshot. Throw or return false to report a violation. */
   readonly invariant?: ((state: Subject) => unknown) | undefined;
-  /** Receives the progress of migrations. */
+  /** Receives warnings and the progress of migrations. Default: warnings go to `process.emitWarning`. */
   readonly logger?: Logger | undefined;
 }
 
@@ -42,6 +43,8 @@ export interface ReplayReport {
 
 /** Equivalent handlers can write in different ways, and a comparison reads the whole state. */
 const MAX_EARLY_COMPARISONS = 20;
+
+const PROCESS_WARNINGS: Logger = { ...SILENT, warn: (_, message) => process.emitWarning(message) };
 
 /**
  * Tests a new release against a backup file, or the data folder of a stopped node, which it does not change.
@@ -116,7 +119,7 @@ class Replay {
   }
 
   async #withPair(work: (pair: Pair) => Promise<Pass>): Promise<Pass> {
-    const { machine, upgradeFrom, logger } = this.options;
+    const { machine, upgradeFrom, logger = PROCESS_WARNINGS } = this.options;
     const scratch = await mkdtemp(join(tmpdir(), "raft-node-replay-"));
     let previous: TypedStateMachine | undefined;
     let next: TypedStateMachine | undefined;

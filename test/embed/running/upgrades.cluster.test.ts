@@ -1,20 +1,19 @@
 // Replays and migrates the folders and backups that real nodes have written.
 
-import { cpSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import {
-  defineDurableMachine,
   defineMachine,
   embedRaftNode,
+  type Logger,
   type Machine,
-  openMachine,
   restoreBackup,
   saveBackup,
-  table,
 } from "../../../src/index.js";
+import { SILENT } from "../../../src/node/options.js";
 import { replay } from "../../../src/testing.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import {
@@ -27,7 +26,6 @@ import {
   rescaled,
   withTables,
 } from "../../machine/releases.js";
-import { copyState, standalone } from "../../machine/support.js";
 import { freePorts } from "../../support/ports.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -36,8 +34,8 @@ import { releasedFolder } from "./released-folders.js";
 const members = (await freePorts(1)).map((port) => ({ id: 1, address: `127.0.0.1:${port}` }));
 const PATIENT = { deadlineMs: 60_000 };
 
-function start<M extends Machine>(machine: M, dataDir: string, clusterId = "bank") {
-  return embedRaftNode({ id: 1, clusterId, members, tickIntervalMs: 10, dataDir, machine });
+function start<M extends Machine>(machine: M, dataDir: string, clusterId = "bank", logger = SILENT) {
+  return embedRaftNode({ id: 1, clusterId, members, tickIntervalMs: 10, dataDir, machine, logger });
 }
 
 /** Deposits the amounts 1 to 8, and returns the folder of the stopped node. */
@@ -180,49 +178,41 @@ test("releases that start in any order keep every deposit, or refuse the folder 
   await fc.assert(property, { ...propertyRuns(5), examples });
 });
 
-const onlyCents = defineMachine({ initial: { cents: new Map() }, commands: {} });
 const withBank = { initial: { cents: new Map(), bank: "second" }, commands: {} };
 
-test.each<[string, Machine, Machine]>([
-  ["its predecessor in memory", first, onlyCents],
-  ["a predecessor with which it shares a field", first, defineMachine(withBank)],
-  ["a predecessor with which it shares a table", withTables("balances", "fees"), withTables("cents", "fees")],
-  [
-    "its predecessor with tables",
-    durableFromTheStart(),
-    defineDurableMachine({ version: 2, tables: { cents: table() }, commands: {} }),
-  ],
-  [
-    "the first of three definitions",
-    inCents(),
-    defineMachine({ ...withBank, previous: defineMachine(withBank), migrate: () => {} }),
-  ],
-])("a release with the same kind of storage is refused if it lacks %s", async (_, deployed, wrong) => {
-  const dir = temporaryFolder();
-  await depositWith(deployed, dir);
-  await expect(start(wrong, dir).then((replica) => replica.close())).rejects.toThrow(/balances.*`previous`/);
-  expect(await depositWith(deployed, dir)).toBe(2);
+/** Starts a release, and returns the names about which it warns. */
+async function undeclaredBy(machine: Machine, dataDir: string, clusterId?: string): Promise<unknown[]> {
+  const warn = vi.fn<Logger["warn"]>();
+  await using replica = await start(machine, dataDir, clusterId, { ...SILENT, warn });
+  await replica.read(() => {}, PATIENT);
+  await replica.node.takeSnapshot();
+  return warn.mock.calls.flatMap(([fields]) => Reflect.get(fields, "names") ?? []);
+}
 
-  const [file, dataDir] = [join(temporaryFolder(), "backup"), join(temporaryFolder(), "restored")];
-  const source = await start(deployed, dir);
-  await saveBackup(source, file, PATIENT).finally(() => source.close());
-  await restoreBackup(file, { id: 1, members, clusterId: "restored", dataDir });
-  await expect(start(wrong, dataDir, "restored").then((replica) => replica.close())).rejects.toThrow(
-    /balances.*`previous`/,
-  );
-  expect(await depositWith(deployed, dataDir, "restored")).toBe(3);
+test.each<[string, Machine, Machine]>([
+  ["field", first, defineMachine(withBank)],
+  ["table", withTables("balances", "fees"), withTables("cents")],
+])("data in an undeclared %s is kept, and every start and replay warn", async (_, upgradeFrom, machine) => {
+  const dir = await folderOf(upgradeFrom, 8);
+  const emitWarning = vi.spyOn(process, "emitWarning").mockReturnValue();
+  await replay(dir, { machine, upgradeFrom });
+  expect(emitWarning).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('"balances"'));
+  emitWarning.mockRestore();
+  for (let starts = 0; starts < 2; starts += 1)
+    expect(await undeclaredBy(machine, dir)).toEqual(["balances"]);
+  expect(await depositWith(upgradeFrom, dir)).toBe(37);
 });
 
-test.each<[string, Machine]>([
-  ["replaces an unused field", defineMachine({ initial: { balances: new Map(), rate: 1 }, commands: {} })],
-  [
-    "converts snapshots itself",
-    defineMachine({ initial: { cents: 0 }, restore: () => ({ cents: 1 }), commands: {} }),
-  ],
-])("a release that %s opens the folder", async (_, machine) => {
-  const dir = temporaryFolder();
-  await depositWith(first, dir);
-  await expect(openMachine(machine, { dir: join(dir, "state") })).resolves.toMatchObject({ machine });
+test("a field that only the log knows causes a warning, but one that a command has added does not", async () => {
+  const releaseWith = (initial: Record<string, number>) =>
+    defineMachine({
+      initial,
+      commands: { deposit: { input: z.unknown(), apply: (state) => (state["added"] = 1) } },
+    });
+  const dir = await folderOf(releaseWith({ plans: 1 }));
+  rmSync(join(dir, "snapshots"), { recursive: true });
+  for (let starts = 0; starts < 2; starts += 1)
+    expect(await undeclaredBy(releaseWith({ coupons: 1 }), dir)).toEqual(["plans"]);
 });
 
 test.each<[string, Machine[]]>([
@@ -242,57 +232,6 @@ test.each<[string, Machine[]]>([
   expect(balance).toBe(2);
 });
 
-const manyAccounts = defineMachine({
-  initial: { balances: new Map(Array.from({ length: 100 }, (_, at) => [`${at}`, 0])) },
-  commands: ignoringDeposits,
-});
-
-test.each<[string, Machine, Machine]>([
-  ["a field", first, defineMachine(withBank)],
-  ["a field with a large initial value", manyAccounts, defineMachine(withBank)],
-  ["a table", withTables("balances"), withTables("cents")],
-])("a release that lacks %s is refused after a crash at the first deposit", async (_, deployed, wrong) => {
-  for (const earlierBatches of [0, 10]) {
-    const [dir, crashed] = [temporaryFolder(), temporaryFolder()];
-    const { commands, world } = await standalone(deployed, { dir });
-    for (let batch = 0; batch < earlierBatches; batch += 1) await world.apply(Buffer.from("no command"));
-    await commands["deposit"]?.({ name: "ada", amount: 1 });
-    cpSync(dir, crashed, { recursive: true });
-    await expect(openMachine(wrong, { dir: crashed })).rejects.toThrow(/balances.*`previous`/);
-  }
-});
-
-test.each<[string, Machine[], boolean]>([
-  ["has renamed", [withTables("cents"), withTables("cents")], true],
-  ["has retired", [withTables("fees"), withTables("fees", "rates"), withTables("fees", "rates")], false],
-])(
-  "a lagging replica checks a snapshot with the first data of a table that it %s",
-  async (_, releases, isWrong) => {
-    const [dir, deployed] = [temporaryFolder(), withTables("balances", "fees")];
-    await (await standalone(deployed, { dir })).stateMachine.close();
-    const leader = await standalone(deployed);
-    await leader.commands["deposit"]?.({ name: "ada", amount: 1 });
-    for (const machine of releases) {
-      const lagging = await openMachine(machine, { dir });
-      const restoring = copyState(leader.stateMachine, lagging).finally(() => lagging.close());
-      await (isWrong
-        ? expect(restoring).rejects.toThrow(/balances.*`previous`/)
-        : expect(restoring).resolves.toBeUndefined());
-    }
-  },
-);
-
-test("a rebuilt replica no longer needs a table that only it had filled", async () => {
-  const dir = temporaryFolder();
-  const leader = await standalone(withTables("balances"));
-  const diverged = await standalone(withTables("cents", "balances"), { dir });
-  for (const { commands } of [leader, diverged]) await commands["deposit"]?.({ name: "ada", amount: 1 });
-  await copyState(leader.stateMachine, diverged.stateMachine);
-  await diverged.stateMachine.close();
-  const { queries } = await standalone(withTables("balances", "rates"), { dir });
-  expect(await Reflect.get(queries, "balance")("ada")).toBe(1);
-});
-
 const renamedInMemory = defineMachine({
   ...withBank,
   commands: { deposit: { input: z.unknown(), apply: ({ cents }) => void cents.set("ada", 1) } },
@@ -302,21 +241,14 @@ const renamedInMemory = defineMachine({
 test.each<[string, Machine, Machine]>([
   ["memory", first, renamedInMemory],
   ["durable", durableFromTheStart(), withTables("cents")],
-])(
-  "a wrong release can be rolled back if the folder had no record of names (%s)",
-  async (name, right, wrong) => {
-    const [lost, released] = [await folderOf(right), releasedFolder(2, name)];
-    rmSync(join(lost, "state", "program.json"));
-    await depositWith(wrong, lost);
-    await depositWith(wrong, released, "typed");
+])("a release with other names can be rolled back (%s)", async (name, right, wrong) => {
+  for (const format of [2, 3] as const) {
+    const dir = releasedFolder(format, name);
+    await depositWith(wrong, dir, "typed");
     // A machine in memory also replays the deposit of the wrong release.
-    const added = name === "memory" ? 2 : 1;
-    expect([await depositWith(right, lost), await depositWith(right, released, "typed")]).toEqual([
-      36 + added,
-      7 + added,
-    ]);
-  },
-);
+    expect(await depositWith(right, dir, "typed")).toBe(name === "memory" ? 9 : 8);
+  }
+});
 
 test.each<[string, Machine, Machine]>([
   ["memory", durableFromTheStart(), inTables()],
