@@ -55,6 +55,30 @@ test("the feed resumes from a retained or future index, but not a compacted one"
   await expect(changes({ after: 4n }).next()).rejects.toMatchObject({ compactedIndex: 5n });
 });
 
+test.each([
+  { until: 0n, expected: [] },
+  { until: 1n, expected: [1n] },
+  { until: 2n, expected: [1n] },
+  { until: 4n, expected: [1n, 3n] },
+])("a feed ends at index $until, whether it is past or future", async ({ until, expected }) => {
+  const { commands, changes } = await standalone(machine);
+  const indexes = async (): Promise<bigint[]> => {
+    const found: bigint[] = [];
+    for await (const { index } of changes({ after: 0n, until })) found.push(index);
+    return found;
+  };
+  const waiting = indexes();
+  for (const amount of [1, -1, 1, -1]) await Promise.allSettled([commands.add(amount)]);
+
+  expect([await waiting, await indexes()]).toEqual([expected, expected]);
+});
+
+test("a feed refuses an end that is not a log index", async () => {
+  const { changes } = await standalone(machine);
+  // @ts-expect-error JavaScript can pass a number.
+  expect(() => changes({ until: 4 })).toThrow("until must be a log index");
+});
+
 test("the feed resumes after a change only in the history that contains it", async () => {
   const { commands, changes } = await standalone(machine);
   await commands.add(1);

@@ -34,6 +34,8 @@ export interface ChangesOptions {
    * also reveal that the index belongs to another cluster or history. Default: this node's applied index at the time of the call.
    */
   readonly after?: LogIndex | { readonly index: LogIndex; readonly now: number } | undefined;
+  /** Ends the iteration once all changes up to and including this log index have been yielded. Default: no end. */
+  readonly until?: LogIndex | undefined;
   /** Ends the iteration without an error. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -50,6 +52,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   #isDone = false;
   #stopWatching: Cancel | undefined;
   #waiting: (() => void)[] = [];
+  readonly #until: LogIndex | undefined;
   readonly #signal: AbortSignal | undefined;
 
   /** @param stopped is aborted with an error when the node stops */
@@ -57,7 +60,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     private readonly stateMachine: TypedStateMachine,
     private readonly node: Partial<Pick<RaftNode, "isQuarantined" | "readIndex">>,
     private readonly stopped: AbortSignal,
-    { after = stateMachine.appliedIndex, signal }: ChangesOptions,
+    { after = stateMachine.appliedIndex, until, signal }: ChangesOptions,
   ) {
     const isChange = typeof after === "object" && after !== null;
     const index = isChange ? after.index : after;
@@ -67,7 +70,10 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
         `after must be a log index such as 12n, or the index and now of a change, but is ${String(after)}`,
       );
     }
+    if (until !== undefined && (typeof until !== "bigint" || until < 0n))
+      throw invalid(`until must be a log index such as 12n, but is ${String(until)}`);
     this.#after = index;
+    this.#until = until;
     this.#expectedNow = isChange ? after.now : undefined;
     this.#signal = checkedSignal(signal, invalid);
   }
@@ -83,6 +89,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
         this.#stopWatching ??= this.#watch();
         if (this.#expectedNow !== undefined) this.#requireSameHistory();
         const applied = this.stateMachine.history.next(this.#after);
+        if (this.#endsBefore(applied)) return this.return();
         if (applied !== undefined) {
           this.#after = applied.index;
           return { done: false, value: this.#decode(applied) };
@@ -100,6 +107,11 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   async return(): Promise<IteratorResult<Change, undefined>> {
     this.#end();
     return DONE;
+  }
+
+  /** The entry at `until` need not be a change, so the applied index can end the feed too. */
+  #endsBefore(next: AppliedCommand | undefined): boolean {
+    return this.#until !== undefined && (next?.index ?? this.stateMachine.appliedIndex + 1n) > this.#until;
   }
 
   /** A cluster that was rebuilt or recovered uses indexes again, but at other times. @throws ChangesCompacted */
