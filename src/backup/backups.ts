@@ -1,5 +1,6 @@
 // Backups of any state machine, for programs and for the command: save, describe, verify and restore.
 
+import { plainOptions } from "../core/plain-options.js";
 import { resolve } from "node:path";
 import type { PlacementClient } from "../client/client.js";
 import { PlacementError } from "../client/error.js";
@@ -119,7 +120,7 @@ export async function saveBackup(
   const { overwrite = false, onProgress = NO_PROGRESS } = options;
   const signal = checkedSignal(options.signal, usage);
   const findSource = () =>
-    "node" in source ? fromReplica(source, { ...options, signal }) : fromClient(source, options);
+    "node" in source ? fromReplica(source, { ...plainOptions(options), signal }) : fromClient(source, options);
   const saved = await saveFile({ file, overwrite, format: storeFormat(), findSource, signal, onProgress });
   return withJson({ ...descriptionOf(saved), endpoint: saved.endpoint });
 }
@@ -263,7 +264,7 @@ async function requiredRevision(
 ): Promise<bigint> {
   if ((await client.metrics(endpoint, options)).linearizableDownloads) return 0n;
   try {
-    return (await client.range({ prefix: "" }, { limit: 1, keysOnly: true, ...options })).revision;
+    return (await client.range({ prefix: "" }, { limit: 1, keysOnly: true, ...plainOptions(options) })).revision;
   } catch (error) {
     if (error instanceof PlacementError && error.reason === "unimplemented") return 0n;
     throw error;

@@ -1,5 +1,6 @@
 // Sends a PlacementClient's reads and writes, and numbers the writes. Shared by a client and its namespaces.
 
+import { plainOptions } from "../core/plain-options.js";
 import type {
   DescMessage,
   DescMethodUnary,
@@ -116,7 +117,7 @@ export class ClientChannel {
     const request = { key: "-", revisionOnly: true, consistency: ReadConsistency.SERIALIZABLE };
     try {
       const { revision } = await this.#call(plan, KvService.method.exists, request, {
-        ...options,
+        ...plainOptions(options),
         deadlineMs,
       });
       this.#writeIds.learnRevision(revision);

@@ -1,5 +1,6 @@
 // The client of the placement center.
 
+import { plainOptions } from "../core/plain-options.js";
 import { withJson, withShallowJson } from "../core/json-view.js";
 import type { NodeId } from "../core/types.js";
 import { Auth } from "../gen/etcd/rpc_pb.js";
@@ -227,7 +228,7 @@ export class PlacementClient implements AsyncDisposable {
    * @throws PlacementError in the same cases as `range`
    */
   entries(keys: KeySelection, options?: RangeOptions): AsyncGenerator<KeyedEntry> {
-    return cancellable(options?.signal, ({ signal }) => this.#entries(keys, { ...options, signal }));
+    return cancellable(options?.signal, ({ signal }) => this.#entries(keys, { ...plainOptions(options), signal }));
   }
 
   async *#entries(keys: KeySelection, options: RangeOptions): AsyncGenerator<KeyedEntry> {

@@ -1,6 +1,7 @@
 // Implements the PlacementClient calls for leases, and tracks the leases that the client renews until it is closed. The calls are
 // documented on PlacementClient.
 
+import { plainOptions } from "../core/plain-options.js";
 import { withJson } from "../core/json-view.js";
 import { KvService } from "../gen/service_pb.js";
 import { callUnary } from "../services/unary.js";
@@ -22,7 +23,8 @@ export class ClientLeases {
     private readonly parent: ClientLeases | undefined,
   ) {}
 
-  async grant({ ttlMs, id = 0n, ...options }: GrantLeaseOptions): Promise<Lease> {
+  async grant(given: GrantLeaseOptions): Promise<Lease> {
+const { ttlMs, id = 0n, ...options } = plainOptions(given);
     const sent = readClocks();
     const request = { ttlMs: shortMs(ttlMs), longTtlMs: longMs(ttlMs), leaseId: id };
     const { leaseId, refused } = await this.channel.write(KvService.method.grantLease, request, options);
@@ -105,7 +107,7 @@ export class ClientLeases {
     const { deadlineMs = this.channel.failover.deadlineMs, signal } = options;
     const leftMs = deadlineMs - elapsedMs(term.sent);
     try {
-      return await this.#renew(term.id, { ...options, deadlineMs: Math.max(1, leftMs) });
+      return await this.#renew(term.id, { ...plainOptions(options), deadlineMs: Math.max(1, leftMs) });
     } catch (error) {
       if (!(error instanceof PlacementError) || error.reason === "leaseNotFound") throw error;
       const isWanted = signal?.aborted !== true && !this.#isClosed;

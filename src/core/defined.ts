@@ -1,6 +1,8 @@
-/** Returns a copy without the undefined fields, which would override defaults when spread over them. */
-export function defined<T extends object>(fields: T): T {
-  const copy = { ...fields };
+import { plainOptions } from "./plain-options.js";
+
+/** Like `plainOptions`, but without the undefined fields, which would override defaults when spread over them. */
+export function defined<T extends object>(fields: T, names?: readonly string[]): T {
+  const copy = { ...plainOptions(fields, names) };
   for (const [name, value] of Object.entries(copy)) {
     if (value === undefined) Reflect.deleteProperty(copy, name);
   }

@@ -1,5 +1,6 @@
 // Starts a node from a state machine and a data folder. The process runs a single group, group 0.
 
+import { plainOptions } from "../core/plain-options.js";
 import type { Machine } from "../machine/machine.js";
 import type { StateMachine } from "../node/ports.js";
 import { statusPage } from "../services/monitoring/operator-pages.js";
@@ -42,7 +43,7 @@ export function embedRaftNode<M extends StateMachine>(options: EmbedOptions<M>):
 export async function embedRaftNode<M extends StateMachine>(
   given: EmbedOptions<M> | EmbedMachineOptions<Machine>,
 ): Promise<EmbeddedNode<M>> {
-  const options = checkNodeOptions(resolveMachine(given, given.logger) as EmbedOptions<M>);
+  const options = checkNodeOptions(resolveMachine(plainOptions(given), given.logger) as EmbedOptions<M>);
   const { id, members, gateway } = options;
   const advertise = options.advertise ?? members.find((member) => member.id === id)?.address;
   const kind = { hasPeers: members.length !== 1, manyGroups: false };

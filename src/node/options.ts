@@ -1,5 +1,6 @@
 // The options and limits of a node, and their defaults.
 
+import { plainOptions } from "../core/plain-options.js";
 import { type Config, type ConfigInput, DEFAULT_CONFIG, validateConfig } from "../core/config.js";
 import { defined } from "../core/defined.js";
 import { ConfigInvalid } from "../core/errors.js";
@@ -198,7 +199,7 @@ export const SILENT: Logger = {
 
 /** @throws RaftNodeError `invalidArgument` naming the limit. */
 export function completeLimits(input: Partial<NodeLimits> = {}): NodeLimits {
-  const limits: NodeLimits = { ...DEFAULT_LIMITS, ...defined(input) };
+  const limits: NodeLimits = { ...DEFAULT_LIMITS, ...defined(input, Object.keys(DEFAULT_LIMITS)) };
   for (const [name, value] of Object.entries(limits)) {
     if (!(value > 0)) throw invalid(`limits.${name} must be greater than 0, got ${value}`);
   }
@@ -254,7 +255,7 @@ export function raftConfig(
   randomInt: Config["randomInt"],
 ): Config {
   const input: ConfigInput = {
-    ...options.raft,
+    ...plainOptions(options.raft),
     maxElectionTick: options.raft?.maxElectionTick ?? defaultMaxElectionTick(options.raft),
     id: options.id,
     randomInt,

@@ -1,5 +1,6 @@
 // The typed configuration of a placement center node. All user-supplied text is parsed here.
 
+import { plainOptions } from "../core/plain-options.js";
 import { invalidConfig, PlacementConfigInvalid } from "../client/endpoints.js";
 import { defined } from "../core/defined.js";
 import type { NodeId } from "../core/types.js";
@@ -216,7 +217,7 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
     throw invalidConfig(`console is ${JSON.stringify(console)}: give ${CONSOLE_MODES.join(", ")}`);
   }
   return {
-    ...config,
+    ...plainOptions(config),
     id,
     members,
     listen: readAddress(config.listen, "listen", invalidConfig),

@@ -200,7 +200,7 @@ export function freeSpaceIn(folder: string): Promise<number> {
  * @throws RangeError naming the invalid limit
  */
 export function completeSpaceLimits(input: Partial<SpaceLimits> = {}): SpaceLimits {
-  const limits = { ...DEFAULT_SPACE_LIMITS, ...defined(input) };
+  const limits = { ...DEFAULT_SPACE_LIMITS, ...defined(input, Object.keys(DEFAULT_SPACE_LIMITS)) };
   for (const [name, value] of Object.entries(limits)) {
     if (!(value >= 0)) throw new RangeError(`${name} must be 0 or more, got ${value}`);
   }

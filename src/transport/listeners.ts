@@ -1,5 +1,6 @@
 // The listeners of a node: those of `rpc`, with limits that fit Raft's messages, and with calls routed by group.
 
+import { plainOptions } from "../core/plain-options.js";
 import type { Logger } from "../node/ports.js";
 import * as http1 from "../rpc/listeners/http1-server.js";
 import * as http2 from "../rpc/listeners/http2-server.js";
@@ -43,7 +44,7 @@ export interface Http2ServerOptions extends Omit<http2.Http2ServerOptions, Deriv
  * @throws ListenError if the address cannot be bound
  */
 export async function listenHttp1(options: Http1ServerOptions): Promise<http1.Http1Listener> {
-  return await http1.listenHttp1({ ...options, ...derived(options) });
+  return await http1.listenHttp1({ ...plainOptions(options), ...derived(options) });
 }
 
 /**
@@ -51,7 +52,7 @@ export async function listenHttp1(options: Http1ServerOptions): Promise<http1.Ht
  * @throws ListenError if the address cannot be bound
  */
 export async function listenHttp2(options: Http2ServerOptions): Promise<http2.Http2Listener> {
-  return await http2.listenHttp2({ ...options, ...derived(options) });
+  return await http2.listenHttp2({ ...plainOptions(options), ...derived(options) });
 }
 
 /** Creates the HTTP/1.1 side of a port that also speaks HTTP/2. */

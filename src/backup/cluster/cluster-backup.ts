@@ -1,5 +1,6 @@
 // Backups of all groups of a cluster, for programs and for the command: save, describe, verify and restore.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { resolve } from "node:path";
 import { withShallowJson } from "../../core/json-view.js";
 import type { GroupId, NodeId } from "../../core/types.js";
@@ -125,7 +126,7 @@ export async function restoreClusterBackup(
     options.onProgress?.({ step, doneGroups: done[step], totalGroups: own.size });
   };
   const files = new Map([...own.keys()].map((id) => [id, groupFile(folder, id)]));
-  await restoreGroups(files, { ...options, dataDir, onProgress }, own);
+  await restoreGroups(files, { ...plainOptions(options), dataDir, onProgress }, own);
   return own;
 }
 

@@ -1,5 +1,6 @@
 // Continues a server stream on another node. Only the application knows which request continues after a given response.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
@@ -39,7 +40,7 @@ export function resumeStream<Request extends object, Response>(
         throw new ConnectError(`the stream did not end within ${timeoutMs} ms`, Code.DeadlineExceeded);
       }
       try {
-        for await (const response of method(next, { ...options, signal, timeoutMs: remainingMs })) {
+        for await (const response of method(next, { ...plainOptions(options), signal, timeoutMs: remainingMs })) {
           next = { ...request, ...after(response) };
           failures = 0;
           yield response;

@@ -1,5 +1,6 @@
 // Runs a typed machine as a group: translates the `machine` option, and adds the typed API to the group.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { randomInt } from "node:crypto";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { Machine } from "../../machine/machine.js";
@@ -55,7 +56,7 @@ export function resolveMachine<Options extends object>(
       void group.stateMachine.needsSnapshot.then(() => saveState(group));
     },
   };
-  return { ...options, ...resolved };
+  return { ...plainOptions(options), ...resolved };
 }
 
 /** Moves the `machine` option of a host into the options of each of its groups. */
@@ -64,7 +65,7 @@ export function withGroupMachine(options: { readonly group?: unknown }): object 
   if (!hasMachine(options) || typeof group !== "function") return options;
   return {
     ...options,
-    group: (...args: unknown[]): object => ({ machine: options.machine, ...group(...args) }),
+    group: (...args: unknown[]): object => ({ machine: options.machine, ...plainOptions(group(...args)) }),
   };
 }
 

@@ -1,6 +1,7 @@
 // Chooses a group's preferred leader, and gives it a head start in elections. This spreads leaders evenly from the first election
 // on, and reduces split votes.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { DEFAULT_CONFIG } from "../../core/config.js";
 import { defined } from "../../core/defined.js";
 import type { GroupId, NodeId } from "../../core/types.js";
@@ -40,9 +41,9 @@ export function electionTicks(raft: RaftOptions = {}, isPreferredLeader: boolean
   const { electionTick } = { ...DEFAULT_CONFIG, ...defined(raft) };
   const others = electionTick + HEAD_START_TICKS;
   return isPreferredLeader
-    ? { ...raft, minElectionTick: electionTick, maxElectionTick: others }
+    ? { ...plainOptions(raft), minElectionTick: electionTick, maxElectionTick: others }
     : {
-        ...raft,
+        ...plainOptions(raft),
         minElectionTick: others,
         maxElectionTick: others + Math.max(Math.ceil(electionTick / 2), HEAD_START_TICKS),
       };

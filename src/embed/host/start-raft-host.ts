@@ -1,5 +1,6 @@
 // Starts a process for many groups, with one listener, one log and one connection to each peer.
 
+import { plainOptions } from "../../core/plain-options.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { Machine } from "../../machine/machine.js";
 import { invalid, NodeRemoved } from "../../node/errors.js";
@@ -69,7 +70,7 @@ export function startRaftHost<M extends StateMachine>(
 export async function startRaftHost<M extends StateMachine>(
   given: RaftHostOptions<M> | MachineHostOptions<Machine>,
 ): Promise<RaftHost<M>> {
-  const options = checkHostOptions(withGroupMachine(given) as RaftHostOptions<M>);
+  const options = checkHostOptions(withGroupMachine(plainOptions(given)) as RaftHostOptions<M>);
   checkOwnOptions(options);
   return prepareProcess(options, { hasPeers: true, manyGroups: true }, async (host) => {
     const settingsOf = (id: GroupId): GroupSettings<M> => {

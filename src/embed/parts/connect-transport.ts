@@ -1,5 +1,6 @@
 // The sending side of the network for a process with one group.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { randomBytes } from "node:crypto";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { SILENT } from "../../node/options.js";
@@ -40,7 +41,7 @@ export interface ConnectPeerTransport
 export function createConnectTransport(options: ConnectTransportOptions): ConnectPeerTransport {
   const { inbox, snapshots, identityHeader = options.introduction } = options;
   const { incarnation = randomBytes(8).toString("hex"), logger = SILENT, clock = systemClock } = options;
-  const host = createHostTransport({ ...options, identityHeader, incarnation, logger, clock });
+  const host = createHostTransport({ ...plainOptions(options), identityHeader, incarnation, logger, clock });
   const group = host.group(0n, inbox, snapshots);
   return {
     maxCommandBytes: group.maxCommandBytes,

@@ -1,5 +1,6 @@
 // The receiving side of the network for a process with one group.
 
+import { plainOptions } from "../../core/plain-options.js";
 import type { ConnectError, ConnectRouter } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -33,8 +34,8 @@ export function raftRoutes(options: RaftServiceOptions): (router: ConnectRouter)
   const groups = { find: (id: bigint) => (id === 0n ? group : undefined) };
   const received = options.received ?? new ReceivedMetrics();
   const mounts = [
-    hostRoutes({ ...options, verifyPeer, received, groups, logger, clock }),
-    groupRoutes({ ...options, verifyPeer, received }),
+    hostRoutes({ ...plainOptions(options), verifyPeer, received, groups, logger, clock }),
+    groupRoutes({ ...plainOptions(options), verifyPeer, received }),
   ];
   return (router) => {
     for (const mount of mounts) mount(router);

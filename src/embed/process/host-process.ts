@@ -1,6 +1,7 @@
 // The resources that all groups of a process share: addresses, certificates, access control, data folder, log, and connections to
 // other processes.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { randomBytes } from "node:crypto";
 import { ConnectDialer } from "../../client/connections/peer-dialer.js";
 import { DataLossDetected } from "../../node/errors.js";
@@ -238,7 +239,7 @@ async function openFolder({
     fail(error);
   };
   const logs = await GroupLogs.open({
-    ...log,
+    ...plainOptions(log),
     dir: logFolder(dataDir),
     clusterId,
     nodeId: id,

@@ -1,6 +1,9 @@
 // Validates and normalizes a node's options. Ids may be numbers or bigints, and addresses may be strings or objects. Each error
 // message says what a valid value looks like.
 
+import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
+import { plainAccessOptions } from "../security/access.js";
+import { plainOptions } from "../../core/plain-options.js";
 import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
 import type { GroupId, NodeId } from "../../core/types.js";
@@ -214,8 +217,8 @@ export function checkHostOptions<O extends GivenHostOptions>(options: O): Checke
     ...options,
     // The program may change its working directory while the node runs.
     dataDir: resolve(options.dataDir),
-    ...(options.tls && { tls: withAbsoluteFiles(options.tls) }),
-    ...(options.access && { access: withAbsoluteFiles(options.access) }),
+    ...(options.tls && { tls: withAbsoluteFiles(plainOptions(options.tls)) }),
+    ...(options.access && { access: withAbsoluteFiles(plainAccessOptions(options.access)) }),
     id,
     listen: options.listen === false ? undefined : readAddress(options.listen, "listen", invalid),
     http: http === undefined ? undefined : readAddress(http, "http", invalid),
@@ -242,7 +245,7 @@ export function checkGroupOptions(options: GivenGroupOptions): void {
   if (forwarding !== undefined && !FORWARDING.some((known) => known === forwarding)) {
     throw invalid(`forwarding must be ${FORWARDING.join(" or ")}, got ${shown(forwarding)}`);
   }
-  for (const [name, value] of Object.entries(callBudget)) {
+  for (const [name, value] of Object.entries(plainOptions(callBudget, Object.keys(DEFAULT_CALL_BUDGET)))) {
     if (value !== undefined && !(value > 0)) {
       throw invalid(`callBudget.${name} must be greater than 0, got ${value}`);
     }
@@ -262,7 +265,7 @@ export function memberList(members: ReadonlyMap<NodeId, string>): MemberList {
 /** Resolves the options whose names end with `File`, also those of `tls.peer`. */
 function withAbsoluteFiles(options: object): object {
   const absolute = (name: string, value: unknown): unknown => {
-    if (name === "peer" && typeof value === "object" && value !== null) return withAbsoluteFiles(value);
+    if (name === "peer" && typeof value === "object" && value !== null) return withAbsoluteFiles(plainOptions(value));
     return name.endsWith("File") && typeof value === "string" && value !== "" ? resolve(value) : value;
   };
   return Object.fromEntries(Object.entries(options).map(([name, value]) => [name, absolute(name, value)]));

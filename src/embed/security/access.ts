@@ -1,6 +1,7 @@
 // Access control for a node. Applies its token file, its own peer token and the rules for callers without a token to the
 // listeners, the operator pages and the connections to other nodes.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { stat } from "node:fs/promises";
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
@@ -371,6 +372,11 @@ function warnOfOpenAccess(
       "the peer token of this node is not among its own tokens with the role peer: nodes with the same file will refuse it",
     );
   }
+}
+
+/** A class may have helpers beside its options. If it has no option at all, its getters are kept, and reported as misspelt. */
+export function plainAccessOptions(access: AccessOptions): AccessOptions {
+  return plainOptions(access, OPTION_NAMES.some((name) => name in Object(access)) ? OPTION_NAMES : undefined);
 }
 
 /** A misspelt option would leave the node without the authentication that its owner expects. */

@@ -1,6 +1,7 @@
 // Sends commands that have an idempotency key. Such a call may be a retry, so its own failure says nothing about the key: this
 // release may refuse an input that an earlier one has applied. Only the ledger knows.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { EXACT_FORMAT } from "../entry-format.js";
 import { fingerprintOfBytes, fingerprintOfInput } from "../fingerprint.js";
@@ -43,7 +44,7 @@ export class KeyedCommands {
       options,
       (key) =>
         typeof key === "string"
-          ? this.#send(passed, input, { ...options, idempotencyKey: key })
+          ? this.#send(passed, input, { ...plainOptions(options), idempotencyKey: key })
           : this.#send(passed, input, options, key),
       async (sequential, limits) => {
         const [original, repetition] = await Promise.all(
@@ -73,7 +74,7 @@ export class KeyedCommands {
       if (!(error instanceof RaftNodeError) || error.outcome !== "notApplied") throw error;
       const deadlineMs = Math.max(1, deadlineAtMs - port.clock.nowMs());
       const key = pendingKey ?? options.idempotencyKey ?? "";
-      const first = await this.#findFirst(passed, key, { ...options, deadlineMs }).catch(() =>
+      const first = await this.#findFirst(passed, key, { ...plainOptions(options), deadlineMs }).catch(() =>
         Promise.reject(uncertain(error, UNCHECKED)),
       );
       if (first === undefined) throw error;

@@ -1,5 +1,6 @@
 // Runs a typed query with the definition that fits the state. A query that only a later definition has waits for the migration.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { StateReadOptions } from "../../routing/local-client.js";
 import { delay } from "../../util/delay.js";
@@ -32,7 +33,7 @@ export async function runQuery(
         notEnabled(`query ${name}`, stateMachine.machine.since, stateMachine),
       );
     await delay(port.clock, RETRY_MS, options.signal);
-    result = await port.read(read, { ...options, deadlineMs });
+    result = await port.read(read, { ...plainOptions(options), deadlineMs });
   }
   return result;
 }

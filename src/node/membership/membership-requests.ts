@@ -1,6 +1,7 @@
 // Runs a membership change on the leader: checks it, optionally transfers leadership first if the leader would lose its vote, and
 // proposes it.
 
+import { plainOptions } from "../../core/plain-options.js";
 import type { NodeId } from "../../core/types.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
@@ -116,7 +117,7 @@ async function transferBeforeRemoval(
   if (successor === undefined) return;
   try {
     const deadlineMs = Math.min(options.deadlineMs, settings.electionTimeoutMs);
-    await transferLeadership(context, successor, { ...options, deadlineMs });
+    await transferLeadership(context, successor, { ...plainOptions(options), deadlineMs });
   } catch (error) {
     logger.warn({ error }, "leadership was not transferred before this node leaves the group");
   }
@@ -134,9 +135,9 @@ function remaining(
 ): OptionsWithDeadline {
   const { deadlineMs = settings.limits.defaultDeadlineMs } = options;
   // Pass an invalid deadline through, so that it is rejected with a specific error.
-  if (!(deadlineMs > 0)) return { ...options, deadlineMs };
+  if (!(deadlineMs > 0)) return { ...plainOptions(options), deadlineMs };
   const remainingMs = deadlineMs - (clock.nowMs() - startedMs);
-  if (remainingMs > 0) return { ...options, deadlineMs: remainingMs };
+  if (remainingMs > 0) return { ...plainOptions(options), deadlineMs: remainingMs };
   throw new RaftNodeError("deadlineExceeded", "the deadline passed; the change was not proposed", {
     outcome: "notApplied",
   });

@@ -2,6 +2,7 @@
 // (`disk/kv-write-behind.ts`). A write is acknowledged when the log has it, and the log keeps every command until
 // `durableIndex` has passed it, so after a crash the commands are applied again.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { randomBytes } from "node:crypto";
 import { statSync } from "node:fs";
 import { rm } from "node:fs/promises";
@@ -130,7 +131,7 @@ export class KvStateMachine implements StateMachine {
    * @throws StorageFault, whose message includes a remedy, or a file system error
    */
   static async open(given: KvStateMachineOptions): Promise<KvStateMachine> {
-    const options = { ...given, dir: resolve(given.dir) };
+    const options = { ...plainOptions(given), dir: resolve(given.dir) };
     await makeFolderDurable(options.dir);
     for (const prefix of [INCOMING_PREFIX, COMPACTED_PREFIX]) await removeCopies(options.dir, prefix);
     if (isMissing(storePath(options.dir))) await buildBlankStore(storePath(options.dir));

@@ -1,5 +1,6 @@
 // The open file that the logs of all groups share. Coordinates writes, free space checks and file compaction.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { resolve } from "node:path";
 import type { NodeId } from "../../core/types.js";
 import type { Cancel, Clock, Logger, SpaceState } from "../../node/ports.js";
@@ -140,7 +141,7 @@ export class LogFile {
    * @throws StorageFault naming the file, the record and the remedy
    */
   static async open(given: LogFileOptions): Promise<LogFile> {
-    const options = { ...given, dir: resolve(given.dir) };
+    const options = { ...plainOptions(given), dir: resolve(given.dir) };
     const opened = await openLogFolder(options);
     try {
       const file = new LogFile(opened, options);

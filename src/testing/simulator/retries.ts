@@ -1,5 +1,6 @@
 // Gives some typed commands an idempotency key, and sends them again much later: to other nodes, after faults, and to other releases.
 
+import { plainOptions } from "../../core/plain-options.js";
 import { maxOf } from "../../core/types.js";
 import { CommandRejected } from "../../machine/errors.js";
 import { copyValue } from "../../machine/plain-data.js";
@@ -82,7 +83,7 @@ export class Retries {
     const { world } = this;
     this.#keys += 1;
     const call = { name, ...copy, idempotencyKey: `simulated retry ${this.#keys}`, startedMs: world.now };
-    const response = send(input, { ...options, idempotencyKey: call.idempotencyKey });
+    const response = send(input, { ...plainOptions(options), idempotencyKey: call.idempotencyKey });
     const remember = (outcome: StateView): void => {
       const commit = [...world.running.values()].reduce((highest, node) => maxOf(highest, node.commit), 0n);
       this.#calls.push({ ...call, outcome, commit });

@@ -1,5 +1,6 @@
 // The entry point of the simulator for users' state machines.
 
+import { plainOptions } from "../../core/plain-options.js";
 import type { Copied } from "../../machine/definition.js";
 import type { Machine } from "../../machine/machine.js";
 import { requireInteger } from "../arguments.js";
@@ -61,7 +62,7 @@ export async function simulate(
     throw new TypeError("workload must be a function, as in ({ node }) => node.commands.add(1)");
   }
   const settings = {
-    ...options,
+    ...plainOptions(options),
     steps: requireInteger("steps", options.steps ?? 100, 1),
     size: requireInteger("size", options.size ?? 3, 3, 9),
   };

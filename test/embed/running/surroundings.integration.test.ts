@@ -1,5 +1,8 @@
 // A node does not own its process or its machine: the working directory changes, files belong to others, and Windows has rules.
 
+import { SELF } from "../host.js";
+import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
+import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import { chmodSync, chownSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
@@ -132,4 +135,46 @@ test.runIf(process.geteuid?.() === 0).each([
   await expect(embed({ dataDir }).finally(() => process.seteuid?.(0))).rejects.toThrow(
     `it belongs to root, but the node runs as user ${NOBODY}; run \`sudo chown -R ${NOBODY}:0 '${dataDir}'\``,
   );
+});
+
+describe("options that are inherited getters", () => {
+  /** Gives every plain object the shape of an instance of a settings class, which has a helper too. */
+  function asGetters<T>(value: T): T {
+    if (Object.getPrototypeOf(value) !== Object.prototype) return value;
+    const getters = Object.entries(Object(value)).map(([name, item]) => [name, { get: () => asGetters(item) }]);
+    return Object.create(Object.create({ describe: () => "settings" }, Object.fromEntries(getters)));
+  }
+
+  const base = () => ({ id: 1, clusterId: "c", dataDir: temporaryFolder(), listen: "127.0.0.1:0", members: [SELF] });
+  const STARTS: Record<string, (options: object) => Promise<{ close(): Promise<void> }>> = {
+    embedRaftNode: (options) => embedRaftNode(asGetters({ ...base(), machine: counter, ...options })),
+    startRaftHost: async (options) => {
+      const group = () => asGetters(options);
+      const host = await startRaftHost(asGetters({ ...base(), machine: counter, group, ...options }));
+      onTestFinished(() => host.close());
+      await host.createGroup(asGetters({ id: 1, members: [SELF] }));
+      return host;
+    },
+  };
+
+  describe.each(Object.entries(STARTS))("reach %s", (_, start) => {
+    test.each<[object, string]>([
+      [{ access: { tokensFile: "missing.toml", peerTokenFile: "missing.toml" } }, "missing.toml"],
+      [{ access: { tokenFile: "tokens.toml" } }, "access.tokenFile is not an option"],
+      [{ tls: { certFile: "missing.pem", keyFile: "missing.pem" } }, "missing.pem"],
+      [{ transportLimits: { maxMessageBytes: 0 } }, "maxMessageBytes"],
+      [{ log: { space: { quotaBytes: -1 } } }, "quotaBytes"],
+      [{ nodeLimits: { maxProposalBytes: 0 } }, "maxProposalBytes"],
+      [{ callBudget: { maxDeadlineMs: 0 } }, "maxDeadlineMs"],
+      [{ compaction: { keepEntries: -1 } }, "keepEntries"],
+      [{ raft: { heartbeatTick: 0 } }, "heartbeatTick"],
+    ])("which refuses %j", async (options, message) => {
+      await expect(start(options).then((node) => node.close())).rejects.toThrow(message);
+    });
+
+    test("which ignores their helpers", async () => {
+      const options = { access: { reloadIntervalMs: 500 }, nodeLimits: {}, transportLimits: {}, callBudget: {} };
+      await expect(start(options).then((node) => node.close())).resolves.toBeUndefined();
+    });
+  });
 });
