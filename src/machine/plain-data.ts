@@ -4,7 +4,6 @@
 
 import {
   contentsOf,
-  type Fields,
   fill,
   isObject,
   kindOf,
@@ -13,6 +12,7 @@ import {
   requireExact,
   shellOf,
 } from "./object-kinds.js";
+import { ValueDecoder } from "./value-decoder.js";
 
 export interface EncodeOptions {
   readonly maxDepth?: number;
@@ -32,7 +32,7 @@ export function encodeValue(value: unknown, options: EncodeOptions = {}): string
 export function decodeValue(text: string): unknown {
   if (text === "") return undefined;
   const json: unknown = JSON.parse(text);
-  return text.includes('{"$":') ? new Decoder().decode(json) : json;
+  return text.includes('{"$":') ? new ValueDecoder().decode(json) : json;
 }
 
 /**
@@ -106,23 +106,7 @@ class Encoder {
 
   /** Returns the text of a value, up to its contents. */
   #begin(value: unknown): string {
-    switch (typeof value) {
-      case "string":
-        return JSON.stringify(value);
-      case "boolean":
-        return String(value);
-      case "number":
-        if (Object.is(value, -0)) return tagged("number", "-0");
-        return Number.isFinite(value) ? String(value) : tagged("number", String(value));
-      case "bigint":
-        return tagged("bigint", value.toString());
-      case "undefined":
-        return '{"$":"undefined"}';
-      case "object":
-        return value === null ? "null" : this.#beginObject(value);
-      default:
-        throw notPlainData(`a ${typeof value}`);
-    }
+    return isObject(value) ? this.#beginObject(value) : primitiveText(value);
   }
 
   #beginObject(value: object): string {
@@ -152,6 +136,27 @@ class Encoder {
   }
 }
 
+/** @throws TypeError for a function or a symbol */
+export function primitiveText(value: unknown): string {
+  switch (typeof value) {
+    case "string":
+      return JSON.stringify(value);
+    case "boolean":
+      return String(value);
+    case "number":
+      if (Object.is(value, -0)) return tagged("number", "-0");
+      return Number.isFinite(value) ? String(value) : tagged("number", String(value));
+    case "bigint":
+      return tagged("bigint", value.toString());
+    case "undefined":
+      return '{"$":"undefined"}';
+    case "object":
+      return "null";
+    default:
+      throw notPlainData(`a ${typeof value}`);
+  }
+}
+
 function tagged(kind: string, content: string): string {
   return `{"$":"${kind}","v":"${content}"}`;
 }
@@ -161,79 +166,4 @@ function tagOf(value: object, kind: ObjectKind): string | undefined {
   if (kind !== "object") return kind === "array" ? undefined : kind;
   if (Object.getPrototypeOf(value) === null) return "bare";
   return Object.hasOwn(value, "$") || Object.hasOwn(value, "__proto__") ? "object" : undefined;
-}
-
-/** An array or object of the parsed JSON, whose values are being converted in place. */
-interface OpenJson {
-  readonly json: object;
-  readonly keys: Iterator<string | number>;
-  /** The object of which `json` lists the contents. */
-  readonly shell: object | undefined;
-}
-
-/** Visits objects in the same order as the encoder. */
-class Decoder {
-  readonly #visited: object[] = [];
-  readonly #open: OpenJson[] = [];
-
-  decode(json: unknown): unknown {
-    const root = this.#begin(json);
-    for (let open = this.#open.at(-1); open !== undefined; open = this.#open.at(-1)) {
-      const fields = open.json as Fields;
-      const { done, value: key } = open.keys.next();
-      if (done !== true) {
-        fields[key] = this.#begin(fields[key]);
-        continue;
-      }
-      this.#open.pop();
-      if (open.shell !== undefined) fill(open.shell, kindOf(open.shell), open.json as unknown[]);
-    }
-    return root;
-  }
-
-  /** Returns the value, whose contents are converted later. */
-  #begin(json: unknown): unknown {
-    if (!isObject(json)) return json;
-    if (!Object.hasOwn(json, "$")) return this.#enter(json, undefined);
-    const { $: kind, v: content } = json as Fields;
-    switch (kind) {
-      case "undefined":
-        return undefined;
-      case "number":
-        return Number(content);
-      case "bigint":
-        return BigInt(String(content));
-      case "ref":
-        return this.#visited[Number(content)];
-      case "date":
-        return this.#visit(new Date(Number(content)));
-      case "bytes":
-      case "buffer": {
-        const bytes = new Uint8Array(Buffer.from(String(content), "base64"));
-        return this.#visit(kind === "buffer" ? Buffer.from(bytes.buffer) : bytes);
-      }
-      case "set":
-        return this.#enter(content as unknown[], new Set());
-      case "map":
-        return this.#enter(content as unknown[], new Map());
-      case "bare":
-        return this.#enter(content as unknown[], Object.create(null));
-      case "object":
-        return this.#enter(content as unknown[], {});
-      default:
-        throw new TypeError(`unknown kind of stored value: ${String(kind)}`);
-    }
-  }
-
-  #enter(json: object, shell: object | undefined): object {
-    if (shell !== undefined && !Array.isArray(json))
-      throw new TypeError("the contents of a stored value are not a list");
-    this.#open.push({ json, keys: Array.isArray(json) ? json.keys() : Object.keys(json).values(), shell });
-    return this.#visit(shell ?? json);
-  }
-
-  #visit(value: object): object {
-    this.#visited.push(value);
-    return value;
-  }
 }

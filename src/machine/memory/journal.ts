@@ -66,7 +66,6 @@ export class Journal implements Scope, Writer {
     if (exposed === undefined) {
       const kind = kindOf(stored);
       this.budget.allocate(sizeOf(stored, kind));
-      for (const pin of this.pins) pin.preserve(stored);
       exposed = isLeaf(kind) ? this.#exposeLeaf(stored, kind) : proxyOf(stored, kind, this);
       this.#exposed.set(stored, exposed);
     }
@@ -81,9 +80,10 @@ export class Journal implements Scope, Writer {
     if (!this.#hasEnded) this.budget.work(steps);
   }
 
-  writer(): Writer {
-    if (this.#isWritable) return this;
-    throw readOnlyError();
+  writer(target: object): Writer {
+    if (!this.#isWritable) throw readOnlyError();
+    for (const pin of this.pins) pin.preserve(target);
+    return this;
   }
 
   adopt(value: unknown): unknown {
@@ -149,6 +149,8 @@ export class Journal implements Scope, Writer {
   }
 
   #exposeLeaf(stored: object, kind: ObjectKind): object {
+    // No proxy announces the changes of bytes and dates.
+    for (const pin of this.pins) pin.preserve(stored);
     const copy = shellOf(stored, kind);
     if (this.isExact) return this.#pair(copy, stored);
     this.record(() => overwriteLeaf(stored, copy));

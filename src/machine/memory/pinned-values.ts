@@ -1,4 +1,4 @@
-// Shows a state in memory as it was at one moment, while commands go on changing it. Only the objects that they reach are copied,
+// Shows a state in memory as it was at one moment, while commands go on changing it. Only the objects that they change are copied,
 // and each without the objects inside it.
 
 import { isLeaf, kindOf, type ObjectKind, shellOf } from "../object-kinds.js";

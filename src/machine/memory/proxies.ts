@@ -101,7 +101,7 @@ class ObjectHandler extends Handler<Fields> {
   }
 
   set(_: Fields, key: string | symbol, value: unknown): boolean {
-    const writer = this.scope.writer();
+    const writer = this.scope.writer(this.target);
     if (typeof key === "symbol") throw notPlainData("a symbol");
     writer.adopt(key);
     this.entries.set(key, writer.adopt(value), writer);
@@ -109,7 +109,7 @@ class ObjectHandler extends Handler<Fields> {
   }
 
   deleteProperty(_: Fields, key: string | symbol): boolean {
-    this.entries.delete(key, this.scope.writer());
+    this.entries.delete(key, this.scope.writer(this.target));
     return true;
   }
 
@@ -133,7 +133,7 @@ class ArrayHandler extends ObjectHandler {
   }
 
   override set(target: Fields, key: string | symbol, value: unknown): boolean {
-    const writer = this.scope.writer();
+    const writer = this.scope.writer(this.target);
     if (key === "length") {
       this.#resize(Number(value), this.#array.length, writer);
       return Reflect.set(target, key, value);
@@ -145,7 +145,7 @@ class ArrayHandler extends ObjectHandler {
   }
 
   override deleteProperty(target: Fields, key: string | symbol): boolean {
-    const writer = this.scope.writer();
+    const writer = this.scope.writer(this.target);
     if (key === "length") return false;
     this.entries.save(key, writer);
     if (isIndex(key)) this.#expectGaps(Number(key), writer);
@@ -154,7 +154,7 @@ class ArrayHandler extends ObjectHandler {
 
   /** The built-in methods would move every element through the proxy. */
   splice(args: readonly unknown[]): unknown[] {
-    const writer = this.scope.writer();
+    const writer = this.scope.writer(this.target);
     if (args.length === 0 && writer.isExact) return [];
     const array = this.#array;
     const offset = Math.trunc(args[0] as number) || 0;
@@ -316,12 +316,12 @@ const COLLECTION_METHODS = {
     return entries.has(scope.storedFor(key));
   },
   delete(this: ProxiedCollection, key: unknown): boolean {
-    const { entries, scope } = this[HANDLER];
-    return entries.delete(scope.storedFor(key), scope.writer());
+    const { entries, scope, target } = this[HANDLER];
+    return entries.delete(scope.storedFor(key), scope.writer(target));
   },
   clear(this: ProxiedCollection): void {
-    const { entries, scope } = this[HANDLER];
-    const writer = scope.writer();
+    const { entries, scope, target } = this[HANDLER];
+    const writer = scope.writer(target);
     for (const key of entries.keys()) entries.delete(key, writer);
   },
   forEach(
@@ -342,8 +342,8 @@ const MAP_METHODS = {
     return entries.has(stored) ? scope.expose(entries.get(stored)) : undefined;
   },
   set(this: ProxiedCollection, key: unknown, value: unknown): unknown {
-    const { entries, scope } = this[HANDLER];
-    const writer = scope.writer();
+    const { entries, scope, target } = this[HANDLER];
+    const writer = scope.writer(target);
     entries.set(writer.adopt(key), writer.adopt(value), writer);
     return this;
   },
@@ -369,8 +369,8 @@ const SET_METHODS = {
   ...COLLECTION_METHODS,
   [Symbol.iterator]: values,
   add(this: ProxiedCollection, value: unknown): unknown {
-    const { entries, scope } = this[HANDLER];
-    const writer = scope.writer();
+    const { entries, scope, target } = this[HANDLER];
+    const writer = scope.writer(target);
     // A Set has no negative zero.
     const item = writer.adopt(value === 0 ? 0 : value);
     entries.set(item, item, writer);

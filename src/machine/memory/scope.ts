@@ -11,8 +11,8 @@ export interface Scope {
   storedFor(exposed: unknown): unknown;
   /** Counts steps against the budget of the command. */
   work(steps: number): void;
-  /** @throws TypeError unless a handler is running */
-  writer(): Writer;
+  /** Must be called before an object of the state is changed. @throws TypeError unless a handler is running */
+  writer(target: object): Writer;
 }
 
 export interface Writer {
