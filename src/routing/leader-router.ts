@@ -8,7 +8,9 @@ import type { NodeEvents } from "../node/events.js";
 import type { Cancel, Clock } from "../node/ports.js";
 import type { ReadIndexOptions } from "../node/requests/reads.js";
 import { quarantined, stateLost } from "../node/requests/request-errors.js";
-import { ServiceError } from "./errors.js";
+import { tryAsync } from "../util/try-async.js";
+import { Turns } from "../util/turns.js";
+import { ServiceError, ShuttingDown } from "./errors.js";
 import { FormerLeaderTimeout } from "./former-leader-timeout.js";
 import { type CallBudgetLimits, DEFAULT_CALL_BUDGET, type RoutedRequest } from "./request.js";
 import { Retrier, type RetrierOptions } from "./retrier.js";
@@ -74,6 +76,7 @@ export class LeaderRouter {
   readonly forwards: boolean;
   readonly #node: RoutedNode;
   readonly #formerLeaderTimeout: FormerLeaderTimeout;
+  readonly #readTurns: Turns;
   #lastUsedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: LeaderRouterOptions) {
@@ -82,6 +85,7 @@ export class LeaderRouter {
     this.limits = { ...DEFAULT_CALL_BUDGET, ...defined(options.budget ?? {}) };
     this.forwards = options.forwarding !== "refuse";
     this.#node = options.node;
+    this.#readTurns = Turns.of(options.clock, "reads");
     this.#formerLeaderTimeout = new FormerLeaderTimeout(options.node, options.clock);
   }
 
@@ -116,7 +120,7 @@ export class LeaderRouter {
     this.#lastUsedMs = this.clock.nowMs();
     const read = (): T | Promise<T> => {
       request.mayRetry = false;
-      return reader();
+      return this.#readTurns.hasTime ? this.#readTurns.runNow(reader) : this.#readLater(request, reader);
     };
     return this.retrier.run(request, () => this.#confirm(request, freshness)?.then(read) ?? read());
   }
@@ -131,6 +135,34 @@ export class LeaderRouter {
       "notMember",
       `node ${id} is not a member of a cluster: it waits to be added (\`member add\`), or was removed; use another node`,
     );
+  }
+
+  /** One confirmation releases all reads that have waited for it, so they take turns. The state only gets newer meanwhile. */
+  #readLater<T>(request: RoutedRequest, reader: () => T | Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      let isWaiting = true;
+      const endWait = (outcome: () => T | Promise<T>): void => {
+        if (!isWaiting) return;
+        isWaiting = false;
+        for (const cancel of cancels) cancel?.();
+        tryAsync(outcome).then(resolve, reject);
+      };
+      const giveUp = (): never => {
+        request.requireWanted();
+        const problem = `the read did not start within ${Math.round(request.deadlineMs)} ms: this node is busy with other reads`;
+        throw new RaftNodeError("deadlineExceeded", problem, { outcome: "notApplied" });
+      };
+      const read = (): T | Promise<T> => {
+        if (this.retrier.isDrained) throw new ShuttingDown();
+        if (this.#node.isQuarantined === true) throw quarantined("readDropped");
+        return reader();
+      };
+      const cancels = [
+        this.clock.after(request.requireTime(), () => endWait(giveUp)),
+        request.onCancel(() => endWait(giveUp)),
+      ];
+      void this.#readTurns.runLater(() => endWait(read));
+    });
   }
 
   /** Resolves when the local state may be read. Returns undefined if that needs no confirmation. */

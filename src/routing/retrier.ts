@@ -41,6 +41,11 @@ export class Retrier {
     return this.#isDraining;
   }
 
+  /** The grace period is over, so the state may be closed. */
+  get isDrained(): boolean {
+    return this.#isDrained;
+  }
+
   /** Calls `attempt` until it succeeds, or until a retry is useless, unsafe or too late. A first success costs one promise. */
   run<T>(request: RoutedRequest, attempt: () => T | Promise<T>): Promise<T> {
     if (this.#isDraining) return Promise.reject(request.conclude(new ShuttingDown()));

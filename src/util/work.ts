@@ -1,12 +1,10 @@
 // Work of any size that must not block the event loop. It is a generator that yields wherever it may be paused.
 
-export type Work<T> = Generator<void, T, void>;
+import { Turns, type WorkClock } from "./turns.js";
 
-export interface WorkClock {
-  nowMs(): number;
-  /** Runs the task in a later turn of the event loop. */
-  soon(task: () => void): void;
-}
+export type { WorkClock };
+
+export type Work<T> = Generator<void, T, void>;
 
 /** How long work may hold the event loop at a time. */
 const SLICE_MS = 5;
@@ -49,7 +47,10 @@ async function runRemainingSlices<T>(work: Work<T>, options: SliceOptions): Prom
   }
 }
 
-function runSlice<T>(work: Work<T>, { clock, mustPause }: SliceOptions): IteratorResult<void, T> {
+function runSlice<T>(
+  work: Work<T>,
+  { clock, mustPause }: Omit<SliceOptions, "pause">,
+): IteratorResult<void, T> {
   const endMs = clock.nowMs() + SLICE_MS;
   for (;;) {
     const step = work.next();
@@ -57,15 +58,32 @@ function runSlice<T>(work: Work<T>, { clock, mustPause }: SliceOptions): Iterato
   }
 }
 
-/** Lets the event loop turn between slices. @param call ends the work when it is cancelled */
-export function runInTurns<T>(
-  work: Work<T>,
-  clock: WorkClock,
-  call?: { readonly signal: AbortSignal },
-): T | Promise<T> {
-  const pause = async (): Promise<void> => {
-    await new Promise<void>((resolve) => clock.soon(resolve));
-    call?.signal.throwIfAborted();
+export interface Cancellable {
+  readonly signal: AbortSignal;
+}
+
+/** Runs the work of a call. Its first slice runs at once, and the others take turns. @param call ends the work when it is cancelled */
+export function runInTurns<T>(work: Work<T>, clock: WorkClock, call?: Cancellable): T | Promise<T> {
+  const first = runSlice(work, { clock });
+  return first.done === true ? first.value : takeTurns(work, Turns.of(clock, "responses"), call);
+}
+
+/** Runs work that many groups may start at once, such as a snapshot. Even its first step may have to wait for a later turn. */
+export function runInBackground<T>(work: Work<T>, clock: WorkClock, call?: Cancellable): T | Promise<T> {
+  const turns = Turns.of(clock, "background");
+  const mustPause = (): boolean => !turns.hasTime;
+  const first = mustPause() ? undefined : turns.runNow(() => runSlice(work, { clock, mustPause }));
+  return first?.done === true ? first.value : takeTurns(work, turns, call);
+}
+
+async function takeTurns<T>(work: Work<T>, turns: Turns, call: Cancellable | undefined): Promise<T> {
+  const slice = (): IteratorResult<void, T> => {
+    let step = call?.signal.aborted === true ? work.throw(call.signal.reason) : work.next();
+    while (step.done !== true && turns.hasTime) step = work.next();
+    return step;
   };
-  return runInSlices(work, { clock, pause });
+  for (;;) {
+    const step = await turns.runLater(slice);
+    if (step.done === true) return step.value;
+  }
 }

@@ -4,7 +4,8 @@
 import { RaftNodeError } from "../../../node/errors.js";
 import type { Clock } from "../../../node/ports.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
-import { runInSlices, type Work } from "../../../util/work.js";
+import { Turns } from "../../../util/turns.js";
+import { type Cancellable, runInSlices, type Work } from "../../../util/work.js";
 
 /** A value is in memory as it was read and as it is sent, which is a third larger in JSON. */
 export const MESSAGE_COPIES = 2.5;
@@ -52,7 +53,7 @@ export class ReadMeter {
   run<T>(work: Work<T>, clock: Pick<Clock, "nowMs" | "soon">, call: Cancellable): T | Promise<T> {
     const pause = async (): Promise<void> => {
       this.#require(SCAN_BYTES);
-      await new Promise<void>((resolve) => clock.soon(resolve));
+      await Turns.of(clock, "responses").next();
       call.signal.throwIfAborted();
     };
     return runInSlices(work, { clock, pause });
@@ -67,10 +68,6 @@ export class ReadMeter {
       "the response does not fit into this node's memory: read it in parts, with a limit",
     );
   }
-}
-
-export interface Cancellable {
-  readonly signal: AbortSignal;
 }
 
 /**

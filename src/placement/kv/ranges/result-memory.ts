@@ -4,11 +4,11 @@
 import { RaftNodeError } from "../../../node/errors.js";
 import type { Clock } from "../../../node/ports.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
-import type { Work } from "../../../util/work.js";
+import type { Cancellable, Work } from "../../../util/work.js";
 import type { KvReadView } from "../kv-state.js";
 import type { KvStateMachine } from "../kv-state-machine.js";
 import type { RangeQuery } from "./kv-range.js";
-import { type Cancellable, messageBytes, readWithin, waitForMemory } from "./read-memory.js";
+import { messageBytes, readWithin, waitForMemory } from "./read-memory.js";
 
 /** Keys whose entries are part of a result. */
 export type Returned = Pick<RangeQuery, "span" | "limit" | "keysOnly">;

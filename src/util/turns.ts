@@ -1,0 +1,150 @@
+// Shares the turns of the event loop among any number of callers and groups. Each lane has a time budget per turn, so timers and
+// I/O run every few milliseconds, and no kind of work waits behind another kind. Within a lane, tasks run in arrival order.
+
+export interface WorkClock {
+  nowMs(): number;
+  /** Runs the task in a later turn of the event loop. */
+  soon(task: () => void): void;
+}
+
+/**
+ * Within these limits, a lane with a backlog gets as much time as the rest of the turn took. A command needs several turns, so they
+ * stay short in a process that is otherwise idle, while a busy process starves no lane.
+ */
+const BUDGETS = {
+  commands: { minMs: 10, maxMs: 15 },
+  reads: { minMs: 2, maxMs: 5 },
+  /** The later slices of large responses. */
+  responses: { minMs: 5, maxMs: 5 },
+  feeds: { minMs: 1, maxMs: 10 },
+  background: { minMs: 1, maxMs: 5 },
+} as const;
+
+export type Lane = keyof typeof BUDGETS;
+
+/** A turn can serve this many tasks, plus twice as many as the last one did. */
+const SPARE_CALLBACKS = 32;
+
+export class Turns {
+  /** The groups of a process share a clock, and each simulated process has its own. */
+  static readonly #lanes = new WeakMap<WorkClock, { [Name in Lane]?: Turns }>();
+  #waiting: (() => void)[] = [];
+  /** The tasks that precede `#waiting`, last one first. */
+  #due: (() => void)[] = [];
+  /** The time of the tasks that have run without waiting, since the event loop was last known to have turned. */
+  #spentMs = 0;
+  #scheduledAtMs: number | undefined;
+  /** Defined while the waiting tasks are served. */
+  #endMs: number | undefined;
+  #callbacks = 0;
+  #served = 0;
+
+  private constructor(
+    private readonly clock: WorkClock,
+    private readonly budget: { readonly minMs: number; readonly maxMs: number },
+  ) {}
+
+  static of(clock: WorkClock, lane: Lane): Turns {
+    const lanes = Turns.#lanes.get(clock) ?? {};
+    Turns.#lanes.set(clock, lanes);
+    lanes[lane] ??= new Turns(clock, BUDGETS[lane]);
+    return lanes[lane];
+  }
+
+  /** Whether a task may start or continue without waiting. */
+  get hasTime(): boolean {
+    if (this.#endMs !== undefined) return this.clock.nowMs() < this.#endMs;
+    return this.#spentMs < this.budget.maxMs && this.#backlog === 0;
+  }
+
+  /** Runs a task at once if the lane has time, and otherwise in a later turn. */
+  run<T>(task: () => T | Promise<T>): T | Promise<T> {
+    return this.hasTime ? this.runNow(task) : this.runLater(task);
+  }
+
+  /** Runs a task, and counts its synchronous part against the budget. */
+  runNow<T>(task: () => T): T {
+    const startedMs = this.clock.nowMs();
+    try {
+      return task();
+    } finally {
+      this.charge(this.clock.nowMs() - startedMs);
+    }
+  }
+
+  runLater<T>(task: () => T | Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.#enqueue(() => {
+        try {
+          resolve(task());
+        } catch (error) {
+          reject(error);
+        }
+      });
+    });
+  }
+
+  /** Resolves in a later turn. What the caller does next counts against the budget, and should end with `hasTime`. */
+  next(): Promise<void> {
+    return new Promise((resolve) => this.#enqueue(resolve));
+  }
+
+  /** Counts work that has run without waiting. */
+  charge(durationMs: number): void {
+    this.#spentMs += durationMs;
+    if (this.#spentMs >= this.budget.maxMs) this.#schedule();
+  }
+
+  get #backlog(): number {
+    return this.#due.length + this.#waiting.length;
+  }
+
+  #enqueue(task: () => void): void {
+    this.#waiting.push(task);
+    this.#schedule();
+  }
+
+  /** Each task gets its own callback. Node.js runs promise reactions between them, so the time of whoever awaits a task counts too. */
+  #schedule(): void {
+    if (this.#scheduledAtMs !== undefined) return;
+    this.#scheduledAtMs = this.clock.nowMs();
+    this.#callbacks = 1 + Math.min(this.#backlog, SPARE_CALLBACKS) + 2 * this.#served;
+    this.#served = 0;
+    for (let count = this.#callbacks; count > 0; count -= 1) this.clock.soon(this.#onCallback);
+  }
+
+  readonly #onCallback = (): void => {
+    this.#callbacks -= 1;
+    if (this.#callbacks === 0) this.#endTurn();
+    else this.#serve();
+  };
+
+  #serve(): void {
+    if (this.#endMs === undefined) this.#beginTurn();
+    else if (!this.hasTime) return;
+    const task = this.#due.pop();
+    if (task === undefined) return;
+    this.#served += 1;
+    task();
+  }
+
+  #beginTurn(): void {
+    const { minMs, maxMs } = this.budget;
+    const nowMs = this.clock.nowMs();
+    const othersMs = nowMs - (this.#scheduledAtMs ?? nowMs);
+    this.#endMs = nowMs + Math.min(Math.max(othersMs, minMs), maxMs);
+    // A long backlog is not copied in every turn.
+    if (this.#due.length <= this.#waiting.length) {
+      this.#due = this.#waiting.reverse().concat(this.#due);
+      this.#waiting = [];
+    }
+  }
+
+  #endTurn(): void {
+    this.#scheduledAtMs = undefined;
+    this.#endMs = undefined;
+    this.#spentMs = 0;
+    if (this.#backlog > 0) this.#schedule();
+    else this.#served = 0;
+  }
+}

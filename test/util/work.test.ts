@@ -1,0 +1,77 @@
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { expect, test } from "vitest";
+import { Turns } from "../../src/util/turns.js";
+import { runInBackground, runInTurns, type Work } from "../../src/util/work.js";
+import { BusyClock } from "../support/busy-clock.js";
+
+function* steps(clock: BusyClock, count: number): Work<number> {
+  for (let step = 0; step < count; step += 1) yield clock.jump(1);
+  return count;
+}
+
+const COUNTS = Array.from({ length: 100 }, (_, at) => 1 + (at % 20));
+
+test("background work of many groups shares the budget of a turn", async () => {
+  const clock = new BusyClock();
+  const longestMs = await clock.longestTurnOf(async () => {
+    const results = COUNTS.map((count) => runInBackground(steps(clock, count), clock));
+    expect(await Promise.all(results)).toEqual(COUNTS);
+  });
+  expect(longestMs).toBeLessThanOrEqual(15);
+});
+
+test("the later slices of many calls share the budget of a turn", async () => {
+  const clock = new BusyClock();
+  const results = COUNTS.map((count) => runInTurns(steps(clock, count), clock));
+  expect(await clock.longestTurnOf(() => Promise.all(results))).toBeLessThanOrEqual(10);
+});
+
+test.each([runInTurns, runInBackground])("cancelled work releases what it holds (%#)", async (run) => {
+  const clock = new BusyClock();
+  const call = new AbortController();
+  let isReleased = false;
+  function* work(): Work<void> {
+    try {
+      yield* steps(clock, 1_000);
+    } finally {
+      isReleased = true;
+    }
+  }
+  const result = run(work(), clock, call);
+  call.abort(new Error("cancelled"));
+  await expect(result).rejects.toThrow("cancelled");
+  expect(isReleased).toBe(true);
+});
+
+test("tasks run in arrival order, also after one has thrown", async () => {
+  const clock = new BusyClock();
+  const order: number[] = [];
+  const tasks: Promise<unknown>[] = [];
+  for (const id of COUNTS.keys()) {
+    const task = Turns.of(clock, "reads").runLater(() => {
+      order.push(id);
+      clock.jump(1);
+      throw id;
+    });
+    tasks.push(task.catch((error: unknown) => error));
+    if (id % 7 === 0) await nextTurn();
+  }
+  expect(await Promise.all(tasks)).toEqual([...COUNTS.keys()]);
+  expect(order).toEqual([...COUNTS.keys()]);
+});
+
+test("the time of whoever awaits a turn counts against its budget", async () => {
+  const clock = new BusyClock();
+  const turns = Turns.of(clock, "feeds");
+  const all = () => Promise.all(COUNTS.map(() => turns.next().then(() => clock.jump(1))));
+  expect(await clock.longestTurnOf(all)).toBeLessThanOrEqual(10);
+});
+
+test("a command does not wait behind background work", async () => {
+  const clock = new BusyClock();
+  const results = COUNTS.map((count) => runInBackground(steps(clock, count), clock));
+  const startedMs = clock.nowMs();
+  await Turns.of(clock, "commands").next();
+  expect(clock.nowMs() - startedMs).toBeLessThanOrEqual(5);
+  await Promise.all(results);
+});
