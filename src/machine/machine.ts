@@ -1,5 +1,6 @@
 // A checked machine definition. It holds no state, so any number of nodes and groups can share it.
 
+import { plainOptions } from "../core/plain-options.js";
 import type { StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
@@ -142,7 +143,7 @@ function compile(name: string, definition: unknown, earliest: number): CompiledC
     since = earliest,
     apply,
     ...others
-  } = Object.fromEntries(entriesOf(definition, path, "{ input, apply }"));
+  } = Object.fromEntries(entriesOf(plainOptions(definition, ["input", "since", "apply"]), path, "{ input, apply }"));
   const [unknown] = Object.keys(others);
   if (unknown !== undefined)
     throw new TypeError(`${path}.${unknown} is not an option: a command has input, since and apply`);
