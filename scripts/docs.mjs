@@ -16,6 +16,7 @@ const TABLES = {
   remedies: remediesTable,
   commands,
   "examples/ready-loop.ts": listing,
+  "examples/retry.ts": listing,
 };
 /** The pages that may link to the repository's code. All others must work for someone who has only the package. */
 const FOR_CONTRIBUTORS = /^(CONTRIBUTING\.md|docs\/(architecture\.md|testing\.md|decisions\/))/;

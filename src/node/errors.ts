@@ -104,7 +104,7 @@ export interface RaftNodeErrorDetail {
   readonly reason?: DropReason | undefined;
   /** Overrides the outcome that the code implies, when more is known. */
   readonly outcome?: WriteOutcome | undefined;
-  /** @deprecated Use `outcome`. */
+  /** Whether this call may have taken effect. Default: false if the outcome is `notApplied`, and otherwise true. */
   readonly mayBeApplied?: boolean | undefined;
   readonly cause?: unknown;
 }
@@ -114,9 +114,9 @@ export class RaftNodeError extends Error {
   override readonly name = "RaftNodeError";
   readonly leaderHint: NodeId | undefined;
   readonly reason: DropReason | undefined;
-  /** Whether the write took effect, in any of its attempts. After `notApplied`, it is safe to retry. */
+  /** Whether the write took effect, in this call or an earlier one with its idempotency key. After `notApplied`, it is safe to retry. */
   readonly outcome: WriteOutcome;
-  /** @deprecated Use `outcome`. This is false for `notApplied`, and otherwise true. */
+  /** Whether an attempt of this call may have taken effect. Unlike `outcome`, it ignores earlier calls with the same key. */
   readonly mayBeApplied: boolean;
 
   constructor(
@@ -129,7 +129,7 @@ export class RaftNodeError extends Error {
     this.reason = detail.reason;
     const { mayBeApplied = REASONS[code]?.outcome === "unknown" } = detail;
     this.outcome = detail.outcome ?? (mayBeApplied ? "unknown" : "notApplied");
-    this.mayBeApplied = this.outcome !== "notApplied";
+    this.mayBeApplied = detail.mayBeApplied ?? this.outcome !== "notApplied";
   }
 }
 

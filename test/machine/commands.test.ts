@@ -160,7 +160,7 @@ describe("a repeated command", () => {
     await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
     await expect(commands.add(1, key)).rejects.toMatchObject({
       code: "invalidArgument",
-      mayBeApplied: true,
+      outcome: "unknown", mayBeApplied: false,
     });
   });
 });

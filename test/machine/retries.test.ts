@@ -1,8 +1,10 @@
 // Retries with an idempotency key: by other releases, after failures, and of handlers that send several commands.
 
+import { type RaftNodeErrorCode } from "../../src/node/errors.js";
+import { retry } from "../../examples/retry.js";
 import { createHash } from "node:crypto";
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import { commandOptions } from "../../src/embed/command-options.js";
 import { encodeCommand } from "../../src/machine/entry-format.js";
@@ -47,7 +49,7 @@ test.each<[string, z.ZodType]>([
   expect(await next.commands.pay({ euros: 5 }, KEY)).toBe(1);
   await expect(next.commands.pay({ euros: 6 }, KEY)).rejects.toMatchObject({
     code: "invalidArgument",
-    mayBeApplied: true,
+    outcome: "unknown", mayBeApplied: false,
   });
   expect(await next.queries.paid()).toEqual([{ euros: 5 }]);
 });
@@ -75,9 +77,9 @@ test("a failure says that nothing was applied only if the ledger lacks the key",
   world.write = () => Promise.reject(new RaftNodeError("noSpace", "the disk is full"));
   expect(await commands.pay("ann", KEY)).toBe(1);
   const unused = { idempotencyKey: "unused" };
-  await expect(commands.pay("bob", unused)).rejects.toMatchObject({ code: "noSpace", mayBeApplied: false });
+  await expect(commands.pay("bob", unused)).rejects.toMatchObject({ code: "noSpace", outcome: "notApplied" });
   world.confirmRead = withoutLeader;
-  await expect(commands.pay("ann", KEY)).rejects.toMatchObject({ code: "noSpace", mayBeApplied: true });
+  await expect(commands.pay("ann", KEY)).rejects.toMatchObject({ code: "noSpace", outcome: "unknown", mayBeApplied: false });
 });
 
 test("a handler that runs again pays each item once, whichever commands have failed", async () => {
@@ -181,4 +183,31 @@ test("a handler repeats no command of an earlier version whose input it cannot r
   const options = optionsOfRun();
   await Promise.allSettled([1, 2, 3].map(() => commands.pay({ euros: 5 }, options)));
   expect(await queries.paid()).toHaveLength(3);
+});
+
+describe("the retry loop of the manual", () => {
+  const IS_RETRIED: Record<RaftNodeErrorCode, boolean> = {
+    noLeader: true, proposalDropped: true, readDropped: true, inboxFull: true, outcomeUnknown: true, deadlineExceeded: true,
+    notLeader: false, aborted: false, nodeStopped: false, noSpace: false, tooLarge: false, invalidArgument: false, membershipRefused: false, notMember: false,
+  };
+
+  test.each(Object.entries(IS_RETRIED))("ends if every call fails with %s", async (code, isRetried) => {
+    for (const outcome of ["notApplied", "unknown", "applied"] as const) {
+      const error = new RaftNodeError(code as RaftNodeErrorCode, "failed", { outcome });
+      const send = vi.fn(() => Promise.reject(error));
+      await expect(retry(send, 0)).rejects.toBe(error);
+      expect(send.mock.calls.length > 1).toBe(isRetried);
+    }
+  });
+
+  test("applies a command once although responses are lost", async () => {
+    const { commands, queries, world, log } = await standalone(payments());
+    world.write = async (data) => {
+      const response = await world.apply(data);
+      if (log.length < 3) throw new RaftNodeError("deadlineExceeded", "no response");
+      return response;
+    };
+    expect(await retry((options) => commands.pay("ann", options), 0)).toBe(1);
+    expect(await queries.paid()).toEqual(["ann"]);
+  });
 });

@@ -138,6 +138,7 @@ function fingerprintOfParsed({ name, input }: CompiledCommand, payload: Payload)
   return fingerprintOfInput(name, input.decode(Buffer.from(payload))) ?? fingerprintOfBytes(name, payload);
 }
 
+/** This call has had no effect, but an earlier one with its key may have. */
 function uncertain({ code, message, leaderHint, reason, cause }: RaftNodeError, why = ""): RaftNodeError {
-  return new RaftNodeError(code, message + why, { leaderHint, reason, cause, outcome: "unknown" });
+  return new RaftNodeError(code, message + why, { leaderHint, reason, cause, outcome: "unknown", mayBeApplied: false });
 }
