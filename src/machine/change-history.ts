@@ -104,6 +104,10 @@ export class ChangeHistory {
     return this.#listeners.size > 0;
   }
 
+  get watchers(): number {
+    return this.#listeners.size;
+  }
+
   append(change: AppliedCommand): void {
     const size = HEADER_BYTES + change.data.length + change.outcome.length;
     let chunk = this.#chunks.at(-1);

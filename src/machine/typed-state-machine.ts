@@ -48,7 +48,7 @@ export interface OpenMachineOptions {
   readonly dir?: string | undefined;
   /** Receives the exceptions of handlers. */
   readonly logger?: Logger | undefined;
-  /** Times the slices of a migration. Default: the system clock. */
+  /** Times the work that runs in slices. Default: the system clock. */
   readonly clock?: SliceClock | undefined;
 }
 
@@ -70,6 +70,8 @@ export async function openMachine<Types extends MachineTypes>(
 const NOT_A_COMMAND = `${Outcome.invalid}the bytes are not a typed command: use replica.commands instead of write`;
 
 const MAX_MESSAGE_LENGTH = 4_096;
+/** The node sizes a batch by the commands before it, which may have been much cheaper. */
+const MAX_BATCH_MS = 10;
 
 /** A handler can throw anything, even its input. */
 function describeThrown(thrown: unknown): string {
@@ -107,7 +109,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   constructor(
     readonly machine: Machine<Types>,
     state: ReplicaState,
-    clock: SliceClock,
+    readonly clock: SliceClock,
     logger: Logger,
   ) {
     this.#state = state;
@@ -208,6 +210,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     const outcomes: Uint8Array[] = [];
     try {
       let bytes = 0;
+      const endMs = this.clock.nowMs() + MAX_BATCH_MS;
       for (const command of commands) {
         const entry = decodeEntry(command.data);
         if (entry?.kind === "migration") {
@@ -223,7 +226,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
         const outcome = this.#applyEntry(entry, command);
         outcomes.push(outcome);
         bytes += outcome.length;
-        if (maxResultBytes !== undefined && (bytes >= maxResultBytes || this.#backend.isFull === true)) break;
+        if (maxResultBytes === undefined) continue;
+        if (bytes >= maxResultBytes || this.#backend.isFull === true || this.clock.nowMs() > endMs) break;
       }
     } catch (error) {
       const isIntact = error instanceof RuntimeLimitExceeded && maxResultBytes !== undefined;

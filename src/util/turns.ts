@@ -33,6 +33,8 @@ export class Turns {
   #due: (() => void)[] = [];
   /** The time of the tasks that have run without waiting, since the event loop was last known to have turned. */
   #spentMs = 0;
+  /** When `enter` was first called in this turn. */
+  #enteredAtMs: number | undefined;
   #scheduledAtMs: number | undefined;
   /** Defined while the waiting tasks are served. */
   #endMs: number | undefined;
@@ -55,6 +57,15 @@ export class Turns {
   get hasTime(): boolean {
     if (this.#endMs !== undefined) return this.clock.nowMs() < this.#endMs;
     return this.#spentMs < this.budget.maxMs && this.#backlog === 0;
+  }
+
+  /** Like `hasTime`, for a caller that cannot see the end of its work. Everything until the next turn counts against the budget. */
+  enter(): boolean {
+    const nowMs = this.clock.nowMs();
+    this.#enteredAtMs ??= nowMs;
+    this.#spentMs = nowMs - this.#enteredAtMs;
+    this.#schedule();
+    return this.hasTime;
   }
 
   /** Runs a task at once if the lane has time, and otherwise in a later turn. */
@@ -108,7 +119,7 @@ export class Turns {
   #schedule(): void {
     if (this.#scheduledAtMs !== undefined) return;
     this.#scheduledAtMs = this.clock.nowMs();
-    this.#callbacks = 1 + Math.min(this.#backlog, SPARE_CALLBACKS) + 2 * this.#served;
+    this.#callbacks = 2 + Math.min(this.#backlog, SPARE_CALLBACKS) + 2 * this.#served;
     this.#served = 0;
     for (let count = this.#callbacks; count > 0; count -= 1) this.clock.soon(this.#onCallback);
   }
@@ -142,6 +153,7 @@ export class Turns {
 
   #endTurn(): void {
     this.#scheduledAtMs = undefined;
+    this.#enteredAtMs = undefined;
     this.#endMs = undefined;
     this.#spentMs = 0;
     if (this.#backlog > 0) this.#schedule();

@@ -6,6 +6,7 @@ import type { Cancel } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { quarantined } from "../../node/requests/request-errors.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
+import { Turns } from "../../util/turns.js";
 import type { AppliedCommand } from "../change-history.js";
 import { outcomeText } from "../entry-format.js";
 import { ChangesCompacted } from "../errors.js";
@@ -41,6 +42,8 @@ export interface ChangesOptions {
 }
 
 const DONE = { done: true, value: undefined } as const;
+/** Feeds that wake together all pass the check of the budget before the first consumer runs, so only a few may. */
+const MAX_WOKEN_AT_ONCE = 8;
 
 /** It is not a generator, because `return` must also end a `next` that is waiting. */
 export class ChangeFeed implements AsyncIterableIterator<Change> {
@@ -52,6 +55,8 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   #isDone = false;
   #stopWatching: Cancel | undefined;
   #waiting: (() => void)[] = [];
+  #turn: "none" | "awaited" | "granted" = "none";
+  readonly #turns: Turns;
   readonly #until: LogIndex | undefined;
   readonly #signal: AbortSignal | undefined;
 
@@ -74,6 +79,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
       throw invalid(`until must be a log index such as 12n, but is ${String(until)}`);
     this.#after = index;
     this.#until = until;
+    this.#turns = Turns.of(stateMachine.clock, "feeds");
     this.#expectedNow = isChange ? after.now : undefined;
     this.#signal = checkedSignal(signal, invalid);
   }
@@ -90,11 +96,12 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
         if (this.#expectedNow !== undefined) this.#requireSameHistory();
         const applied = this.stateMachine.history.next(this.#after);
         if (this.#endsBefore(applied)) return this.return();
-        if (applied !== undefined) {
+        if (applied === undefined) this.stopped.throwIfAborted();
+        else if (this.#takeTurn()) {
           this.#after = applied.index;
           return { done: false, value: this.#decode(applied) };
         }
-        this.stopped.throwIfAborted();
+        if (this.#turn === "granted") this.#turn = "none";
         await new Promise<void>((resolve) => this.#waiting.push(resolve));
       }
     } catch (error) {
@@ -142,12 +149,35 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   }
 
   #watch(): Cancel {
-    const cancels = [this.stateMachine.history.watch(this.#wake), onAbortOf(this.stopped, this.#wake)];
+    const cancels = [this.stateMachine.history.watch(this.#onChange), onAbortOf(this.stopped, this.#wake)];
     if (this.#signal !== undefined) cancels.push(onAbortOf(this.#signal, () => this.#end()));
     return () => {
       for (const cancel of cancels) cancel();
     };
   }
+
+  /** If it returns false, the feed is woken when its turn has come. */
+  #takeTurn(): boolean {
+    const mayContinue = this.#turn === "granted" || (this.#turn === "none" && this.#turns.enter());
+    if (mayContinue) this.#turn = "none";
+    else this.#awaitTurn();
+    return mayContinue;
+  }
+
+  #awaitTurn(): void {
+    if (this.#turn === "awaited") return;
+    this.#turn = "awaited";
+    void this.#turns.runLater(() => {
+      this.#turn = "granted";
+      this.#wake();
+    });
+  }
+
+  readonly #onChange = (): void => {
+    if (this.#waiting.length === 0) return;
+    if (this.stateMachine.history.watchers > MAX_WOKEN_AT_ONCE) this.#awaitTurn();
+    else this.#wake();
+  };
 
   readonly #wake = (): void => {
     for (const resolve of this.#waiting.splice(0)) resolve();

@@ -2,8 +2,9 @@
 
 import type { Term } from "../../core/types.js";
 import { RaftNodeError } from "../../node/errors.js";
+import { forEachConcurrently } from "../../util/for-each-concurrently.js";
 import type { Replica } from "./replica.js";
-import type { LeaderTask } from "./while-leader.js";
+import type { LeaderContext, LeaderTask } from "./while-leader.js";
 
 /** Identifies a session that sends heartbeats. */
 export type SessionKey = string | number | bigint;
@@ -18,7 +19,7 @@ export interface HeartbeatOptions<Session> {
   key(session: Session): SessionKey;
   /**
    * Removes a silent session, usually with a command. A former leader may call it too, so a repetition must be harmless. If it
-   * throws, the error is logged, and the checks pause for the backoff of `whileLeader`.
+   * throws, the error is logged, and the checks pause for the backoff of `whileLeader`. At most 64 calls run at a time.
    */
   expire(session: Session, options: { readonly signal: AbortSignal }): unknown;
 }
@@ -30,6 +31,8 @@ export interface HeartbeatTracker extends LeaderTask {
 }
 
 const CHECKS_PER_TIMEOUT = 10;
+const SESSIONS_PER_TURN = 8_192;
+const MAX_CONCURRENT_EXPIRIES = 64;
 
 /** Expires the sessions that stop sending heartbeats, while this node is the leader. */
 export function trackHeartbeats<Session>(
@@ -42,24 +45,56 @@ export function trackHeartbeats<Session>(
   }
   // Checks are counted instead of milliseconds, so that a leader that was paused does not expire every session at once.
   let silentChecks = new Map<SessionKey, number>();
+  /** The counts of the check in progress, which leave out the sessions that are gone. */
+  let nextChecks = silentChecks;
   let countedTerm: Term | undefined;
-  const silenceOf = (session: Session): number => silentChecks.get(options.key(session)) ?? 0;
+  const silenceOf = (key: SessionKey): number => silentChecks.get(key) ?? 0;
 
-  const task = replica.whileLeader(async ({ signal, sleep, term }) => {
-    // The task also restarts after an error, which must not extend the timeouts.
-    if (term !== countedTerm) silentChecks.clear();
-    countedTerm = term;
-    for (;;) {
-      await sleep(timeoutMs / CHECKS_PER_TIMEOUT);
-      const sessions = [...(await options.sessions())];
-      signal.throwIfAborted();
-      silentChecks = new Map(sessions.map((session) => [options.key(session), silenceOf(session) + 1]));
-      const silent = sessions.filter((session) => silenceOf(session) > CHECKS_PER_TIMEOUT);
-      const expiries = silent.map(async (session) => options.expire(session, { signal }));
-      for (const expiry of await Promise.allSettled(expiries)) {
-        if (expiry.status === "rejected") throw expiry.reason;
+  const findSilent = async ({ signal, sleep }: LeaderContext): Promise<Session[]> => {
+    const sessions = [...(await options.sessions())];
+    signal.throwIfAborted();
+    const silent: Session[] = [];
+    nextChecks = new Map();
+    for (const [at, session] of sessions.entries()) {
+      if ((at + 1) % SESSIONS_PER_TURN === 0) await sleep(0);
+      const key = options.key(session);
+      const silence = silenceOf(key) + 1;
+      nextChecks.set(key, silence);
+      if (silence > CHECKS_PER_TIMEOUT) silent.push(session);
+    }
+    silentChecks = nextChecks;
+    return silent;
+  };
+
+  const expireAll = async (silent: readonly Session[], { signal, sleep }: LeaderContext): Promise<void> => {
+    const errors: unknown[] = [];
+    await forEachConcurrently(silent.entries(), MAX_CONCURRENT_EXPIRIES, async ([at, session]) => {
+      // `expire` itself may never wait.
+      if (at >= MAX_CONCURRENT_EXPIRIES) await sleep(0);
+      try {
+        // A heartbeat may have arrived meanwhile.
+        if (silenceOf(options.key(session)) > 0) await options.expire(session, { signal });
+      } catch (error) {
+        // A session that cannot be expired must not keep the others alive.
+        if (errors.length === 0) errors.push(error);
       }
+    });
+    if (errors.length > 0) throw errors[0];
+  };
+
+  const task = replica.whileLeader(async (context) => {
+    // The task also restarts after an error, which must not extend the timeouts.
+    if (context.term !== countedTerm) silentChecks.clear();
+    countedTerm = context.term;
+    for (;;) {
+      await context.sleep(timeoutMs / CHECKS_PER_TIMEOUT);
+      const silent = await findSilent(context);
+      if (silent.length > 0) await expireAll(silent, context);
     }
   });
-  return { ...task, record: (key) => void silentChecks.delete(key) };
+  const record = (key: SessionKey): void => {
+    silentChecks.delete(key);
+    nextChecks.delete(key);
+  };
+  return { ...task, record };
 }

@@ -7,6 +7,7 @@ import { ConfChangeError, InvariantViolation } from "../../core/errors.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { type LogIndex, maxOf } from "../../core/types.js";
 import { type ConfState, type Entry, EntryType, type Snapshot } from "../../gen/eraftpb_pb.js";
+import { Turns } from "../../util/turns.js";
 import type { Operation } from "../health/impairment.js";
 import type { SlownessMonitor } from "../health/slowness-monitor.js";
 import { type Membership, membershipAfter, toRecord } from "../membership/membership.js";
@@ -79,6 +80,10 @@ export class Applier {
   #halted = false;
   /** When the event loop was last known to have run. */
   #yieldedAtMs = 0;
+  /** The groups of a process share the time for applying. */
+  readonly #turns: Turns;
+  /** An applier that has waited for its turn applies at least one batch. */
+  #hasTurn = false;
   /** The index of the last queued snapshot. */
   #snapshotIndex: LogIndex = 0n;
   /** The entries up to this index are left to a queued snapshot, because the guard holds one of them back. */
@@ -100,6 +105,7 @@ export class Applier {
     private readonly parts: ApplierParts,
   ) {
     this.#batchEntries = Math.min(FIRST_BATCH_ENTRIES, parts.maxBatchEntries);
+    this.#turns = Turns.of(context.clock, "commands");
   }
 
   /** Queues the committed entries of a Ready. The core's `maxCommittedSizePerReady` bounds the queue. */
@@ -257,7 +263,9 @@ export class Applier {
     const next = queue[0];
     if (next === undefined || next.index <= this.#abandonedIndex) return this.#tasks.shift();
     // A synchronous state machine must not starve network I/O, especially during a long replay.
-    if (clock.nowMs() - this.#yieldedAtMs >= MAX_MS_WITHOUT_YIELD) return this.#yieldToEventLoop();
+    const hasTime = clock.nowMs() - this.#yieldedAtMs < MAX_MS_WITHOUT_YIELD && this.#turns.hasTime;
+    if (!hasTime && !this.#hasTurn) return this.#yieldToEventLoop();
+    this.#hasTurn = false;
     const batch = leadingCommands(queue, this.#batchLimit(next));
     if (batch.length === 0) {
       queue.shift();
@@ -277,9 +285,9 @@ export class Applier {
   }
 
   async #yieldToEventLoop(): Promise<void> {
-    const { clock } = this.context;
-    await new Promise<void>((resolve) => clock.soon(resolve));
-    this.#yieldedAtMs = clock.nowMs();
+    await this.#turns.next();
+    this.#hasTurn = true;
+    this.#yieldedAtMs = this.context.clock.nowMs();
   }
 
   /** The number of entries from `next` on that one call may apply. */
@@ -326,9 +334,12 @@ export class Applier {
     this.#applyStartedMs = startedMs;
     this.#operation = { hangsAs: "applyHangs", progressMs: startedMs, isBulk: false };
     const applying = stateMachine.apply(commands, upTo, MAX_RESULT_BYTES);
-    if (commands.length > 0) this.#limitBatch(commands.length, clock.nowMs() - startedMs);
+    const blockedMs = clock.nowMs() - startedMs;
+    this.#turns.charge(blockedMs);
+    if (commands.length > 0)
+      this.#limitBatch((Array.isArray(applying) ? applying : commands).length, blockedMs);
     const ended = (results: Results): Results => {
-      this.#callEnded(startedMs, commands.length, isFull);
+      this.#callEnded(startedMs, results.length, isFull);
       const expectedIndex = results.length === commands.length ? upTo : commands[results.length - 1]?.index;
       if (stateMachine.appliedIndex === expectedIndex) return results;
       throw new InvariantViolation(
