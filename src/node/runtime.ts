@@ -24,7 +24,7 @@ import { NodeInbox } from "./loop/peer-inbox.js";
 import { ReadyLoop } from "./loop/ready-loop.js";
 import { Ticker } from "./loop/ticker.js";
 import { BootstrapGuard } from "./membership/bootstrap-guard.js";
-import { FirstElection } from "./membership/first-election.js";
+import { campaignIfSoleVoter, FirstElection } from "./membership/first-election.js";
 import { type Membership, wasRemoved } from "./membership/membership.js";
 import { Peers } from "./membership/peers.js";
 import { Readmission } from "./membership/readmission.js";
@@ -159,6 +159,7 @@ export class Runtime implements NodeContext {
   begin(): void {
     this.peers.connect(this.#transport);
     this.bootstrapGuard.start();
+    campaignIfSoleVoter(this.#node);
     this.#ticker.start();
     this.#checkHealth();
     this.wake();

@@ -4,7 +4,7 @@
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
 import type { RaftNodeOptions } from "../options.js";
-import { BOOTSTRAP_TERM, memberIds } from "./membership.js";
+import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM, memberIds } from "./membership.js";
 import type { Peers } from "./peers.js";
 
 export class FirstElection {
@@ -30,4 +30,10 @@ export class FirstElection {
     this.#missing ??= new Set(memberIds(this.peers.membership).filter((member) => member !== id));
     if (this.#missing.delete(peer) && this.#missing.size === 0) this.node.campaign();
   }
+}
+
+/** The only voter has no leader to wait for. A new one still waits, because it may belong to a group that exists already. */
+export function campaignIfSoleVoter(node: RawNode): void {
+  const { id, tracker, log } = node.raft;
+  if (tracker.isSingleton() && tracker.isVoter(id) && log.lastIndex() > BOOTSTRAP_INDEX) node.campaign();
 }

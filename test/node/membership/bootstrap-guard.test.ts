@@ -68,6 +68,18 @@ describe("a new group", () => {
   });
 });
 
+test("a sole voter waits at its first start, and leads without a tick after a restart", async () => {
+  const group = await Group.of([]);
+  await start(group, 1n, { voters: [1n] });
+  await group.clock.settle();
+  expect(group.leader()).toBeUndefined();
+  await group.propose((await group.elect()).id, "written");
+  await group.restart(group.crash(1n));
+  await group.clock.settle();
+  expect(group.leader()?.id).toBe(1n);
+  await group.stop();
+});
+
 describe("a replica that has acknowledged nothing", () => {
   test.each<[string, Bootstrap, Bootstrap]>([
     ["no state", { state: "split" }, {}],

@@ -404,7 +404,7 @@ test.each([
   // The commit index of the two commands does not reach the disk.
   expect(log.waiting).toHaveLength(1);
   const back = await group.restart(group.crash(1n), { limits: { maxApplyBatchEntries: batch } });
-  expect(back.node.status().commit).toBeLessThan(back.machine.durableIndex);
+  expect(log.afterCrash().storage.initialState().hardState.commit).toBeLessThan(machine.durableIndex);
   await group.elect();
   await group.clock.settle();
   expect(back.machine.commands).toEqual(["x", "y"]);
