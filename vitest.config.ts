@@ -17,7 +17,7 @@ const CHEAP_GC = [
   "--single-threaded-gc",
 ];
 /** Starting a process and loading all modules for each file would take longer than most of these tests. */
-const IN_PROCESS = { isolate: false, execArgv: CHEAP_GC };
+const IN_PROCESS = { isolate: false, execArgv: [...CHEAP_GC, "--disable-warning=RaftNodeWarning"] };
 /** The timeouts only catch hangs, so that a busy machine does not fail a test. */
 const PATIENCE_MS = { testTimeout: 480_000, hookTimeout: 480_000, expect: { poll: { timeout: 60_000 } } };
 

@@ -14,7 +14,11 @@ process.env["NODE_REDIRECT_WARNINGS"] = file;
 const warnings: string[] = [];
 let reportedLength = 0;
 
+/** Many tests provoke problems in nodes that have no logger. */
+const OWN_WARNING = /^.*RaftNodeWarning: .*\n(?:\(Use .*\n)?(?: .*\n)*(?:\(Use .*\n)?/gm;
+
 function record(warning: Error): void {
+  if (warning.name === "RaftNodeWarning") return;
   // grpc-js, which tests use as a stock client, sends an IP address as the TLS server name.
   if (/ServerName.*grpc-js/s.test(warning.stack ?? "")) return;
   warnings.push(warning.stack ?? warning.message);
@@ -23,7 +27,8 @@ function record(warning: Error): void {
 function requireNoWarnings(): void {
   const redirected = readFileSync(file, "utf8").slice(reportedLength);
   reportedLength += redirected.length;
-  if (redirected !== "") warnings.push(`in a child process: ${redirected}`);
+  const unexpected = redirected.replace(OWN_WARNING, "");
+  if (unexpected !== "") warnings.push(`in a child process: ${unexpected}`);
   if (warnings.length > 0) throw new Error(`Node.js emitted a warning:\n${warnings.splice(0).join("\n")}`);
 }
 

@@ -1,8 +1,10 @@
 // Starts a node from a state machine and a data folder. The process runs a single group, group 0.
 
+import { isMember, wasRemoved, type Membership } from "../node/membership/membership.js";
+import { type MemberList } from "./process/node-options.js";
 import { plainOptions } from "../core/plain-options.js";
 import type { Machine } from "../machine/machine.js";
-import type { StateMachine } from "../node/ports.js";
+import type { Logger, StateMachine } from "../node/ports.js";
 import { statusPage } from "../services/monitoring/operator-pages.js";
 import type { EmbedMachineOptions, EmbedOptions } from "./embed-options.js";
 import type { EmbeddedNode, RunningProcess } from "./embedded-node.js";
@@ -51,6 +53,7 @@ export async function embedRaftNode<M extends StateMachine>(
     const { access, logger, version } = host;
     const groups = new HostedGroups(host, () => options);
     const { group, services, clientRoutes, routes } = await groups.open(0n, { members });
+    warnOfIgnoredMembers(members, group.node.membership, logger);
     host.network.identities.allOpen();
     const { readiness } = services();
     const consoleFile = consoleFiles("embedded", options.console);
@@ -77,4 +80,15 @@ export async function embedRaftNode<M extends StateMachine>(
     const close = () => groups.close();
     return { ...group, ...listeners, ...reloads(host), close, [Symbol.asyncDispose]: close };
   });
+}
+
+/** If the ignored nodes start with the same list and are a majority of it, they form a cluster of their own. */
+function warnOfIgnoredMembers(members: MemberList, membership: Membership, logger: Logger): void {
+  const ignored = members.filter(({ id }) => !isMember(membership, id) && !wasRemoved(membership, id));
+  if (ignored.length === 0 || membership.voters.length === 0) return;
+  logger.warn(
+    { ignored: ignored.map(({ id }) => id.toString()), needsAction: true },
+    "members lists nodes that do not belong to this folder's cluster, and they may form a second one: the list only applies to an " +
+      "empty folder. Start each new node without members, and add it (docs/embedding.md, From one member to three)",
+  );
 }

@@ -129,7 +129,7 @@ export interface RaftNodeOptions {
   readonly applyGuard?: ApplyGuard | undefined;
   /** Default: `systemClock`. */
   readonly clock?: Clock | undefined;
-  /** Default: no logging. */
+  /** Default: problems that need a person become process warnings. */
   readonly logger?: Logger | undefined;
   /** Returns a uniform random integer in `[min, max)`. Default: `crypto.randomInt`. */
   readonly randomInt?: ((min: number, max: number) => number) | undefined;

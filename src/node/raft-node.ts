@@ -1,5 +1,6 @@
 // The public interface of a node.
 
+import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { withJson } from "../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
@@ -27,7 +28,7 @@ import {
 import { changeMembership, changeWhatIsMissing } from "./membership/membership-requests.js";
 import { stepsTo, type TargetMember } from "./membership/membership-target.js";
 import type { NodeMetricsView } from "./metrics.js";
-import { type RaftNodeOptions, SILENT } from "./options.js";
+import { type RaftNodeOptions } from "./options.js";
 import type { Cancel, Snapshot } from "./ports.js";
 import type { CallOptions } from "./requests/calls.js";
 import {
@@ -87,7 +88,7 @@ export class RaftNode implements AsyncDisposable {
       throw invalid(`id must be in [1, ${MAX_ID}], got ${options.id}`);
     }
     const { id, log, snapshots, stateMachine, clock = systemClock } = options;
-    const logger = safeLogger(options.logger ?? SILENT);
+    const logger = safeLogger(options.logger ?? DEFAULT_LOGGER);
     const stopWarning = clock.every(RECOVERY_WARNING_MS, () =>
       logger.warn({}, "the node has not started yet: the state machine is still restoring its state"),
     );

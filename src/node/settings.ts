@@ -1,5 +1,6 @@
 // A node's options after validation, with the defaults filled in.
 
+import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { randomInt as cryptoRandomInt } from "node:crypto";
 import type { Config } from "../core/config.js";
 import { minOf } from "../core/types.js";
@@ -11,7 +12,6 @@ import {
   type NodeLimits,
   type RaftNodeOptions,
   raftConfig,
-  SILENT,
 } from "./options.js";
 import type { Clock, Logger } from "./ports.js";
 import { safeLogger } from "./safe-logger.js";
@@ -40,7 +40,7 @@ export function nodeSettings(options: RaftNodeOptions): NodeSettings {
   const applied = minOf(stateMachine.appliedIndex, log.storage.initialState().hardState.commit);
   const config = raftConfig(options, applied, randomInt);
   return {
-    logger: safeLogger(options.logger ?? SILENT),
+    logger: safeLogger(options.logger ?? DEFAULT_LOGGER),
     limits,
     clock,
     randomInt,

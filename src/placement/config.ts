@@ -109,7 +109,7 @@ export interface PlacementConfig {
   readonly compaction?: Partial<CompactionOptions> | undefined;
   /** The maximum size of the log and the minimum free disk space. Writes are rejected beyond these limits. */
   readonly space?: Partial<SpaceLimits> | undefined;
-  /** A structured logger, such as one of `pino`. Default: no logging. */
+  /** A structured logger, such as one of `pino`. Default: problems that need a person become process warnings. */
   readonly logger?: Logger | undefined;
   /** Lets operators change the log level at run time. Default: the level cannot be changed. */
   readonly logLevel?: LogLevelControl | undefined;

@@ -84,7 +84,7 @@ function responseError(thrown: unknown, { node, logger }: ErrorContext, call: Re
   if (error instanceof ConnectError) return markAsHandlerError(error);
   // The server would do the same, but without the mark the forwarding node would take it for a lost call.
   const method = `${call.method.parent.name}/${call.method.name}`;
-  logger.warn({ method, error }, "a handler failed unexpectedly");
+  logger.warn({ method, error, needsAction: true }, "a handler failed unexpectedly");
   return markAsHandlerError(new ConnectError("internal error", Code.Internal));
 }
 

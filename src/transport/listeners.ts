@@ -1,5 +1,6 @@
 // The listeners of a node: those of `rpc`, with limits that fit Raft's messages, and with calls routed by group.
 
+import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { plainOptions } from "../core/plain-options.js";
 import type { Logger } from "../node/ports.js";
 import * as http1 from "../rpc/listeners/http1-server.js";
@@ -12,7 +13,6 @@ import { FORWARDED_USER_HEADER } from "./headers.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";
 
 export const DEFAULT_SHUTDOWN_GRACE_MS = 2_000;
-const NO_LOG: Logger = { debug() {}, info() {}, warn() {}, error() {} };
 
 type Derived =
   | "logger"
@@ -23,7 +23,7 @@ type Derived =
   | "forwardedUserHeader";
 
 interface NodeListenerOptions extends Pick<listener.ListenerOptions, "routes"> {
-  /** Default: logs nothing. */
+  /** Default: problems that need a person become process warnings. */
   readonly logger?: Logger | undefined;
   /** How long open calls may take to end after `close`. Default 2,000. */
   readonly shutdownGraceMs?: number | undefined;
@@ -74,7 +74,7 @@ function derived({
   routes,
   routesOfGroup,
   limits: given,
-  logger = NO_LOG,
+  logger = DEFAULT_LOGGER,
   shutdownGraceMs = DEFAULT_SHUTDOWN_GRACE_MS,
 }: NodeListenerOptions): Pick<listener.ListenerOptions, Derived> {
   const limits = transportLimits(given);

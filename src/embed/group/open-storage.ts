@@ -43,7 +43,7 @@ export async function openStorage<M extends StateMachine>({
       return made === "onDemand" && stateMachine.durableIndex >= index;
     },
     createFolderLater: id !== 0n,
-    onDamaged: (error) => logger.warn({ error }, "ignored a damaged snapshot file"),
+    onDamaged: (error) => logger.warn({ error, needsAction: true }, "ignored a damaged snapshot file"),
   });
   const log = await host.logs.openGroup(id, { snapshots, bootstrap: emptyBootstrap(begin) });
   const keepLogOpen = cleanup.add(() => log.close());

@@ -64,7 +64,7 @@ export function webFileHandler(files: WebFiles, next: NodeHandler, logger: Logge
       (error: unknown) => {
         cache.delete(path);
         logger.warn(
-          { path, error: describeError(error) },
+          { path, error: describeError(error), needsAction: true },
           "a file of the console cannot be read: install the package again",
         );
         next(request, response);

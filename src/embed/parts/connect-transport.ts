@@ -1,9 +1,9 @@
 // The sending side of the network for a process with one group.
 
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 import { plainOptions } from "../../core/plain-options.js";
 import { randomBytes } from "node:crypto";
 import { systemClock } from "../../node/loop/system-clock.js";
-import { SILENT } from "../../node/options.js";
 import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "../../node/ports.js";
 import { addressProblem } from "../../transport/headers.js";
 import {
@@ -17,7 +17,7 @@ export interface ConnectTransportOptions
   extends Omit<HostTransportOptions, "incarnation" | "logger" | "clock"> {
   /** A value that changes with every start of the process. Default: a random one. */
   readonly incarnation?: string | undefined;
-  /** Default: logs nothing. */
+  /** Default: problems that need a person become process warnings. */
   readonly logger?: Logger | undefined;
   /** Default: the system's clock. */
   readonly clock?: Clock | undefined;
@@ -40,7 +40,7 @@ export interface ConnectPeerTransport
  */
 export function createConnectTransport(options: ConnectTransportOptions): ConnectPeerTransport {
   const { inbox, snapshots, identityHeader = options.introduction } = options;
-  const { incarnation = randomBytes(8).toString("hex"), logger = SILENT, clock = systemClock } = options;
+  const { incarnation = randomBytes(8).toString("hex"), logger = DEFAULT_LOGGER, clock = systemClock } = options;
   const host = createHostTransport({ ...plainOptions(options), identityHeader, incarnation, logger, clock });
   const group = host.group(0n, inbox, snapshots);
   return {

@@ -1,10 +1,10 @@
 // The receiving side of the network for a process with one group.
 
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 import { plainOptions } from "../../core/plain-options.js";
 import type { ConnectError, ConnectRouter } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import { SILENT } from "../../node/options.js";
 import type { Clock, Logger, SnapshotStore } from "../../node/ports.js";
 import { type GroupRoutesOptions, groupRoutes } from "../../transport/group-calls.js";
 import { type HostServiceOptions, hostRoutes } from "../../transport/host-service.js";
@@ -17,7 +17,7 @@ export interface RaftServiceOptions
     GroupRoutesOptions {
   /** @deprecated It is not used. */
   readonly incarnation?: string | undefined;
-  /** Default: logs nothing. */
+  /** Default: problems that need a person become process warnings. */
   readonly logger?: Logger | undefined;
   /** Default: the system's clock. */
   readonly clock?: Clock | undefined;
@@ -29,7 +29,7 @@ export interface RaftServiceOptions
 
 /** Returns the routes that serve peers. Pass them to `listenHttp2`, which also serves the streams that peers prefer. */
 export function raftRoutes(options: RaftServiceOptions): (router: ConnectRouter) => void {
-  const { inbox, snapshots, verifyPeer = options.objection, logger = SILENT, clock = systemClock } = options;
+  const { inbox, snapshots, verifyPeer = options.objection, logger = DEFAULT_LOGGER, clock = systemClock } = options;
   const group: OpenGroup = { id: 0n, inbox, snapshots, tasks: new Set() };
   const groups = { find: (id: bigint) => (id === 0n ? group : undefined) };
   const received = options.received ?? new ReceivedMetrics();

@@ -57,7 +57,7 @@ export interface HostOptions {
   readonly access?: AccessOptions | undefined;
   /** The origins, such as `https://app.example`, whose pages may call your own services at `http` and `clients`. Default: none. */
   readonly allowedOrigins?: readonly string[] | undefined;
-  /** A structured logger, such as one of `pino`. Default: no logging. */
+  /** A structured logger, such as one of `pino`. Default: problems that need a person become process warnings. */
   readonly logger?: Logger | undefined;
   /** Lets RaftAdminService.LogLevel change the level of `logger`. By default the level cannot be changed. */
   readonly logLevel?: LogLevelControl | undefined;

@@ -1,6 +1,7 @@
 // The resources that all groups of a process share: addresses, certificates, access control, data folder, log, and connections to
 // other processes.
 
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 import { plainOptions } from "../../core/plain-options.js";
 import { randomBytes } from "node:crypto";
 import { ConnectDialer } from "../../client/connections/peer-dialer.js";
@@ -126,7 +127,7 @@ export async function prepareProcess<T>(
   { hasPeers, manyGroups }: ProcessKind,
   start: (host: HostProcess) => Promise<T>,
 ): Promise<T> {
-  const logger = safeLogger(options.logger ?? SILENT);
+  const logger = safeLogger(options.logger ?? DEFAULT_LOGGER);
   requireTls(options);
   const cleanup = new Cleanup();
   try {

@@ -304,7 +304,7 @@ async function warnIfReadable(path: string, logger: Logger): Promise<void> {
   const { mode } = await stat(path).catch(() => ({ mode: 0 }));
   if ((mode & READABLE_BY_ALL) === 0) return;
   logger.warn(
-    { file: path },
+    { file: path, needsAction: true },
     "every user of this machine can read the peer token: restrict the permissions of its file",
   );
 }
@@ -351,24 +351,24 @@ function warnOfOpenAccess(
   if (tokens === undefined) {
     if (tls !== undefined && (tls.peer ?? tls).caFile === undefined) {
       logger.warn(
-        { certFile: tls.certFile },
+        { certFile: tls.certFile, needsAction: true },
         "TLS without a CA (caFile, --tls-ca) and without tokens: traffic is encrypted, but every client that can connect may act as a node of the cluster",
       );
     }
     return;
   }
   if (access.anonymous === true) {
-    logger.warn({}, "callers without a token have full access: restrict them once every client has a token");
+    logger.warn({ needsAction: true }, "callers without a token have full access: restrict them once every client has a token");
   }
   if (tls?.caFile !== undefined && tls.peerNames === undefined && tls.peer === undefined) {
     logger.warn(
-      {},
+      { needsAction: true },
       "tokens without peer names (peerNames, --tls-peer-names): every client with a certificate of the CA may act as a node of the cluster, without a token",
     );
   }
   if (peerToken !== undefined && tokens.find(peerToken)?.roles.includes("peer") !== true) {
     logger.warn(
-      { file: access.peerTokenFile },
+      { file: access.peerTokenFile, needsAction: true },
       "the peer token of this node is not among its own tokens with the role peer: nodes with the same file will refuse it",
     );
   }

@@ -54,7 +54,7 @@ export class ExpiryWarnings {
     this.#warnedMs = nowMs;
     for (const { endMs, words } of due) {
       const fields = { expiresAt: new Date(endMs).toISOString() };
-      if (endMs > nowMs) this.logger.warn(fields, words.soon);
+      if (endMs > nowMs) this.logger.warn({ ...fields, needsAction: true }, words.soon);
       else this.logger.error(fields, words.over);
     }
   }

@@ -264,7 +264,7 @@ async function requireHandshake(
   // This is no error, because the other nodes may have other CA files. A certificate that only clients see may have any issuer.
   if (distrust === undefined || peer !== undefined) return;
   logger.warn(
-    { certFile, caFile, reason: distrust },
+    { certFile, caFile, reason: distrust, needsAction: true },
     "this node's own CA file does not accept its certificate, so other nodes may not either: check its issuer, chain, dates and key usages",
   );
 }
@@ -289,7 +289,7 @@ function warnOfOwnName({ cert }: TlsMaterial, { certFile, peerNames }: TlsOption
   ]);
   if (peerNames.some((name) => names.has(name))) return;
   logger.warn(
-    { certFile, names: [...names], peerNames },
+    { certFile, names: [...names], peerNames, needsAction: true },
     "this node's own certificate contains none of the allowed peer names: peers with the same list will refuse it",
   );
 }
@@ -302,7 +302,7 @@ function warnOfLostNames(previous: string, cert: string, { certFile }: TlsOption
   );
   if (names.length === 0) return;
   logger.warn(
-    { certFile, names },
+    { certFile, names, needsAction: true },
     "the renewed certificate lacks names of the previous one: new connections fail if they use a name that it does not cover",
   );
 }

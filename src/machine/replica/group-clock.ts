@@ -47,7 +47,7 @@ export class GroupClock {
       const correctionMs = Math.abs(median) <= TOLERANCE_MS ? 0 : Math.round(median);
       if (correctionMs !== 0 && this.#correctionMs === 0) {
         port.logger.warn(
-          { aheadMs: -correctionMs },
+          { aheadMs: -correctionMs, needsAction: true },
           "this node's clock differs from the other nodes': commands use their time",
         );
       }

@@ -96,7 +96,7 @@ export class ApplyHandler implements ApplyObserver {
     const { logger, options, peers } = this.context;
     if (peers.reportedRemoved || !isMember(peers.membership, options.id)) return;
     peers.reportedRemoved = true;
-    logger.warn({}, "this node was removed from its group while it was down or unreachable");
+    logger.warn({ needsAction: true }, "this node was removed from its group while it was down or unreachable");
     this.#failCallsIfRemoved();
   }
 

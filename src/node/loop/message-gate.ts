@@ -88,7 +88,7 @@ export class MessageGate {
     this.#warnedMs ??= new Map();
     if (nowMs - (this.#warnedMs.get(message) ?? Number.NEGATIVE_INFINITY) < WARN_EVERY_MS) return;
     this.#warnedMs.set(message, nowMs);
-    logger.warn(fields, message);
+    logger.warn({ ...fields, needsAction: true }, message);
   }
 
   /**

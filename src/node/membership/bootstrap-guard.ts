@@ -207,7 +207,7 @@ export class BootstrapGuard {
     this.#mismatches.set(from, mismatch);
     if (!isKnown) {
       logger.warn(
-        { from: from.toString() },
+        { from: from.toString(), needsAction: true },
         "a peer was bootstrapped with other members or another initial state: give every initial member the same",
       );
     }

@@ -186,7 +186,7 @@ export class CallSteps {
       return ConnectError.from(this.context.signal.reason, Code.Canceled);
     }
     const call = { path: createMethodUrl("/", this.route.spec.method), error: describeError(thrown) };
-    this.settings.logger.warn(call, "a handler failed unexpectedly");
+    this.settings.logger.warn({ ...call, needsAction: true }, "a handler failed unexpectedly");
     // The message of an unexpected error may reveal more than a client should know.
     return new ConnectError("internal error", Code.Internal);
   }

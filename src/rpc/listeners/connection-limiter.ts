@@ -36,7 +36,7 @@ export class ConnectionLimiter {
       if (performance.now() - loggedAtMs < options.limits.logIntervalMs) return;
       loggedAtMs = performance.now();
       options.logger.warn(
-        { maxConnections: options.limits.maxConnections },
+        { maxConnections: options.limits.maxConnections, needsAction: true },
         "connections are refused: the limit maxConnections is reached",
       );
     });

@@ -1,5 +1,6 @@
 // A node of a test cluster that runs a typed machine.
 
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 import type { Copied } from "../../machine/definition.js";
 import { detached } from "../../machine/detached.js";
 import { NEWEST_FORMAT } from "../../machine/entry-format.js";
@@ -12,7 +13,6 @@ import type { MemberReport, ReplicaServices } from "../../machine/replica/replic
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
-import { SILENT } from "../../node/options.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
@@ -115,7 +115,7 @@ function portOf({ world, clock, random, options, client }: NodeProcess, node: Ra
   return {
     node,
     clock,
-    logger: options.logger ?? SILENT,
+    logger: options.logger ?? DEFAULT_LOGGER,
     ...DEFAULT_CALL_BUDGET,
     wallClockMs: () => world.wallClockMs(node.id),
     random: () => random.float(),

@@ -1,5 +1,6 @@
 // Creates and inspects the replicas of a typed machine.
 
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 import { inspect } from "node:util";
 import { detached } from "../../machine/detached.js";
 import { RecordTable } from "../../machine/durable/table.js";
@@ -10,7 +11,6 @@ import { decodeValue } from "../../machine/plain-data.js";
 import { ReplicaState } from "../../machine/replica-state.js";
 import { PROGRAM_FILE, type ProgramFile } from "../../machine/required-program.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import { SILENT } from "../../node/options.js";
 import type { Logger } from "../../node/ports.js";
 import { safeLogger } from "../../node/safe-logger.js";
 import { describeBytes, type MachineDriver } from "./machine-driver.js";
@@ -28,7 +28,7 @@ export function typedDriver(
   return {
     open: async ({ storage }) => {
       const state = await ReplicaState.open(machine, undefined, programFileOn(storage));
-      const stateMachine = new TypedStateMachine(machine, state, STOPPED_CLOCK, safeLogger(logger ?? SILENT));
+      const stateMachine = new TypedStateMachine(machine, state, STOPPED_CLOCK, safeLogger(logger ?? DEFAULT_LOGGER));
       return {
         stateMachine,
         isStateComplete: true,

@@ -6,6 +6,9 @@ import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
 import { classifyFailure, describeError, type FailureClass } from "../../rpc/transport-errors.js";
 
+/** A restart of the peer takes less. */
+const NEEDS_ACTION_AFTER_MS = 60_000;
+
 export interface FailureLogOptions {
   readonly peer: NodeId;
   readonly address: string;
@@ -22,6 +25,7 @@ export class FailureLog {
   #lastError: string | undefined;
   /** Whether the last log line said that the peer is unreachable. */
   #isLoggedLost = false;
+  #failingSinceMs: number | undefined;
 
   constructor(options: FailureLogOptions) {
     this.#options = options;
@@ -34,6 +38,7 @@ export class FailureLog {
     this.#lastError = describeError(error);
     if (failure === "stopped") return;
     const nowMs = clock.nowMs();
+    this.#failingSinceMs ??= nowMs;
     const loggedAtMs = this.#loggedAtMs.get(failure);
     if (loggedAtMs !== undefined && nowMs - loggedAtMs < logIntervalMs) {
       this.#suppressed.set(failure, (this.#suppressed.get(failure) ?? 0) + 1);
@@ -43,14 +48,16 @@ export class FailureLog {
     this.#suppressed.delete(failure);
     this.#loggedAtMs.set(failure, nowMs);
     this.#isLoggedLost = true;
-    logger.warn(
-      { peer: peer.toString(), address, failure, error: this.#lastError, suppressed: more },
+    const fields = { peer: peer.toString(), address, failure, error: this.#lastError, suppressed: more };
+    const needsAction = nowMs - this.#failingSinceMs >= NEEDS_ACTION_AFTER_MS;
+    logger.warn(needsAction ? { ...fields, needsAction } : fields,
       "could not reach a peer",
     );
   }
 
   /** Records a successful call. */
   recovered(): void {
+    this.#failingSinceMs = undefined;
     if (!this.#isLoggedLost) return;
     this.#isLoggedLost = false;
     const { peer, address, logger } = this.#options;

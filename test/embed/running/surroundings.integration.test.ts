@@ -178,3 +178,43 @@ describe("options that are inherited getters", () => {
     });
   });
 });
+
+describe("a node without a logger", () => {
+  function recordWarnings(): string[] {
+    const warnings: string[] = [];
+    const record = (warning: Error & { detail?: string }) => warnings.push(`${warning.message}\n${warning.detail}`);
+    process.on("warning", record);
+    onTestFinished(() => void process.off("warning", record));
+    return warnings;
+  }
+
+  test("warns once of each command that throws, with the handler's frame and without control characters", async () => {
+    const warnings = recordWarnings();
+    function pickBroker(): never {
+      throw new Error("no \x1b[2Jbroker");
+    }
+    const commands = { pickFirst: { apply: pickBroker }, pickLast: { apply: pickBroker } };
+    const machine = defineDurableMachine({ tables: {}, commands });
+    const options = { id: 1, clusterId: "c", listen: "127.0.0.1:0", members: [SELF], tickIntervalMs: 5 };
+    const replica = await embedRaftNode({ ...options, dataDir: temporaryFolder(), machine });
+    onTestFinished(() => replica.close());
+    for (const name of ["pickFirst", "pickFirst", "pickLast"] as const)
+      await expect(replica.commands[name](undefined, { deadlineMs: 60_000 })).rejects.toThrow("rolled back");
+    await replica.close();
+    expect(warnings.filter((warning) => warning.includes("handler threw"))).toEqual([
+      expect.stringMatching(/pickFirst.*no \\x1B\[2Jbroker.*pickBroker/s),
+      expect.stringContaining("pickLast"),
+    ]);
+  });
+
+  test("warns of listed members that its folder's cluster lacks", async () => {
+    const warnings = recordWarnings();
+    const dataDir = temporaryFolder();
+    const warningsWith = async (members: (typeof SELF)[]) => {
+      await (await embed({ dataDir, members })).close();
+      return warnings.filter((warning) => warning.startsWith("members lists"));
+    };
+    expect([await warningsWith([SELF]), await warningsWith([SELF])]).toEqual([[], []]);
+    expect(await warningsWith([SELF, { id: 2n, address: "127.0.0.1:7002" }])).toHaveLength(1);
+  });
+});

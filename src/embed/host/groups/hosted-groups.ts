@@ -178,11 +178,11 @@ export class HostedGroups<M extends StateMachine> {
     const logger = groupLoggers.of(id);
     if (this.#places.size >= MAX_GROUPS) {
       logger.warn(
-        { groups: MAX_GROUPS },
+        { groups: MAX_GROUPS, needsAction: true },
         "rejected a new group from a peer: this node has reached its maximum number of groups",
       );
     } else if (logs.space !== "ok") {
-      logger.warn({ space: logs.space }, "rejected a new group from a peer: the disk is full");
+      logger.warn({ space: logs.space, needsAction: true }, "rejected a new group from a peer: the disk is full");
     } else {
       try {
         if (wasHere && invitation !== undefined)

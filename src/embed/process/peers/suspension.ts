@@ -94,7 +94,7 @@ export class Suspension {
 
   #logSuspended(): void {
     this.options.logger.warn(
-      { peer: this.by?.toString() },
+      { peer: this.by?.toString(), needsAction: true },
       "this node is suspended, and rejects its peers: one of them knows it with another data folder. If it has lost its folder, " +
         "replace it. If that peer is out of date or belongs to another cluster, the leader ends the suspension",
     );

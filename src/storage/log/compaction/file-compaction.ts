@@ -91,7 +91,7 @@ export class FileCompaction {
     if ((await freeBytes().catch(() => neededBytes)) < neededBytes) {
       if (!this.#lacksSpace)
         logger?.warn(
-          { neededBytes },
+          { neededBytes, needsAction: true },
           "not enough disk space to compact the log file: neededBytes must be free",
         );
       this.#lacksSpace = true;
