@@ -1,7 +1,8 @@
-// Tests the errors of requests that run out of time.
+// Tests the errors of requests that run out of time, find no room to wait, or are cancelled.
 
 import { expect, test } from "vitest";
 import { RaftNodeError } from "../../src/node/errors.js";
+import { LeaderRouter } from "../../src/routing/leader-router.js";
 import { LocalRequest } from "../../src/routing/local-client.js";
 import { DEFAULT_CALL_BUDGET } from "../../src/routing/request.js";
 import { Retrier } from "../../src/routing/retrier.js";
@@ -30,4 +31,39 @@ test.each([
   const request = new LocalRequest(clock, DEFAULT_CALL_BUDGET, { deadlineMs: 300 });
   clock.jump(elapsedMs);
   expect(request.lost("h:1", undefined)).toMatchObject({ code, outcome: "unknown" });
+});
+
+test("only a limited number of calls wait for a leader, and their places become free again", async () => {
+  const clock = new ManualClock();
+  const retrier = new Retrier({ node: new FakeNode(), clock, maxWaiting: 2, random: () => 0.5 });
+  for (const _ of ["first election", "second election"]) {
+    let hasLeader = false;
+    const attempt = () =>
+      hasLeader ? "applied" : Promise.reject(new RaftNodeError("noLeader", "no leader is known"));
+    const calls = Promise.allSettled(
+      [1, 2, 3].map(() => retrier.run(new LocalRequest(clock, DEFAULT_CALL_BUDGET, {}), attempt)),
+    );
+    await clock.advance(100);
+    hasLeader = true;
+    await clock.advance(1_000);
+    expect(await calls).toMatchObject([
+      { value: "applied" },
+      { value: "applied" },
+      { reason: { code: "inboxFull", outcome: "notApplied" } },
+    ]);
+  }
+});
+
+test("a forwarded write that is cancelled has the outcome unknown", async () => {
+  const [clock, caller] = [new ManualClock(), new AbortController()];
+  const node = new FakeNode().lead(2n);
+  const request = new LocalRequest(clock, DEFAULT_CALL_BUDGET, { signal: caller.signal });
+  const write = new LeaderRouter({ node, clock }).write(request, {
+    mayForward: true,
+    here: () => expect.unreachable("the node is a follower"),
+    there: (address) =>
+      new Promise((_, reject) => request.onCancel(() => reject(request.lost(address, undefined)))),
+  });
+  caller.abort();
+  await expect(write).rejects.toMatchObject({ code: "aborted", outcome: "unknown" });
 });
