@@ -15,9 +15,9 @@ import { systemClock } from "../src/node/loop/system-clock.js";
 import { SILENT } from "../src/node/options.js";
 import { ExchangeClient } from "../src/rpc/exchange/exchange-client.js";
 import { Http2Session } from "../src/rpc/sessions/http2-session.js";
+import { SEND_RAFT_MESSAGE_PATH } from "../src/transport/carriers/carrier.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../src/transport/limits.js";
 import { listenHttp2 } from "../src/transport/listeners.js";
-import { SEND_RAFT_MESSAGE_PATH } from "../src/transport/peers/envelope-channel.js";
 import type { Benchmark, Options, Report } from "./report.js";
 
 const DEPTHS = [1, 64, 1_024];

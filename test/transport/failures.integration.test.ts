@@ -7,8 +7,7 @@ import type { AddressInfo } from "node:net";
 import { fromBinary } from "@bufbuild/protobuf";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
-import { StreamRaftMessagesRequestSchema } from "../../src/gen/service_pb.js";
-import { FrameReader, framed } from "../../src/rpc/wire/message-frames.js";
+import { SendRaftMessageRequestSchema } from "../../src/gen/service_pb.js";
 import type { TransportLimits } from "../../src/transport/limits.js";
 import { freePorts } from "../support/ports.js";
 import { append, heartbeat } from "./support/doubles.js";
@@ -59,16 +58,16 @@ async function sendUntilTaken(from: TestNode, to: TestNode, index: bigint): Prom
 }
 
 /** Starts an HTTP/2 server that passes each stream to `treat`. */
-async function serverThat(treat: (stream: ServerHttp2Stream) => void): Promise<number> {
+async function serverThat(treat: (stream: ServerHttp2Stream, contentType?: string) => void): Promise<number> {
   const server = createServer();
   const sessions = new Set<{ destroy(): void }>();
   server.on("session", (session) => {
     sessions.add(session);
     session.on("error", () => {});
   });
-  server.on("stream", (stream) => {
+  server.on("stream", (stream, headers) => {
     stream.on("error", () => {});
-    treat(stream);
+    treat(stream, headers["content-type"]);
   });
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   onTestFinished(async () => {
@@ -78,18 +77,22 @@ async function serverThat(treat: (stream: ServerHttp2Stream) => void): Promise<n
   return (server.address() as AddressInfo).port;
 }
 
-/** Confirms every envelope of a stream. @param onEnvelope receives its number of groups */
-function respondToCalls(stream: ServerHttp2Stream, onEnvelope?: (groups: number) => void): void {
-  const reader = new FrameReader(Number.POSITIVE_INFINITY);
-  stream.respond({ ":status": 200 });
-  stream.on("data", (piece: Buffer) => {
-    for (const { body } of reader.push(piece)) {
-      const { envelope } = fromBinary(StreamRaftMessagesRequestSchema, body);
-      if (envelope === undefined) continue;
-      onEnvelope?.(envelope.groups.length);
-      // The field `envelopes` is 1.
-      stream.write(framed(Uint8Array.of(8, 1)));
-    }
+/** Starts a Connect server without streams, which passes each call to `treat`. */
+function unaryServerThat(treat: (call: ServerHttp2Stream) => void): Promise<number> {
+  return serverThat((stream, contentType) => {
+    if (contentType === "application/proto") treat(stream);
+    else stream.resume().respond({ ":status": 404 }, { endStream: true });
+  });
+}
+
+/** Accepts the envelope of a call. @param onEnvelope receives its number of groups */
+function accept(call: ServerHttp2Stream, onEnvelope?: (groups: number) => void): void {
+  const pieces: Buffer[] = [];
+  call.on("data", (piece: Buffer) => pieces.push(piece));
+  call.on("end", () => {
+    if (call.closed) return;
+    onEnvelope?.(fromBinary(SendRaftMessageRequestSchema, Buffer.concat(pieces)).groups.length);
+    call.respond({ ":status": 200, "content-type": "application/proto" }, { endStream: true });
   });
 }
 
@@ -165,8 +168,8 @@ describe("classification of failed envelopes", () => {
   it("deadline: the peer reads too slowly, and later envelopes are unaffected", async () => {
     const one = await start({ id: 1n, limits: { envelopeDeadlineMs: 100 } });
     let reads = false;
-    const port = await serverThat((stream) => {
-      if (reads) respondToCalls(stream);
+    const port = await unaryServerThat((stream) => {
+      if (reads) accept(stream);
       else stream.pause();
     });
     pointAt(one, port);
@@ -253,10 +256,10 @@ describe("an unresponsive peer", () => {
   it("appends behind a failed one are dropped, but forwarded proposals are kept", async () => {
     const one = await start({ id: 1n, limits: { maxEnvelopesInFlight: 1 } });
     let calls = 0;
-    const port = await serverThat((stream) => {
+    const port = await unaryServerThat((stream) => {
       calls += 1;
       if (calls === 1) stream.once("data", () => stream.close(2));
-      else respondToCalls(stream);
+      else accept(stream);
     });
     pointAt(one, port);
     one.transport.send([append(1n, 2n, 1n)]);
@@ -284,8 +287,8 @@ describe("an unresponsive peer", () => {
     onTestFinished(() => one.close());
     const received: number[] = [];
     let isStuck = false;
-    const port = await serverThat((stream) => {
-      respondToCalls(stream, (groups) => received.push(groups));
+    const port = await unaryServerThat((stream) => {
+      accept(stream, (groups) => received.push(groups));
       stream.on("data", (piece: Buffer) => {
         if (piece.length <= 5_000) return;
         isStuck = true;

@@ -44,7 +44,7 @@ const ANY_METHOD: DescMethodUnary<typeof EmptySchema, typeof EmptySchema> = {
  * When a stream is tried again on the same connection: soon after a transient refusal, and eventually after any. A connection to a
  * proxy can outlive the peer behind it, which may serve streams after a restart.
  */
-const RETRY_STREAM: Backoff = { firstMs: 5_000, longestMs: 5 * 60_000 };
+export const RETRY_STREAM: Backoff = { firstMs: 5_000, longestMs: 5 * 60_000 };
 
 export class UnaryFallback {
   readonly #options: UnaryFallbackOptions;
@@ -82,9 +82,13 @@ export class UnaryFallback {
     else this.#earlierRefusals = isFirst ? 0 : this.#earlierRefusals + 1;
     this.#retryAtMs = this.#options.clock.nowMs() + fullBackoffMs(RETRY_STREAM, this.#earlierRefusals);
     this.#connection = connection;
-    // A Connect server responds with 404. A gRPC server refuses the content type, or responds in gRPC.
-    this.#protocol = status === 404 ? "connect" : "grpc";
+    this.prefer(protocolAfter(status));
     return isCertain;
+  }
+
+  /** Sets the protocol that the next call tries first. */
+  prefer(protocol: Protocol): void {
+    this.#protocol = protocol;
   }
 
   /** @throws TransportError, or the ConnectError that the peer responded with */
@@ -140,13 +144,20 @@ export class UnaryFallback {
     } catch (error) {
       if (stream === undefined) throw ConnectError.from(error).cause ?? error;
       if (head !== undefined && !isSupported(head, protocol)) return head[":status"] ?? 0;
-      if (head === undefined) throw noResponse(stream);
+      // The session knows best why it has ended its streams.
+      if (head === undefined)
+        throw stream.errored instanceof TransportError ? stream.errored : noResponse(stream);
       if (head[":status"] !== 200 || (grpcStatus ?? head["grpc-status"] ?? "0") !== "0") throw error;
       // The peer reported no error, so the call may have succeeded, whatever code connect-es has chosen.
       const { code, rawMessage } = ConnectError.from(error);
       throw new TransportError(code === Code.ResourceExhausted ? "tooLarge" : "reset", rawMessage, error);
     }
   }
+}
+
+/** A Connect server refuses a stream with 404. A gRPC server refuses the content type, or responds in gRPC. */
+export function protocolAfter(refusalStatus: number): Protocol {
+  return refusalStatus === 404 ? "connect" : "grpc";
 }
 
 /** The call has its own timer, so the transport gets no timeout. `grpc-timeout` allows eight digits. */

@@ -8,13 +8,14 @@ import { CallErrorSchema, type GroupRejection } from "../../gen/service_pb.js";
 import type { Clock } from "../../node/ports.js";
 import { classifyFailure, type FailureClass } from "../../rpc/transport-errors.js";
 import { connectErrorOf } from "../../rpc/wire/call-error.js";
+import type { Outcome } from "../carriers/carrier.js";
 import { isUnknownGroup } from "../group-routing.js";
 import { RpcMetrics } from "../transport-metrics.js";
 import { BufferPool } from "../wire/buffer-pool.js";
 import { encodeEnvelope, envelopeBytesBound } from "../wire/envelope.js";
 import { messageBytesBound } from "../wire/message-size.js";
 import { isRemovedError, isWrongParty } from "./admission.js";
-import type { Channel, Outcome } from "./envelope-channel.js";
+import type { Channel } from "./envelope-channel.js";
 import type { FailureLog } from "./failure-log.js";
 import { type GroupBatch, isHeartbeat, type SendingGroup } from "./group-queues.js";
 

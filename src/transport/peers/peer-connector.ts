@@ -3,12 +3,12 @@
 import type { SecureClientSessionOptions } from "node:http2";
 import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
-import { UnaryFallback } from "../../rpc/exchange/unary-fallback.js";
 import { Http2Session, type Http2SessionOptions } from "../../rpc/sessions/http2-session.js";
 import { SharedSession } from "../../rpc/sessions/shared-session.js";
 import { describeError, TransportError } from "../../rpc/transport-errors.js";
+import { PeerLink } from "../carriers/peer-link.js";
 import { isAddress } from "../headers.js";
-import { maxRequestBytes, type TransportLimits } from "../limits.js";
+import type { TransportLimits } from "../limits.js";
 import type { ProcessLiveness } from "../liveness/process-liveness.js";
 import { RpcMetrics } from "../transport-metrics.js";
 import { CallHeaders, type CallHeadersOptions } from "./call-headers.js";
@@ -82,12 +82,8 @@ export class PeerConnector {
       },
     };
     const headers = new CallHeaders(this.options, id).now;
-    const fallback = new UnaryFallback({
-      source: session,
-      clock,
-      maxResponseBytes: maxRequestBytes(limits),
-    });
-    const createChannel = () => new EnvelopeChannel({ source: session, fallback, headers, limits, clock });
+    const link = new PeerLink(session, clock, limits);
+    const createChannel = () => new EnvelopeChannel(link, headers);
     const sender = new PeerSender({ to: id, createChannel, limits, clock, failures, contact });
     const snapshotSession = new SharedSession(clock, () =>
       this.#openSession(address, { carriesUploads: true }),

@@ -88,10 +88,10 @@ test("every request carries the current headers, including snapshots", async () 
     one.transport.send([heartbeat(1n, 2n), append(1n, 2n, 1n), snapshotMessage(1n, 2n, next, 1_000)]);
     await two.inbox.until(({ stepped }) => stepped.length === 3 * (nth + 1));
     await one.inbox.until(({ snapshotReports }) => snapshotReports.length === nth + 1);
-    expect([...shown].sort()).toEqual([
-      `InstallSnapshot: Bearer ${next}`,
-      `StreamRaftMessages: Bearer ${next}`,
-      `folder ${next}`,
-    ]);
+    // Envelopes need calls only until their stream is confirmed.
+    shown.delete(`SendRaftMessage: Bearer ${next}`);
+    await expect
+      .poll(() => [...shown].sort())
+      .toEqual([`InstallSnapshot: Bearer ${next}`, `StreamRaftMessages: Bearer ${next}`, `folder ${next}`]);
   }
 });

@@ -8,7 +8,7 @@ import { MessageSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../src/gen/service_pb.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { RecordingInbox } from "../../../src/testing/recording-inbox.js";
-import { SEND_RAFT_MESSAGE_PATH } from "../../../src/transport/peers/envelope-channel.js";
+import { SEND_RAFT_MESSAGE_PATH } from "../../../src/transport/carriers/carrier.js";
 import { createAuthority, type Identity } from "../support/certificates.js";
 import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
 import { startTestNode } from "../support/pair.js";

@@ -91,8 +91,8 @@ test("without streams, a group's appends are sent one at a time, whatever their 
   const arrived: number[] = [];
   let inFlight = 0;
   let mostAtOnce = 0;
-  const take = async (stream: ServerHttp2Stream, path: string | undefined) => {
-    if (path?.endsWith("/StreamRaftMessages") === true) {
+  const take = async (stream: ServerHttp2Stream, isCall: boolean) => {
+    if (!isCall) {
       stream.respond({ ":status": 404 }, { endStream: true });
       return;
     }
@@ -107,10 +107,10 @@ test("without streams, a group's appends are sent one at a time, whatever their 
     if (indexes.length > 0) inFlight -= 1;
     stream.respond({ ":status": 200, "content-type": "application/proto" }, { endStream: true });
   };
-  server.on("stream", (stream, { ":path": path }) => {
+  server.on("stream", (stream, { "content-type": type }) => {
     stream.on("error", () => undefined);
     // The last requests are still in flight when the test ends.
-    take(stream, path).catch(() => stream.destroy());
+    take(stream, type === "application/proto").catch(() => stream.destroy());
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   const one = await start(1n);

@@ -14,10 +14,11 @@ import {
 import { TransportError } from "../../../src/rpc/transport-errors.js";
 import { callErrorOf } from "../../../src/rpc/wire/call-error.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import type { Envelope, Outcome } from "../../../src/transport/carriers/carrier.js";
 import { unknownGroup } from "../../../src/transport/group-routing.js";
 import { type TransportLimits, transportLimits } from "../../../src/transport/limits.js";
 import { removedSender } from "../../../src/transport/peers/admission.js";
-import type { Channel, Envelope, Outcome } from "../../../src/transport/peers/envelope-channel.js";
+import type { Channel } from "../../../src/transport/peers/envelope-channel.js";
 import { FailureLog } from "../../../src/transport/peers/failure-log.js";
 import { PeerSender } from "../../../src/transport/peers/peer-sender.js";
 import { messageBytesBound } from "../../../src/transport/wire/message-size.js";
