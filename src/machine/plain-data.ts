@@ -4,12 +4,14 @@
 
 import {
   contentsOf,
+  type Fields,
   fill,
   isObject,
   kindOf,
   notPlainData,
   type ObjectKind,
   requireExact,
+  setField,
   shellOf,
 } from "./object-kinds.js";
 import { ValueDecoder } from "./value-decoder.js";
@@ -43,19 +45,29 @@ export function decodeValue(text: string): unknown {
 export function copyValue<T>(value: T, unwrap: (object: object) => object = (object) => object): T {
   if (!isObject(value)) return value;
   const copies = new Map<object, object>();
+  /** The objects whose contents have not been copied yet. */
+  const pending: { readonly source: object; readonly copy: object; readonly kind: ObjectKind }[] = [];
   const copyOf = (item: unknown): unknown => {
     if (typeof item === "function" || typeof item === "symbol") throw notPlainData(`a ${typeof item}`);
     if (!isObject(item)) return item;
     const source = unwrap(item);
-    const copy = copies.get(source) ?? shellOf(source, kindOf(source));
-    copies.set(source, copy);
+    let copy = copies.get(source);
+    if (copy === undefined) {
+      const kind = kindOf(source);
+      // An array that is filled by `push` reserves several times the memory of a short one.
+      copy = kind === "array" ? contentsOf(source, kind) : shellOf(source, kind);
+      copies.set(source, copy);
+      pending.push({ source, copy, kind });
+    }
     return copy;
   };
   const root = copyOf(value) as T;
-  // The map grows while it is walked, until it contains the nested objects too.
-  for (const [source, copy] of copies) {
-    const kind = kindOf(source);
-    fill(copy, kind, contentsOf(source, kind).map(copyOf));
+  for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
+    const { source, copy, kind } = next;
+    if (Array.isArray(copy)) for (let at = 0; at < copy.length; at += 1) copy[at] = copyOf(copy[at]);
+    else if (kind === "object")
+      for (const key of Object.keys(source)) setField(copy, key, copyOf((source as Fields)[key]));
+    else fill(copy, kind, contentsOf(source, kind).map(copyOf));
   }
   return root;
 }
@@ -136,11 +148,17 @@ class Encoder {
   }
 }
 
+/** For a short string such as a key, this test is faster than a call of `JSON.stringify`. */
+const NEEDS_NO_ESCAPE = /^[ !#-[\]-~]*$/;
+const MAX_SHORT_LENGTH = 64;
+
 /** @throws TypeError for a function or a symbol */
 export function primitiveText(value: unknown): string {
   switch (typeof value) {
     case "string":
-      return JSON.stringify(value);
+      return value.length <= MAX_SHORT_LENGTH && NEEDS_NO_ESCAPE.test(value)
+        ? `"${value}"`
+        : JSON.stringify(value);
     case "boolean":
       return String(value);
     case "number":

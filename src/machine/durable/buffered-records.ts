@@ -1,7 +1,7 @@
 // The current records of a durable machine: its store, overlaid with the changes that have not been written yet.
 
 import type { LogIndex } from "../../core/types.js";
-import type { Bounds } from "../../util/rows.js";
+import type { Bounds, Chunk, Row } from "../../util/rows.js";
 import { WriteBuffers } from "../../util/write-buffer.js";
 import type { StateRecord } from "../records.js";
 import { EmptySpans } from "./empty-spans.js";
@@ -14,11 +14,19 @@ const MIN_SPAN_RECORDS = 4;
 /** It is above every key. */
 const END_OF_KEYS = "\xff";
 
+const NO_ROWS: Chunk<string> = { rows: [], more: false };
+
+function precedes([key]: StateRecord, buffered: Row<string> | undefined, reverse: boolean): boolean {
+  return buffered === undefined || (reverse ? key > buffered.key : key < buffered.key);
+}
+
 export class BufferedRecords {
   #store: RecordStore;
   #buffers = new WriteBuffers();
   /** Counts the changes of the store, so that iterations notice when their page is out of date. */
   #storeVersion = 0;
+  /** Also counts the changes of the buffers. */
+  #version = 0;
   #empty = new EmptySpans();
 
   constructor(store: RecordStore) {
@@ -39,6 +47,7 @@ export class BufferedRecords {
   }
 
   set(key: string, value: string | undefined): void {
+    this.#version += 1;
     if (value !== undefined) this.#empty.remove(key);
     this.#buffers.open.set({ key, encoded: value });
   }
@@ -73,22 +82,34 @@ export class BufferedRecords {
         pageRecords = Math.min(4 * pageRecords, MAX_PAGE_RECORDS);
       }
       const stored = page?.at(-1);
-      const rows = stored === undefined ? [] : [{ key: stored[0], value: stored[1] }];
-      const next = this.#buffers.overlay({ rows, more: rows.length > 0 }, rest, 1, (row) => row.encoded)
-        .rows[0];
+      const buffered = this.#buffers.overlay(NO_ROWS, rest, 1, (row) => row.encoded).rows[0];
+      const next =
+        stored !== undefined && precedes(stored, buffered, reverse)
+          ? { key: stored[0], value: stored[1] }
+          : buffered;
       if (passed >= MIN_SPAN_RECORDS && (next === undefined || next.value !== undefined)) {
         if (reverse) this.#empty.add(next === undefined ? start : `${next.key}\0`, origin);
         else this.#empty.add(origin, next?.key ?? end);
       }
       if (next === undefined) return;
       if (next.key === stored?.[0]) page?.pop();
-      if (reverse) end = next.key;
-      else start = `${next.key}\0`;
-      passed += 1;
-      if (next.value === undefined) continue;
-      yield [next.key, next.value];
-      origin = reverse ? end : start;
-      passed = 0;
+      let { key } = next;
+      if (next.value !== undefined) {
+        const version = this.#version;
+        yield [key, next.value];
+        // While nothing changes, the records before the next buffered one need no further search.
+        while (version === this.#version) {
+          const record = page?.at(-1);
+          if (record === undefined || !precedes(record, buffered, reverse)) break;
+          page?.pop();
+          key = record[0];
+          yield record;
+        }
+      }
+      if (reverse) end = key;
+      else start = `${key}\0`;
+      passed = next.value === undefined ? passed + 1 : 0;
+      if (passed === 0) origin = reverse ? end : start;
     }
   }
 
@@ -111,6 +132,7 @@ export class BufferedRecords {
 
   #storeChanged(): void {
     this.#storeVersion += 1;
+    this.#version += 1;
     this.#empty = new EmptySpans();
   }
 }

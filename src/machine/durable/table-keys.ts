@@ -19,10 +19,12 @@ const ESCAPE = "\x01";
 
 const BIGINT_OFFSET = 2n ** 64n;
 const BIGINT_BYTES = 9;
-const SIGN_BIT = 2n ** 63n;
+const NUMBER_BYTES = 8;
+const SIGN_BIT = 0x80;
 const PRINTABLE_ASCII = /^[ -~]*$/;
 
 const scratch = Buffer.alloc(BIGINT_BYTES);
+const scratchView = new DataView(scratch.buffer, scratch.byteOffset);
 
 /** @throws TypeError if the key is invalid or too long */
 export function encodeKey(key: unknown): string {
@@ -39,17 +41,23 @@ export function encodePrefix(prefix: unknown): string {
   return typeof prefix === "string" ? encoded.slice(0, -END_OF_STRING.length) : encoded;
 }
 
-export function decodeKey(encoded: string): TableKey {
-  const isTuple = encoded[0] === TUPLE;
+/** @param start where the key begins in `encoded` */
+export function decodeKey(encoded: string, start = 0): TableKey {
+  const isTuple = encoded[start] === TUPLE;
   const parts: KeyPart[] = [];
-  for (let at = isTuple ? 1 : 0; at < encoded.length; ) {
+  for (let at = isTuple ? start + 1 : start; at < encoded.length; ) {
     const kind = encoded[at];
     const end =
-      kind === STRING ? encoded.indexOf(END_OF_STRING, at) : at + 1 + (kind === NUMBER ? 8 : BIGINT_BYTES);
-    parts.push(decodePart(kind, encoded.slice(at + 1, end)));
+      kind === STRING
+        ? encoded.indexOf(END_OF_STRING, at)
+        : at + 1 + (kind === NUMBER ? NUMBER_BYTES : BIGINT_BYTES);
+    const part =
+      kind === NUMBER ? decodeNumber(encoded, at + 1) : decodePart(kind, encoded.slice(at + 1, end));
+    if (!isTuple) return part;
+    parts.push(part);
     at = kind === STRING ? end + 1 : end;
   }
-  return isTuple ? parts : (parts[0] ?? "");
+  return isTuple ? parts : "";
 }
 
 function encodePart(part: unknown): string {
@@ -60,13 +68,7 @@ function encodePart(part: unknown): string {
       STRING + bytes.replaceAll(ESCAPE, `${ESCAPE}\x02`).replaceAll("\0", `${ESCAPE}\x01`) + END_OF_STRING
     );
   }
-  if (typeof part === "number" && !Number.isNaN(part)) {
-    // Adding 0 turns -0 into 0. Flipping the sign bit, or all bits of a negative number, makes the bytes sort numerically.
-    scratch.writeDoubleBE(part + 0);
-    const bits = scratch.readBigUInt64BE();
-    scratch.writeBigUInt64BE(part < 0 ? BIGINT_OFFSET - 1n - bits : bits + SIGN_BIT);
-    return NUMBER + scratch.toString("latin1", 0, 8);
-  }
+  if (typeof part === "number" && !Number.isNaN(part)) return NUMBER + encodeNumber(part);
   if (typeof part === "bigint" && part >= -BIGINT_OFFSET && part < BIGINT_OFFSET) {
     scratch.writeUInt8(part < 0n ? 0 : 1);
     scratch.writeBigUInt64BE(BigInt.asUintN(64, part), 1);
@@ -86,8 +88,24 @@ function decodePart(kind: string | undefined, bytes: string): KeyPart {
     ).toString();
   }
   scratch.write(bytes, "latin1");
-  if (kind === BIGINT) return scratch.readBigUInt64BE(1) - (scratch[0] === 0 ? BIGINT_OFFSET : 0n);
-  const bits = scratch.readBigUInt64BE();
-  scratch.writeBigUInt64BE(bits < SIGN_BIT ? BIGINT_OFFSET - 1n - bits : bits - SIGN_BIT);
-  return scratch.readDoubleBE();
+  return scratch.readBigUInt64BE(1) - (scratch[0] === 0 ? BIGINT_OFFSET : 0n);
+}
+
+/** Flipping the sign bit, or all bits of a negative number, makes the bytes sort numerically. */
+function flippedBits(isNegative: boolean, position: number): number {
+  return isNegative ? 0xff : position === 0 ? SIGN_BIT : 0;
+}
+
+function encodeNumber(value: number): string {
+  // Adding 0 turns -0 into 0.
+  scratchView.setFloat64(0, value + 0);
+  const byte = (at: number): number => scratchView.getUint8(at) ^ flippedBits(value < 0, at);
+  return String.fromCharCode(byte(0), byte(1), byte(2), byte(3), byte(4), byte(5), byte(6), byte(7));
+}
+
+function decodeNumber(encoded: string, start: number): number {
+  const isNegative = encoded.charCodeAt(start) < SIGN_BIT;
+  for (let at = 0; at < NUMBER_BYTES; at += 1)
+    scratchView.setUint8(at, encoded.charCodeAt(start + at) ^ flippedBits(isNegative, at));
+  return scratchView.getFloat64(0);
 }

@@ -131,7 +131,7 @@ export class RecordTable implements Table<unknown, unknown> {
     for (const [key, value] of this.#records.range(this.#boundsOf(options))) {
       this.#records.budget().work(STEPS_PER_RECORD);
       this.#records.budget().allocate(key.length);
-      yield [decodeKey(key.slice(this.#prefix.length)), this.#decode(value)];
+      yield [decodeKey(key, this.#prefix.length), this.#decode(value)];
       remaining -= 1;
       if (remaining < 1) return;
     }
