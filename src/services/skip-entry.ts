@@ -34,11 +34,15 @@ export interface SkipAudit {
   /** The name of the caller. */
   readonly by: string;
   readonly reason: string;
+  /** Whether a node has asked, instead of an operator. */
+  readonly automatic?: boolean;
 }
 
 /** One replica's part. */
 export interface SkippingReplica {
   standingOf(index: LogIndex): { readonly standing: EntryStanding; readonly command: string };
+  /** Whether the command has exceeded a limit on this replica, which has certainly never applied it. Default: false. */
+  cannotApply?(index: LogIndex): boolean;
   /** Resolves when the promise is durable. Does nothing if the replica has begun to apply the entry. */
   promise(index: LogIndex, audit: SkipAudit): Promise<void>;
   /** Does nothing without an earlier promise. */
@@ -70,7 +74,7 @@ export function skipEntryCalls(
     skipEntry: (request, context) =>
       calls.own(context, () => new Skip(parts ?? unsupported(), request, context).run()),
     skipEntryStep: (request, context) =>
-      calls.own(context, () => takeStep(parts ?? unsupported(), request, context)),
+      calls.own(context, () => takeStep(parts ?? unsupported(), request, parts?.callerName(context) ?? "")),
   };
 }
 
@@ -85,32 +89,67 @@ export async function hasLeaderApplied(
   return node.leaderId === leaderId && (leader?.applied ?? 0n) >= index;
 }
 
+export type SkippingMember = Pick<SkipEntryParts, "replica" | "node" | "dialer">;
+
 type StepRequest = Omit<SkipEntryStepRequest, "$typeName">;
 
 async function takeStep(
-  { replica, node, callerName }: SkipEntryParts,
-  { nodeId, clusterId, index, step, command, reason }: StepRequest,
-  context: HandlerContext,
+  { replica, node }: SkippingMember,
+  { nodeId, clusterId, index, step, command, reason, automatic }: StepRequest,
+  by: string,
 ): Promise<SkipEntryStepResponse> {
   if (nodeId !== node.id || clusterId !== node.clusterId)
     throw invalid(`node ${node.id} of cluster ${node.clusterId} has this address`);
   if (Math.max(command.length, reason.length) > MAX_TEXT_LENGTH)
     throw invalid(`reason has more than ${MAX_TEXT_LENGTH} characters`);
-  const audit = { command, by: callerName(context), reason };
-  if (step === Step.PROMISE) await replica.promise(index, audit);
+  const audit = { command, by, reason, ...(automatic && { automatic }) };
+  const cannotApply = replica.cannotApply?.(index) === true;
+  if (step === Step.PROMISE && (cannotApply || !automatic)) await replica.promise(index, audit);
   if (step === Step.SKIP) await replica.skip(index, audit);
   if (step === Step.FETCH_STATE && replica.standingOf(index).standing === EntryStanding.HELD)
     await node.requestSnapshot();
   return create(SkipEntryStepResponseSchema, {
     ...replica.standingOf(index),
     membershipIndex: node.membership.index,
+    cannotApply,
   });
 }
 
-interface Round {
+export interface Round {
   readonly responses: ReadonlyMap<NodeId, SkipEntryStepResponse>;
   /** A clause for each member that did not respond. */
   readonly problems: readonly string[];
+}
+
+/** Makes every member take one step. Never rejects. */
+export async function askMembers(
+  self: SkippingMember,
+  membership: Membership,
+  step: Omit<StepRequest, "nodeId" | "clusterId">,
+  caller: { readonly name: string; readonly headers: Record<string, string> },
+): Promise<Round> {
+  const { node, dialer } = self;
+  const options = { timeoutMs: STEP_TIMEOUT_MS, headers: caller.headers };
+  const responses = new Map<NodeId, SkipEntryStepResponse>();
+  const problems: string[] = [];
+  const askMember = async (nodeId: NodeId): Promise<void> => {
+    const request = { ...step, nodeId, clusterId: node.clusterId };
+    const address = membership.addresses.get(nodeId) ?? "";
+    const outcome = await queryPeer(address, options, () =>
+      nodeId === node.id
+        ? takeStep(self, request, caller.name)
+        : callUnary(
+            dialer.dialAnew?.(address) ?? dialer.dial(address),
+            RaftAdminService.method.skipEntryStep,
+            request,
+            options,
+          ),
+    );
+    if ("response" in outcome) responses.set(nodeId, outcome.response);
+    else problems.push(`node ${nodeId}: ${outcome.problem}`);
+  };
+  await Promise.all(memberIds(membership).map(askMember));
+  return { responses, problems: problems.sort() };
 }
 
 class Skip {
@@ -175,31 +214,12 @@ class Skip {
     );
   }
 
-  async #ask(step: Step): Promise<Round> {
-    const { node, dialer, identityHeaders } = this.parts;
+  #ask(step: Step): Promise<Round> {
+    const { parts, context } = this;
     const { index, reason } = this.request;
-    const headers = { ...clientHeadersOf(this.context), ...identityHeaders(this.context) };
-    const options = { timeoutMs: STEP_TIMEOUT_MS, headers };
-    const responses = new Map<NodeId, SkipEntryStepResponse>();
-    const problems: string[] = [];
-    const askMember = async (nodeId: NodeId): Promise<void> => {
-      const request = { nodeId, clusterId: node.clusterId, index, step, command: this.#command, reason };
-      const address = this.#membership.addresses.get(nodeId) ?? "";
-      const outcome = await queryPeer(address, options, () =>
-        nodeId === node.id
-          ? takeStep(this.parts, request, this.context)
-          : callUnary(
-              dialer.dialAnew?.(address) ?? dialer.dial(address),
-              RaftAdminService.method.skipEntryStep,
-              request,
-              options,
-            ),
-      );
-      if ("response" in outcome) responses.set(nodeId, outcome.response);
-      else problems.push(`node ${nodeId}: ${outcome.problem}`);
-    };
-    await Promise.all(memberIds(this.#membership).map(askMember));
-    return { responses, problems: problems.sort() };
+    const request = { index, step, command: this.#command, reason, automatic: false };
+    const headers = { ...clientHeadersOf(context), ...parts.identityHeaders(context) };
+    return askMembers(parts, this.#membership, request, { name: parts.callerName(context), headers });
   }
 
   #response(skipped: boolean, nodeIds: readonly NodeId[]): SkipEntryResponse {
@@ -214,7 +234,7 @@ function isDecided(round: Round): boolean {
   );
 }
 
-function idsWith({ responses }: Round, wanted: EntryStanding): NodeId[] {
+export function idsWith({ responses }: Round, wanted: EntryStanding): NodeId[] {
   return sortedIds([...responses].filter(([, { standing }]) => standing === wanted).map(([id]) => id));
 }
 

@@ -234,3 +234,22 @@ test("leader tasks run in simulated time, and continue on the next leader", asyn
   await cluster.tick(25);
   expect(next.state.total).toBe(5);
 });
+
+test("a command that overflows the stack fails alone, also in a replay", async () => {
+  const descend = (): number => descend() + 1;
+  const machine = defineMachine({
+    initial: { count: 0 },
+    commands: { add: { input: z.boolean(), apply: (state, fits) => ++state.count + (fits ? 0 : descend()) } },
+    queries: { count: ({ count }) => count },
+  });
+  const cluster = await testCluster({ machine });
+  const calls = [true, false, true].map((fits) =>
+    cluster
+      .node(1)
+      .commands.add(fits)
+      .catch(({ name }: Error) => name),
+  );
+  expect(await Promise.all(calls)).toEqual([1, "CommandFailed", 2]);
+  await cluster.restart(2);
+  expect(await cluster.node(2).queries.count()).toBe(2);
+});

@@ -12,10 +12,14 @@ export function cannotServe(
   group: GroupId,
   { impairment, heldIndex }: Pick<MetricsResponse, "impairment" | "heldIndex">,
 ): Finding {
-  const withoutSkip = [remedy("appliedEntry"), remedy("entryOfEarlierVersion")];
+  const specific = [
+    remedy("appliedEntry"),
+    remedy("entryOfEarlierVersion"),
+    remedy("exceededLimit", heldIndex, group),
+    remedy("possiblyAppliedEntry", heldIndex, group),
+  ];
   const held =
-    withoutSkip.find((each) => impairment.endsWith(adviceOf(each))) ??
-    remedy("poisonEntry", heldIndex, group);
+    specific.find((each) => impairment.endsWith(adviceOf(each))) ?? remedy("poisonEntry", heldIndex, group);
   const fix = heldIndex === 0n ? remedy("impaired") : held;
   // The node's message may end with the same advice.
   return problem(

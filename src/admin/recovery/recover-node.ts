@@ -5,6 +5,7 @@ import { toJsonString } from "@bufbuild/protobuf";
 import { withJson } from "../../core/json-view.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../core/types.js";
 import { isMarkedDiverged } from "../../embed/group/divergence-file.js";
+import { doubtAppliedMark } from "../../embed/group/poison/applied-mark.js";
 import { forgetDataLoss, mayHaveLostData } from "../../embed/process/data-loss.js";
 import { groupFolder } from "../../embed/process/host-folder.js";
 import {
@@ -137,6 +138,7 @@ export async function recoverNode(
     const audit = auditFileFor(dataDir, folder, target, (await options.confirm?.(plan)) ?? "program");
     await audit.write("begun");
     await directory?.apply();
+    for (const group of target.memberships.keys()) doubtAppliedMark(groupFolder(dataDir, group));
     await folder.apply(target);
     if (isOutdated) await forgetDataLoss(dataDir);
     await audit.write("done").catch((error: unknown) => {

@@ -14,7 +14,7 @@ import { commandForwarder } from "./command-forwarding.js";
 import { openDivergenceFile } from "./divergence-file.js";
 import type { GroupStartup } from "./group-startup.js";
 import type { GroupStorage } from "./open-storage.js";
-import { followLeader } from "./poison/follow-leader.js";
+import { passHeldEntry } from "./poison/held-entry.js";
 import type { PoisonGuard } from "./poison/poison-guard.js";
 import { electionTicks, preferredLeader } from "./preferred-leader.js";
 
@@ -93,7 +93,9 @@ export async function startNode<M extends StateMachine>(
   node.on("membership", ({ membership }) => network.identities.adopt(id, membership, durableTerm));
 
   const dialer = groupDialer(host.dialer, id);
-  guard.whileHeld = (index) => void followLeader(node, dialer, index);
+  guard.onHold(
+    (index, released) => void passHeldEntry({ node, dialer, replica: guard, clock, logger }, index, released),
+  );
   const { callBudget: budget, forwarding } = options;
   const rulesRevision = rules?.users && (() => rules.users?.revision);
   const tracing = host.tracing?.propagation;

@@ -21,6 +21,7 @@ import { CommandFailed, CommandRejected } from "../errors.js";
 import type { Payload } from "../input.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
+import { SKIPPED_OUTCOME } from "../runtime-limits.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
 import type { GroupSetup } from "./group-setup.js";
@@ -222,6 +223,12 @@ export function resultOf(name: string, outcome: string, earlier: WriteOutcome = 
       throw new CommandRejected(name, code, message, details);
     }
     case Outcome.failed:
+      // A skip leaves no trace in the session, so it does not decide the fate of a delayed copy.
+      if (outcome === SKIPPED_OUTCOME && earlier !== "notApplied")
+        throw new RaftNodeError(
+          "outcomeUnknown",
+          `an attempt of command ${name} got no response, and the last one failed: ${text}`,
+        );
       throw new CommandFailed(name, text);
     case Outcome.invalid:
       throw new RaftNodeError("invalidArgument", text, { outcome: earlier });

@@ -22,6 +22,8 @@ export interface ApplyGuard {
   ): Promise<number>;
   /** Called when the state machine has applied the commands up to this index, before their results are handed out. */
   applied?(index: LogIndex): void;
+  /** Returns the result for the caller of a command that was skipped. Without one, the caller gets `outcomeUnknown`. */
+  resultOfSkipped?(index: LogIndex): Uint8Array | undefined;
   /** Called if `StateMachine.apply` fails. If it returns true, the node does not fail, and the batch is offered again. */
   holdsAfter?(error: unknown): boolean;
   /** Called when `isSuperseded` may have become true. */

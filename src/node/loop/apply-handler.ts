@@ -19,7 +19,7 @@ export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "me
   readonly comparison: Pick<Comparison, "restored"> | undefined;
   readonly events: Pick<EventHub, "emit">;
   readonly isRemoved: boolean;
-  readonly options: Pick<RaftNodeOptions, "id">;
+  readonly options: Pick<RaftNodeOptions, "id" | "applyGuard">;
   readonly peers: Pick<Peers, "adopt" | "membership" | "reportedRemoved">;
   readonly requests: Pick<Requests, "confChanges" | "entryApplied" | "reads" | "skippedBySnapshot">;
   readonly role: NodeRole;
@@ -34,7 +34,8 @@ export class ApplyHandler implements ApplyObserver {
   ) {}
 
   entryApplied(entry: Entry, result: Uint8Array | undefined): void {
-    this.context.requests.entryApplied(entry, result);
+    const { options, requests } = this.context;
+    requests.entryApplied(entry, result ?? options.applyGuard?.resultOfSkipped?.(entry.index));
   }
 
   membershipApplied(membership: Membership): void {
@@ -96,7 +97,10 @@ export class ApplyHandler implements ApplyObserver {
     const { logger, options, peers } = this.context;
     if (peers.reportedRemoved || !isMember(peers.membership, options.id)) return;
     peers.reportedRemoved = true;
-    logger.warn({ needsAction: true }, "this node was removed from its group while it was down or unreachable");
+    logger.warn(
+      { needsAction: true },
+      "this node was removed from its group while it was down or unreachable",
+    );
     this.#failCallsIfRemoved();
   }
 

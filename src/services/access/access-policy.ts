@@ -65,6 +65,8 @@ const BY_METHOD: ServiceRoles = {
   [methodName(RaftHostService.method.updateDirectory)]: ["admin", "peer"],
   [methodName(RaftHostService.method.probeGroup)]: ["admin", "peer"],
   [methodName(RaftHostService.method.createReplica)]: ["admin", "peer"],
+  // Nodes skip a command that none of them can apply.
+  [methodName(RaftAdminService.method.skipEntryStep)]: ["admin", "peer"],
   // Users may read their own account and roles.
   [methodName(Auth.method.userGet)]: ["client", "admin"],
   [methodName(Auth.method.roleGet)]: ["client", "admin"],

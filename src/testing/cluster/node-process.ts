@@ -77,6 +77,7 @@ export class NodeProcess {
       snapshots,
       clock,
       stateMachine: heldMachine(stateMachine, world.time),
+      applyGuard: world.guard,
       transport: world.network.connect(snapshots),
       randomInt: (min, max) => random.int(min, max),
       tickIntervalMs: world.tickIntervalMs,

@@ -9,6 +9,7 @@ import { Random } from "../time/random.js";
 import { Process } from "../time/scheduler.js";
 import { Trace } from "../time/trace.js";
 import { VirtualTime } from "../time/virtual-time.js";
+import { SharedGuard } from "./shared-guard.js";
 
 /** The wall-clock time at which every test cluster starts. */
 export const START_TIME_MS = Date.UTC(2030, 0, 1);
@@ -22,6 +23,7 @@ export class World {
   readonly clock = new ProcessClock(this.time, new Process("test", this.time), 0);
   readonly network = new MemoryNetwork(this.clock);
   readonly trace = new Trace();
+  readonly guard = new SharedGuard();
   readonly running = new Map<NodeId, RaftNode>();
   /** The newest command format that each node could read when it last started. */
   readonly newestFormats = new Map<NodeId, number>();

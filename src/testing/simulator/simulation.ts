@@ -98,6 +98,8 @@ export class Simulation<Subject> {
     const world = this.#world;
     const latencies = world.random.fork("latency");
     world.network.latencyMs = () => latencies.skewed(0.1, MAX_LATENCY_MS);
+    // An overflow is a finding, like any exception of a handler.
+    world.guard.maySkip = false;
     world.onTaskError = (error) => {
       if (this.#isExpected(error)) return;
       this.#problem ??= new Finding("exception", `a whileLeader task threw: ${messageOf(error)}`, [], error);

@@ -71,11 +71,27 @@ export const DATA_REMEDIES = {
     ],
   },
   poisonEntry: {
-    when: "a node `has died repeatedly` or `has exceeded a limit` while it applied an entry",
+    when: "a node `has died repeatedly` while it applied an entry",
     see: "operations.md#an-entry-that-kills-nodes",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`restart the node to try again, with more memory, a larger stack or a corrected program`,
       option`or stop the client that sent the command, and give up its write with ${run("skip-entry", index, "--group", group)}`,
+    ],
+  },
+  exceededLimit: {
+    when: "a node `has exceeded a limit` while it applied an entry, and keeps waiting",
+    see: "embedding.md#stack-overflows",
+    options: (index: Id = "INDEX", group: Id = "GROUP") => [
+      option`start every node of the group, which then skips the command by itself if none can apply it`,
+      option`if a node has an earlier version of raft-node, give up the write with ${run("skip-entry", index, "--group", group)}`,
+    ],
+  },
+  possiblyAppliedEntry: {
+    when: "the entry is older than a reboot, an upgrade or a recovery of that node",
+    see: "embedding.md#stack-overflows",
+    options: (index: Id = "INDEX", group: Id = "GROUP") => [
+      option`the node cannot rule out that the write was acknowledged: restart it with more memory, a larger stack or a corrected program`,
+      option`or give up the write with ${run("skip-entry", index, "--group", group)}`,
     ],
   },
   appliedEntry: {

@@ -301,7 +301,7 @@ test("a full disk is not blamed on the entry", async () => {
   }
 });
 
-test("a write that overflows the stack on some replicas is kept, and one that does on all can be skipped", async () => {
+test("a write that overflows the stack on some replicas is kept, and one that does on all fails", async () => {
   const members = await addressesFor(3);
   const descend = (): number => descend() + 1;
   const replicas = await Promise.all(
@@ -335,22 +335,7 @@ test("a write that overflows the stack on some replicas is kept, and one that do
   await one.commands.write([one.node.leaderId ?? 1n]);
   await expectWrites(3);
 
-  const caller = new AbortController();
-  const hopeless = one.commands.write(ids, { signal: caller.signal }).catch((error: unknown) => error);
-  await expect
-    .poll(() => replicas.map(({ node }) => node.impairment?.kind))
-    .toEqual(ids.map(() => "poisonEntry"));
-  caller.abort();
-  expect(await hopeless).toMatchObject({ mayBeApplied: true });
-  expect(one.node.impairment?.message).toMatch(/call stack size exceeded.*skip-entry/);
-  // Each retry of the command is another entry.
-  await expect
-    .poll(async () => {
-      const index = one.node.impairment?.index;
-      if (index !== undefined)
-        await runInProcess("skip-entry", `${index}`, "--endpoints", members[0]?.address ?? "");
-      return one.commands.write([], { idempotencyKey: "last", deadlineMs: 1_000 });
-    })
-    .toBe(4);
+  await expect(one.commands.write(ids)).rejects.toThrow("all replicas have skipped it");
+  expect(await one.commands.write([])).toBe(4);
   await expectWrites(4);
 });

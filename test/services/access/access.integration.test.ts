@@ -140,6 +140,7 @@ describe("roles", () => {
     [
       "peer",
       [
+        "RaftAdminService/SkipEntryStep",
         "RaftHostService/CreateReplica",
         "RaftHostService/ProbeGroup",
         "RaftHostService/UpdateDirectory",

@@ -1,7 +1,19 @@
 // The highest index that a replica has ever applied. A state in memory forgets it at a restart, and one on disk after a crash. The
-// file is written before any result is handed out, but never flushed: it only has to outlive the process.
+// file is written before any result is handed out, but never flushed. A power cut can therefore lower it, so its second line
+// names the boot of the operating system, and the last entry that an earlier boot may have applied.
 
-import { closeSync, constants, existsSync, mkdirSync, openSync, readFileSync, writeSync } from "node:fs";
+import { randomUUID } from "node:crypto";
+import {
+  closeSync,
+  constants,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from "node:fs";
 import { join } from "node:path";
 import type { LogIndex } from "../../../core/types.js";
 import type { Cancel, Clock, Logger } from "../../../node/ports.js";
@@ -10,42 +22,80 @@ const FILE_NAME = "applied";
 /** A node may have more groups than file descriptors. */
 const KEEP_OPEN_MS = 250;
 
-/** Returns 0 if the file is absent or damaged. */
-export function readAppliedMark(folder: string): LogIndex {
+const FORMAT = /^(\d{1,20})\n(?:(\S+) (\d{1,20})\n)?/;
+
+let bootId: string | undefined;
+
+/** Only Linux identifies its boots. Elsewhere, each process counts as one. */
+function currentBoot(): string {
+  try {
+    bootId ??= readFileSync("/proc/sys/kernel/random/boot_id", "latin1").trim();
+  } catch {
+    bootId = randomUUID();
+  }
+  return bootId;
+}
+
+/** `unknownUpTo` is undefined unless this boot has written the file. */
+function readMark(folder: string): { readonly index: LogIndex; readonly unknownUpTo: LogIndex | undefined } {
   const file = join(folder, FILE_NAME);
   const text = existsSync(file) ? readFileSync(file, "latin1") : "";
-  return BigInt(/^\d{1,20}(?=\n)/.exec(text)?.[0] ?? 0);
+  const [, index = 0, boot, unknownUpTo = 0] = FORMAT.exec(text) ?? [];
+  return { index: BigInt(index), unknownUpTo: boot === currentBoot() ? BigInt(unknownUpTo) : undefined };
+}
+
+/** Returns 0 if the file is absent or damaged. */
+export function readAppliedMark(folder: string): LogIndex {
+  return readMark(folder).index;
+}
+
+/** Makes a stopped replica assume that any entry of its log may have been applied, as by a member that is lost. */
+export function doubtAppliedMark(folder: string): void {
+  const { index, unknownUpTo } = readMark(folder);
+  if (unknownUpTo !== undefined) writeFileSync(join(folder, FILE_NAME), `${index}\n`);
 }
 
 export class AppliedMark {
   #index: LogIndex;
+  readonly #unknownUpTo: LogIndex;
+  readonly #secondLine: string;
   #descriptor: number | undefined;
   #cancelClosing: Cancel | undefined;
   #hasWarned = false;
 
   constructor(
     private readonly folder: string,
+    lastIndexAtStart: LogIndex,
     private readonly clock: Clock,
     private readonly logger: Logger,
   ) {
-    this.#index = readAppliedMark(folder);
+    const { index, unknownUpTo = lastIndexAtStart } = readMark(folder);
+    this.#index = index;
+    this.#unknownUpTo = unknownUpTo;
+    this.#secondLine = `${currentBoot()} ${unknownUpTo}\n`;
   }
 
   get index(): LogIndex {
     return this.#index;
   }
 
+  /** Whether it is certain that the replica has never applied this entry. */
+  excludes(index: LogIndex): boolean {
+    return index > this.#index && index > this.#unknownUpTo;
+  }
+
   raise(index: LogIndex): void {
     if (index <= this.#index) return;
     this.#index = index;
     try {
-      // The number never gets shorter, so it overwrites the previous one.
-      writeSync(this.#descriptor ?? this.#open(), `${index}\n`, 0);
+      // Whatever remains of a longer text is ignored.
+      writeSync(this.#descriptor ?? this.#open(), `${index}\n${this.#secondLine}`, 0);
     } catch (error) {
       // A full disk must not keep the replica from applying the deletions that free it.
       if (!this.#hasWarned)
         this.logger.warn({ folder: this.folder, error }, "the applied index could not be noted");
       this.#hasWarned = true;
+      this.#discard();
     }
   }
 
@@ -57,6 +107,16 @@ export class AppliedMark {
       if (descriptor !== undefined) closeSync(descriptor);
     } catch {
       // The descriptor is released even if the disk reports an error.
+    }
+  }
+
+  /** An outdated file would pass for proof at the next start. */
+  #discard(): void {
+    this.close();
+    try {
+      rmSync(join(this.folder, FILE_NAME), { force: true });
+    } catch {
+      // The failed write has been reported.
     }
   }
 

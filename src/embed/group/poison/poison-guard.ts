@@ -8,28 +8,21 @@ import { type GroupId, type LogIndex, maxOf } from "../../../core/types.js";
 import { EntryType } from "../../../gen/eraftpb_pb.js";
 import { EntryStanding } from "../../../gen/service_pb.js";
 import { RuntimeLimitExceeded, WrongRelease } from "../../../machine/errors.js";
+import { SKIPPED_OUTCOME } from "../../../machine/runtime-limits.js";
+import { TypedStateMachine } from "../../../machine/typed-state-machine.js";
 import type { ApplyGuard } from "../../../node/loop/apply-guard.js";
-import type {
-  Cancel,
-  Clock,
-  DurableLog,
-  Entry,
-  Logger,
-  SnapshotStore,
-  StateMachine,
-} from "../../../node/ports.js";
+import type { Clock, DurableLog, Entry, Logger, SnapshotStore, StateMachine } from "../../../node/ports.js";
 import type { SkipAudit, SkippingReplica } from "../../../services/skip-entry.js";
 import { StorageFault } from "../../../storage/storage-fault.js";
 import { endsWithin } from "../../../util/delay.js";
 import { adviceOf, type Remedy, remedy } from "../../../util/remedies/remedy.js";
 import { Wakeup } from "../../../util/wakeup.js";
 import { AppliedMark } from "./applied-mark.js";
-import { Attempts, poisonOf } from "./attempts.js";
+import { Attempts, type IndexSpan, poisonOf } from "./attempts.js";
 import { type SkipRecord, SkipRecords } from "./skip-records.js";
 
 /** How long a suspected command has the process to itself before that of another group begins. */
 const TURN_MS = 5_000;
-const HELD_CHECK_MS = 2_000;
 
 /** Suspected commands take turns, so that a death is not blamed on a group that happened to be applying at the same time. */
 let lastTurn: Promise<unknown> = Promise.resolve();
@@ -44,11 +37,11 @@ export interface PoisonGuardParts {
   readonly logger: Logger;
 }
 
+type HoldListener = (index: LogIndex, released: AbortSignal) => void;
+
 export class PoisonGuard implements ApplyGuard, SkippingReplica {
   hold: ApplyGuard["hold"];
-  /** Called regularly while an entry is held back that no operator has begun to skip. */
-  whileHeld: ((index: LogIndex) => void) | undefined;
-  #stopChecking: Cancel | undefined;
+  #onHold: HoldListener | undefined;
   readonly #attempts: Attempts;
   readonly #mark: AppliedMark;
   #exceeded: RuntimeLimitExceeded | undefined;
@@ -59,15 +52,20 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   #guardedUpTo: LogIndex;
   /** The last entry that the state machine may have been given. */
   #admittedUpTo: LogIndex = 0n;
-  #held: Entry | undefined;
+  #held:
+    | { readonly index: LogIndex; readonly command: string; readonly release: AbortController }
+    | undefined;
+  /** The log as it was earlier. Once a later entry is durable, so is the compaction before its first one. */
+  #earlierLog: IndexSpan;
 
   private constructor(
     private readonly parts: PoisonGuardParts,
     private readonly records: SkipRecords,
   ) {
     this.#attempts = new Attempts(parts.folder, parts.logger);
-    this.#mark = new AppliedMark(parts.folder, parts.clock, parts.logger);
-    this.#lastIndexAtStart = parts.log.storage.lastIndex();
+    this.#earlierLog = this.#logSpan;
+    this.#lastIndexAtStart = this.#earlierLog.last;
+    this.#mark = new AppliedMark(parts.folder, this.#lastIndexAtStart, parts.clock, parts.logger);
     this.#guardedUpTo = [...records.all.keys()].reduce(maxOf, this.#lastIndexAtStart);
     if (this.#attempts.suspects.deaths > 0) this.#attempts.end(this.#reachedIndex);
     const { first, last, deaths } = this.#attempts.suspects;
@@ -87,6 +85,12 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   close(): Promise<void> {
     this.#mark.close();
     return this.records.idle();
+  }
+
+  /** Calls the listener for each entry that is held back, including one that already is. */
+  onHold(listener: HoldListener): void {
+    this.#onHold = listener;
+    if (this.#held !== undefined) listener(this.#held.index, this.#held.release.signal);
   }
 
   applied(index: LogIndex): void {
@@ -145,9 +149,26 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     );
   }
 
+  resultOfSkipped(index: LogIndex): Uint8Array | undefined {
+    const hasOutcome =
+      this.#stateOf(index) === "skipped" && this.parts.stateMachine instanceof TypedStateMachine;
+    return hasOutcome ? Buffer.from(SKIPPED_OUTCOME) : undefined;
+  }
+
+  cannotApply(index: LogIndex): boolean {
+    if (this.#standingOf(index) !== EntryStanding.HELD) return false;
+    // After a promise, a restart does not try the command again.
+    if (this.records.all.get(index)?.automatic === true) return true;
+    return index === this.#exceeded?.index && !this.#exceeded.isOfEarlierFormat && this.#mark.excludes(index);
+  }
+
+  /** Whether an operator has begun to skip the entry. */
+  awaitsOperator(index: LogIndex): boolean {
+    return this.#stateOf(index) === "promised" && !this.cannotApply(index);
+  }
+
   standingOf(index: LogIndex): { readonly standing: EntryStanding; readonly command: string } {
-    const command =
-      this.#held?.index === index ? this.#describe(this.#held) : this.records.all.get(index)?.command;
+    const command = this.#held?.index === index ? this.#held.command : this.records.all.get(index)?.command;
     return { standing: this.#standingOf(index), command: command ?? "" };
   }
 
@@ -160,9 +181,19 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
 
   async skip(index: LogIndex, audit: SkipAudit): Promise<void> {
     if (this.#stateOf(index) !== "promised") return;
+    if (index > this.#earlierLog.last) {
+      this.records.forgetAutomaticBefore(this.#earlierLog.first);
+      this.#earlierLog = this.#logSpan;
+    }
     await this.records.skip(index, audit);
-    this.parts.logger.warn({ index, ...audit }, "an operator has skipped an entry");
+    const who = audit.automatic === true ? "the group" : "an operator";
+    this.parts.logger.warn({ index, ...audit }, `${who} has skipped an entry`);
     this.wake();
+  }
+
+  get #logSpan(): IndexSpan {
+    const { storage } = this.parts.log;
+    return { first: storage.firstIndex(), last: storage.lastIndex() };
   }
 
   /** The replica does not apply the entries up to this index again. */
@@ -200,10 +231,11 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   }
 
   #holdAt(entry: Entry): void {
-    if (this.#held === entry) return;
+    if (this.#held?.index === entry.index) return;
     const { groupId, clock, logger } = this.parts;
     const { index } = entry;
     const command = this.#describe(entry);
+    this.#held = { index, command, release: new AbortController() };
     const error = index === this.#exceeded?.index ? this.#exceeded.cause : undefined;
     const event =
       error === undefined
@@ -213,28 +245,30 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
       this.#stateOf(index) === "promised"
         ? `skipping entry ${index} (${command}) has begun: ${adviceOf(remedy("finishSkip", index, groupId))}`
         : `the node ${event}, and waits in front of it: ${adviceOf(this.#remedyFor(index))}`;
-    this.#held = entry;
-    this.#stopChecking = clock.every(HELD_CHECK_MS, () => {
-      if (this.#stateOf(index) === undefined) this.whileHeld?.(index);
-    });
     this.hold = {
       impairment: withJson({ kind: "poisonEntry", message, index }),
       operation: { hangsAs: "poisonEntry", progressMs: clock.nowMs(), isBulk: false },
     };
     if (index === poisonOf(this.#attempts.suspects)) this.#attempts.allowRetry();
-    logger.error({ index, command, error }, message);
+    logger.error(
+      { index, command, error },
+      this.cannotApply(index)
+        ? "a command has exceeded a limit of this process; it fails if no replica can apply it"
+        : message,
+    );
+    this.#onHold?.(index, this.#held.release.signal);
   }
 
   #remedyFor(index: LogIndex): Remedy {
     if (index <= this.#mark.index) return remedy("appliedEntry");
-    if (index === this.#exceeded?.index && this.#exceeded.isOfEarlierFormat)
-      return remedy("entryOfEarlierVersion");
-    return remedy("poisonEntry", index, this.parts.groupId);
+    const { groupId } = this.parts;
+    if (index !== this.#exceeded?.index) return remedy("poisonEntry", index, groupId);
+    if (this.#exceeded.isOfEarlierFormat) return remedy("entryOfEarlierVersion");
+    return remedy(this.cannotApply(index) ? "exceededLimit" : "possiblyAppliedEntry", index, groupId);
   }
 
   #release(): void {
-    this.#stopChecking?.();
-    this.#stopChecking = undefined;
+    this.#held?.release.abort();
     this.#held = undefined;
     this.hold = undefined;
   }

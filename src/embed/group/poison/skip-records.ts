@@ -54,6 +54,12 @@ export class SkipRecords {
     });
   }
 
+  /** Callers can cause any number of automatic skips, so those are kept only while the log has their entries. */
+  forgetAutomaticBefore(firstIndex: LogIndex): void {
+    for (const [index, { automatic }] of this.records)
+      if (automatic === true && index < firstIndex) this.records.delete(index);
+  }
+
   /** Resolves when all writes have ended. */
   async idle(): Promise<void> {
     await this.#saving;
