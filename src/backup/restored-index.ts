@@ -2,7 +2,7 @@
 // those of the lost history must not be used again. Other state machines may have stored the backup's index in their state.
 
 import { type LogIndex, maxOf } from "../core/types.js";
-import { startsAsRecords } from "../machine/records.js";
+import { startsAsRecords } from "../machine/snapshot-body.js";
 import type { BackupBody } from "./state-format.js";
 
 /** Three years at 10,000 writes a second. An index still fits into a `number` after 9,000 restores. */

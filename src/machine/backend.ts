@@ -2,6 +2,7 @@
 
 import type { LogIndex } from "../core/types.js";
 import type { StateContents, StateOwner } from "../node/ports.js";
+import type { Work, WorkClock } from "../util/work.js";
 import type { Budget } from "./budget.js";
 import type { ChangeHistory } from "./change-history.js";
 import type { Ledger } from "./ledger/ledger.js";
@@ -41,7 +42,9 @@ export interface StateBackend<State> {
   fail?(error: unknown): void;
 
   /** Lets a migration change a state that nothing else uses yet, without proxies. Absent if `state` itself can be changed. */
-  rewrite?(change: (state: unknown) => Promise<void>): Promise<void>;
+  rewrite?(change: (state: unknown) => Work<void>): Work<void>;
+  /** Returns a copy that user code may keep or change. Absent if `state` copies each value that is read. */
+  copyState?(): Work<unknown>;
 
   /** Absent if the state always begins empty. */
   readonly initial?: InitialRecorder;
@@ -52,10 +55,14 @@ export interface StateBackend<State> {
   /** Pins the ledger and the state as they are now. */
   pin(): Promise<PinnedRecords>;
   /** See `StateMachine.contents`. @param version the version of the program */
-  contents(version: number): StateContents | Promise<StateContents | undefined>;
+  contents(version: number, clock: WorkClock): StateContents | Promise<StateContents | undefined>;
   /** See `StateMachine.changeChecksum`. */
   readonly changeChecksum: number;
-  restore(appliedIndex: LogIndex, batches: AsyncIterable<readonly StateRecord[]>): Promise<void>;
+  restore(
+    appliedIndex: LogIndex,
+    batches: AsyncIterable<readonly StateRecord[]>,
+    clock: WorkClock,
+  ): Promise<void>;
   compactFile?(): Promise<void>;
   close(): Promise<void>;
 }
@@ -68,8 +75,8 @@ export interface InitialRecorder {
   hasNewFields(): boolean;
   /** Returns the payload of a setup entry. */
   describe(withValues: boolean): string;
-  /** Returns the function that applies such a payload, or undefined if it is malformed. An upgrade is an entry that enables a format. */
-  prepare(payload: string): ((isUpgrade: boolean) => void) | undefined;
+  /** Returns the work that applies such a payload, before the ledger gets the entry's format. Undefined if the payload is malformed. */
+  prepare(payload: string, format: number): Work<void> | undefined;
 }
 
 export interface PinnedRecords {

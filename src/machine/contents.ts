@@ -5,6 +5,7 @@ import type { ContentRecord, StateContents } from "../node/ports.js";
 import { hash32 } from "../util/hash32.js";
 import type { PinnedRecords } from "./backend.js";
 import { decodeKey } from "./durable/table-keys.js";
+import { ObjectMap } from "./memory/object-tables.js";
 import { type Listing, PinnedValues } from "./memory/pinned-values.js";
 import { isObject } from "./object-kinds.js";
 import { decodeValue } from "./plain-data.js";
@@ -37,17 +38,17 @@ function* rowRecords(rows: PinnedRecords["records"]): Generator<ContentRecord> {
 /**
  * Lists a state in memory by paths such as `users.get("ann")`. It ignores what a correct `restore` may change: the order of fields
  * and of the entries of a Map or Set, and fields that are undefined.
- * @param shape everything in the program that decides the form of the state. Other programs may hold the same data differently.
  */
-export function valueContents(
+export function stateRecords(
   state: unknown,
-  shape: readonly unknown[],
   pin: PinnedValues = new PinnedValues(),
-): StateContents {
-  return {
-    records: valueRecords("state", state, 0, pin),
-    format: `values 2 ${shape.map(String).join("\n")}`,
-  };
+): Iterable<ContentRecord> {
+  return valueRecords("state", state, 0, pin);
+}
+
+/** @param shape everything in the program that decides the form of the state. Other programs may hold the same data differently. */
+export function formatOfValues(shape: readonly unknown[]): string {
+  return `values 2 ${shape.map(String).join("\n")}`;
 }
 
 /** @param maxRootValues like `MAX_INLINE_VALUES`, for the root */
@@ -57,7 +58,7 @@ function* valueRecords(
   maxRootValues: number,
   pin: PinnedValues,
 ): Generator<ContentRecord> {
-  const visited = new Set<unknown>();
+  const visited = new ObjectMap<true>();
   const stack: Iterator<Child>[] = [[[name, root] as const].values()];
   for (let top = stack.at(-1); top !== undefined; top = stack.at(-1)) {
     const next = top.next();
@@ -68,10 +69,10 @@ function* valueRecords(
     const [path, value] = next.value;
     const text = inline(value, value === root ? maxRootValues : MAX_INLINE_VALUES, pin);
     if (text !== undefined) yield [path, text];
-    else if (visited.has(value)) yield [path, "(shared with another place)"];
+    else if (isObject(value) && visited.get(value)) yield [path, "(shared with another place)"];
     else if (isObject(value)) {
       const listing = pin.listingOf(value);
-      visited.add(value);
+      if (pin.mustRemember(value, stack.length)) visited.add(value, true);
       yield [path, `(${listing.kind})`];
       stack.push(childrenOf(sortedByName(listing), shortened(path), pin));
     }

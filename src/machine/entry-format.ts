@@ -1,6 +1,7 @@
 // The log entries of a typed machine, and the outcomes that callers receive. docs/file-formats.md describes the bytes.
 
 import { FINGERPRINT_BYTES } from "./fingerprint.js";
+import { formatWith } from "./formats.js";
 import type { Payload } from "./input.js";
 import type { WriteId } from "./ledger/sessions.js";
 
@@ -12,18 +13,6 @@ const COMMAND_WITH_FINGERPRINT = 0xc4;
 /** A version of 2 bytes follows, and then a command. */
 const PARSED_BY = 0xc5;
 const PARSED_BY_BYTES = 3;
-
-/**
- * The format in which values are stored exactly, commands have a budget, and nothing in the state depends on the runtime. Commands
- * that precede its setup entry are applied as earlier versions applied them.
- */
-export const EXACT_FORMAT = 2;
-/**
- * The format in which a command means the same in every release: it names the definition whose schema has parsed its input, and
- * its idempotency key does not age when the time jumps.
- */
-export const PORTABLE_FORMAT = 3;
-export const NEWEST_FORMAT = PORTABLE_FORMAT;
 
 /** A setup entry that enables a format is a command without a session, so that earlier versions stop at it instead of diverging. */
 const SETUP_ID: WriteId = { session: "\0".repeat(16), sequence: 0n, finishedBelow: 0n, knownRevision: 0n };
@@ -193,3 +182,6 @@ export const Outcome = {
 export function outcomeText(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString();
 }
+
+export const EXACT_FORMAT = formatWith("inputFingerprints");
+export const PORTABLE_FORMAT = formatWith("parsedBy");

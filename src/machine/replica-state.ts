@@ -5,12 +5,13 @@ import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { LogIndex } from "../core/types.js";
 import type { Logger } from "../node/ports.js";
+import type { WorkClock } from "../util/work.js";
 import type { PinnedRecords, StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";
 import { DurableBackend } from "./durable/durable-backend.js";
 import { MemoryRecordStore } from "./durable/memory-record-store.js";
 import { MACHINE_FILE, type RecordBatches, type RecordStore } from "./durable/record-store.js";
-import { PORTABLE_FORMAT } from "./entry-format.js";
+import { hasFeature } from "./formats.js";
 import { Ledger } from "./ledger/ledger.js";
 import type { Machine } from "./machine.js";
 import { inBatches, RecordKind, type StateRecord } from "./records.js";
@@ -92,7 +93,7 @@ export class ReplicaState {
 
   /** Pins the records of a snapshot. They name the program, because a new or restored replica has no record of its own. */
   async pin(): Promise<PinnedRecords> {
-    const program = this.backend.ledger.format >= PORTABLE_FORMAT ? this.recorded : undefined;
+    const program = hasFeature(this.backend.ledger.format, "programRecord") ? this.recorded : undefined;
     const pinned = await this.backend.pin();
     function* records(): Generator<StateRecord> {
       if (program !== undefined) yield [RecordKind.program, JSON.stringify(program)];
@@ -102,16 +103,16 @@ export class ReplicaState {
   }
 
   /** Replaces the state atomically. Readers see the old one until then. */
-  async restore(appliedIndex: LogIndex, records: RecordBatches): Promise<void> {
+  async restore(appliedIndex: LogIndex, records: RecordBatches, clock: WorkClock): Promise<void> {
     const iterator = records[Symbol.asyncIterator]();
     try {
       const { ledger, program, batches } = await peekLedger(iterator);
       requireProgramFor(this.machine, ledger);
       if (program !== undefined && program.version >= (this.recorded?.version ?? 1))
         requireProgram(this.machine, program);
-      const backend = await this.#backendFor(this.machine.at(ledger.version));
+      const backend = await this.#backendFor(this.machine.at(ledger.version), clock);
       backend.owner = this.backend.owner;
-      await backend.restore(appliedIndex, batches);
+      await backend.restore(appliedIndex, batches, clock);
       this.backend = backend;
     } finally {
       await iterator.return?.();
@@ -122,7 +123,7 @@ export class ReplicaState {
     await this.#durable?.close();
   }
 
-  async #backendFor(definition: Machine): Promise<StateBackend<unknown>> {
+  async #backendFor(definition: Machine, clock: WorkClock): Promise<StateBackend<unknown>> {
     if (definition === this.definition) return this.backend;
     const { history } = this.backend;
     const { openMemory } = definition.storage;
@@ -131,7 +132,7 @@ export class ReplicaState {
       return this.#durable;
     }
     // A replica that adopts an older state must not find its former tables at the next start.
-    await this.#durable?.restore(0n, inBatches([]));
+    await this.#durable?.restore(0n, inBatches([], clock), clock);
     return openMemory(history);
   }
 }

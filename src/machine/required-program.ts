@@ -3,8 +3,8 @@
 
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { NEWEST_FORMAT } from "./entry-format.js";
 import { WrongRelease } from "./errors.js";
+import { NEWEST_FORMAT } from "./formats.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { Machine } from "./machine.js";
 

@@ -1,6 +1,7 @@
 // Stores the retained changes with the state, so that a change feed can resume after a restart or a snapshot.
 
 import type { LogIndex } from "../core/types.js";
+import type { Work } from "../util/work.js";
 import type { AppliedCommand, ChangeHistory } from "./change-history.js";
 import { RecordKind, type StateRecord } from "./records.js";
 
@@ -25,59 +26,80 @@ export class StoredHistory {
 
   constructor(private readonly history: ChangeHistory) {}
 
-  /** Returns all records. */
-  records(appliedIndex: LogIndex): StateRecord[] {
-    return [this.#range(appliedIndex), ...this.#encodeAfter(0n)];
+  /** Returns all records. Later commands do not affect the result, although it is encoded only as it is iterated. */
+  records(appliedIndex: LogIndex): Iterable<StateRecord> {
+    const [range, changes] = [this.#range(appliedIndex), this.#changesAfter(0n)];
+    return (function* (): Generator<StateRecord> {
+      yield range;
+      yield* recordsOf(changes);
+    })();
   }
 
   /** Returns the records that changed since the last call. A deleted record has the value undefined. */
   takeChanges(appliedIndex: LogIndex): (readonly [key: string, value: string | undefined])[] {
     const lastDropped = keyOf(this.history.compactedIndex);
     const deleted = [...this.#obsolete, ...this.#keys.filter((key) => key <= lastDropped)];
-    const added = [...this.#encodeAfter(this.#storedIndex)];
+    const added = [...recordsOf(this.#changesAfter(this.#storedIndex))];
     this.#keys = [...this.#keys.filter((key) => key > lastDropped), ...added.map(([key]) => key)];
     this.#obsolete = [];
     this.#storedIndex = appliedIndex;
     return [...deleted.map((key) => [key, undefined] as const), this.#range(appliedIndex), ...added];
   }
 
-  /** Replaces the history with stored records, which are in the order of their keys. */
-  load(appliedIndex: LogIndex, records: readonly StateRecord[]): void {
-    const [[, range] = [RANGE_KEY, ""], ...rest] = records;
-    const [from = "", to] = range.split(" ");
-    // A state from a backup may continue at another index, and consumers must then read it again.
-    const isCurrent = to === appliedIndex.toString();
-    const compactedIndex = isCurrent ? BigInt(from) : appliedIndex;
-    const keys = rest.map(([key]) => key);
+  /** Replaces the history. */
+  load({ appliedIndex, compactedIndex, isCurrent, keys, changes }: DecodedHistory): void {
     [this.#keys, this.#obsolete] = isCurrent ? [keys, []] : [[], keys];
     this.#storedIndex = appliedIndex;
     this.history.reset(compactedIndex);
-    for (const [, text] of isCurrent ? rest : []) {
-      for (const change of decodeChanges(text))
-        if (change.index > compactedIndex) this.history.append(change);
-    }
+    for (const change of changes) this.history.append(change);
   }
 
   #range(appliedIndex: LogIndex): StateRecord {
     return [RANGE_KEY, `${this.history.compactedIndex} ${appliedIndex}`];
   }
 
-  *#encodeAfter(index: LogIndex): Generator<StateRecord> {
+  #changesAfter(index: LogIndex): AppliedCommand[] {
     const { history } = this;
-    let batch: AppliedCommand[] = [];
-    let bytes = 0;
-    let change = history.next(index > history.compactedIndex ? index : history.compactedIndex);
-    while (change !== undefined) {
-      const next = history.next(change.index);
-      batch.push(change);
-      bytes += HEADER_BYTES + change.data.length + change.outcome.length;
-      if (bytes >= RECORD_BYTES || next === undefined) {
-        yield [keyOf(change.index), encodeChanges(batch, bytes)];
-        batch = [];
-        bytes = 0;
-      }
-      change = next;
-    }
+    const changes: AppliedCommand[] = [];
+    const first = history.next(index > history.compactedIndex ? index : history.compactedIndex);
+    for (let change = first; change !== undefined; change = history.next(change.index)) changes.push(change);
+    return changes;
+  }
+}
+
+export interface DecodedHistory {
+  readonly appliedIndex: LogIndex;
+  readonly compactedIndex: LogIndex;
+  /** A state from a backup may continue at another index, and consumers must then read it again. */
+  readonly isCurrent: boolean;
+  readonly keys: string[];
+  readonly changes: readonly AppliedCommand[];
+}
+
+/** @param records are in the order of their keys */
+export function* decodeHistory(appliedIndex: LogIndex, records: Iterable<StateRecord>): Work<DecodedHistory> {
+  const [[, range] = [RANGE_KEY, ""], ...rest] = records;
+  const [from = "", to] = range.split(" ");
+  const isCurrent = to === appliedIndex.toString();
+  const compactedIndex = isCurrent ? BigInt(from) : appliedIndex;
+  const changes: AppliedCommand[] = [];
+  for (const [, text] of isCurrent ? rest : []) {
+    for (const change of decodeChanges(text)) if (change.index > compactedIndex) changes.push(change);
+    yield;
+  }
+  return { appliedIndex, compactedIndex, isCurrent, keys: rest.map(([key]) => key), changes };
+}
+
+function* recordsOf(changes: readonly AppliedCommand[]): Generator<StateRecord> {
+  let batch: AppliedCommand[] = [];
+  let bytes = 0;
+  for (const change of changes) {
+    batch.push(change);
+    bytes += HEADER_BYTES + change.data.length + change.outcome.length;
+    if (bytes < RECORD_BYTES && change !== changes.at(-1)) continue;
+    yield [keyOf(change.index), encodeChanges(batch, bytes)];
+    batch = [];
+    bytes = 0;
   }
 }
 

@@ -4,7 +4,6 @@ import { resolve } from "node:path";
 import type { LogIndex } from "../core/types.js";
 import { invalid, RaftNodeError } from "../node/errors.js";
 import { systemClock } from "../node/loop/system-clock.js";
-import { SILENT } from "../node/options.js";
 import type {
   Command,
   CommandFormats,
@@ -15,7 +14,10 @@ import type {
   StateOwner,
 } from "../node/ports.js";
 import { safeLogger } from "../node/safe-logger.js";
+import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { messageOf } from "../util/thrown.js";
+import { Turns } from "../util/turns.js";
+import { runInSlices, type Work } from "../util/work.js";
 import { describeInitial, type StateBackend } from "./backend.js";
 import { Budget, MAX_RESULT_LENGTH } from "./budget.js";
 import type { ChangeHistory } from "./change-history.js";
@@ -25,22 +27,21 @@ import {
   encodeSetup,
   type MachineEntry,
   type MigrationEntry,
-  NEWEST_FORMAT,
   Outcome,
-  PORTABLE_FORMAT,
   type SetupEntry,
 } from "./entry-format.js";
 import { Rejection, RuntimeLimitExceeded, WrongRelease } from "./errors.js";
+import { hasFeature, NEWEST_FORMAT } from "./formats.js";
 import type { CommandMetrics } from "./inspection/command-metrics.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
 import { Migrator, type SliceClock } from "./migration/migrator.js";
 import { copyValue, encodeValue } from "./plain-data.js";
-import { readRecords, writeRecords } from "./records.js";
 import { TaskHealth } from "./replica/task-health.js";
 import { ReplicaState } from "./replica-state.js";
 import { otherStorage, programFileIn, requireProgramFor } from "./required-program.js";
 import { runtimeLimitIn } from "./runtime-limits.js";
+import { readRecords, writeRecords } from "./snapshot-body.js";
 
 /** The options of `openMachine`. */
 export interface OpenMachineOptions {
@@ -55,7 +56,7 @@ export interface OpenMachineOptions {
 /** Opens the state of a machine for one node. `embedRaftNode` and `testCluster` call it; with a bare `RaftNode`, call it yourself. */
 export async function openMachine<Types extends MachineTypes>(
   machine: Machine<Types>,
-  { dir, logger = SILENT, clock = systemClock }: OpenMachineOptions = {},
+  { dir, logger = DEFAULT_LOGGER, clock = systemClock }: OpenMachineOptions = {},
 ): Promise<TypedStateMachine<Types>> {
   dir &&= resolve(dir);
   const state = await ReplicaState.open(machine, dir, dir === undefined ? undefined : programFileIn(dir));
@@ -102,6 +103,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   /** Resolves if the log lacks the initial values of the state, so that a snapshot should save it. */
   readonly needsSnapshot: Promise<void>;
   #requestSnapshot: () => void = () => {};
+  #setupSlices = 0;
   readonly #state: ReplicaState;
   readonly #migrator: Migrator;
   readonly #logger: Logger;
@@ -143,7 +145,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   get applyProgress(): number {
-    return this.#migrator.progress;
+    return this.#migrator.progress + this.#setupSlices;
   }
 
   /** The live state on this node. Do not change it: only this replica would have the change. */
@@ -213,17 +215,17 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
       const endMs = this.clock.nowMs() + MAX_BATCH_MS;
       for (const command of commands) {
         const entry = decodeEntry(command.data);
-        if (entry?.kind === "migration") {
+        const outcome = this.#applyEntry(entry, command);
+        if (outcome instanceof Promise) {
           const rest = commands.slice(outcomes.length + 1);
           // If a later command threw, these outcomes would be lost.
           const returnsEarly = rest.length > 0 && maxResultBytes !== undefined;
-          return this.#migrate(entry, command.index).then(async (outcome) => [
+          return outcome.then(async (last) => [
             ...outcomes,
-            outcome,
+            last,
             ...(returnsEarly ? [] : await this.apply(rest, appliedIndex)),
           ]);
         }
-        const outcome = this.#applyEntry(entry, command);
         outcomes.push(outcome);
         bytes += outcome.length;
         if (maxResultBytes === undefined) continue;
@@ -276,19 +278,20 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   async snapshot(): Promise<StateMachineSnapshot> {
     const { appliedIndex } = this;
+    const options = { clock: this.clock, splitsState: hasFeature(this.ledger.format, "splitState") };
     const { records, release } = await this.#state.pin();
-    return { appliedIndex, write: (sink) => writeRecords(records, sink), release };
+    return { appliedIndex, write: (sink) => writeRecords(records, sink, options), release };
   }
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
-    await this.#state.restore(appliedIndex, readRecords(body));
+    await this.#state.restore(appliedIndex, readRecords(body), this.clock);
     this.#state.recordProgram(this.#logger);
     this.#state.reportUndeclaredNames(this.#logger);
     this.history.notify();
   }
 
   contents(): StateContents | Promise<StateContents | undefined> {
-    return this.#backend.contents(this.definition.version);
+    return this.#backend.contents(this.definition.version, this.clock);
   }
 
   get changeChecksum(): number {
@@ -312,10 +315,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return Buffer.from(Outcome.applied);
   }
 
-  #applyEntry(
-    entry: Exclude<MachineEntry, MigrationEntry> | undefined,
-    { data, index }: Command,
-  ): Uint8Array {
+  #applyEntry(entry: MachineEntry | undefined, { data, index }: Command): Uint8Array | Promise<Uint8Array> {
     const { ledger } = this.#backend;
     if (entry === undefined) return Buffer.from(NOT_A_COMMAND);
     if (entry.kind === "enableVersion") {
@@ -324,9 +324,11 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
       ledger.version = version;
       return Buffer.from(Outcome.applied);
     }
-    if (entry.kind === "setup") return this.#setUp(entry);
+    if (entry.kind === "setup") return this.#setUpInSlices(entry, index);
+    if (entry.kind === "migration") return this.#migrate(entry, index);
     // Earlier versions of the library do not recognise such an entry.
-    if (entry.parsedBy !== undefined && ledger.format < PORTABLE_FORMAT) return Buffer.from(NOT_A_COMMAND);
+    if (entry.parsedBy !== undefined && !hasFeature(ledger.format, "parsedBy"))
+      return Buffer.from(NOT_A_COMMAND);
     if (this.#backend.initial?.isUnsaved() === true) this.#requestSnapshot();
     const command = this.definition.commands.get(entry.name);
     // Skipping the entry would leave this node with a different state from the nodes that know the command.
@@ -350,18 +352,33 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return outcome;
   }
 
-  #setUp({ format, payload }: SetupEntry): Uint8Array {
+  /** The entry that ends format 1 copies a state in memory. */
+  #setUpInSlices(entry: SetupEntry, index: LogIndex): Uint8Array | Promise<Uint8Array> {
+    const { clock } = this;
+    const pause = (): Promise<void> => {
+      this.#setupSlices += 1;
+      return Turns.of(clock, "background").next();
+    };
+    const outcome = runInSlices(this.#setUp(entry), { clock, pause });
+    if (!(outcome instanceof Promise)) return outcome;
+    this.#backend.advance(index - 1n);
+    return outcome.then((bytes) => {
+      this.#backend.advance(index);
+      return bytes;
+    });
+  }
+
+  *#setUp({ format, payload }: SetupEntry): Work<Uint8Array> {
     const { ledger, initial } = this.#backend;
     requireProgramFor(this.machine, { format, version: ledger.version, migratedTo: ledger.migratedTo });
     if (this.#isOfOtherStorage(payload))
       throw otherStorage(ledger.version, initial === undefined ? "memory" : "tables");
     // A node that did not know of the newer format yet has nothing to add.
     if (format < ledger.format) return Buffer.from(Outcome.applied);
-    const isUpgrade = format > ledger.format;
-    const record = initial?.prepare(payload.toString());
+    const record = initial?.prepare(payload.toString(), format);
     if (initial !== undefined && record === undefined) return Buffer.from(NOT_A_COMMAND);
+    yield* record ?? [];
     ledger.format = format;
-    record?.(isUpgrade);
     this.#state.reportUndeclaredNames(this.#logger);
     return Buffer.from(Outcome.applied);
   }
@@ -406,7 +423,12 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     }
     const limit = runtimeLimitIn(reason);
     if (limit !== undefined)
-      throw new RuntimeLimitExceeded(index, name, limit, this.#backend.ledger.format < PORTABLE_FORMAT);
+      throw new RuntimeLimitExceeded(
+        index,
+        name,
+        limit,
+        !hasFeature(this.#backend.ledger.format, "runtimeLimits"),
+      );
     const message = describeThrown(reason);
     const start = message.slice(0, MAX_MESSAGE_LENGTH);
     // A message may repeat the input, and a logger makes several copies of it.

@@ -1,7 +1,7 @@
 // Which differences between two states of a typed machine the comparison sees, and which it must ignore.
 
 import { expect, test } from "vitest";
-import { valueContents } from "../../src/machine/contents.js";
+import { stateRecords } from "../../src/machine/contents.js";
 import { defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
 import { copyValue } from "../../src/machine/plain-data.js";
 import { openMachine } from "../../src/machine/typed-state-machine.js";
@@ -15,7 +15,7 @@ async function linesOf(contents: StateContents | undefined): Promise<string[]> {
   return lines.sort();
 }
 
-const listed = (state: unknown): Promise<string[]> => linesOf(valueContents(state, []));
+const listed = (state: unknown): Promise<string[]> => linesOf({ records: stateRecords(state) });
 
 async function listedRow(row: unknown): Promise<string[]> {
   const machine = defineDurableMachine({

@@ -293,7 +293,7 @@ test("between any two slices, readers see a whole state, and a crash leaves one"
   const root = temporaryFolder();
   const crashes: string[] = [];
   const seen = new Set<unknown>();
-  let nowMs = 0;
+  let [nowMs, stepMs] = [0, 0];
   const soon = (resume: () => void): void => {
     seen.add(balanceOf(stateMachine, "ada")).add(balanceOf(stateMachine, "bob"));
     const copy = temporaryFolder();
@@ -303,9 +303,10 @@ test("between any two slices, readers see a whole state, and a crash leaves one"
   };
   const stateMachine: TypedStateMachine = await openMachine(rescaled(), {
     dir: root,
-    clock: { nowMs: () => (nowMs += 10), soon },
+    clock: { nowMs: () => (nowMs += stepMs), soon },
   });
   await copyState(old.stateMachine, stateMachine);
+  stepMs = 10;
   await enable(stateMachine);
   await stateMachine.close();
   expect([...seen]).toEqual([5]);

@@ -2,10 +2,12 @@
 
 import { onTestFinished } from "vitest";
 import type { MachineTypes } from "../../src/machine/definition.js";
-import { decodeEntry, NEWEST_FORMAT } from "../../src/machine/entry-format.js";
+import { decodeEntry } from "../../src/machine/entry-format.js";
+import { NEWEST_FORMAT } from "../../src/machine/formats.js";
 import { createReplica, type Machine, openMachine, type ReplicaPort } from "../../src/machine/index.js";
 import { SILENT } from "../../src/node/options.js";
 import type { Clock, Logger, StateMachine } from "../../src/node/ports.js";
+import type { WorkClock } from "../../src/util/work.js";
 
 /** Time jumps to each timer as soon as nothing else is left to do. */
 function jumpingClock(): Clock {
@@ -40,9 +42,10 @@ export async function standalone<Types extends MachineTypes>(
     dir,
     logger = SILENT,
     format = NEWEST_FORMAT,
-  }: { dir?: string | undefined; logger?: Logger; format?: number } = {},
+    clock,
+  }: { dir?: string | undefined; logger?: Logger; format?: number; clock?: WorkClock } = {},
 ) {
-  const stateMachine = await openMachine(machine, { dir, logger });
+  const stateMachine = await openMachine(machine, { dir, logger, clock });
   onTestFinished(() => stateMachine.close());
   const log: Uint8Array[] = [];
   /** Unlike `log`, it contains the setup entries too. */

@@ -3,7 +3,7 @@
 import type { DescService } from "@bufbuild/protobuf";
 import { type ConnectRouter, createConnectRouter } from "@connectrpc/connect";
 import { Health } from "../../gen/grpc/health/v1/health_pb.js";
-import { NEWEST_FORMAT } from "../../machine/entry-format.js";
+import { NEWEST_FORMAT } from "../../machine/formats.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { StateMachine } from "../../node/ports.js";
 import { accessRoutes } from "../../services/access/access-service.js";

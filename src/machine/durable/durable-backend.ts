@@ -7,13 +7,14 @@ import type { Cancel, StateContents, StateOwner } from "../../node/ports.js";
 import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/rows.js";
 import { toError } from "../../util/thrown.js";
+import { finish, runInBackground, type Work, type WorkClock } from "../../util/work.js";
 import type { PinnedRecords, StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
 import type { ChangeHistory } from "../change-history.js";
 import { tableContents } from "../contents.js";
 import { Ledger } from "../ledger/ledger.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
-import { StoredHistory } from "../stored-history.js";
+import { decodeHistory, StoredHistory } from "../stored-history.js";
 import { BufferedRecords } from "./buffered-records.js";
 import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
 import { type RecordAccess, RecordTable } from "./table.js";
@@ -55,7 +56,7 @@ export class DurableBackend implements StateBackend<unknown> {
   ) {
     this.#records = new BufferedRecords(store);
     this.#storedHistory = new StoredHistory(history);
-    this.#load(store.appliedIndex);
+    finish(this.#prepareLoad(store))();
   }
 
   get owner(): StateOwner | undefined {
@@ -137,11 +138,17 @@ export class DurableBackend implements StateBackend<unknown> {
     return this.#compactions > 0 ? undefined : tableContents(await this.pin(RecordKind.table));
   }
 
-  restore(appliedIndex: LogIndex, batches: RecordBatches): Promise<void> {
+  restore(appliedIndex: LogIndex, batches: RecordBatches, clock: WorkClock): Promise<void> {
     return this.#enqueue(async () => {
       const store = await this.#records.store.rebuild(appliedIndex, requireTables(batches));
-      this.#replaceStore(store, "discard");
-      this.#load(appliedIndex);
+      let load: () => void;
+      try {
+        load = await runInBackground(this.#prepareLoad(store), clock);
+      } finally {
+        // The new store has replaced the old one on disk, whatever it contains.
+        this.#replaceStore(store, "discard");
+      }
+      load();
     });
   }
 
@@ -154,7 +161,7 @@ export class DurableBackend implements StateBackend<unknown> {
       const { store } = this.#records;
       if (!(await store.isWorthRebuilding())) return;
       const { records, release } = store.pin();
-      const batches = inBatches(records, () => {
+      const batches = inBatches(records, systemClock, () => {
         if (this.#closing !== undefined) throw new Error("the state machine was closed during a compaction");
       });
       try {
@@ -186,10 +193,20 @@ export class DurableBackend implements StateBackend<unknown> {
     this.#fault ??= toError(error);
   }
 
-  #load(appliedIndex: LogIndex): void {
-    this.ledger.load(this.#records.range(LEDGER_BOUNDS));
-    this.#storedHistory.load(appliedIndex, [...this.#records.range(HISTORY_BOUNDS)]);
-    this.appliedIndex = appliedIndex;
+  /** Reads what is kept in memory of a store, and returns the function that switches to it. */
+  *#prepareLoad(store: RecordStore): Work<() => void> {
+    const records = new BufferedRecords(store);
+    const loadLedger = yield* this.ledger.prepareLoad(records.range(LEDGER_BOUNDS));
+    const history = yield* decodeHistory(store.appliedIndex, records.range(HISTORY_BOUNDS));
+    return () => {
+      loadLedger();
+      this.#storedHistory.load(history);
+      this.appliedIndex = store.appliedIndex;
+      this.#openTables();
+    };
+  }
+
+  #openTables(): void {
     const access: RecordAccess = {
       budget: () => this.#budget,
       get: (key) => this.#get(key),

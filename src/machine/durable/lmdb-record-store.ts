@@ -3,8 +3,8 @@
 import { randomUUID } from "node:crypto";
 import { copyFile, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { setImmediate as nextTurn } from "node:timers/promises";
 import type { LogIndex } from "../../core/types.js";
+import { systemClock } from "../../node/loop/system-clock.js";
 import type { StateOwner } from "../../node/ports.js";
 import { canReplaceOpenFiles, copyAndSwap, removeCopies } from "../../storage/lmdb/copy-and-swap.js";
 import { verifyLmdbFile } from "../../storage/lmdb/lmdb-verify.js";
@@ -15,6 +15,7 @@ import { scanRows } from "../../storage/state/state-table.js";
 import { inconsistentRecord, StorageFault } from "../../storage/storage-fault.js";
 import { isMissing, makeFolderDurable, requireSpaceFor } from "../../storage/storage-files.js";
 import { type Bounds, binaryString, type RowKey } from "../../util/rows.js";
+import { mapInSlices, runInTurns } from "../../util/work.js";
 import type { PinnedRecords } from "../backend.js";
 import { type StateRecord, weightOf } from "../records.js";
 import { MACHINE_FILE, type RecordBatches, type RecordChange, type RecordStore } from "./record-store.js";
@@ -27,7 +28,6 @@ const ABOUT_KEY = "about";
 const MIB = 1024 * 1024;
 const INITIAL_MAP_BYTES = 64 * MIB;
 const REBUILD_BATCH_BYTES = MIB;
-const ENCODED_PER_TURN = 1_000;
 /** A rebuild must leave this much disk space for the log. */
 const FREE_SPACE_MARGIN_BYTES = 64 * MIB;
 
@@ -139,11 +139,11 @@ export class LmdbRecordStore implements RecordStore {
   async write(changes: Iterable<RecordChange>, appliedIndex: LogIndex): Promise<void> {
     if (this.#fault !== undefined) throw this.#fault;
     // Everything is encoded first, because an exception inside a batch would not undo its earlier writes.
-    const encoded: (readonly [string, Buffer | undefined])[] = [];
-    for (const [key, value] of changes) {
-      encoded.push([key, value === undefined ? undefined : seal(key, value)]);
-      if (encoded.length % ENCODED_PER_TURN === 0) await nextTurn();
-    }
+    const encode = ([key, value]: RecordChange): [string, Buffer | undefined] => [
+      key,
+      value === undefined ? undefined : seal(key, value),
+    ];
+    const encoded = await runInTurns(mapInSlices(changes, encode), systemClock);
     const owner = this.owner && { clusterId: this.owner.clusterId, groupId: this.owner.groupId.toString() };
     const about: About = { format: FILE_FORMAT, appliedIndex: appliedIndex.toString(), owner };
     encoded.push([ABOUT_KEY, seal(ABOUT_KEY, JSON.stringify(about))]);

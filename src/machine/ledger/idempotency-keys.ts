@@ -2,6 +2,8 @@
 // and age is measured with the commands' own timestamps.
 
 import type { LogIndex } from "../../core/types.js";
+import { sortInSlices } from "../../util/sliced-sort.js";
+import { mapInSlices, type Work } from "../../util/work.js";
 
 const MAX_KEYS = 100_000;
 const MAX_BYTES = 32 * 1024 * 1024;
@@ -36,13 +38,20 @@ export class IdempotencyKeys {
     return this.#byKey.values();
   }
 
-  /** Replaces all entries with stored ones. */
-  load(stored: readonly KeyedOutcome[]): void {
-    const sorted = stored.toSorted((a, b) => (a.index < b.index ? -1 : 1));
-    this.#byKey = new Map(sorted.map((entry) => [entry.key, entry]));
-    this.#queue = sorted;
-    this.#head = 0;
-    this.#bytes = sorted.reduce((sum, entry) => sum + sizeOf(entry), 0);
+  /** Returns the function that replaces all entries with stored ones. */
+  *prepareLoad(stored: readonly KeyedOutcome[]): Work<() => void> {
+    const sorted = yield* sortInSlices(stored, (a, b) => (a.index < b.index ? -1 : 1));
+    const byKey = new Map<string, KeyedOutcome>();
+    const sizes = yield* mapInSlices(sorted, (entry) => {
+      byKey.set(entry.key, entry);
+      return sizeOf(entry);
+    });
+    return () => {
+      this.#byKey = byKey;
+      this.#queue = sorted;
+      this.#head = 0;
+      this.#bytes = sizes.reduce((sum, size) => sum + size, 0);
+    };
   }
 
   add(entry: KeyedOutcome): void {

@@ -1,8 +1,10 @@
 // The state that the library replicates next to the user's: sessions, idempotency keys, the time, and the enabled version and format.
 
 import { type LogIndex, maxOf } from "../../core/types.js";
-import { type CommandEntry, EXACT_FORMAT, MAX_VERSION, Outcome, PORTABLE_FORMAT } from "../entry-format.js";
+import { finish, type Work } from "../../util/work.js";
+import { type CommandEntry, MAX_VERSION, Outcome } from "../entry-format.js";
 import { fingerprintOfBytes } from "../fingerprint.js";
+import { hasFeature } from "../formats.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import { IdempotencyKeys, type KeyedOutcome } from "./idempotency-keys.js";
@@ -75,7 +77,7 @@ export class Ledger {
   }
 
   get isExact(): boolean {
-    return this.format >= EXACT_FORMAT;
+    return hasFeature(this.format, "exactValues");
   }
 
   /** Returns what the first command with this idempotency key has left, if it is still retained. */
@@ -93,11 +95,12 @@ export class Ledger {
     if (admission.kind === "known") return admission.result;
     if (admission.kind === "expired") return Outcome.expired;
     const { nowMs, migratedTo = 1 } = this;
-    if (this.format >= PORTABLE_FORMAT && (entry.parsedBy ?? 1) !== migratedTo)
+    if (hasFeature(this.format, "parsedBy") && (entry.parsedBy ?? 1) !== migratedTo)
       return Outcome.outdated + migratedTo;
     if (entry.timeMs > nowMs || entry.timeMs < nowMs - MAX_CLOCK_SKEW_MS) this.nowMs = entry.timeMs;
     // In earlier formats, a command can expire its own key.
-    if (this.format < PORTABLE_FORMAT && this.#keys.get(entry.idempotencyKey) !== undefined) this.#ageKeys();
+    if (!hasFeature(this.format, "keyClock") && this.#keys.get(entry.idempotencyKey) !== undefined)
+      this.#ageKeys();
     let outcome: string;
     try {
       outcome = entry.idempotencyKey === "" ? apply() : this.#oncePerKey(entry, index, apply);
@@ -116,7 +119,7 @@ export class Ledger {
    * counts twice, however often `nowMs` goes back and forth.
    */
   #ageKeys(): void {
-    if (this.format < PORTABLE_FORMAT) this.#keyClockMs = this.#latestMs = this.nowMs;
+    if (!hasFeature(this.format, "keyClock")) this.#keyClockMs = this.#latestMs = this.nowMs;
     if (this.nowMs > this.#latestMs) {
       this.#keyClockMs += Math.min(this.nowMs - this.#latestMs, MAX_CLOCK_SKEW_MS);
       this.#latestMs = this.nowMs;
@@ -171,6 +174,11 @@ export class Ledger {
 
   /** Replaces the contents of the ledger with stored records. */
   load(records: Iterable<StateRecord>): void {
+    finish(this.prepareLoad(records))();
+  }
+
+  /** Decodes stored records, and returns the function that completes `load`. */
+  *prepareLoad(records: Iterable<StateRecord>): Work<() => void> {
     let header: Header = { nowMs: 0, version: 1, forgottenIndex: 0n };
     const sessions: [string, Session<string>][] = [];
     const keyed: KeyedOutcome[] = [];
@@ -178,16 +186,20 @@ export class Ledger {
       if (key[0] === RecordKind.header) header = decodeValue(text) as Header;
       else if (key[0] === RecordKind.session) sessions.push([key.slice(1), decodeSession(text)]);
       else keyed.push(decodeKeyed(keyText(key.slice(1)), text));
+      yield;
     }
-    this.nowMs = header.nowMs;
-    this.#latestMs = header.latestMs ?? header.nowMs;
-    this.#keyClockMs = header.keyClockMs ?? header.nowMs;
-    this.version = header.machineVersion ?? header.version;
-    this.format = header.format ?? 1;
-    this.migratedTo = header.migratedTo;
-    this.#sessions.load(sessions, header.forgottenIndex);
-    this.#keys.load(keyed);
-    this.#changed &&= new Set();
+    const loadKeys = yield* this.#keys.prepareLoad(keyed);
+    return () => {
+      this.nowMs = header.nowMs;
+      this.#latestMs = header.latestMs ?? header.nowMs;
+      this.#keyClockMs = header.keyClockMs ?? header.nowMs;
+      this.version = header.machineVersion ?? header.version;
+      this.format = header.format ?? 1;
+      this.migratedTo = header.migratedTo;
+      this.#sessions.load(sessions, header.forgottenIndex);
+      loadKeys();
+      this.#changed &&= new Set();
+    };
   }
 
   #encode(key: string): string | undefined {
@@ -214,7 +226,7 @@ export class Ledger {
             format,
             machineVersion: version,
             ...(migratedTo && { migratedTo }),
-            ...(format >= PORTABLE_FORMAT && { latestMs: this.#latestMs, keyClockMs: this.#keyClockMs }),
+            ...(hasFeature(format, "keyClock") && { latestMs: this.#latestMs, keyClockMs: this.#keyClockMs }),
           },
     );
   }

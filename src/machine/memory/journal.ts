@@ -5,7 +5,7 @@
 
 import { hash32 } from "../../util/hash32.js";
 import { type Budget, Cost } from "../budget.js";
-import { EXACT_FORMAT } from "../entry-format.js";
+import { hasFeature } from "../formats.js";
 import {
   contentsOf,
   type Fields,
@@ -21,9 +21,9 @@ import {
   shellOf,
 } from "../object-kinds.js";
 import { Borrowed } from "./borrowed.js";
-import type { PinnedValues } from "./pinned-values.js";
 import { originOf, proxyOf } from "./proxies.js";
 import { readOnlyError, type Scope, type Writer } from "./scope.js";
+import type { TrackedState } from "./tracked-state.js";
 
 /** A handler may append to a long string in every command, so only its length goes into the checksum. */
 const MAX_HASHED_CHARS = 1_024;
@@ -44,15 +44,15 @@ export class Journal implements Scope, Writer {
   #isWritable = true;
   #hasEnded = false;
 
-  /** @param pins the scans in progress, which must not see the changes */
+  /** @param state is told about the changes. A query needs none, because it ends with a rollback. */
   constructor(
     readonly format: number,
     private readonly budget: Budget,
-    private readonly pins: readonly PinnedValues[] = [],
+    private readonly state?: Pick<TrackedState<unknown>, "preserve" | "share">,
   ) {}
 
   get isExact(): boolean {
-    return this.format >= EXACT_FORMAT;
+    return hasFeature(this.format, "exactValues");
   }
 
   get hasChanges(): boolean {
@@ -82,7 +82,7 @@ export class Journal implements Scope, Writer {
 
   writer(target: object): Writer {
     if (!this.#isWritable) throw readOnlyError();
-    for (const pin of this.pins) pin.preserve(target);
+    this.state?.preserve(target);
     return this;
   }
 
@@ -150,7 +150,7 @@ export class Journal implements Scope, Writer {
 
   #exposeLeaf(stored: object, kind: ObjectKind): object {
     // No proxy announces the changes of bytes and dates.
-    for (const pin of this.pins) pin.preserve(stored);
+    this.state?.preserve(stored);
     const copy = shellOf(stored, kind);
     if (this.isExact) return this.#pair(copy, stored);
     this.record(() => overwriteLeaf(stored, copy));
@@ -174,14 +174,19 @@ export class Journal implements Scope, Writer {
     }
     const origin = originOf(value);
     if (origin !== undefined) {
-      if (origin.scope === this || !this.isExact) return origin.target;
+      if (origin.scope === this || !this.isExact) return this.#referTo(origin.target);
       throw new TypeError("a part of a state that was read outside this command cannot be stored");
     }
     const known = this.#stored?.get(value);
-    if (known !== undefined) return known;
+    if (known !== undefined) return this.#referTo(known);
     if (!this.isExact && this.#exposed.has(value)) return value;
     const stored = this.isExact ? this.#newShell(value) : value;
     this.#pair(value, stored);
+    return stored;
+  }
+
+  #referTo(stored: object): object {
+    this.state?.share(stored);
     return stored;
   }
 

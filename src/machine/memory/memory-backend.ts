@@ -1,16 +1,19 @@
 // Keeps the state of a typed machine in memory. After a restart, it is rebuilt from a snapshot and the log.
 
 import type { LogIndex } from "../../core/types.js";
-import type { StateContents } from "../../node/ports.js";
+import type { ContentRecord, StateContents } from "../../node/ports.js";
+import { runInBackground, type Work, type WorkClock } from "../../util/work.js";
 import type { InitialRecorder, PinnedRecords, StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
 import type { ChangeHistory } from "../change-history.js";
-import { valueContents } from "../contents.js";
+import { formatOfValues, stateRecords } from "../contents.js";
 import type { ReadonlyState } from "../definition.js";
+import { hasFeature } from "../formats.js";
 import { Ledger } from "../ledger/ledger.js";
+import type { Fields } from "../object-kinds.js";
 import { copyValue, decodeValue, encodeValue } from "../plain-data.js";
 import { isLedgerKey, RecordKind, type StateRecord } from "../records.js";
-import { StoredHistory } from "../stored-history.js";
+import { decodeHistory, StoredHistory } from "../stored-history.js";
 import {
   decodeInitialState,
   InitialFields,
@@ -19,8 +22,9 @@ import {
   type SavedFields,
 } from "./initial-fields.js";
 import { Journal } from "./journal.js";
-import { PinnedValues } from "./pinned-values.js";
 import { runQuery } from "./query.js";
+import { requireObject, SavedForm } from "./saved-form.js";
+import { StateBuilder, TrackedState } from "./tracked-state.js";
 
 /** The options of `defineMachine` that describe the state and its snapshots. */
 export interface MemoryStateOptions<State, Saved> {
@@ -52,45 +56,48 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   appliedIndex: LogIndex = 0n;
   changeChecksum = 0;
   readonly initial: InitialRecorder;
-  #state: State;
+  #state: TrackedState<State>;
   /** False while the state began with this program's `initial`, rather than with the log or a snapshot. */
   #isSaved = false;
   readonly #fields: InitialFields;
   #journal: Journal | undefined;
-  #pins: readonly PinnedValues[] = [];
+  readonly #form: SavedForm<State, Saved>;
 
   constructor(
     private readonly options: MemoryStateOptions<State, Saved>,
     readonly history: ChangeHistory,
   ) {
-    this.#state = copyValue(initialOf(options));
-    this.#fields = new InitialFields(copyValue(this.#state));
+    this.#form = new SavedForm(options);
+    this.#state = TrackedState.of(copyValue(initialOf(options)));
+    this.#fields = new InitialFields(copyValue(this.#state.root));
     this.initial = {
       isUnsaved: () => !this.#isSaved,
       hasNewFields: () => this.#fields.hasUnrecorded,
       describe: (withValues) => {
-        const { names, values } = this.#fields.describe(this.#state, this.ledger.isBlank);
+        const { names, values } = this.#fields.describe(this.#state.root, this.ledger.isBlank);
         const { migratedTo } = this.ledger;
         return encodeValue({ names, ...(withValues && { values }), ...(migratedTo && { migratedTo }) });
       },
-      prepare: (payload) => {
+      prepare: (payload, format) => {
         const initial = decodeInitialState(payload);
-        return initial && ((isUpgrade) => this.#recordInitial(initial, isUpgrade));
+        return initial && this.#recordInitial(initial, format);
       },
     };
   }
 
   get state(): ReadonlyState<State> {
-    return this.#state as ReadonlyState<State>;
+    return this.#state.root as ReadonlyState<State>;
   }
 
   runQuery<Result>(query: (state: unknown) => Result): Result {
-    return runQuery(this.#state, query);
+    return runQuery(this.#state.root, query);
   }
 
   begin(budget: Budget = Budget.UNLIMITED): unknown {
-    this.#journal = new Journal(this.ledger.format, budget, this.#pins);
-    return this.#journal.expose(this.#state);
+    // In format 1, a handler can keep an object of the state, and store it again later.
+    if (!this.ledger.isExact) this.#state.forgetShared();
+    this.#journal = new Journal(this.ledger.format, budget, this.#state);
+    return this.#journal.expose(this.#state.root);
   }
 
   commit(): void {
@@ -115,106 +122,133 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     this.appliedIndex = appliedIndex;
   }
 
-  async rewrite(change: (state: unknown) => Promise<void>): Promise<void> {
-    await change(this.#state);
-    this.#state = decodeValue(encodeValue(this.#state, { isExact: true })) as State;
+  *rewrite(change: (state: unknown) => Work<void>): Work<void> {
+    yield* change(this.#state.root);
+    this.#state.forgetShared();
+    const pinned = this.#state.pin();
+    for (const _ of pinned.pieces(true)) yield;
+    pinned.release();
+    if (!this.#form.isCustom) return;
+    // A `snapshot` or `restore` function that cannot handle the result must fail before the migration is in the log.
+    const builder = new StateBuilder<Saved>();
+    for (const piece of this.#form.pieces(this.#state.pin())) yield* builder.add(piece);
+    this.#replaceState(yield* this.#form.restore(builder), this.#fields.save(this.#state.root));
+  }
+
+  *copyState(): Work<unknown> {
+    return (yield* this.#state.copy()).root;
   }
 
   undeclaredNames(): string[] {
-    return this.#fields.undeclaredIn(this.#state);
+    return this.#fields.undeclaredIn(this.#state.root);
   }
 
   async pin(): Promise<PinnedRecords> {
-    const state: StateRecord = [RecordKind.state, encodeValue(this.#saved())];
-    const fields: StateRecord = [RecordKind.initialFields, encodeValue(this.#fields.save(this.#state))];
+    const fields: StateRecord = [RecordKind.initialFields, encodeValue(this.#fields.save(this.#state.root))];
     const ledger = this.ledger.records();
     const changes = this.ledger.isExact ? new StoredHistory(this.history).records(this.appliedIndex) : [];
+    const pinned = this.#state.pin();
+    const pieces = this.#form.pieces(pinned);
     function* records(): Generator<StateRecord> {
       yield* changes;
       yield* ledger;
-      yield state;
+      for (const piece of pieces) yield [RecordKind.state, piece];
       yield fields;
     }
-    return { records: records(), release: () => {} };
+    return { records: records(), release: pinned.release };
   }
 
-  contents(version: number): StateContents {
+  contents(version: number, clock: WorkClock): StateContents {
     const { snapshot, restore } = this.options;
+    const format = formatOfValues([version, this.#fields.names.toSorted(), snapshot, restore]);
     // Until the first command, each replica has the `initial` of its own program.
-    const saved = this.ledger.isBlank ? {} : this.#saved();
-    const pin = new PinnedValues();
-    const contents = valueContents(saved, [version, this.#fields.names.toSorted(), snapshot, restore], pin);
-    // The copy for a `snapshot` function has blocked the process. Without `release`, the node makes such scans rare.
-    if (snapshot !== undefined) return contents;
-    this.#pins = [...this.#pins, pin];
-    const release = (): void => {
-      this.#pins = this.#pins.filter((other) => other !== pin);
+    if (this.ledger.isBlank) return { format, records: stateRecords({}), release: () => {} };
+    const pinned = this.#state.pin();
+    const list = async (): Promise<Iterable<ContentRecord>> => {
+      const { root, values } = await runInBackground(this.#form.save(pinned), clock);
+      return stateRecords(root, values);
     };
-    return { ...contents, release };
+    if (snapshot === undefined)
+      return { format, records: stateRecords(pinned.root, pinned.values), release: pinned.release };
+    const records = list();
+    // A caller that releases the state early may never await them.
+    records.catch(() => {});
+    return { format, records, release: pinned.release };
   }
 
-  async restore(appliedIndex: LogIndex, batches: AsyncIterable<readonly StateRecord[]>): Promise<void> {
+  async restore(
+    appliedIndex: LogIndex,
+    batches: AsyncIterable<readonly StateRecord[]>,
+    clock: WorkClock,
+  ): Promise<void> {
     const ledger: StateRecord[] = [];
     const changes: StateRecord[] = [];
-    let text: string | undefined;
+    let builder: StateBuilder<Saved> | undefined;
     let fields = NO_SAVED_FIELDS;
     for await (const batch of batches) {
       for (const record of batch) {
-        if (isLedgerKey(record[0])) ledger.push(record);
-        else if (record[0].startsWith(RecordKind.changes)) changes.push(record);
-        else if (record[0] === RecordKind.state) text = record[1];
-        else if (record[0] === RecordKind.initialFields) fields = decodeValue(record[1]) as SavedFields;
+        const [key, text] = record;
+        if (isLedgerKey(key)) ledger.push(record);
+        else if (key.startsWith(RecordKind.changes)) changes.push(record);
+        else if (key === RecordKind.initialFields) fields = decodeValue(text) as SavedFields;
+        else if (key === RecordKind.state) {
+          builder ??= new StateBuilder();
+          await runInBackground(builder.add(text), clock);
+        }
       }
     }
-    if (text === undefined) {
+    if (builder === undefined) {
       throw new Error(
         "the snapshot was written by a durable machine, but this machine keeps its state in memory",
       );
     }
-    const { restore } = this.options;
-    const saved = decodeValue(text);
-    this.#state =
-      restore === undefined
-        ? requireObject(saved as State, "snapshot")
-        : copyValue(requireObject(restore(saved as Saved), "restore"));
-    this.#fields.load(fields, restore === undefined ? this.#state : undefined);
-    this.#isSaved = true;
-    this.ledger.load(ledger);
-    new StoredHistory(this.history).load(appliedIndex, changes);
+    const state = await runInBackground(this.#form.restore(builder), clock);
+    const loadLedger = await runInBackground(this.ledger.prepareLoad(ledger), clock);
+    const history = await runInBackground(decodeHistory(appliedIndex, changes), clock);
+    this.#replaceState(state, fields);
+    loadLedger();
+    new StoredHistory(this.history).load(history);
     this.appliedIndex = appliedIndex;
   }
 
   async close(): Promise<void> {}
 
-  #saved(): unknown {
-    const { snapshot } = this.options;
-    const saved = snapshot === undefined ? this.#state : snapshot(copyValue(this.#state));
-    if (saved !== undefined) return saved;
-    throw new TypeError("snapshot must return the state to save, but returned undefined");
+  /** @param addsFields whether the state gets initial values for the fields that it lacks */
+  #replaceState(
+    state: TrackedState<State>,
+    fields: SavedFields,
+    addsFields: boolean = this.options.restore === undefined,
+  ): void {
+    this.#state = state;
+    this.#changeFields(this.#fields.names, () =>
+      this.#fields.load(fields, addsFields ? state.root : undefined),
+    );
+    this.#isSaved = true;
   }
 
-  #recordInitial(initial: InitialState, isUpgrade: boolean): void {
+  *#recordInitial(initial: InitialState, format: number): Work<void> {
+    const { ledger } = this;
     // A lagging node may describe the state from before a migration.
-    if (initial.migratedTo !== this.ledger.migratedTo) return;
-    if (this.ledger.isBlank && initial.values !== undefined) {
-      this.#state = initial.values as State;
-      this.#fields.load({ ...NO_SAVED_FIELDS, recorded: initial.names }, this.#state);
-      this.#isSaved = true;
+    if (initial.migratedTo !== ledger.migratedTo) return;
+    if (ledger.isBlank && initial.values !== undefined) {
+      const fields = { ...NO_SAVED_FIELDS, recorded: initial.names };
+      this.#replaceState(TrackedState.of(initial.values as State), fields, true);
       return;
     }
-    if (isUpgrade) {
-      // Format 1 accepted values that a snapshot changes. The copy changes them on every replica.
-      this.#state = copyValue(this.#state);
-      this.#fields.forgetRecorded();
-    }
-    for (const pin of this.#pins) pin.preserve(this.#state);
-    if (this.ledger.isExact) this.#fields.record(this.#state, initial);
+    if (!hasFeature(format, "exactValues")) return;
+    // Format 1 accepted values that a snapshot changes. The copy changes them on every replica.
+    if (!ledger.isExact) this.#state = yield* this.#state.copy();
+    if (format > ledger.format && !hasFeature(ledger.format, "lastingFields")) this.#fields.forgetRecorded();
+    this.#changeFields(initial.names, () => this.#fields.record(this.#state.root, initial));
   }
-}
 
-function requireObject<State>(state: State, source: string): State {
-  if (typeof state === "object" && state !== null) return state;
-  throw new TypeError(
-    `the state must be an object such as { count: 0 }, but ${source} gave ${String(state)}`,
-  );
+  /** Tracks a change of these top-level fields, which no journal sees. */
+  #changeFields(names: readonly string[], change: () => void): void {
+    const root = this.#state.root as Fields;
+    const read = (): unknown[] => names.map((name) => (Object.hasOwn(root, name) ? root[name] : undefined));
+    const before = read();
+    this.#state.preserve(root);
+    change();
+    this.#state.admit(read().filter((value, at) => value !== before[at]));
+  }
 }

@@ -1,7 +1,7 @@
 // The proxies through which handlers and queries see a state in memory. They write through to the real objects, and tell their
 // scope how to undo each write. The cost depends on what is touched, not on the size of the state.
 
-import { PORTABLE_FORMAT } from "../entry-format.js";
+import { hasFeature } from "../formats.js";
 import {
   arrayWithGaps,
   contentsOf,
@@ -260,7 +260,7 @@ class CollectionHandler extends Handler<Set<unknown> | Map<unknown, unknown>> {
     const value: unknown = Reflect.get(target, key);
     const isMethod = typeof value === "function" && key !== "constructor";
     // Earlier formats must keep their results, in which the newer methods of a Map fail.
-    if (this.scope.format < PORTABLE_FORMAT)
+    if (!hasFeature(this.scope.format, "newerMapMethods"))
       return isMethod && this.isSet ? value.bind(new Set(this.proxy)) : value;
     if (!this.isSet && Object.hasOwn(INSERT_METHODS, key)) return INSERT_METHODS[key];
     const needsRealObject = isMethod && (this.isSet || (!(key in Object.prototype) && isNative(value)));

@@ -2,7 +2,7 @@
 // change is rolled back.
 
 import { Budget } from "../budget.js";
-import { NEWEST_FORMAT } from "../entry-format.js";
+import { NEWEST_FORMAT } from "../formats.js";
 import { copyValue } from "../plain-data.js";
 import { Journal } from "./journal.js";
 import { originOf } from "./proxies.js";

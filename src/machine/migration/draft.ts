@@ -3,18 +3,17 @@
 import { randomUUID } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
+import type { Work } from "../../util/work.js";
 import { describeInitial, type StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
 import { ChangeHistory } from "../change-history.js";
-import { detached } from "../detached.js";
 import { DurableBackend } from "../durable/durable-backend.js";
 import { RecordTable } from "../durable/table.js";
-import { PORTABLE_FORMAT } from "../entry-format.js";
+import { hasFeature } from "../formats.js";
 import type { Machine } from "../machine.js";
 import { decodeInitialState } from "../memory/initial-fields.js";
 import { type Fields, isObject, kindOf, setField } from "../object-kinds.js";
-import { copyValue, encodeValue } from "../plain-data.js";
-import { inBatches } from "../records.js";
+import { encodeValue } from "../plain-data.js";
 import { draftFolder, openStore } from "../replica-state.js";
 
 export class Draft {
@@ -40,27 +39,19 @@ export class Draft {
   }
 
   /**
+   * The caller must wait for `backend.whenWritable` whenever the backend is full.
    * @param initial what `describe` has returned on the leader
-   * @param beforeStep throws to cancel the migration
    */
-  async fill(source: StateBackend<unknown>, initial: string, beforeStep: () => Promise<void>): Promise<void> {
+  *fill(source: StateBackend<unknown>, initial: string): Work<void> {
     const { backend } = this;
-    backend.initial?.prepare(initial)?.(false);
+    yield* backend.initial?.prepare(initial, backend.ledger.format) ?? [];
     // A later release may add a name again that this migration drops. Earlier formats keep their results.
-    const names = source.ledger.format >= PORTABLE_FORMAT ? decodeInitialState(initial)?.names : undefined;
-    const run = async (state: unknown): Promise<void> => {
-      const steps = this.#steps(state as Fields, source, names ?? Object.keys(state as Fields));
-      do await beforeStep();
-      while (await this.#step(steps));
-    };
-    if (backend.rewrite === undefined) await run(backend.state);
-    else {
-      await backend.rewrite(run);
-      // A `snapshot` or `restore` function that cannot handle the result must fail before the migration is in the log.
-      await backend.restore(backend.appliedIndex, inBatches((await backend.pin()).records));
-    }
-    // This throws a storage error that `migrate` has caught.
-    await source.whenWritable();
+    const names = hasFeature(source.ledger.format, "migrationNames")
+      ? decodeInitialState(initial)?.names
+      : undefined;
+    const run = (state: unknown): Work<void> =>
+      this.#migrate(state as Fields, source, names ?? Object.keys(state as Fields));
+    yield* backend.rewrite?.(run) ?? run(backend.state);
   }
 
   async discard(): Promise<void> {
@@ -70,33 +61,43 @@ export class Draft {
     if (this.dir !== undefined) await rm(this.dir, { recursive: true, force: true });
   }
 
-  /** Returns false after the last step. */
-  async #step(steps: Iterator<unknown>): Promise<boolean> {
-    const { backend } = this;
-    backend.begin(new Budget());
-    const { done } = steps.next();
-    backend.commit();
-    backend.end?.();
-    backend.advance(backend.appliedIndex + 1n);
-    await backend.whenWritable();
-    return done !== true;
+  *#migrate(state: Fields, source: StateBackend<unknown>, names: readonly string[]): Work<void> {
+    const old = yield* copyOf(source);
+    if (this.target.storage.tables === undefined) yield* copyFields(state, source, new Set(names));
+    else yield* this.#asCommands(copyTables(state, old, names));
+    yield* this.#asCommands(this.#steps(state, old, source.ledger.nowMs));
   }
 
-  *#steps(state: Fields, source: StateBackend<unknown>, names: readonly string[]): Generator<unknown> {
-    const old = detached(source.state) as Fields;
-    if (this.target.storage.tables === undefined) copyFields(state, old, new Set(names));
-    else yield* copyTables(state, old, names);
-    const result = this.target.migrate?.(state, old, { now: source.ledger.nowMs });
+  /** Gives each step its own budget. A cancellation is thrown here, where `migrate` cannot catch it. */
+  *#asCommands(steps: Iterator<unknown>): Work<void> {
+    const { backend } = this;
+    for (let isDone = false; !isDone; yield) {
+      backend.begin(new Budget());
+      isDone = steps.next().done === true;
+      backend.commit();
+      backend.end?.();
+      backend.advance(backend.appliedIndex + 1n);
+    }
+  }
+
+  *#steps(state: Fields, old: Fields, now: number): Generator<unknown> {
+    const result = this.target.migrate?.(state, old, { now });
     if (isGenerator(result)) yield* result;
     else if (result !== undefined)
       throw new TypeError("migrate must change its first argument, and return nothing");
   }
 }
 
-function copyFields(state: Fields, old: Fields, names: ReadonlySet<string>): void {
-  if (kindOf(state) !== "object") return;
-  const kept = copyValue(Object.entries(old).filter(([name]) => names.has(name)));
-  for (const [name, value] of kept) setField(state, name, value);
+function* copyOf(source: StateBackend<unknown>): Work<Fields> {
+  return (source.copyState === undefined ? source.state : yield* source.copyState()) as Fields;
+}
+
+/** The fields come from a second copy, because `migrate` may change them and then read the old state. */
+function* copyFields(state: Fields, source: StateBackend<unknown>, names: ReadonlySet<string>): Work<void> {
+  const kept = Object.keys(source.state as Fields).filter((name) => names.has(name));
+  if (kindOf(state) !== "object" || kept.length === 0) return;
+  const copy = yield* copyOf(source);
+  for (const name of kept) setField(state, name, copy[name]);
 }
 
 function* copyTables(state: Fields, old: Fields, names: readonly string[]): Generator<void> {

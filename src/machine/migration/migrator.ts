@@ -7,10 +7,11 @@
 
 import { isDeepStrictEqual } from "node:util";
 import type { LogIndex } from "../../core/types.js";
-import { ScanQueue } from "../../node/comparison/scan.js";
 import { invalid, RaftNodeError } from "../../node/errors.js";
 import type { Clock, CommandFormats, FormatProposer, Logger } from "../../node/ports.js";
 import { messageOf } from "../../util/thrown.js";
+import { Turns } from "../../util/turns.js";
+import { runInSlices, type Work } from "../../util/work.js";
 import { describeInitial } from "../backend.js";
 import {
   encodeEnableVersion,
@@ -18,9 +19,9 @@ import {
   encodeSetup,
   type MachineEntry,
   type MigrationEntry,
-  PORTABLE_FORMAT,
 } from "../entry-format.js";
 import { WrongRelease } from "../errors.js";
+import { formatWith, hasFeature, NEWEST_FORMAT } from "../formats.js";
 import type { Machine } from "../machine.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
 import type { ReplicaState } from "../replica-state.js";
@@ -29,7 +30,6 @@ import { Draft } from "./draft.js";
 
 export type SliceClock = Pick<Clock, "nowMs" | "soon">;
 
-const SLICE_MS = 5;
 const REPORT_MS = 5_000;
 /** Commands wait during the leader's run, so an endless one must fail. */
 const MAX_TRIAL_MS = 3_600_000;
@@ -131,10 +131,11 @@ export class Migrator implements CommandFormats {
     const { backend } = this.state;
     if (this.failure !== undefined && backend.ledger.nowMs < this.#retryAtMs) throw this.failure;
     // In earlier formats, a command that was parsed before the migration could be applied after it.
-    if ((leader.typedMachineFormat ?? PORTABLE_FORMAT) < PORTABLE_FORMAT)
+    if (!hasFeature(leader.typedMachineFormat ?? NEWEST_FORMAT, "parsedBy"))
       throw new RaftNodeError("proposalDropped", "a member runs an earlier version of raft-node");
     // When this entry has been applied, so have all commands that were accepted before it.
-    const barrier = leader.propose(encodeSetup(PORTABLE_FORMAT, describeInitial(backend)));
+    const format = Math.max(backend.ledger.format, formatWith("parsedBy"));
+    const barrier = leader.propose(encodeSetup(format, describeInitial(backend)));
     this.#isHoldingCommands = true;
     try {
       await barrier;
@@ -204,30 +205,43 @@ export class Migrator implements CommandFormats {
     }
   }
 
-  #fill(
+  async #fill(
     draft: Draft,
     { version, initial }: MigrationEntry,
     afterSlice?: (elapsedMs: number) => void,
   ): Promise<void> {
     const { clock, logger } = this;
+    const source = this.state.backend;
+    // All groups of a host migrate at once, so they take turns.
+    const turns = Turns.of(clock, "background");
     const startedMs = clock.nowMs();
-    let sliceEndMs = startedMs + SLICE_MS;
     let reportAtMs = startedMs;
     let steps = 0;
-    return draft.fill(this.state.backend, initial, async () => {
+    const report = (nowMs: number): void => {
+      if (nowMs < reportAtMs) return;
+      logger.info({ version, steps }, "migrating the state");
+      reportAtMs = nowMs + REPORT_MS;
+    };
+    const pause = async (): Promise<void> => {
+      await draft.backend.whenWritable();
+      await turns.next();
       const nowMs = clock.nowMs();
-      if (nowMs >= reportAtMs) {
-        logger.info({ version, steps }, "migrating the state");
-        reportAtMs = nowMs + REPORT_MS;
-      }
-      steps += 1;
-      if (nowMs < sliceEndMs) return;
-      // All groups of a host migrate at once, so they take turns.
-      await ScanQueue.of(clock).nextTurn();
       this.progress += 1;
-      sliceEndMs = clock.nowMs() + SLICE_MS;
+      report(nowMs);
       afterSlice?.(nowMs - startedMs);
-    });
+    };
+    const mustPause = (): boolean => draft.backend.isFull === true || !turns.hasTime;
+    function* counted(): Work<void> {
+      for (const _ of draft.fill(source, initial)) {
+        steps += 1;
+        yield;
+      }
+    }
+    report(startedMs);
+    await turns.run(() => runInSlices(counted(), { clock, pause, mustPause }));
+    // These throw a storage error that `migrate` has caught.
+    await draft.backend.whenWritable();
+    await source.whenWritable();
   }
 
   /** Installs the draft like a snapshot, together with the ledger and the change history of the old state. */
@@ -243,7 +257,9 @@ export class Migrator implements CommandFormats {
     const onBatch = (): void => {
       this.progress += 1;
     };
-    await this.state.restore(index, inBatches(records(), onBatch)).finally(pinned.release);
+    await this.state
+      .restore(index, inBatches(records(), this.clock, onBatch), this.clock)
+      .finally(pinned.release);
   }
 
   #isCurrent({ version, lastCommandIndex }: Pick<MigrationEntry, "version" | "lastCommandIndex">): boolean {

@@ -3,7 +3,7 @@
 
 import { RaftNodeError } from "../../node/errors.js";
 import type { RoutedRequest } from "../../routing/request.js";
-import { NEWEST_FORMAT } from "../entry-format.js";
+import { NEWEST_FORMAT } from "../formats.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
 import { GroupClock } from "./group-clock.js";

@@ -3,8 +3,8 @@
 
 import { plainOptions } from "../../core/plain-options.js";
 import { RaftNodeError } from "../../node/errors.js";
-import { EXACT_FORMAT } from "../entry-format.js";
 import { fingerprintOfBytes, fingerprintOfInput } from "../fingerprint.js";
+import { formatWith } from "../formats.js";
 import type { Payload } from "../input.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
@@ -53,7 +53,7 @@ export class KeyedCommands {
         // An earlier version has hashed a random default. New keys would apply its commands again.
         if (original?.isSame === false) return true;
         // Only the version with format 2 numbers commands, and it can be a member until format 3 is enabled.
-        return repetition?.isSame ?? this.stateMachine.ledger.format === EXACT_FORMAT;
+        return repetition?.isSame ?? this.stateMachine.ledger.format === formatWith("inputFingerprints");
       },
     );
   }
@@ -140,5 +140,11 @@ function fingerprintOfParsed({ name, input }: CompiledCommand, payload: Payload)
 
 /** This call has had no effect, but an earlier one with its key may have. */
 function uncertain({ code, message, leaderHint, reason, cause }: RaftNodeError, why = ""): RaftNodeError {
-  return new RaftNodeError(code, message + why, { leaderHint, reason, cause, outcome: "unknown", mayBeApplied: false });
+  return new RaftNodeError(code, message + why, {
+    leaderHint,
+    reason,
+    cause,
+    outcome: "unknown",
+    mayBeApplied: false,
+  });
 }

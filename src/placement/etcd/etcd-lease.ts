@@ -18,12 +18,12 @@ import {
 } from "../../gen/service_pb.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import { durationMs, longMs, shortMs } from "../../util/long-duration.js";
+import { sortInSlices } from "../../util/sliced-sort.js";
 import { mapInSlices, runInTurns, type Work } from "../../util/work.js";
 import { forwardInSlices, preEncoded } from "../kv/commands/sliced-protobuf.js";
 import { keyBytes } from "../kv/kv-key.js";
 import { leaseHandlers } from "../kv/leases/kv-lease-handlers.js";
 import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../kv/leases/kv-lease-limits.js";
-import { sortInSlices } from "../kv/ranges/sliced-sort.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 

@@ -1,9 +1,8 @@
 // A node of a test cluster that runs a typed machine.
 
-import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 import type { Copied } from "../../machine/definition.js";
 import { detached } from "../../machine/detached.js";
-import { NEWEST_FORMAT } from "../../machine/entry-format.js";
+import { NEWEST_FORMAT } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";
 import { readOnlyError } from "../../machine/memory/scope.js";
 import { encodeValue } from "../../machine/plain-data.js";
@@ -16,6 +15,7 @@ import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 import { messageOf } from "../../util/thrown.js";
 import type { NodeProcess } from "./node-process.js";
 import { TestNode } from "./test-node.js";

@@ -1,6 +1,5 @@
 // Creates and inspects the replicas of a typed machine.
 
-import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 import { inspect } from "node:util";
 import { detached } from "../../machine/detached.js";
 import { RecordTable } from "../../machine/durable/table.js";
@@ -13,11 +12,10 @@ import { PROGRAM_FILE, type ProgramFile } from "../../machine/required-program.j
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { Logger } from "../../node/ports.js";
 import { safeLogger } from "../../node/safe-logger.js";
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
+import { STOPPED_CLOCK } from "../time/stopped-clock.js";
 import { describeBytes, type MachineDriver } from "./machine-driver.js";
 import { TestReplica } from "./test-replica.js";
-
-/** Real time would cut a migration into different slices in every run. */
-const STOPPED_CLOCK = { nowMs: () => 0, soon: queueMicrotask };
 
 /** @param next the release against which the test is written */
 export function typedDriver(
@@ -28,7 +26,12 @@ export function typedDriver(
   return {
     open: async ({ storage }) => {
       const state = await ReplicaState.open(machine, undefined, programFileOn(storage));
-      const stateMachine = new TypedStateMachine(machine, state, STOPPED_CLOCK, safeLogger(logger ?? DEFAULT_LOGGER));
+      const stateMachine = new TypedStateMachine(
+        machine,
+        state,
+        STOPPED_CLOCK,
+        safeLogger(logger ?? DEFAULT_LOGGER),
+      );
       return {
         stateMachine,
         isStateComplete: true,

@@ -1,8 +1,8 @@
 // The faults that operators cause on the nodes of a typed machine: they set a clock wrongly, or start a release that does not fit.
 
 import type { NodeId } from "../../core/types.js";
-import { EXACT_FORMAT } from "../../machine/entry-format.js";
 import { WrongRelease } from "../../machine/errors.js";
+import { hasFeature } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { MachineDriver, Releases } from "../cluster/machine-driver.js";
@@ -75,7 +75,7 @@ export class Mistakes {
 
 /** Returns the earlier releases and the forgetful copies of this one that cannot continue the state. */
 function wrongReleases({ machine, definition, ledger, commandFormats }: TypedStateMachine): Machine[] {
-  if (ledger.format < EXACT_FORMAT) return [];
+  if (!hasFeature(ledger.format, "exactValues")) return [];
   const version = commandFormats?.allowed ?? 1;
   const releases = [...new Set([1, machine.version])].map(
     (own) => new Machine({ version: own, commands: {} }, machine.storage),

@@ -6,6 +6,7 @@ import { openMachine, type TypedStateMachine } from "../../machine/typed-state-m
 import type { ContentRecord, StateContents } from "../../node/ports.js";
 import { collectBody } from "../memory-snapshots.js";
 import { difference, MAX_DIFFERENCES } from "../simulator/state-view.js";
+import { STOPPED_CLOCK } from "../time/stopped-clock.js";
 
 /** Returns the first differences. The new release restores the old state first, because it may add fields. */
 export async function stateDifferences(
@@ -24,7 +25,7 @@ export async function stateDifferences(
 export async function restoredBy(machine: Machine, source: TypedStateMachine): Promise<TypedStateMachine> {
   const snapshot = await source.snapshot();
   const body = await collectBody((sink) => snapshot.write(sink)).finally(() => snapshot.release());
-  const restored = await openMachine(machine);
+  const restored = await openMachine(machine, { clock: STOPPED_CLOCK });
   await restored.restore(source.appliedIndex, Readable.from(body));
   return restored;
 }

@@ -10,7 +10,7 @@ import {
   ProcessReportSchema,
   RaftHostService,
 } from "../../../gen/service_pb.js";
-import { NEWEST_FORMAT } from "../../../machine/entry-format.js";
+import { NEWEST_FORMAT } from "../../../machine/formats.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../../services/query-peer.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { usageOf } from "../../monitoring/node-usage.js";

@@ -3,13 +3,13 @@
 
 import { NO_BYTES } from "../../../core/messages.js";
 import type { KvRecord } from "../../../gen/records_pb.js";
+import { sortInSlices } from "../../../util/sliced-sort.js";
 import { mapInSlices, type Work } from "../../../util/work.js";
 import { RecordArena } from "../disk/kv-record-codec.js";
 import type { KeySpan } from "../kv-key-range.js";
 import type { KeyRecord } from "../tables/key-record.js";
 import type { KvReader } from "../tables/kv-reader.js";
 import { messageBytes, type ReadMeter } from "./read-memory.js";
-import { sortInSlices } from "./sliced-sort.js";
 
 export interface RangeQuery {
   readonly span: KeySpan;

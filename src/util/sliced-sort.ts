@@ -1,6 +1,6 @@
 // A stable merge sort that can be paused.
 
-import type { Work } from "../../../util/work.js";
+import type { Work } from "./work.js";
 
 const SLICE_ITEMS = 1_024;
 

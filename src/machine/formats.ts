@@ -1,0 +1,58 @@
+// What each format of typed machines enables. A setup entry enables a format once every member supports it, and the commands before
+// that entry are applied as earlier versions applied them. docs/file-formats.md describes the bytes.
+
+/** The features that each format adds. A row must not change once it is released. */
+const FORMATS = [
+  {
+    format: 2,
+    features: [
+      // Values are stored exactly, commands have a budget, and nothing in the state depends on the runtime.
+      "exactValues",
+      // A command with an idempotency key carries a hash of the caller's input.
+      "inputFingerprints",
+    ],
+  },
+  {
+    format: 3,
+    features: [
+      // A command names the definition whose schema has parsed its input.
+      "parsedBy",
+      // Idempotency keys do not age when the time jumps.
+      "keyClock",
+      // Handlers can call the methods of a Map that Node.js 20 lacks.
+      "newerMapMethods",
+      // A stack overflow or a failed allocation is not the outcome of a command.
+      "runtimeLimits",
+      // A snapshot names the program that its state needs.
+      "programRecord",
+      // A migration copies only the tables or fields that its entry names.
+      "migrationNames",
+      // Enabling a later format does not record the fields of `initial` again.
+      "lastingFields",
+    ],
+  },
+  {
+    format: 4,
+    features: [
+      // A snapshot stores a state in memory as many records of bounded size.
+      "splitState",
+    ],
+  },
+] as const;
+
+export type Feature = (typeof FORMATS)[number]["features"][number];
+
+export const NEWEST_FORMAT = Math.max(...FORMATS.map(({ format }) => format));
+
+const FIRST_FORMAT_WITH = Object.fromEntries(
+  FORMATS.flatMap(({ format, features }) => features.map((feature): [Feature, number] => [feature, format])),
+) as Readonly<Record<Feature, number>>;
+
+/** Returns the oldest format that has the feature. */
+export function formatWith(feature: Feature): number {
+  return FIRST_FORMAT_WITH[feature];
+}
+
+export function hasFeature(format: number, feature: Feature): boolean {
+  return format >= FIRST_FORMAT_WITH[feature];
+}

@@ -1,0 +1,5 @@
+// Real time would cut snapshots, restores and migrations into different slices in every run.
+
+import type { WorkClock } from "../../util/work.js";
+
+export const STOPPED_CLOCK: WorkClock = { nowMs: () => 0, soon: queueMicrotask };
