@@ -1,78 +1,139 @@
-// Tests the machine and its leader task on a simulated cluster, without sockets, files or sleeps.
+// Tests the machine, the failover and Watch on a simulated cluster, without sockets, files or sleeps.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { HeartbeatTracker } from "raft-node";
 import { simulate, testCluster } from "raft-node/testing";
-import { allPlacements, expireSilentBrokers, machine, type State } from "./machine.js";
+import { expireSilentBrokers, reassignPartitions } from "./failover.js";
+import { invariant } from "./invariant.js";
+import { machine, type Placement, type PlacementReplica } from "./machine.js";
+import { type Subscription, type Update, watch } from "./watch.js";
 
 const TIMEOUT_MS = 3_000;
+const { signal } = new AbortController();
 
-function brokerIds(state: State): number[] {
-  return allPlacements(state).map(({ brokerId }) => brokerId);
+/** Starts a cluster in which two brokers have 1,500 partitions each, which is three batches or pages. */
+async function startCluster(onOpen: (node: PlacementReplica & { id: bigint }) => void = () => {}) {
+  const cluster = await testCluster({ machine, onOpen });
+  await cluster.until(() => cluster.nodes.every(({ state }) => "reassignments" in state));
+  const leader = await cluster.leader();
+  const one = await leader.commands.registerBroker({ id: 1, address: "one:9092" });
+  const two = await leader.commands.registerBroker({ id: 2, address: "two:9092" });
+  for (const name of ["a", "b", "c"]) await leader.commands.createTopic({ name, partitions: 1_000 });
+  return { cluster, leader, one, two };
 }
 
-test("a topic's partitions are spread over the brokers, and survive the loss of the leader", async () => {
-  const cluster = await testCluster({ size: 3, seed: 1, machine });
-  const { id, commands } = await cluster.leader();
-  await commands.registerBroker({ id: 1, address: "one:9092" });
-  await commands.registerBroker({ id: 2, address: "two:9092" });
-  await commands.createTopic({ name: "orders", partitions: 4 });
+/** Returns the updates up to the last page. */
+async function load(node: PlacementReplica, subscription: Subscription = {}): Promise<Update[]> {
+  const updates: Update[] = [];
+  for await (const update of watch(node, subscription, signal)) {
+    updates.push(update);
+    if (update.cursor === undefined) break;
+  }
+  return updates;
+}
 
-  cluster.crash(id);
+/** Returns how many partitions a client sees at each address after these updates. */
+function loadsAfter(updates: { placements: Placement[] }[]): Record<string, number> {
+  const latest = new Map(
+    updates.flatMap(({ placements }) => placements).map((row) => [`${row.topic}/${row.partition}`, row]),
+  );
+  const loads: Record<string, number> = {};
+  for (const { brokerAddress } of latest.values()) loads[brokerAddress] = (loads[brokerAddress] ?? 0) + 1;
+  return loads;
+}
 
-  const leader = await cluster.leader();
-  assert.deepEqual(brokerIds(leader.state), [1, 2, 1, 2]);
-  await assert.rejects(leader.commands.createTopic({ name: "orders", partitions: 1 }), {
-    code: "alreadyExists",
-  });
-});
-
-test("a dead broker's partitions move exactly once, even if the leader is partitioned", async () => {
+test("a silent broker's partitions move exactly once, even if the leader is partitioned", async () => {
   const heartbeats = new Map<bigint, HeartbeatTracker>();
-  const cluster = await testCluster({
-    machine,
-    onOpen: (node) => heartbeats.set(node.id, expireSilentBrokers(node, TIMEOUT_MS)),
+  const { cluster, leader, one } = await startCluster((node) => {
+    heartbeats.set(node.id, expireSilentBrokers(node, TIMEOUT_MS));
+    reassignPartitions(node);
   });
-  const { id, commands, changes, raft } = await cluster.leader();
-  const alive = await commands.registerBroker({ id: 1, address: "one:9092" });
-  await commands.registerBroker({ id: 2, address: "two:9092" });
-  await commands.createTopic({ name: "orders", partitions: 2 });
-  const after = raft.applied;
+  const after = leader.raft.applied;
 
-  // Only broker 1 sends heartbeats.
   for (let second = 0; second < 10; second += 1) {
-    if (second === 2) cluster.partition([id]);
+    if (second === 2) cluster.partition([leader.id]);
     if (second === 8) cluster.heal();
-    heartbeats.get((await cluster.leader()).id)?.record(alive.epoch);
+    heartbeats.get((await cluster.leader()).id)?.record(one.epoch);
     await cluster.tick(10);
   }
 
-  await commands.createTopic({ name: "end", partitions: 1 });
-  const moves: string[] = [];
-  for await (const { command, result } of changes({ after })) {
-    if (command === "createTopic") break;
-    moves.push(...result.placements.map(({ partition, brokerId }) => `${partition} to broker ${brokerId}`));
-  }
-  assert.deepEqual(moves, ["1 to broker 1"]);
+  const moved: number[] = [];
+  for await (const { command, result } of leader.changes({ after, until: leader.raft.applied }))
+    if (command === "reassignBatch") moved.push(result.placements.length);
+  assert.deepEqual(moved, [500, 500, 500]);
+  assert.deepEqual(loadsAfter(await load(leader)), { "one:9092": 3_000 });
 });
 
-test("every partition is on a live broker whenever there is one", async () => {
+test("a new leader finishes a failover", async () => {
+  const { cluster, leader, two } = await startCluster();
+  await leader.commands.expireBroker(two);
+  await leader.commands.reassignBatch();
+  cluster.crash(leader.id);
+
+  for (const node of cluster.nodes) reassignPartitions(node);
+  await cluster.tick(50);
+  assert.deepEqual(loadsAfter(await load(await cluster.leader())), { "one:9092": 3_000 });
+});
+
+test("a broker that returns during its failover keeps the remaining partitions", async () => {
+  const { cluster, leader, two } = await startCluster();
+  await leader.commands.expireBroker(two);
+  await leader.commands.reassignBatch();
+  await leader.commands.registerBroker({ id: 2, address: "new:9092" });
+
+  reassignPartitions(leader);
+  await cluster.tick(10);
+  assert.deepEqual(loadsAfter(await load(leader, { brokerId: 2 })), { "new:9092": 1_000 });
+});
+
+test("a watch that resumes on another node gets the partitions that have moved behind its cursor", async () => {
+  const { cluster, leader, two } = await startCluster();
+  const received = (await load(leader)).slice(0, 4);
+  await leader.commands.expireBroker(two);
+  await leader.commands.reassignBatch();
+  await leader.commands.reassignBatch();
+  cluster.crash(leader.id);
+
+  const rest = await load(await cluster.leader(), { cursor: received.at(-1)?.cursor });
+  assert.ok(rest.every(({ reset }) => !reset));
+  assert.deepEqual(loadsAfter([...received, ...rest]), { "one:9092": 2_500, "two:9092": 500 });
+});
+
+test("a watch that resumes between two pages without its cursor starts again", async () => {
+  const { leader } = await startCluster();
+  const pages = await load(leader);
+  assert.deepEqual(await load(leader, { after: pages[1]?.index }), pages);
+});
+
+test("a watch starts again if its position is older than the history", async () => {
+  const { leader, two } = await startCluster();
+  const [first] = await load(leader);
+  await leader.commands.expireBroker(two);
+  await leader.commands.reassignBatch();
+  // Long names fill the history quickly.
+  await leader.commands.registerBroker({ id: 1, address: "x".repeat(249) });
+  for (let topic = 0; topic < 16; topic += 1)
+    await leader.commands.createTopic({ name: `${topic}`.padEnd(249), partitions: 1_000 });
+
+  const updates = await load(leader, { brokerId: 2, cursor: first?.cursor });
+  assert.equal(updates[0]?.reset, true);
+  assert.deepEqual(loadsAfter(updates), { "two:9092": 1_000 });
+});
+
+test("every partition is on a live broker, or waits for its batch", async () => {
   await simulate({
     machine,
-    seeds: 5,
+    seeds: 3,
     // No broker sends heartbeats here, so each one expires unless it registers again.
-    onOpen: (node) => expireSilentBrokers(node, TIMEOUT_MS),
+    onOpen(node) {
+      expireSilentBrokers(node, TIMEOUT_MS);
+      reassignPartitions(node);
+    },
     workload: ({ node, random, step }) =>
       random.chance(0.7)
         ? node.commands.registerBroker({ id: random.int(1, 8), address: `host-${step}:9092` })
         : node.commands.createTopic({ name: `topic-${random.int(0, 6)}`, partitions: random.int(1, 5) }),
-    invariant(state) {
-      if (state.brokers.size === 0) return;
-      for (const { topic, partition, brokerId, brokerAddress } of allPlacements(state)) {
-        const isLive = state.brokers.get(brokerId)?.address === brokerAddress;
-        assert.ok(isLive, `partition ${partition} of ${topic} is on the dead broker ${brokerId}`);
-      }
-    },
+    invariant,
   });
 });

@@ -1,17 +1,13 @@
-// The replicated state: the live brokers, and the broker that holds each partition.
+// The replicated state: the live brokers, and the partitions of each. No command touches more than one topic or one batch, so its
+// cost does not grow with the number of partitions.
 
-import {
-  defineMachine,
-  type HeartbeatTracker,
-  type ReadonlyState,
-  type Replica,
-  trackHeartbeats,
-} from "raft-node";
+import { defineDurableMachine, type MachineGroup, type Transaction, table } from "raft-node";
 import {
   BrokerSessionSchema,
   CreateTopicRequestSchema,
   RegisterBrokerRequestSchema,
 } from "./gen/placement_pb.js";
+import { machine as previous } from "./release-2.js";
 
 export interface Broker {
   id: number;
@@ -27,86 +23,153 @@ export interface Placement {
   brokerAddress: string;
 }
 
-export interface State {
-  brokers: Map<number, Broker>;
-  topics: Map<string, Placement[]>;
-}
+export type PlacementKey = [brokerId: number, topic: string, partition: number];
 
-export const NO_BROKER = 0;
+/** Holds the partitions while no broker is alive. */
+const NO_BROKER = 0;
+const MAX_BROKERS = 1_000;
 const MAX_PARTITIONS = 1_000;
+const MAX_NAME_LENGTH = 249;
+const BATCH_SIZE = 500;
 
-export const machine = defineMachine({
-  initial: (): State => ({ brokers: new Map(), topics: new Map() }),
+const tables = {
+  brokers: table<number, Broker>(),
+  /** The number of partitions of each topic. */
+  topics: table<string, number>(),
+  /** The key is the index by broker: the partitions of one broker are one range. */
+  placements: table<PlacementKey, Placement>(),
+  /** The number of partitions on each broker. */
+  loads: table<number, number>(),
+  /** The brokers that have died or changed their address, each with the first placement that is still to be reassigned. */
+  reassignments: table<number, PlacementKey>(),
+};
+
+type Tables = Transaction<typeof tables>;
+
+/** Every command returns the placements that it has changed, and Watch takes them from the change feed. */
+export const machine = defineDurableMachine({
+  tables,
+  previous,
+  // The other tables are copied automatically, and `reassignments` starts empty.
+  migrate() {},
   commands: {
     registerBroker: {
       input: RegisterBrokerRequestSchema,
       apply(state, { id, address }, { index, now, reject }) {
-        if (id === NO_BROKER || address === "")
-          return reject("invalidArgument", "a broker needs an id and an address");
-        state.brokers.set(id, { id, address, epoch: index, registeredAt: now });
-        return { id, epoch: index, placements: place(state) };
+        if (id === NO_BROKER || !isName(address))
+          return reject(
+            "invalidArgument",
+            `a broker needs an id, and an address of 1 to ${MAX_NAME_LENGTH} characters`,
+          );
+        const known = state.brokers.get(id);
+        if (known === undefined && [...state.brokers.range()].length >= MAX_BROKERS)
+          return reject("resourceExhausted", `the cluster already has ${MAX_BROKERS} brokers`);
+        state.brokers.put(id, { id, address, epoch: index, registeredAt: now });
+        if (known?.address !== address) startReassignment(state, id);
+        startReassignment(state, NO_BROKER);
+        return { id, epoch: index, placements: [] };
       },
     },
     // The epoch makes a late or repeated expiry harmless, even if it comes from a former leader.
     expireBroker: {
       input: BrokerSessionSchema,
       apply(state, { id, epoch }) {
-        if (state.brokers.get(id)?.epoch === epoch) state.brokers.delete(id);
-        return { placements: place(state) };
+        if (state.brokers.get(id)?.epoch === epoch) {
+          state.brokers.delete(id);
+          startReassignment(state, id);
+        }
+        return { placements: [] };
       },
     },
     createTopic: {
       input: CreateTopicRequestSchema,
       apply(state, { name, partitions }, { reject }) {
-        if (name === "" || partitions < 1 || partitions > MAX_PARTITIONS) {
-          return reject("invalidArgument", `a topic needs a name and 1 to ${MAX_PARTITIONS} partitions`);
-        }
+        if (!isName(name))
+          return reject("invalidArgument", `a topic needs a name of 1 to ${MAX_NAME_LENGTH} characters`);
+        if (partitions < 1 || partitions > MAX_PARTITIONS)
+          return reject("invalidArgument", `a topic needs 1 to ${MAX_PARTITIONS} partitions`);
         if (state.topics.has(name)) return reject("alreadyExists", `topic ${name} already exists`);
-        if (state.brokers.size === 0) return reject("failedPrecondition", "no broker is alive");
-        const unplaced = { topic: name, brokerId: NO_BROKER, brokerAddress: "" };
-        state.topics.set(
-          name,
-          Array.from({ length: partitions }, (_, partition) => ({ ...unplaced, partition })),
-        );
-        return { placements: place(state) };
+        const brokers = liveBrokers(state);
+        if (brokers.length === 0) return reject("failedPrecondition", "no broker is alive");
+        state.topics.put(name, partitions);
+        const unplaced = Array.from({ length: partitions }, (_, partition) => ({ topic: name, partition }));
+        return { placements: assign(state, unplaced, brokers) };
+      },
+    },
+    // The state says which batch is next, so a new leader continues where the old one stopped, and an extra call is harmless.
+    reassignBatch: {
+      apply(state) {
+        const [pending] = state.reassignments.range({ limit: 1 });
+        return { placements: pending === undefined ? [] : reassign(state, ...pending) };
       },
     },
   },
   queries: {
-    broker: (state, id: number) => state.brokers.get(id),
-    brokers: (state) => [...state.brokers.values()],
+    broker: ({ brokers }, id: number) => brokers.get(id),
+    brokers: ({ brokers }) => Array.from(brokers.range(), ([, broker]) => broker),
   },
 });
 
-/** Heartbeats stay in the leader's memory. Only an expiry is written to the log. */
-export function expireSilentBrokers(replica: Replica<typeof machine>, timeoutMs: number): HeartbeatTracker {
-  return trackHeartbeats(replica, {
-    timeoutMs,
-    sessions: () => replica.queries.brokers(),
-    key: (broker) => broker.epoch,
-    expire: ({ id, epoch }, options) => replica.commands.expireBroker({ id, epoch }, options),
-  });
+/** What a real replica and one of a test cluster have in common. */
+export type PlacementReplica = Pick<
+  MachineGroup<typeof machine>,
+  "commands" | "queries" | "read" | "changes" | "whileLeader"
+>;
+
+export function keyOf({ brokerId, topic, partition }: Placement): PlacementKey {
+  return [brokerId, topic, partition];
 }
 
-export function allPlacements(state: ReadonlyState<State>): Placement[] {
-  return [...state.topics.values()].flat().map((placement) => ({ ...placement }));
+function isName(text: string): boolean {
+  return text.length >= 1 && text.length <= MAX_NAME_LENGTH;
 }
 
-/** Assigns each partition without a live broker to the least loaded broker, and returns the placements that changed. */
-function place(state: State): Placement[] {
-  const placements = [...state.topics.values()].flat();
-  const load = new Map<number, number>();
-  const loadOf = (id: number): number => load.get(id) ?? 0;
-  for (const { brokerId } of placements) load.set(brokerId, loadOf(brokerId) + 1);
+type Target = Pick<Broker, "id" | "address">;
 
-  return placements.filter((placement) => {
-    const broker =
-      state.brokers.get(placement.brokerId) ??
-      [...state.brokers.values()].sort((a, b) => loadOf(a.id) - loadOf(b.id))[0];
-    const { id = NO_BROKER, address = "" } = broker ?? {};
-    if (id === placement.brokerId && address === placement.brokerAddress) return false;
-    if (id !== placement.brokerId) load.set(id, loadOf(id) + 1);
-    Object.assign(placement, { brokerId: id, brokerAddress: address });
-    return true;
+function liveBrokers({ brokers }: Tables): Target[] {
+  return Array.from(brokers.range(), ([, broker]) => broker);
+}
+
+function startReassignment({ placements, reassignments }: Tables, brokerId: number): void {
+  for (const [first] of placements.range({ prefix: [brokerId], limit: 1 }))
+    reassignments.put(brokerId, first);
+}
+
+/** Moves one batch of a dead broker's partitions to the others. A live broker keeps them, under its current address. */
+function reassign(state: Tables, brokerId: number, start: PlacementKey): Placement[] {
+  const rows = state.placements.range({ prefix: [brokerId], start, limit: BATCH_SIZE + 1 });
+  const batch = Array.from(rows, ([, placement]) => placement);
+  const [next] = batch.splice(BATCH_SIZE);
+  if (next === undefined) state.reassignments.delete(brokerId);
+  else state.reassignments.put(brokerId, keyOf(next));
+
+  for (const placement of batch) state.placements.delete(keyOf(placement));
+  setLoad(state, brokerId, (state.loads.get(brokerId) ?? 0) - batch.length);
+  const owner = state.brokers.get(brokerId);
+  const targets = owner === undefined ? liveBrokers(state) : [owner];
+  return assign(state, batch, targets.length > 0 ? targets : [{ id: NO_BROKER, address: "" }]);
+}
+
+/** Puts each partition on the target that has the fewest. */
+function assign(
+  state: Tables,
+  partitions: Pick<Placement, "topic" | "partition">[],
+  targets: Target[],
+): Placement[] {
+  const brokers = targets.map(({ id, address }) => ({ id, address, load: state.loads.get(id) ?? 0 }));
+  const chosen = new Set<(typeof brokers)[number]>();
+  const placements = partitions.map(({ topic, partition }) => {
+    const broker = brokers.reduce((least, other) => (other.load < least.load ? other : least));
+    broker.load += 1;
+    chosen.add(broker);
+    return { topic, partition, brokerId: broker.id, brokerAddress: broker.address };
   });
+  for (const placement of placements) state.placements.put(keyOf(placement), placement);
+  for (const { id, load } of chosen) setLoad(state, id, load);
+  return placements;
+}
+
+function setLoad({ loads }: Tables, brokerId: number, load: number): void {
+  if (load === 0) loads.delete(brokerId);
+  else loads.put(brokerId, load);
 }

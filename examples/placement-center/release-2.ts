@@ -1,26 +1,13 @@
-// The second release moves the state from memory into tables, and indexes the partitions by broker, so that a command reads only
-// the partitions that it moves. The first release keeps running inside it until every node has been upgraded.
+// The second release, which moved the state into tables. Logs and backups need its handlers and its migration, so they must never
+// change.
 
-import {
-  defineDurableMachine,
-  type ReadonlyState,
-  type ReadTransaction,
-  type Transaction,
-  table,
-} from "raft-node";
+import { defineDurableMachine, type Transaction, table } from "raft-node";
 import {
   BrokerSessionSchema,
   CreateTopicRequestSchema,
   RegisterBrokerRequestSchema,
 } from "./gen/placement_pb.js";
-import {
-  type Broker,
-  NO_BROKER,
-  type Placement,
-  allPlacements as placementsInMemory,
-  machine as previous,
-  type State,
-} from "./machine.js";
+import { type Broker, NO_BROKER, type Placement, machine as previous } from "./release-1.js";
 
 const MAX_PARTITIONS = 1_000;
 /** A name is part of a key now. */
@@ -95,15 +82,6 @@ export const machine = defineDurableMachine({
     brokers: ({ brokers }) => Array.from(brokers.range(), ([, broker]) => broker),
   },
 });
-
-export type Release = typeof previous | typeof machine;
-
-/** Unlike a query, `replica.read` can see the state of either release. */
-export function allPlacements(state: ReadTransaction<typeof tables> | ReadonlyState<State>): Placement[] {
-  return "placements" in state
-    ? Array.from(state.placements.range(), ([, placement]) => placement)
-    : placementsInMemory(state);
-}
 
 function add({ placements, loads }: Tables, placement: Placement): Placement {
   const { brokerId, topic, partition } = placement;

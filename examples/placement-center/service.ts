@@ -1,13 +1,14 @@
 // The Connect service. Commands and queries work on every node, so only heartbeats have to be forwarded to the leader.
 
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
-import { ChangesCompacted, commandOptions, forwardToLeader, type MachineGroup } from "raft-node";
+import { commandOptions, forwardToLeader, type MachineGroup, RaftNodeError } from "raft-node";
+import { expireSilentBrokers } from "./failover.js";
 import { PlacementService } from "./gen/placement_pb.js";
-import { expireSilentBrokers, type Placement } from "./machine.js";
-import { allPlacements, type Release } from "./release-2.js";
+import type { machine } from "./machine.js";
+import { watch } from "./watch.js";
 
 export function placementRoutes(
-  replica: MachineGroup<Release>,
+  replica: MachineGroup<typeof machine>,
   brokerTimeoutMs: number,
 ): (router: ConnectRouter) => void {
   const { commands, queries } = replica;
@@ -16,10 +17,16 @@ export function placementRoutes(
     router.service(PlacementService, {
       registerBroker: (broker, context) => commands.registerBroker(broker, commandOptions(context)),
       createTopic: (topic, context) => commands.createTopic(topic, commandOptions(context)),
-      watch: ({ after }, { signal }) => placementsAfter(replica, after, signal),
+      async *watch(request, { signal }) {
+        try {
+          yield* watch(replica, request, signal);
+        } catch (error) {
+          retryIfBusy(error);
+        }
+      },
       ...forwardToLeader(replica, PlacementService, {
         async heartbeat({ id, epoch }, { signal }) {
-          const broker = await queries.broker(id, { signal });
+          const broker = await queries.broker(id, { signal }).catch(retryIfBusy);
           if (broker?.epoch !== epoch)
             throw new ConnectError("the session has expired: register again", Code.NotFound);
           heartbeats.record(epoch);
@@ -29,25 +36,8 @@ export function placementRoutes(
     });
 }
 
-async function* placementsAfter(
-  replica: MachineGroup<Release>,
-  after: bigint | undefined,
-  signal: AbortSignal,
-): AsyncGenerator<{ index: bigint; placements: Placement[] }> {
-  if (after === undefined) {
-    const all = await replica.read(({ state, appliedIndex }) => ({
-      index: appliedIndex,
-      placements: allPlacements(state),
-    }));
-    yield all;
-    after = all.index;
-  }
-  try {
-    for await (const { index, result } of replica.changes({ after, signal })) {
-      if (result.placements.length > 0) yield { index, placements: result.placements };
-    }
-  } catch (error) {
-    if (!(error instanceof ChangesCompacted)) throw error;
-    yield* placementsAfter(replica, undefined, signal);
-  }
+/** A read can time out while the node migrates or catches up. `Unavailable` makes the client try again instead of giving up. */
+function retryIfBusy(error: unknown): never {
+  const isBusy = error instanceof RaftNodeError && ["deadlineExceeded", "inboxFull"].includes(error.code);
+  throw isBusy ? new ConnectError(error.message, Code.Unavailable) : error;
 }

@@ -1,7 +1,7 @@
 // Runs the tests that the docs and the placement center example show, against the built package and with Node's own test runner.
 
 import { spawnSync } from "node:child_process";
-import { cpSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildSync } from "esbuild";
 import { describe, expect, test } from "vitest";
@@ -56,15 +56,18 @@ test("the tests in docs/testing-your-machine.md pass, and catch the page's plant
 });
 
 describe("examples/placement-center", () => {
-  function testExample(file: string, edit: (machine: string) => string, ...words: string[]): string {
+  /** The upgrade starts from a copy of the first release, `deployed.ts`, so that an edit of the original shows. */
+  function testExample(
+    file: string,
+    edits: Record<string, (code: string) => string> = {},
+    ...words: string[]
+  ): string {
     const folder = newProject();
     cpSync(join(PROJECT_ROOT, "examples/placement-center"), folder, { recursive: true });
-    cpSync(join(folder, "machine.ts"), join(folder, "deployed.ts"));
-    writeFileSync(
-      join(folder, "release-2.test.ts"),
-      readText("examples/placement-center/release-2.test.ts").replace("./machine.js", "./deployed.js"),
-    );
-    writeFileSync(join(folder, "machine.ts"), edit(readText("examples/placement-center/machine.ts")));
+    cpSync(join(folder, "release-1.ts"), join(folder, "deployed.ts"));
+    const useCopy = (code: string): string => code.replace("./release-1.js", "./deployed.js");
+    for (const [name, edit] of Object.entries({ ...edits, "upgrade.test.ts": useCopy }))
+      writeFileSync(join(folder, name), edit(readFileSync(join(folder, name), "utf8")));
     buildSync({
       entryPoints: [join(folder, file)],
       outfile: join(folder, "tests.mjs"),
@@ -76,15 +79,26 @@ describe("examples/placement-center", () => {
   }
 
   test("passes its own tests", () => {
-    expect(testExample("machine.test.ts", (machine) => machine)).toMatch(/# pass 3\n# fail 0\n/);
+    expect(testExample("machine.test.ts")).toMatch(/# pass 7\n# fail 0\n/);
   });
 
   test("passes the simulation of its upgrade, unless a deployed handler has changed", () => {
-    expect(testExample("release-2.test.ts", (machine) => machine)).toMatch(/# pass 1\n# fail 0\n/);
-    const changed = testExample("release-2.test.ts", (machine) =>
-      machine.replace("loadOf(a.id) - loadOf(b.id)", "$& || b.id - a.id"),
+    expect(testExample("upgrade.test.ts")).toMatch(/# pass 2\n# fail 0\n/);
+    const changed = testExample(
+      "upgrade.test.ts",
+      { "release-1.ts": (code) => code.replace("loadOf(a.id) - loadOf(b.id)", "$& || b.id - a.id") },
+      "--test-name-pattern=release 1",
     );
     expect(changed).toMatch(/the new release applies a command differently.*first at index \d+, command/s);
+  });
+
+  test("the simulation finds a field missing from the snapshot", () => {
+    const omit = (code: string): string =>
+      code.replace("  commands: {", "  snapshot: ({ brokers }) => ({ brokers }),\n$&");
+    const edits = { "release-1.ts": omit, "deployed.ts": omit };
+    expect(testExample("upgrade.test.ts", edits, "--test-name-pattern=release 1")).toMatch(
+      /seed \d+: the snapshot omits.*command createTopic\(.*state\.topics\.get\("topic-\d+"\): an array vs \(missing\)/s,
+    );
   });
 
   test.each([
@@ -96,22 +110,15 @@ describe("examples/placement-center", () => {
         /seed \d+: apply is not deterministic.*command registerBroker\(.*registeredAt: \d+ vs \d+.*Date\.now\(\)/s,
     },
     {
-      bug: "a field missing from the snapshot",
-      find: "  commands: {",
-      replace: "  snapshot: ({ brokers }) => ({ brokers }),\n$&",
-      report:
-        /seed \d+: the snapshot omits.*command createTopic\(.*state\.topics\.get\("topic-\d"\): an array vs \(missing\)/s,
-    },
-    {
       bug: "a broken invariant",
-      find: /(state\.brokers\.delete\(id\);\s+return \{ placements: )place\(state\)/,
-      replace: "$1[]",
+      find: /(state\.brokers\.delete\(id\);)\s+startReassignment\(state, id\);/,
+      replace: "$1",
       report: /seed \d+: the invariant is violated.*command expireBroker\(.*is on the dead broker/s,
     },
   ])("the simulation finds $bug", ({ find, replace, report }) => {
     const output = testExample(
       "machine.test.ts",
-      (machine) => machine.replace(find, replace),
+      { "machine.ts": (code) => code.replace(find, replace) },
       "--test-name-pattern=every partition",
     );
     expect(output).toMatch(report);

@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file placement.proto.
  */
 export const file_placement: GenFile = /*@__PURE__*/
-  fileDesc("Cg9wbGFjZW1lbnQucHJvdG8SCXBsYWNlbWVudCJYCglQbGFjZW1lbnQSDQoFdG9waWMYASABKAkSEQoJcGFydGl0aW9uGAIgASgNEhEKCWJyb2tlcl9pZBgDIAEoDRIWCg5icm9rZXJfYWRkcmVzcxgEIAEoCSI0ChVSZWdpc3RlckJyb2tlclJlcXVlc3QSCgoCaWQYASABKA0SDwoHYWRkcmVzcxgCIAEoCSIqCg1Ccm9rZXJTZXNzaW9uEgoKAmlkGAEgASgNEg0KBWVwb2NoGAIgASgEIhMKEUhlYXJ0YmVhdFJlc3BvbnNlIjYKEkNyZWF0ZVRvcGljUmVxdWVzdBIMCgRuYW1lGAEgASgJEhIKCnBhcnRpdGlvbnMYAiABKA0iPwoTQ3JlYXRlVG9waWNSZXNwb25zZRIoCgpwbGFjZW1lbnRzGAEgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudCIsCgxXYXRjaFJlcXVlc3QSEgoFYWZ0ZXIYASABKARIAIgBAUIICgZfYWZ0ZXIiSAoNV2F0Y2hSZXNwb25zZRINCgVpbmRleBgBIAEoBBIoCgpwbGFjZW1lbnRzGAIgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudDLFAgoQUGxhY2VtZW50U2VydmljZRJRCg5SZWdpc3RlckJyb2tlchIgLnBsYWNlbWVudC5SZWdpc3RlckJyb2tlclJlcXVlc3QaGC5wbGFjZW1lbnQuQnJva2VyU2Vzc2lvbiIDkAICEkgKCUhlYXJ0YmVhdBIYLnBsYWNlbWVudC5Ccm9rZXJTZXNzaW9uGhwucGxhY2VtZW50LkhlYXJ0YmVhdFJlc3BvbnNlIgOQAgISUQoLQ3JlYXRlVG9waWMSHS5wbGFjZW1lbnQuQ3JlYXRlVG9waWNSZXF1ZXN0Gh4ucGxhY2VtZW50LkNyZWF0ZVRvcGljUmVzcG9uc2UiA5ACAhJBCgVXYXRjaBIXLnBsYWNlbWVudC5XYXRjaFJlcXVlc3QaGC5wbGFjZW1lbnQuV2F0Y2hSZXNwb25zZSIDkAIBMAFiBnByb3RvMw");
+  fileDesc("Cg9wbGFjZW1lbnQucHJvdG8SCXBsYWNlbWVudCJYCglQbGFjZW1lbnQSDQoFdG9waWMYASABKAkSEQoJcGFydGl0aW9uGAIgASgNEhEKCWJyb2tlcl9pZBgDIAEoDRIWCg5icm9rZXJfYWRkcmVzcxgEIAEoCSI0ChVSZWdpc3RlckJyb2tlclJlcXVlc3QSCgoCaWQYASABKA0SDwoHYWRkcmVzcxgCIAEoCSIqCg1Ccm9rZXJTZXNzaW9uEgoKAmlkGAEgASgNEg0KBWVwb2NoGAIgASgEIhMKEUhlYXJ0YmVhdFJlc3BvbnNlIjYKEkNyZWF0ZVRvcGljUmVxdWVzdBIMCgRuYW1lGAEgASgJEhIKCnBhcnRpdGlvbnMYAiABKA0iPwoTQ3JlYXRlVG9waWNSZXNwb25zZRIoCgpwbGFjZW1lbnRzGAEgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudCJ1CgxXYXRjaFJlcXVlc3QSEgoFYWZ0ZXIYASABKARIAIgBARIhCgZjdXJzb3IYAiABKAsyES5wbGFjZW1lbnQuQ3Vyc29yEhYKCWJyb2tlcl9pZBgDIAEoDUgBiAEBQggKBl9hZnRlckIMCgpfYnJva2VyX2lkInoKDVdhdGNoUmVzcG9uc2USDQoFaW5kZXgYASABKAQSKAoKcGxhY2VtZW50cxgCIAMoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQSIQoGY3Vyc29yGAMgASgLMhEucGxhY2VtZW50LkN1cnNvchINCgVyZXNldBgEIAEoCCI7CgZDdXJzb3ISDQoFaW5kZXgYASABKAQSIgoEbmV4dBgCIAEoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQyxQIKEFBsYWNlbWVudFNlcnZpY2USUQoOUmVnaXN0ZXJCcm9rZXISIC5wbGFjZW1lbnQuUmVnaXN0ZXJCcm9rZXJSZXF1ZXN0GhgucGxhY2VtZW50LkJyb2tlclNlc3Npb24iA5ACAhJICglIZWFydGJlYXQSGC5wbGFjZW1lbnQuQnJva2VyU2Vzc2lvbhocLnBsYWNlbWVudC5IZWFydGJlYXRSZXNwb25zZSIDkAICElEKC0NyZWF0ZVRvcGljEh0ucGxhY2VtZW50LkNyZWF0ZVRvcGljUmVxdWVzdBoeLnBsYWNlbWVudC5DcmVhdGVUb3BpY1Jlc3BvbnNlIgOQAgISQQoFV2F0Y2gSFy5wbGFjZW1lbnQuV2F0Y2hSZXF1ZXN0GhgucGxhY2VtZW50LldhdGNoUmVzcG9uc2UiA5ACATABYgZwcm90bzM");
 
 /**
  * @generated from message placement.Placement
@@ -147,11 +147,24 @@ export const CreateTopicResponseSchema: GenMessage<CreateTopicResponse> = /*@__P
  */
 export type WatchRequest = Message<"placement.WatchRequest"> & {
   /**
-   * The index of the last response that the client received, from any node.
+   * To resume on any node, pass the `index` and the `cursor` of the last response.
    *
    * @generated from field: optional uint64 after = 1;
    */
   after?: bigint | undefined;
+
+  /**
+   * @generated from field: placement.Cursor cursor = 2;
+   */
+  cursor?: Cursor | undefined;
+
+  /**
+   * Selects the placements on one broker. A broker loses partitions only with its session, so it starts a new Watch whenever it
+   * has registered.
+   *
+   * @generated from field: optional uint32 broker_id = 3;
+   */
+  brokerId?: number | undefined;
 };
 
 /**
@@ -166,6 +179,8 @@ export const WatchRequestSchema: GenMessage<WatchRequest> = /*@__PURE__*/
  */
 export type WatchResponse = Message<"placement.WatchResponse"> & {
   /**
+   * The client now has all placements as of this log index. It is 0 while pages remain.
+   *
    * @generated from field: uint64 index = 1;
    */
   index: bigint;
@@ -174,6 +189,20 @@ export type WatchResponse = Message<"placement.WatchResponse"> & {
    * @generated from field: repeated placement.Placement placements = 2;
    */
   placements: Placement[];
+
+  /**
+   * Set while pages remain.
+   *
+   * @generated from field: placement.Cursor cursor = 3;
+   */
+  cursor?: Cursor | undefined;
+
+  /**
+   * Marks the first page. It and the following responses replace all that the client has received before.
+   *
+   * @generated from field: bool reset = 4;
+   */
+  reset: boolean;
 };
 
 /**
@@ -182,6 +211,34 @@ export type WatchResponse = Message<"placement.WatchResponse"> & {
  */
 export const WatchResponseSchema: GenMessage<WatchResponse> = /*@__PURE__*/
   messageDesc(file_placement, 7);
+
+/**
+ * A position between two pages. Clients only pass it back.
+ *
+ * @generated from message placement.Cursor
+ */
+export type Cursor = Message<"placement.Cursor"> & {
+  /**
+   * The log index up to which the changes have been sent.
+   *
+   * @generated from field: uint64 index = 1;
+   */
+  index: bigint;
+
+  /**
+   * The first placement of the next page.
+   *
+   * @generated from field: placement.Placement next = 2;
+   */
+  next?: Placement | undefined;
+};
+
+/**
+ * Describes the message placement.Cursor.
+ * Use `create(CursorSchema)` to create a new message.
+ */
+export const CursorSchema: GenMessage<Cursor> = /*@__PURE__*/
+  messageDesc(file_placement, 8);
 
 /**
  * Places the partitions of a message broker's topics on its brokers. Clients can call any node.
@@ -220,7 +277,7 @@ export const PlacementService: GenService<{
     output: typeof CreateTopicResponseSchema;
   },
   /**
-   * Sends all placements, or those after an index, and then every change. Sends all if the index is too old.
+   * Sends the placements in pages, and every change in order. It starts again if the client's position is too old.
    *
    * @generated from rpc placement.PlacementService.Watch
    */

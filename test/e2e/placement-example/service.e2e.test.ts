@@ -1,54 +1,27 @@
 // Runs examples/placement-center as three processes, and calls it with connect-node's client and with its broker.
 
-import { mkdirSync, symlinkSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Code, createClient } from "@connectrpc/connect";
 import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
-import { build } from "esbuild";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementService, type WatchResponse } from "../../examples/placement-center/gen/placement_pb.js";
-import { RaftMetricsService } from "../../src/gen/service_pb.js";
-import { freePorts } from "../support/ports.js";
-import { PROJECT_ROOT } from "../support/source-files.js";
-import { temporaryFolder } from "../support/temporary-folder.js";
-import { TestProcess } from "../support/test-process.js";
+import { PlacementService, type WatchResponse } from "../../../examples/placement-center/gen/placement_pb.js";
+import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { freePorts } from "../../support/ports.js";
+import { createAuthority } from "../../transport/support/certificates.js";
+import { runOk } from "../support.js";
+import { installExample, run } from "./support.js";
 
-/** Compiles the example into a project of its own, which uses the built package. */
-async function installExample(): Promise<string> {
-  const folder = temporaryFolder();
-  mkdirSync(join(folder, "node_modules"));
-  symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
-  for (const scope of ["node_modules/@bufbuild", "node_modules/@connectrpc"])
-    symlinkSync(join(PROJECT_ROOT, scope), join(folder, scope));
-  const entryPoints = ["main", "broker", "gen/placement_pb"].map((name) =>
-    join(PROJECT_ROOT, `examples/placement-center/${name}.ts`),
-  );
-  await build({
-    entryPoints,
-    outdir: folder,
-    outExtension: { ".js": ".mjs" },
-    bundle: true,
-    format: "esm",
-    packages: "external",
-    tsconfigRaw: {},
-  });
-  return folder;
-}
+const CURRENT_RELEASE = 3;
 
-function run(folder: string, args: string[], env: NodeJS.ProcessEnv): TestProcess {
-  const child = new TestProcess(process.execPath, args, { cwd: folder, env });
-  onTestFinished(() => child.kill());
-  return child;
-}
-
-async function startNodes() {
+async function startNodes(firstRelease = CURRENT_RELEASE) {
   const [folder, ports] = await Promise.all([installExample(), freePorts(3)]);
   const MEMBERS = ports.map((port, at) => `${at + 1}=127.0.0.1:${port}`).join(",");
   return Promise.all(
     ports.map(async (port, at) => {
-      const start = (release = 1) =>
-        run(folder, ["main.mjs"], {
+      const start = (release = firstRelease) =>
+        run(folder, [release === CURRENT_RELEASE ? "main.mjs" : "earlier-main.mjs"], {
           ID: `${at + 1}`,
           MEMBERS,
           RELEASE: `${release}`,
@@ -163,37 +136,71 @@ test("the broker keeps its session and its subscription while each node in turn 
   expect([broker.child.exitCode, broker.stderr]).toEqual([null, ""]);
 });
 
-test("a rolling upgrade to the second release keeps the topics, and the broker's session and subscription", async () => {
-  const nodes = await startNodes();
-  const broker = run(nodes[0]?.folder ?? "", ["broker.mjs"], {
-    ENDPOINTS: nodes.map(({ address }) => address).join(),
-    HEARTBEAT_MS: "50",
-  });
-  await broker.says(/has sent 10 heartbeats/);
-  const topics: string[] = [];
-  const restart = async (node: (typeof nodes)[number], release: number): Promise<void> => {
-    await node.child.kill();
-    node.child = node.start(release);
-    await node.child.says(/listens on port/);
-    const name = `topic-${topics.length}`;
-    topics.push(name);
-    await eventually(() =>
-      node.client.createTopic({ name, partitions: 1 }, { headers: { "idempotency-key": name } }),
-    );
-    const { value } = await eventually(() => node.client.watch({})[Symbol.asyncIterator]().next());
-    expect(value.placements).toMatchObject(topics.map((topic) => ({ topic, brokerId: 1 })));
-  };
-  const enabled = () =>
-    Promise.all(nodes.map(async ({ metrics }) => (await metrics.metrics({})).enabledMachineVersion));
+test.each([1, 2])(
+  "a rolling upgrade from release %i keeps the topics, and the broker's session and subscription",
+  async (earlier) => {
+    const nodes = await startNodes(earlier);
+    const broker = run(nodes[0]?.folder ?? "", ["broker.mjs"], {
+      ENDPOINTS: nodes.map(({ address }) => address).join(),
+      HEARTBEAT_MS: "50",
+    });
+    await broker.says(/has sent 10 heartbeats/);
+    const topics: string[] = [];
+    const restart = async (node: (typeof nodes)[number], release: number): Promise<void> => {
+      await node.child.kill();
+      node.child = node.start(release);
+      await node.child.says(/listens on port/);
+      const name = `topic-${topics.length}`;
+      topics.push(name);
+      await eventually(() =>
+        node.client.createTopic({ name, partitions: 1 }, { headers: { "idempotency-key": name } }),
+      );
+      const { value } = await eventually(() => node.client.watch({})[Symbol.asyncIterator]().next());
+      expect(value.placements).toMatchObject(topics.map((topic) => ({ topic, brokerId: 1 })));
+    };
+    const enabled = () =>
+      Promise.all(nodes.map(async ({ metrics }) => (await metrics.metrics({})).enabledMachineVersion));
 
-  for (const node of nodes.slice(0, 1)) for (const release of [2, 1]) await restart(node, release);
-  expect(await enabled()).toEqual([1, 1, 1]);
-  for (const node of nodes) await restart(node, 2);
-  await expect.poll(enabled).toEqual([2, 2, 2]);
-  for (const node of nodes) await restart(node, 2);
+    await expect.poll(enabled).toEqual(nodes.map(() => earlier));
+    for (const node of nodes.slice(0, 1))
+      for (const release of [CURRENT_RELEASE, earlier]) await restart(node, release);
+    expect(await enabled()).toEqual(nodes.map(() => earlier));
+    for (const node of nodes) await restart(node, CURRENT_RELEASE);
+    await expect.poll(enabled).toEqual(nodes.map(() => CURRENT_RELEASE));
+    for (const node of nodes) await restart(node, CURRENT_RELEASE);
 
-  await expect
-    .poll(() => broker.stdout.match(/^topic.*/gm))
-    .toEqual(topics.map((name) => `${name}/0 is on broker 1`));
-  expect([broker.child.exitCode, broker.stderr]).toEqual([null, ""]);
+    await expect
+      .poll(() => broker.stdout.match(/^topic.*/gm))
+      .toEqual(topics.map((name) => `${name}/0 is on broker 1`));
+    expect([broker.child.exitCode, broker.stderr]).toEqual([null, ""]);
+  },
+);
+
+test("a node with certificates and tokens serves only a broker that has a token", async () => {
+  const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);
+  const { cert, key, ca } = createAuthority("authority").issue("node-1");
+  for (const [name, text] of Object.entries({ "tls.crt": cert, "tls.key": key, "ca.crt": ca }))
+    writeFileSync(join(folder, name), text);
+  const [TOKENS_FILE, token] = [join(folder, "tokens.toml"), join(folder, "broker.token")];
+  await runOk([
+    "token",
+    "new",
+    "--name",
+    "broker",
+    "--role",
+    "client",
+    "--out",
+    token,
+    "--append-to",
+    TOKENS_FILE,
+  ]);
+  const env = { ENDPOINTS: `127.0.0.1:${port}`, CA_FILE: "ca.crt" };
+  await run(folder, ["main.mjs"], { MEMBERS: `1=${env.ENDPOINTS}`, TLS_DIR: folder, TOKENS_FILE }).says(
+    /listens on port/,
+  );
+
+  await run(folder, ["broker.mjs"], { ...env, TOKEN: readFileSync(token, "utf8").trim() }).says(
+    /has 0 partitions/,
+  );
+  await run(folder, ["broker.mjs"], env).says(/unauthenticated/);
 });

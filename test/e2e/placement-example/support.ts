@@ -1,0 +1,41 @@
+// Installs examples/placement-center, and runs its programs.
+
+import { mkdirSync, symlinkSync } from "node:fs";
+import { join } from "node:path";
+import { build } from "esbuild";
+import { onTestFinished } from "vitest";
+import { PROJECT_ROOT } from "../../support/source-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { TestProcess } from "../../support/test-process.js";
+
+/** Compiles the example into a project of its own, which uses the built package. */
+export async function installExample(): Promise<string> {
+  const folder = temporaryFolder();
+  mkdirSync(join(folder, "node_modules"));
+  symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
+  for (const scope of ["node_modules/@bufbuild", "node_modules/@connectrpc"])
+    symlinkSync(join(PROJECT_ROOT, scope), join(folder, scope));
+  await build({
+    absWorkingDir: PROJECT_ROOT,
+    entryPoints: [
+      ...["main", "broker", "gen/placement_pb"].map((out) => ({
+        in: `examples/placement-center/${out}.ts`,
+        out,
+      })),
+      { in: "test/e2e/placement-example/earlier-main.ts", out: "earlier-main" },
+    ],
+    outdir: folder,
+    outExtension: { ".js": ".mjs" },
+    bundle: true,
+    format: "esm",
+    packages: "external",
+    tsconfigRaw: {},
+  });
+  return folder;
+}
+
+export function run(folder: string, args: string[], env: NodeJS.ProcessEnv): TestProcess {
+  const child = new TestProcess(process.execPath, args, { cwd: folder, env });
+  onTestFinished(() => child.kill());
+  return child;
+}
