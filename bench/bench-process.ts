@@ -95,6 +95,10 @@ export class BenchProcess<Calls extends CallMap> {
     return new BenchProcess<Calls>(settings.id, `127.0.0.1:${settings.port}`, child);
   }
 
+  get pid(): number | undefined {
+    return this.#process.pid;
+  }
+
   async call<Name extends keyof Calls>(
     name: Name,
     args: Calls[Name]["args"],

@@ -10,6 +10,7 @@ import { node } from "./node.js";
 import { placement } from "./placement.js";
 import { type Benchmark, jsonReport, type Lists, type Options, tableReport } from "./report.js";
 import { resize } from "./resize.js";
+import { service } from "./service.js";
 import { storage } from "./storage.js";
 import { store } from "./store.js";
 import { transport } from "./transport.js";
@@ -20,6 +21,9 @@ export { runGroupHost } from "./groups/child.js";
 export { runBenchNode } from "./node/child.js";
 export { runEchoServer } from "./node/yardsticks.js";
 export { runClientWorker } from "./placement/client-worker.js";
+export { runServiceNode } from "./service/child.js";
+export { runServiceOnEtcd } from "./service/etcd-child.js";
+export { runExampleNode } from "./service/example.js";
 export { runStorageOpen } from "./storage.js";
 export { runStoreNode } from "./store/child.js";
 export { runUnaryServer } from "./transport.js";
@@ -28,6 +32,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   core,
   storage,
   node,
+  service,
   groups,
   resize,
   failover,

@@ -20,6 +20,8 @@ try {
     packages: "external",
     // A path mapping points the compiler to lmdb's types, and the bundler would follow it too.
     external: ["lmdb"],
+    // The examples import the package by name.
+    alias: { "raft-node": join(root, "src", "index.ts") },
     platform: "node",
     format: "esm",
     target: "node20",
