@@ -140,6 +140,11 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return this.#migrator.failure;
   }
 
+  /** Whether the state has a table or a top-level field that only other releases declare. */
+  get hasUndeclaredNames(): boolean {
+    return (this.#backend.undeclaredNames?.().length ?? 0) > 0;
+  }
+
   get isMigrating(): boolean {
     return this.#migrator.isRunning;
   }
