@@ -2,6 +2,7 @@
 
 import { defined } from "./defined.js";
 import { ConfigInvalid } from "./errors.js";
+import { isValueError, requireObject, toBigInt, toInt64, toUint64, wrongType } from "./input/values.js";
 import type { Trace } from "./trace.js";
 import { type LogIndex, NO_LIMIT, NO_NODE, type NodeId } from "./types.js";
 
@@ -118,8 +119,7 @@ export type ConfigInput = Pick<Config, "id" | "randomInt"> & Partial<Config>;
  * @throws ConfigInvalid naming the field, its value, and the allowed values.
  */
 export function validateConfig(input: ConfigInput): Config {
-  const config: Config = { ...DEFAULT_CONFIG, ...defined(input) };
-  refuse(config.id <= NO_NODE, `id must be greater than 0, got ${config.id}`);
+  const config = withDefaults(input);
   requireTicks("heartbeatTick", config.heartbeatTick, 1);
   requireTicks("electionTick", config.electionTick, config.heartbeatTick + 1);
   const minTick = minElectionTick(config);
@@ -140,6 +140,36 @@ export function validateConfig(input: ConfigInput): Config {
   return config;
 }
 
+function withDefaults(input: ConfigInput): Config {
+  try {
+    requireObject("the configuration", input);
+    const config = { ...DEFAULT_CONFIG, ...defined(input) };
+    const { id, randomInt, trace, readOnlyOption } = config;
+    refuse(toBigInt("id", id) <= NO_NODE, `id must be greater than 0, got ${id}`);
+    config.id = toUint64("id", id);
+    config.applied = toUint64("applied", config.applied ?? 0n);
+    config.priority = toInt64("priority", config.priority ?? 0n);
+    if (typeof randomInt !== "function") throw wrongType("randomInt", "a function", randomInt);
+    if (trace && typeof trace !== "function") throw wrongType("trace", "a function", trace);
+    refuse(
+      !["safe", "Safe", "leaseBased"].includes(readOnlyOption || "safe"),
+      `readOnlyOption must be "safe" or "leaseBased", got ${readOnlyOption}`,
+    );
+    for (const name of Object.keys(input)) if (name.includes("_")) requireCamelCase(name, input, config);
+    return config;
+  } catch (cause) {
+    throw isValueError(cause) ? new ConfigInvalid(cause.message, { cause }) : cause;
+  }
+}
+
+/** Refuses an option in raft-rs's spelling, unless ignoring it makes no difference. */
+function requireCamelCase(name: string, input: ConfigInput, config: Config): void {
+  const meant = name.replace(/_(.)/g, (_, letter: string) => letter.toUpperCase());
+  const isLost =
+    meant in config && !(meant in input) && Reflect.get(config, meant) !== Reflect.get(input, name);
+  refuse(isLost, `${name} would have no effect: call it ${meant}`);
+}
+
 /** Returns the effective lower bound of the election timeout. raft-rs: `Config::min_election_tick`. */
 export function minElectionTick(config: Config): number {
   return config.minElectionTick === 0 ? config.electionTick : config.minElectionTick;
@@ -155,6 +185,12 @@ function requireTicks(field: string, value: number, least: number): void {
     !Number.isSafeInteger(value) || value < least,
     `${field} must be an integer of at least ${least}, got ${value}`,
   );
+}
+
+/** Reads a limit that is set at run time, where it may be the result of a division. @throws ConfigInvalid */
+export function toLimit(field: string, value: number): number {
+  refuse(!(value >= 0), `${field} must be at least 0, or NO_LIMIT; got ${value}`);
+  return Math.floor(Number(value));
 }
 
 function requireLimit(field: string, value: number, least: number): void {

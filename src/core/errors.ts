@@ -37,7 +37,7 @@ export class ConfChangeError extends Error {
   override readonly name = "ConfChangeError";
 }
 
-/** Thrown when a message cannot be encoded or decoded. */
+/** Thrown when a message cannot be encoded or decoded, or has a field of the wrong type. The node is unchanged. */
 export class MessageInvalid extends Error {
   override readonly name = "MessageInvalid";
 }
@@ -48,6 +48,20 @@ export class MessageInvalid extends Error {
  */
 export class InvariantViolation extends Error {
   override readonly name = "InvariantViolation";
+}
+
+/** Thrown when a leader counts on entries that this node does not have. */
+export class CommitBeyondLog extends InvariantViolation {
+  constructor(
+    readonly commit: bigint,
+    readonly lastIndex: bigint,
+  ) {
+    super(
+      `cannot commit ${commit}, because the log ends at ${lastIndex}: entries that this node acknowledged ` +
+        "are gone. Its disk lost data, or its data folder was replaced by an older copy. Replace this node with one " +
+        "that has an empty data folder and an id that was never used",
+    );
+  }
 }
 
 /** Throws {@link InvariantViolation} unless `condition` holds. `explain` is only called on failure. */

@@ -42,11 +42,11 @@ export {
   StorageError,
   type StorageErrorCode,
 } from "./errors.js";
+export { isLocalMessage } from "./input/message-rules.js";
 export { type JsonValue, toJson } from "./json-view.js";
 export { MemoryStorage } from "./log/memory-storage.js";
-export type { GetEntriesContext, InitialState, Storage } from "./log/storage.js";
+export type { ApplyProgress, GetEntriesContext, InitialState, Storage } from "./log/storage.js";
 export { decodeMessage, encodeMessage } from "./message-codec.js";
-export { isLocalMessage } from "./message-validation.js";
 export { newConfState, newHardState, newMessage, newNormalEntry, newSnapshot } from "./messages.js";
 export { type Proposal, RawNode } from "./raw-node.js";
 export type { LightReady, ReadState, Ready } from "./ready.js";

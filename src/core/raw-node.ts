@@ -11,11 +11,22 @@ import {
   type Snapshot,
 } from "../gen/eraftpb_pb.js";
 import { ApplyQueue } from "./apply-queue.js";
-import { encodeConfChange } from "./confchange/conf-change.js";
-import { type Config, type ConfigInput, validateConfig } from "./config.js";
-import { ConfigInvalid, invariant } from "./errors.js";
+import { encodeConfChange, toConfChange } from "./confchange/conf-change.js";
+import { type Config, type ConfigInput, toLimit, validateConfig } from "./config.js";
+import { ConfigInvalid, InvariantViolation, invariant } from "./errors.js";
+import { refusalOf } from "./input/admission.js";
+import { toConfState, toHardState, toMessage, toSnapshot } from "./input/records.js";
+import {
+  requireArray,
+  requireObject,
+  toBigInt,
+  toBytes,
+  toIds,
+  toInt64,
+  toUint64,
+  wrongType,
+} from "./input/values.js";
 import type { GetEntriesContext, Storage } from "./log/storage.js";
-import { isLocalMessage, isResponse, isWellFormed } from "./message-validation.js";
 import {
   copyBytes,
   copyMessage,
@@ -28,27 +39,19 @@ import {
 } from "./messages.js";
 import { leaderUnreachable } from "./raft/election/early-election.js";
 import { countSelfVote, startElection } from "./raft/election/election.js";
-import { applyConfChange } from "./raft/membership/membership.js";
-import { applied, createRaft, entriesFetched, entriesPersisted, snapshotPersisted } from "./raft/raft.js";
+import { createRaft, entriesFetched, entriesPersisted, snapshotPersisted } from "./raft/raft.js";
 import { maybeCommit } from "./raft/replication/commit.js";
+import { refuseOwnChange } from "./raft/replication/proposal.js";
 import { broadcastAppend, broadcastHeartbeat } from "./raft/replication/replication.js";
 import { distrustLog, loseState, requestSnapshot, restore } from "./raft/replication/snapshot-restore.js";
 import { becomeFollower } from "./raft/roles.js";
-import { emitTrace, hardStateOf, leaderOf, type RaftState, softStateOf } from "./raft/state.js";
+import { hardStateOf, leaderOf, type RaftState, softStateOf } from "./raft/state.js";
 import { step } from "./raft/step.js";
 import { tick } from "./raft/tick.js";
 import type { LightReady, Ready } from "./ready.js";
 import { ReadyRecords } from "./ready-records.js";
 import { type Status, statusOf } from "./status.js";
-import {
-  ACCEPTED,
-  dropped,
-  type LogIndex,
-  NO_NODE,
-  type NodeId,
-  type SoftState,
-  type StepOutcome,
-} from "./types.js";
+import { type LogIndex, NO_NODE, type NodeId, type SoftState, type StepOutcome } from "./types.js";
 
 /** A proposed command: `data` for the state machine, and a `context` that is stored with it in the entry. */
 export interface Proposal {
@@ -61,6 +64,9 @@ export interface Proposal {
  *
  * Pass inputs to `tick`, `step` and `propose*`. `ready()` returns the work to persist, send and apply. Report completed work with
  * `advance*` and `onPersistReady`.
+ *
+ * Every method checks its arguments before it changes anything. It converts a value if that loses nothing, such as `1` to `1n`, and
+ * throws a `TypeError` or `RangeError` otherwise.
  */
 export class RawNode {
   /** The internal state, for tests and debugging. Do not modify it. */
@@ -70,7 +76,7 @@ export class RawNode {
   /** The last commit index reported in a hard state. One reported in a LightReady may not have been stored. */
   #commitInHardState: LogIndex;
   #lastNumber = 0;
-  readonly #records = new ReadyRecords();
+  readonly #records: ReadyRecords;
   readonly #applyQueue: ApplyQueue;
 
   /**
@@ -80,11 +86,20 @@ export class RawNode {
    */
   constructor(config: ConfigInput, storage: Storage) {
     const valid: Config = validateConfig(config);
-    const initial = storage.initialState();
+    if (typeof storage?.initialState !== "function") {
+      throw wrongType(
+        "storage",
+        "a Storage, such as a MemoryStorage or the `storage` of an LmdbStorage",
+        storage,
+      );
+    }
+    const { hardState, confState } = storage.initialState();
+    const initial = { hardState: toHardState(hardState), confState: toConfState(confState) };
     this.raft = createRaft(valid, storage, initial);
     this.#previousSoftState = softStateOf(this.raft);
-    this.#previousHardState = { ...initial.hardState };
+    this.#previousHardState = initial.hardState;
     this.#commitInHardState = initial.hardState.commit;
+    this.#records = new ReadyRecords(this.raft.log);
     this.#applyQueue = new ApplyQueue(this.raft);
   }
 
@@ -111,39 +126,43 @@ export class RawNode {
   /** Proposes commands for consecutive log indexes, either all or none. `appended` gives the position of the last one. */
   proposeBatch(proposals: readonly Proposal[]): StepOutcome {
     const message = newMessage(MessageType.MsgPropose, NO_NODE);
-    const bytes = new EntryArena(proposals);
-    message.entries = proposals.map(({ context, data }) =>
+    requireArray("proposals", proposals);
+    const checked = proposals.every(holdsBytes) ? proposals : proposals.map(toProposal);
+    const bytes = new EntryArena(checked);
+    message.entries = checked.map(({ context, data }) =>
       newEntry(EntryType.EntryNormal, 0n, 0n, bytes.copy(data), bytes.copy(context)),
     );
     return step(this.raft, message);
   }
 
   /**
-   * Proposes a membership change. Even if the proposal is accepted, it becomes an empty normal entry when another change is
-   * pending, when it leaves a joint configuration that the group is not in, or when the group must leave one first.
+   * Proposes a membership change. The leader refuses it with `pendingConfChange` or `jointMismatch` if it cannot append it now. A
+   * follower only forwards it, so its outcome has no `appended`; if the leader refuses it, an empty entry takes its place.
    *
    * The resulting membership is not checked. An invalid change, such as removing the last voter, is committed, and
    * `applyConfChange` then throws.
    * @param context stored in the entry, for example to recognize the proposal
-   * @param change for example `create(ConfChangeV2Schema, { changes: [{ type: ConfChangeType.AddNode, nodeId: 4n }] })`, with
+   * @param change for example `create(ConfChangeV2Schema, { changes: [{ changeType: ConfChangeType.AddNode, nodeId: 4n }] })`, with
    *   `create` from `@bufbuild/protobuf`
    * @throws ConfChangeError for a change that cannot be encoded.
    */
   proposeConfChange(context: Uint8Array, change: ConfChange | ConfChangeV2): StepOutcome {
     const { entryType, data } = encodeConfChange(change);
-    const message = newMessage(MessageType.MsgPropose, NO_NODE);
-    message.entries = [newEntry(entryType, 0n, 0n, data, copyBytes(context))];
-    return step(this.raft, message);
+    const entry = newEntry(entryType, 0n, 0n, data, copyBytes(toBytes("context", context)));
+    const message = newMessage(MessageType.MsgPropose, NO_NODE, { entries: [entry] });
+    return refuseOwnChange(this.raft, entry) ?? step(this.raft, message);
   }
 
   /**
    * Applies a membership change. Call it when applying the change's entry, before `advanceApplyTo` covers that entry. Do not call
-   * it for a change that the embedder rejects.
+   * it for a change that the embedder rejects. If a snapshot has overtaken the entry, the node keeps the snapshot's membership.
+   * @returns the membership to store: that after the change, or that of a newer snapshot that the storage already has.
+   * @throws InvariantViolation on a leader whose entry with this change is not committed yet.
    * @throws ConfChangeError when the change is invalid for the current membership, which is left unchanged. Every node gets the
    *   same error: catch it, and count the entry as applied.
    */
   applyConfChange(change: ConfChange | ConfChangeV2): ConfState {
-    return applyConfChange(this.raft, change);
+    return this.#applyQueue.applyConfChange(toConfChange(change));
   }
 
   /** Sends heartbeats now. Does nothing unless this node is the leader. */
@@ -153,24 +172,25 @@ export class RawNode {
   }
 
   /**
-   * Handles a message from a peer. The transport is responsible for verifying the sender. These messages are ignored:
+   * Handles a message from a peer. The transport is responsible for verifying the sender. A message is refused with
+   * `invalidMessage` and a `detail` if it:
    *
-   * - messages without a sender or a term, which would look like local ones (only MsgPropose and MsgReadIndex have no term; they
-   *   name the original requester)
-   * - appends whose entries are not consecutive
-   * - snapshots without metadata
+   * - is for another node, has an unknown type, or lacks its sender or term (only MsgPropose and MsgReadIndex have no term)
+   * - has entries that are not consecutive, or a snapshot without valid metadata
+   * - acknowledges entries that this leader does not have, or comes from a second leader of its term
+   * @throws MessageInvalid for a field of the wrong type, which a decoded message never has.
+   * @throws InvariantViolation if the leader counts on entries that this node has lost. Stop the node.
    */
   step(message: Message): StepOutcome {
-    if (isLocalMessage(message.msgType)) return dropped("localMessage");
-    if (isResponse(message.msgType) && this.raft.tracker.get(message.from) === undefined) {
-      return dropped("unknownPeer");
-    }
-    if (!isWellFormed(this.raft.id, message)) {
-      const { msgType, from } = message;
-      emitTrace(this.raft, { type: "messageIgnored", msgType, from, reason: "malformed" });
-      return ACCEPTED;
-    }
-    return step(this.raft, copyMessage(message));
+    const checked = toMessage(message);
+    const refusal = refusalOf(this.raft, checked);
+    if (refusal !== undefined) return refusal;
+    const own = copyMessage(checked);
+    return own.msgType === MessageType.MsgSnapshot ? this.#stepSnapshot(own) : step(this.raft, own);
+  }
+
+  #stepSnapshot(message: Message): StepOutcome {
+    return this.#applyQueue.mayRestore(() => step(this.raft, message));
   }
 
   /**
@@ -180,14 +200,13 @@ export class RawNode {
    *   node, or if this node is a leader or candidate in the snapshot's term.
    */
   restore(snapshot: Snapshot): boolean {
-    const { term } = snapshotPosition(snapshot);
-    if (term > this.raft.term) becomeFollower(this.raft, term, NO_NODE);
-    return restore(this.raft, snapshot);
+    return this.#applyQueue.mayRestore(() => restore(this.raft, toSnapshot(snapshot)));
   }
 
   /** Whether `ready()` would return any work. */
   hasReady(): boolean {
     const { raft } = this;
+    this.#records.releaseStored();
     return (
       !raft.outbox.isEmpty ||
       raft.readStates.length > 0 ||
@@ -199,10 +218,16 @@ export class RawNode {
     );
   }
 
-  /** Takes the pending work. {@link Ready} describes how to process it, and in which order. */
+  /**
+   * Takes the pending work. {@link Ready} describes how to process it, and in which order.
+   * @throws InvariantViolation if the storage lacks a Ready that was advanced, or entries that are not applied yet.
+   */
   ready(): Ready {
     const { raft } = this;
     const { unstable } = raft.log;
+    if (this.#lastNumber === 0) this.#requireStateWithinLog();
+    this.#records.requireStored();
+    const committedEntries = this.#applyQueue.handOut();
     this.#lastNumber += 1;
     const softState = sameSoftState(this.#previousSoftState, raft) ? undefined : softStateOf(raft);
     if (softState !== undefined) this.#previousSoftState = softState;
@@ -221,8 +246,7 @@ export class RawNode {
     const entries = [...unstable.entries];
     const last = entries.at(-1);
     const snapshotIndex = snapshot === undefined ? undefined : snapshotPosition(snapshot).index;
-    if (snapshotIndex !== undefined) this.#applyQueue.handOutSnapshot(snapshotIndex);
-    const committedEntries = this.#applyQueue.handOut();
+    if (unstable.snapshot !== undefined) this.#applyQueue.handOutSnapshot(unstable.snapshot);
     this.#records.push({
       number: this.#lastNumber,
       firstIndex: entries[0]?.index,
@@ -248,20 +272,45 @@ export class RawNode {
     };
   }
 
+  /** The constructor cannot check this, because `reportStateLost` may follow it. */
+  #requireStateWithinLog(): void {
+    const { log, settings } = this.raft;
+    // Up to index 1, which a bootstrap takes, `applied` stands for the start of the log, as 0 does in raft-rs.
+    invariant(
+      settings.applied <= 1n || settings.applied >= log.applied || log.restored !== 0n,
+      () =>
+        `applied is ${settings.applied}, but the log begins after ${log.applied}: restore the state from the last snapshot ` +
+        "and pass its index, or call reportStateLost()",
+    );
+  }
+
   /**
    * Reports that every Ready up to and including this number is durable. Only now does a leader count its own copy of the
-   * entries, and a candidate its own vote.
+   * entries, and a candidate its own vote. It implies `advanceAppendAsync`.
+   * @throws InvariantViolation if there is no such Ready, or the storage does not serve it.
    */
   onPersistReady(number: number): void {
+    this.#records.requireStored(
+      number === Number.POSITIVE_INFINITY ? this.#lastNumber : this.#issued(number),
+    );
     const { lastEntry, snapshotIndex, selfVote } = this.#records.takeDurable(number);
     if (snapshotIndex !== undefined) snapshotPersisted(this.raft, snapshotIndex);
     if (lastEntry !== undefined) entriesPersisted(this.raft, lastEntry);
     if (selfVote !== undefined) countSelfVote(this.raft, selfVote);
   }
 
+  /** Returns `number`, if this node has issued a Ready with it. */
+  #issued(number: number): number {
+    if (number <= this.#lastNumber) return number;
+    if (!(number > 0)) throw wrongType("the number of a Ready", "a number", number);
+    throw new InvariantViolation(
+      `there is no Ready ${number}, because the last one is ${this.#lastNumber}: report a Ready to the RawNode that returned it`,
+    );
+  }
+
   /** Reports that the Ready is stored and durable, and that all entries handed out before this call are applied. */
   advance(ready: Ready): LightReady {
-    const applyTo = this.#applyQueue.handedOut;
+    const applyTo = this.raft.log.handedOut;
     const light = this.advanceAppend(ready);
     this.advanceApplyTo(applyTo);
     return light;
@@ -269,8 +318,7 @@ export class RawNode {
 
   /** Reports that the Ready is stored and durable. Report its committed entries with `advanceApply*` once they are applied. */
   advanceAppend(ready: Ready): LightReady {
-    this.advanceAppendAsync(ready);
-    this.onPersistReady(ready.number);
+    this.onPersistReady(ready?.number);
     const committedEntries = this.#applyQueue.handOut();
     const commit = this.raft.log.committed;
     const commitMoved = commit > this.#previousHardState.commit;
@@ -282,31 +330,31 @@ export class RawNode {
     };
   }
 
-  /** Reports that the storage now serves this Ready's data. Call `onPersistReady` once the data is durable. */
+  /**
+   * Reports that the storage now serves this Ready's data. Call `onPersistReady` once the data is durable. If the storage does not
+   * serve it yet, the node keeps it in memory, but only until the next `ready()` or `onPersistReady`, which then throws.
+   */
   advanceAppendAsync(ready: Ready): void {
-    const { unstable } = this.raft.log;
-    // Use the record, because the embedder owns the Ready's arrays and may have emptied them.
-    const record = this.#records.find(ready.number);
-    if (record?.snapshotIndex !== undefined) unstable.stableSnapshot(record.snapshotIndex);
-    if (record?.lastEntry !== undefined) unstable.stableTo(record.lastEntry.index, record.lastEntry.term);
+    // Only the number counts, because the embedder owns the Ready's arrays and may have emptied them.
+    this.#records.reportStored(this.#issued(ready?.number));
   }
 
   /** Reports that all entries handed out so far are applied. */
   advanceApply(): void {
-    this.advanceApplyTo(this.#applyQueue.handedOut);
+    this.advanceApplyTo(this.raft.log.handedOut);
   }
 
   /**
    * Reports that everything up to `index` is applied.
-   * @throws InvariantViolation when `index` is below the applied index or beyond the commit index.
+   * @throws InvariantViolation when `index` is below the applied index or beyond what was handed out.
    */
   advanceApplyTo(index: LogIndex): void {
-    applied(this.raft, index);
-    this.#applyQueue.applied(index);
+    this.#applyQueue.applied(toBigInt("index", index));
   }
 
   /** Reports that the entries that the storage was fetching can now be read. */
   onEntriesFetched(context: GetEntriesContext): void {
+    requireObject("context", context);
     entriesFetched(this.raft, context);
   }
 
@@ -318,7 +366,7 @@ export class RawNode {
 
   /** Returns a copy of this node's current status. */
   status(): Status {
-    return statusOf(this.raft);
+    return statusOf(this.raft, this.#applyQueue.confState);
   }
 
   /** Reports that a message to this peer could not be delivered. */
@@ -332,7 +380,7 @@ export class RawNode {
    */
   reportSnapshot(id: NodeId, status: "finish" | "failure"): void {
     const message = localMessage(MessageType.MsgSnapStatus, id);
-    message.reject = status === "failure";
+    message.reject = isFailure(status);
     step(this.raft, message);
   }
 
@@ -359,7 +407,9 @@ export class RawNode {
    * leader's even though index and term match. Call it before stepping each message from that leader. Not in raft-rs.
    */
   distrustLog(term: bigint, leader: NodeId): void {
-    distrustLog(this.raft, term, leader);
+    const id = toUint64("leader", leader);
+    if (id === this.id) throw new RangeError(`leader must be another node than this one, ${id}`);
+    distrustLog(this.raft, toUint64("term", term), id);
   }
 
   /** Requests a leadership transfer to `to`. The leader rejects proposals during the transfer, for at most one election timeout. */
@@ -373,7 +423,11 @@ export class RawNode {
    */
   readIndex(context: Uint8Array): StepOutcome {
     const message = newMessage(MessageType.MsgReadIndex, NO_NODE);
-    message.entries = [Object.freeze(newEntry(EntryType.EntryNormal, 0n, 0n, copyBytes(context), NO_BYTES))];
+    message.entries = [
+      Object.freeze(
+        newEntry(EntryType.EntryNormal, 0n, 0n, copyBytes(toBytes("context", context)), NO_BYTES),
+      ),
+    ];
     return step(this.raft, message);
   }
 
@@ -396,7 +450,7 @@ export class RawNode {
    *   listed only votes.
    */
   reportLeaderUnreachable(successors: readonly NodeId[]): void {
-    leaderUnreachable(this.raft, successors);
+    leaderUnreachable(this.raft, toIds("successors", successors));
   }
 
   /** Cancels the turns that `reportLeaderUnreachable` has scheduled. The election timeout still applies. */
@@ -406,7 +460,7 @@ export class RawNode {
 
   /** Changes `priority` of the configuration. */
   setPriority(priority: bigint): void {
-    this.raft.settings.priority = priority;
+    this.raft.settings.priority = toInt64("priority", priority);
   }
 
   /**
@@ -439,18 +493,24 @@ export class RawNode {
 
   /** Changes `maxCommittedSizePerReady` of the configuration. */
   setMaxCommittedSizePerReady(bytes: number): void {
-    this.raft.settings.maxCommittedSizePerReady = bytes;
+    this.raft.settings.maxCommittedSizePerReady = toLimit("maxCommittedSizePerReady", bytes);
   }
 
   /** Sets `maxApplyUnpersistedLogLimit`. It takes effect immediately on a leader, and on other nodes when they become leader. */
   setMaxApplyUnpersistedLogLimit(entries: number): void {
-    this.raft.settings.maxApplyUnpersistedLogLimit = entries;
-    if (this.raft.role.kind === "leader") this.raft.log.maxApplyUnpersistedLogLimit = entries;
+    const limit = toLimit("maxApplyUnpersistedLogLimit", entries);
+    this.raft.settings.maxApplyUnpersistedLogLimit = limit;
+    if (this.raft.role.kind === "leader") this.raft.log.maxApplyUnpersistedLogLimit = limit;
   }
 
-  /** Sets the maximum number of in-flight appends for one peer. With 0, the peer gets only heartbeats. */
-  adjustMaxInflightMsgs(id: NodeId, maxInflightMsgs: number): void {
-    this.raft.tracker.get(id)?.inflights.setCapacity(maxInflightMsgs);
+  /**
+   * Sets the maximum number of in-flight appends for one peer. With 0, the peer gets only heartbeats.
+   * @returns false if the peer is not a member, in which case nothing is set.
+   */
+  adjustMaxInflightMsgs(id: NodeId, maxInflightMsgs: number): boolean {
+    const progress = this.raft.tracker.get(toUint64("id", id));
+    progress?.inflights.setCapacity(maxInflightMsgs);
+    return progress !== undefined;
   }
 
   /** Frees the memory of empty in-flight windows, which is useful for an idle group. raft-rs has a method of the same name. */
@@ -469,18 +529,26 @@ export class RawNode {
 
   /**
    * Assigns peers to commit groups, such as data centres. Group 0 means unassigned.
+   * @returns the ids that were not assigned, because they are not members.
    * @throws ConfigInvalid for group 0, in which case nothing is assigned. Use `clearCommitGroup` to unassign peers.
    */
-  assignCommitGroups(groups: readonly { readonly id: NodeId; readonly groupId: bigint }[]): void {
-    for (const { id, groupId } of groups) {
+  assignCommitGroups(groups: readonly { readonly id: NodeId; readonly groupId: bigint }[]): NodeId[] {
+    const checked = [...groups].map(({ id, groupId }) => ({
+      id: toUint64("id", id),
+      groupId: toBigInt("groupId", groupId),
+    }));
+    for (const { id, groupId } of checked) {
       if (groupId <= 0n)
         throw new ConfigInvalid(`commit group ${groupId} of node ${id} must be greater than 0`);
     }
-    for (const { id, groupId } of groups) {
+    const unknown: NodeId[] = [];
+    for (const { id, groupId } of checked) {
       const progress = this.raft.tracker.get(id);
-      if (progress !== undefined) progress.commitGroupId = groupId;
+      if (progress === undefined) unknown.push(id);
+      else progress.commitGroupId = groupId;
     }
     if (this.raft.tracker.groupCommit) this.#commitAgain();
+    return unknown;
   }
 
   /** Removes every peer from its commit group. */
@@ -508,9 +576,25 @@ export class RawNode {
   }
 }
 
+function holdsBytes(proposal: Proposal): boolean {
+  return proposal?.data instanceof Uint8Array && proposal.context instanceof Uint8Array;
+}
+
+function toProposal(proposal: Proposal): Proposal {
+  requireObject("a proposal", proposal);
+  return { data: toBytes("data", proposal.data), context: toBytes("context", proposal.context) };
+}
+
+/** Also reads raft-rs's capitalized names, and other words that can only mean a delivery. */
+function isFailure(status: string = "finish"): boolean {
+  if (/^(finish(ed)?|success|ok|true)$/i.test(status)) return false;
+  if (/^(failure|false)$/i.test(status)) return true;
+  throw new TypeError(`status must be "finish" or "failure", got ${status}`);
+}
+
 function localMessage(msgType: MessageType, about: NodeId): Message {
   const message = newMessage(msgType, NO_NODE);
-  message.from = about;
+  message.from = toUint64("id", about);
   return message;
 }
 

@@ -1,6 +1,7 @@
 // Tracks the Readys that are not yet known to be durable, so that their contents can be counted once they are.
 
-import type { EntryId } from "./log/raft-log.js";
+import { InvariantViolation } from "./errors.js";
+import type { EntryId, RaftLog } from "./log/raft-log.js";
 import type { LogIndex, Term } from "./types.js";
 
 /** A summary of one Ready's contents. */
@@ -20,6 +21,15 @@ export type Persisted = Pick<ReadyRecord, "lastEntry" | "snapshotIndex" | "selfV
 export class ReadyRecords {
   /** Oldest first. */
   readonly #records: ReadyRecord[] = [];
+  readonly #log: RaftLog;
+  /** The last Ready that the storage is known to serve. */
+  #stored = 0;
+  /** The last Ready that the embedder has reported as stored. */
+  #reported = 0;
+
+  constructor(log: RaftLog) {
+    this.#log = log;
+  }
 
   /** A Ready without contents is not kept, so that heartbeats and reads use no memory while a write hangs. */
   push(record: ReadyRecord): void {
@@ -27,8 +37,80 @@ export class ReadyRecords {
       this.#records.push(record);
   }
 
-  find(number: number): ReadyRecord | undefined {
-    return this.#records.find((record) => record.number === number);
+  /** Notes that the embedder has reported the Readys up to this number as stored. */
+  reportStored(number: number): void {
+    if (number > this.#reported) this.#reported = number;
+    this.releaseStored();
+  }
+
+  /**
+   * Removes the contents of reported Readys from the unstable log, once the storage serves them. If they were in neither place,
+   * their indexes would be used again.
+   */
+  releaseStored(): void {
+    this.#releaseUpTo(this.#reported);
+  }
+
+  /** @throws InvariantViolation unless the storage serves every Ready up to this number. Default: the reported ones. */
+  requireStored(number = this.#reported): void {
+    const missing = this.#releaseUpTo(number);
+    if (missing === undefined) return;
+    const { storage } = this.#log;
+    throw new InvariantViolation(
+      `Ready ${missing.number} ends at ${missing.lastEntry?.index ?? missing.snapshotIndex}, but the storage, which has ` +
+        `[${storage.firstIndex()}, ${storage.lastIndex()}], does not serve it: store a Ready's snapshot and entries, and ` +
+        "delete all entries that they replace, before you advance it",
+    );
+  }
+
+  /** Returns the first Ready that the storage does not serve, if any. */
+  #releaseUpTo(number: number): ReadyRecord | undefined {
+    if (number <= this.#stored) return undefined;
+    for (const record of this.#records) {
+      if (record.number > this.#stored && record.number <= number && !this.#release(record)) return record;
+    }
+    this.#stored = number;
+    return undefined;
+  }
+
+  /** Returns false, and changes nothing, if the storage does not serve what the log needs of this Ready. */
+  #release(record: ReadyRecord): boolean {
+    const { storage, unstable } = this.#log;
+    const { snapshotIndex, lastEntry } = record;
+    if (
+      snapshotIndex !== undefined &&
+      this.#log.restored === snapshotIndex &&
+      !this.#servesSnapshot(snapshotIndex)
+    )
+      return false;
+    const isLast = record === this.#records.at(-1);
+    if (
+      lastEntry !== undefined &&
+      unstable.holds(lastEntry.index, lastEntry.term) &&
+      (isLast || !this.#isOverwritten(record, lastEntry))
+    ) {
+      const { index, term } = lastEntry;
+      const lastIndex = storage.lastIndex();
+      if ((isLast ? lastIndex !== index : lastIndex < index) || storage.term(index) !== term) return false;
+      unstable.stableTo(index, term);
+    }
+    if (snapshotIndex !== undefined) unstable.stableSnapshot(snapshotIndex);
+    return true;
+  }
+
+  /** A storage may keep entries before the snapshot, so its first index alone does not tell. */
+  #servesSnapshot(index: LogIndex): boolean {
+    const { storage } = this.#log;
+    if (storage.firstIndex() > index) return true;
+    return storage.lastIndex() >= index && storage.term(index) === this.#log.term(index);
+  }
+
+  /** Whether a later Ready takes this entry from the storage again, rather than repeating it (A, B, A). */
+  #isOverwritten({ number }: ReadyRecord, { index, term }: EntryId): boolean {
+    return this.#records.some(({ number: later, firstIndex, lastEntry }) => {
+      if (later <= number || firstIndex === undefined || firstIndex > index) return false;
+      return lastEntry?.term !== term || lastEntry.index < index;
+    });
   }
 
   /**

@@ -32,6 +32,7 @@ export interface Status {
   readonly firstIndex: LogIndex;
   readonly lastIndex: LogIndex;
   readonly persisted: LogIndex;
+  /** The membership to store. A snapshot that overtakes unapplied entries shows here once the storage has it. */
   readonly confState: ConfState;
   /** Whether this node is a voter and may campaign. */
   readonly promotable: boolean;
@@ -42,7 +43,7 @@ export interface Status {
 }
 
 /** raft-rs: `Status::new`. */
-export function statusOf(raft: RaftState): Status {
+export function statusOf(raft: RaftState, confState: ConfState): Status {
   const { log, role, tracker } = raft;
   return withJson({
     id: raft.id,
@@ -52,7 +53,7 @@ export function statusOf(raft: RaftState): Status {
     firstIndex: log.firstIndex(),
     lastIndex: log.lastIndex(),
     persisted: log.persisted,
-    confState: tracker.toConfState(),
+    confState,
     promotable: raft.promotable,
     leadTransferee: role.kind === "leader" ? role.transferTarget : undefined,
     progress: role.kind === "leader" ? tracker.ids().flatMap((id) => progressStatus(raft, id)) : undefined,

@@ -41,10 +41,14 @@ export interface SoftState {
  * - `uncommittedLimit`: `maxUncommittedSize` is reached. Retry once more entries are committed.
  * - `readLimit`: `maxPendingReads` is reached. Retry once some reads have completed.
  * - `malformedConfChange`: the entry's data is not a valid ConfChange or ConfChangeV2.
+ * - `jointMismatch`: the change leaves a joint configuration that the group is not in, or the group must leave one first.
+ * - `invalidMessage`: the message contradicts itself, or what this node knows. `detail` names the rule.
+ * - `notAVoter`: leadership can only be transferred to a voter.
  * - `localMessage`: a local-only message type was passed to `step` (raft-rs `StepLocalMsg`).
  * - `unknownPeer`: the response is from a node whose progress is not tracked (raft-rs `StepPeerNotFound`).
  * - `notPromotable`: this node cannot campaign, because it is not a voter, was removed, or has a snapshot waiting to be applied.
- * - `pendingConfChange`: a committed configuration change must be applied before this node may campaign.
+ * - `pendingConfChange`: a membership change must be applied before this node may campaign, or append another change. A new
+ *   leader must first apply all entries of earlier terms.
  * - `requestSnapshotDropped`: a snapshot cannot be requested now. This node leads, knows no leader, is already waiting for a
  *   snapshot, or has no entry of the current term yet.
  */
@@ -56,6 +60,9 @@ export type DropReason =
   | "uncommittedLimit"
   | "readLimit"
   | "malformedConfChange"
+  | "jointMismatch"
+  | "invalidMessage"
+  | "notAVoter"
   | "localMessage"
   | "unknownPeer"
   | "notPromotable"
@@ -69,13 +76,18 @@ export type StepOutcome =
       /** The position of the last proposed entry. Present only if this node is the leader. */
       readonly appended?: { readonly index: LogIndex; readonly term: Term };
     }
-  | { readonly accepted: false; readonly reason: DropReason };
+  | {
+      readonly accepted: false;
+      readonly reason: DropReason;
+      /** The broken rule as text for a log, where `reason` stands for several. */
+      readonly detail?: string;
+    };
 
 export const ACCEPTED: StepOutcome = Object.freeze({ accepted: true });
 
 /** The outcome of an input that changed nothing. */
-export function dropped(reason: DropReason): StepOutcome {
-  return { accepted: false, reason };
+export function dropped(reason: DropReason, detail?: string): StepOutcome {
+  return detail === undefined ? { accepted: false, reason } : { accepted: false, reason, detail };
 }
 
 /** Returns the larger of two bigints, which `Math.max` does not accept. */

@@ -1,9 +1,9 @@
 // A node's options after validation, with the defaults filled in.
 
-import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { randomInt as cryptoRandomInt } from "node:crypto";
 import type { Config } from "../core/config.js";
-import { minOf } from "../core/types.js";
+import { maxOf, minOf } from "../core/types.js";
+import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { systemClock } from "./loop/system-clock.js";
 import {
   completeLimits,
@@ -37,7 +37,8 @@ export function nodeSettings(options: RaftNodeOptions): NodeSettings {
   const tickIntervalMs = completeTickInterval(options.tickIntervalMs);
   // The commit index is written lazily, so a crash can leave the state ahead of it. The core then delivers the entries in between
   // again.
-  const applied = minOf(stateMachine.appliedIndex, log.storage.initialState().hardState.commit);
+  const committed = maxOf(log.storage.initialState().hardState.commit, log.storage.firstIndex() - 1n);
+  const applied = minOf(stateMachine.appliedIndex, committed);
   const config = raftConfig(options, applied, randomInt);
   return {
     logger: safeLogger(options.logger ?? DEFAULT_LOGGER),

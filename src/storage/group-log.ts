@@ -3,12 +3,16 @@
 
 import { isUint8Array } from "node:util/types";
 import { equals, toBinary } from "@bufbuild/protobuf";
+import { requireMembership } from "../core/confchange/restore.js";
 import { InvariantViolation, StorageError } from "../core/errors.js";
+import { toConfState } from "../core/input/records.js";
+import { requireObject, toBigInt, toUint64 } from "../core/input/values.js";
 import type { InitialState, Storage } from "../core/log/storage.js";
 import {
   canRestorePeer,
   copyBytes,
   copyConfState,
+  copySnapshot,
   newConfState,
   newHardState,
   newSnapshot,
@@ -27,6 +31,7 @@ import { type MembershipRecord, MembershipRecordSchema } from "../gen/records_pb
 import type { DurableLog, LogWrite, SnapshotStore, SpaceWatch } from "../node/ports.js";
 import { toError } from "../util/thrown.js";
 import type { LogChange } from "./log/batch-plan.js";
+import { checkWrite } from "./log/checked-write.js";
 import type { GroupWriter } from "./log/group-writer.js";
 import type { LoadedLog } from "./log/loading/loaded-log.js";
 import type { LogFile, LogFileStats } from "./log/log-file.js";
@@ -108,12 +113,13 @@ export class GroupLog implements DurableLog {
     writer.onDurable = (index) => this.#view.markDurable(index);
     this.storage = {
       initialState: () => this.#initialState(),
-      entries: (low, high, maxBytes, { purpose }) => {
-        const entries = this.#view.entries(low, high, maxBytes);
+      entries: (from, to, maxBytes, { purpose }) => {
+        const low = toBigInt("low", from);
+        const entries = this.#view.entries(low, toBigInt("high", to), maxBytes);
         if (purpose === "ready") this.#view.markApplied(low + BigInt(entries.length) - 1n);
         return entries;
       },
-      term: (index) => this.#view.term(index),
+      term: (index) => this.#view.term(toBigInt("index", index)),
       firstIndex: () => this.#view.firstIndex,
       lastIndex: () => this.#view.lastIndex,
       snapshot: (requestIndex, to) => this.#snapshotFor(requestIndex, to),
@@ -158,9 +164,9 @@ export class GroupLog implements DurableLog {
     return (this.#membership.confState?.voters.length ?? 0) === 0;
   }
 
-  /** The snapshot that last replaced the log, if any. */
+  /** A copy of the snapshot that last replaced the log, if any. */
   get installedSnapshot(): Snapshot | undefined {
-    return this.#snapshot;
+    return this.#snapshot && copySnapshot(this.#snapshot);
   }
 
   stats(): GroupLogStats {
@@ -181,21 +187,30 @@ export class GroupLog implements DurableLog {
     return this.#file.compact();
   }
 
-  append(write: LogWrite): Promise<void> {
+  append(given: LogWrite): Promise<void> {
     const closed = this.#whyClosed();
     if (closed !== undefined) return Promise.reject(closed);
     try {
+      const facts = { hardState: this.#hardState, committed: this.#committed, snapshot: this.#snapshot };
+      const write = checkWrite(given, this.storage, facts);
       if (!this.#mayBeWrittenLater(write)) return this.#writer.enqueue(this.#applyToMemory(write));
-      this.#hardState = this.#nextHardState(write) ?? this.#hardState;
+      this.#hardState = write.hardState ?? this.#hardState;
       return this.#writer.enqueueLazily(this.#hardState);
     } catch (error) {
       return Promise.reject(this.#fail(toError(error)));
     }
   }
 
+  /** The log does not see the commit index of a LightReady, but it serves the entries that are handed out. */
+  get #committed(): LogIndex {
+    return maxOf(this.#hardState.commit, this.#view.applied);
+  }
+
   async saveMembership(record: MembershipRecord): Promise<void> {
     this.#requireOpen();
-    this.#membership = copyMembership(record);
+    const membership = copyMembership(record);
+    requireMembership(confStateOf(membership));
+    this.#membership = membership;
     return this.#writer.enqueue({ membership: this.#membership });
   }
 
@@ -211,8 +226,10 @@ export class GroupLog implements DurableLog {
       );
     }
     const { term, vote, commit } = this.#hardState;
-    // The log does not see the commit index of a LightReady, but it serves the entries that are handed out.
-    const newest = maxOf(commit, this.#view.applied);
+    // A leader's snapshot has overtaken this entry, and holds all that this one would.
+    if (index <= this.#view.applied && this.#view.applied < this.#view.boundary.index && index > 0n)
+      return this.#writer.enqueue({});
+    const newest = this.#committed;
     // An older state would be paired with a newer membership, or with a log that does not continue it.
     const oldest = maxOf(this.#membership.index, this.#view.boundary.index);
     if (index < oldest || index > newest) {
@@ -221,7 +238,13 @@ export class GroupLog implements DurableLog {
       );
     }
     if (confState === undefined) this.#requireNoConfChange(oldest + 1n, index);
-    const members = copyConfState(confState ?? confStateOf(this.#membership));
+    const members = toConfState(confState ?? confStateOf(this.#membership));
+    requireMembership(members);
+    if (members.voters.length === 0 && !this.isBlank) {
+      throw new InvariantViolation(
+        `cannot save a snapshot at ${index} without voters: pass the RawNode's status().confState`,
+      );
+    }
     this.#snapshot = newSnapshot(index, this.#view.term(index), members, copyBytes(data));
     this.#membership = this.#membershipOf(this.#snapshot);
     this.#hardState = newHardState(term, vote, maxOf(commit, index));
@@ -243,8 +266,9 @@ export class GroupLog implements DurableLog {
     }
   }
 
-  async compact(index: LogIndex): Promise<void> {
+  async compact(upTo: LogIndex): Promise<void> {
     this.#requireOpen();
+    const index = toBigInt("index", upTo);
     if (index < this.#view.firstIndex) return;
     if (this.#options.snapshots === "inline" && index > (this.#snapshot?.metadata?.index ?? 0n)) {
       throw new InvariantViolation(
@@ -315,11 +339,6 @@ export class GroupLog implements DurableLog {
     let membership: MembershipRecord | undefined;
     if (write.snapshot !== undefined) {
       const position = snapshotPosition(write.snapshot);
-      if (position.index < this.#view.boundary.index || position.index === 0n) {
-        throw new InvariantViolation(
-          `a snapshot at ${position.index} cannot replace a log that begins after ${this.#view.boundary.index}`,
-        );
-      }
       reset = position;
       snapshot = toBinary(SnapshotSchema, write.snapshot);
       membership = this.#membershipOf(write.snapshot);
@@ -327,31 +346,10 @@ export class GroupLog implements DurableLog {
       this.#snapshot = write.snapshot;
       this.#membership = membership;
     }
-    const [first] = write.entries;
-    if (first !== undefined && first.index <= this.#hardState.commit) {
-      throw new InvariantViolation(`entry ${first.index} would replace a committed one`);
-    }
     this.#view.append(write.entries);
-    const hardState = this.#nextHardState(write);
+    const { hardState } = write;
     if (hardState !== undefined) this.#hardState = hardState;
     return { reset, snapshot, entries: write.entries, hardState, membership };
-  }
-
-  /** Returns a copy of the new hard state, or undefined if there is none. A snapshot always advances the commit index. */
-  #nextHardState(write: LogWrite): HardState | undefined {
-    const before = this.#hardState;
-    const { term, vote, commit } = write.hardState ?? before;
-    if (term < before.term || commit < before.commit) {
-      throw new InvariantViolation(
-        `the hard state would go back from (term ${before.term}, commit ${before.commit}) to (${term}, ${commit})`,
-      );
-    }
-    const reached = maxOf(commit, this.#view.boundary.index);
-    if (reached > this.#view.lastIndex) {
-      throw new InvariantViolation(`commit ${reached} is beyond the last entry ${this.#view.lastIndex}`);
-    }
-    if (write.hardState === undefined && reached === commit) return undefined;
-    return newHardState(term, vote, reached);
   }
 
   #initialState(): InitialState {
@@ -366,7 +364,7 @@ export class GroupLog implements DurableLog {
     const latest = this.#latestSnapshot();
     const firstIndex = this.#view.boundary.index + 1n;
     const fits = latest !== undefined && canRestorePeer(to, latest, { requestIndex, firstIndex });
-    if (fits && !this.#mayPredateRewrite(latest)) return latest;
+    if (fits && !this.#mayPredateRewrite(latest)) return copySnapshot(latest);
     this.onSnapshotWanted(requestIndex, to);
     throw new StorageError("snapshotTemporarilyUnavailable");
   }
@@ -422,7 +420,7 @@ export class GroupLog implements DurableLog {
     return this.#closing === undefined ? this.#file.whyClosed() : this.#file.closedFault();
   }
 
-  /** An invalid write may have changed part of the state in memory, but nothing on disk. */
+  /** An invalid write changes nothing, but later writes would build on it. */
   #invalidWrite(cause: Error): StorageFault {
     return new StorageFault("closed", {
       file: this.#file.environment.file,
@@ -446,9 +444,11 @@ export class GroupLog implements DurableLog {
 
 /** Makes a deep copy, so that callers cannot change a record that is waiting to be written. */
 function copyMembership(record: MembershipRecord): MembershipRecord {
+  requireObject("the membership record", record);
   return {
     ...record,
-    confState: copyConfState(confStateOf(record)),
+    index: toUint64("the index of the membership record", record.index),
+    confState: toConfState(confStateOf(record)),
     addresses: record.addresses.map((each) => ({ ...each })),
   };
 }

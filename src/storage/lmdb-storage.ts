@@ -1,9 +1,11 @@
 // The durable log of a single-group node. It is a multi-group log file that holds only group 0.
 
+import { clone } from "@bufbuild/protobuf";
+import { wrongType } from "../core/input/values.js";
 import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId } from "../core/types.js";
 import type { ConfState, Snapshot } from "../gen/eraftpb_pb.js";
-import type { MembershipRecord } from "../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../gen/records_pb.js";
 import type { DurableLog, LogWrite, SpaceWatch } from "../node/ports.js";
 import type { GroupLog, GroupLogOptions, GroupLogStats } from "./group-log.js";
 import { GroupLogs, type GroupLogsOptions } from "./group-logs.js";
@@ -22,13 +24,15 @@ export class LmdbStorage implements DurableLog {
   readonly storage: Storage;
   /** The cluster and the node that own the folder. */
   readonly identity: LogIdentity;
+  /** The runtime reads the membership for every message, so it is copied once per change. */
+  #membership: { readonly stored: MembershipRecord; readonly copy: MembershipRecord } | undefined;
 
   private constructor(
     private readonly logs: GroupLogs,
     private readonly log: GroupLog,
   ) {
     this.storage = log.storage;
-    this.identity = log.identity;
+    this.identity = { ...log.identity };
   }
 
   /**
@@ -36,6 +40,10 @@ export class LmdbStorage implements DurableLog {
    * @throws StorageFault naming the file, the record and the remedy
    */
   static async open(options: LmdbStorageOptions): Promise<LmdbStorage> {
+    const { snapshots } = options;
+    if (snapshots && snapshots !== "inline" && typeof snapshots.latest !== "function") {
+      throw wrongType("snapshots", '"inline" or a SnapshotStore', snapshots);
+    }
     const logs = await GroupLogs.open(options);
     try {
       return new LmdbStorage(logs, await logs.openGroup(0n, options));
@@ -52,6 +60,7 @@ export class LmdbStorage implements DurableLog {
 
   /** Replaces the listener. With `snapshots: "inline"`, it should schedule a call of `saveSnapshot`. */
   set onSnapshotWanted(listener: (index: LogIndex, to: NodeId) => void) {
+    if (typeof listener !== "function") throw wrongType("onSnapshotWanted", "a function", listener);
     this.log.onSnapshotWanted = listener;
   }
 
@@ -64,7 +73,10 @@ export class LmdbStorage implements DurableLog {
   }
 
   get membership(): MembershipRecord {
-    return this.log.membership;
+    const stored = this.log.membership;
+    if (this.#membership?.stored !== stored)
+      this.#membership = { stored, copy: clone(MembershipRecordSchema, stored) };
+    return this.#membership.copy;
   }
 
   /** Whether no members are known. A blank node waits until a group adds it and sends it a snapshot. */
@@ -72,7 +84,7 @@ export class LmdbStorage implements DurableLog {
     return this.log.isBlank;
   }
 
-  /** The snapshot that last replaced the log, or that `saveSnapshot` saved, if any. */
+  /** A copy of the snapshot that last replaced the log, or that `saveSnapshot` saved, if any. */
   get installedSnapshot(): Snapshot | undefined {
     return this.log.installedSnapshot;
   }
@@ -91,6 +103,12 @@ export class LmdbStorage implements DurableLog {
     return this.log.compactFile();
   }
 
+  /**
+   * Writes a Ready's snapshot, entries and hard state in one transaction. `storage` serves them at once, and the promise resolves
+   * when they are durable. The caller may reuse the Ready's arrays and its snapshot.
+   * @throws InvariantViolation or TypeError for a write that does not continue the log. Nothing is written, and the log refuses all
+   *   later writes, which would build on this one.
+   */
   append(write: LogWrite): Promise<void> {
     return this.log.append(write);
   }
@@ -101,7 +119,8 @@ export class LmdbStorage implements DurableLog {
 
   /**
    * Saves the state at an applied index, together with the membership at that index, in one write. A restart begins from this
-   * snapshot, and followers that need compacted entries receive it. The log keeps its entries until you call `compact`.
+   * snapshot, and followers that need compacted entries receive it. The log keeps its entries until you call `compact`. If a
+   * leader's snapshot has overtaken the entries that are being applied, the log keeps that newer one.
    * @param index the last entry that the state includes
    * @param data the encoded state, which is copied
    * @param confState the membership at `index`, such as `raft.status().confState` right after that entry is applied. Required if

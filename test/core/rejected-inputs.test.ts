@@ -18,7 +18,7 @@ import {
   type StepOutcome,
 } from "../../src/core/index.js";
 import { newEntry } from "../../src/core/messages.js";
-import { changeV1 } from "../support/conf-changes.js";
+import { changeV1, leaveJoint } from "../support/conf-changes.js";
 import { entriesAt } from "../support/entries.js";
 import { ack, fromPeer } from "../support/peer-messages.js";
 import { imageOf, stateImage } from "../support/state-image.js";
@@ -85,7 +85,7 @@ describe("dropped inputs", () => {
       newEntry(EntryType.EntryConfChange, 0n, 0n, bytes("\u0007\u0007\u0007"), new Uint8Array()),
     ],
   });
-  const cases: Record<DropReason, readonly Rejection[]> = {
+  const cases: Record<Exclude<DropReason, "invalidMessage">, readonly Rejection[]> = {
     noLeader: [
       { what: "a proposal", node: leaderless, input: propose() },
       { what: "a proposal to a candidate", node: candidate, input: propose() },
@@ -146,6 +146,14 @@ describe("dropped inputs", () => {
     malformedConfChange: [
       { what: "a batch with a malformed entry", node: leader, input: (raw) => raw.step(malformed) },
     ],
+    jointMismatch: [
+      {
+        what: "a change that leaves no joint configuration",
+        node: leader,
+        input: (raw) => raw.proposeConfChange(new Uint8Array(), leaveJoint()),
+      },
+    ],
+    notAVoter: [{ what: "a transfer to a non-member", node: leader, input: (raw) => raw.transferLeader(9n) }],
     localMessage: [
       MessageType.MsgHup,
       MessageType.MsgBeat,
@@ -195,6 +203,15 @@ describe("dropped inputs", () => {
       },
     ],
     pendingConfChange: [
+      {
+        what: "a second membership change",
+        node: () => {
+          const node = leader();
+          node.proposeConfChange(changeV1("v4"));
+          return node;
+        },
+        input: (raw) => raw.proposeConfChange(new Uint8Array(), changeV1("v5")),
+      },
       { what: "a campaign", node: withUnappliedChange, input: (raw) => raw.campaign() },
       {
         what: "MsgTimeoutNow",
@@ -349,6 +366,22 @@ describe("ignored messages", () => {
     ],
     malformed: [
       {
+        what: "a message for another node",
+        node: follower,
+        message: (node) => ({ ...fromPeer(node, 2, MessageType.MsgHeartbeat, { term: 9n }), to: 3n }),
+      },
+      { what: "a message of an unknown type", node: follower, message: from2(Number("99"), { term: 9n }) },
+      {
+        what: "an acknowledgement beyond the leader's log",
+        node: leader,
+        message: (node) => ack(node, 2, 3n),
+      },
+      {
+        what: "a snapshot of a later term than its sender's",
+        node: follower,
+        message: from2(MessageType.MsgSnapshot, { snapshot: snapshotOf(9n, 3n, VOTERS) }),
+      },
+      {
         what: "an append without a term",
         node: follower,
         message: from2(MessageType.MsgAppend, { term: 0n }),
@@ -408,7 +441,9 @@ describe("ignored messages", () => {
         const node = make();
         node.trace.length = 0;
         const ignored = message(node);
-        unchanged(node, (raw) => (input === undefined ? raw.step(ignored) : input(raw)));
+        const outcome = unchanged(node, (raw) => (input === undefined ? raw.step(ignored) : input(raw)));
+        if (reason === "malformed")
+          expect(outcome).toEqual({ accepted: false, reason: "invalidMessage", detail: expect.any(String) });
         const { msgType, from } = ignored;
         expect(node.trace).toEqual([{ type: "messageIgnored", msgType, from, reason }]);
       },

@@ -471,6 +471,15 @@ test("a failed lazy write of the commit index fails the node", async () => {
   await group.stop();
 });
 
+test("a node fails with the error of a log that refuses a write at once", async () => {
+  const { group, leader } = await settledGroup();
+  const error = new Error("the log is closed");
+  leader.log.append = () => Promise.reject(error);
+  await group.settled(codeOf(leader.node.propose(bytesOf("x"))));
+  expect(await leader.node.fatal).toBe(error);
+  await group.stop();
+});
+
 test("a follower that lacks committed entries fails with DataLossDetected", async () => {
   const { group, leader, follower } = await settledGroup();
   const { term, lastIndex } = follower.node.status();

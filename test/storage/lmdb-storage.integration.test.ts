@@ -114,6 +114,7 @@ describe("invalid appends", () => {
     ["has decreasing terms", writeOf([...entriesOf(11, 11, 2), ...entriesOf(12, 12, 1)])],
     ["replaces committed entries", writeOf(entriesOf(5, 6, 2))],
     ["commits beyond the last entry", writeOf([], 11)],
+    ["has entries that fit, but commits beyond them", writeOf(entriesOf(11, 11, 1), 12)],
     ["lowers the commit index", writeOf([], 4)],
     ["lowers the term", writeOf([], 5, 0)],
     ["installs an older snapshot", snapshotWrite(newSnapshot(0n, 0n, newConfState()))],
@@ -124,6 +125,7 @@ describe("invalid appends", () => {
     await log.append(writeOf(entriesOf(2, 10, 1), 5));
     await expect(log.append(write)).rejects.toThrow(InvariantViolation);
     expect(fatal).toHaveLength(1);
+    expect(contents(log)).toEqual(numbered(2, 10, 1));
     await expect(log.append(writeOf(entriesOf(11, 11, 1)))).rejects.toThrow(InvariantViolation);
     await expect(log.saveMembership(MEMBERS)).rejects.toThrow(InvariantViolation);
     await log.close();
@@ -364,6 +366,26 @@ describe("an inline snapshot", () => {
     expect(again.installedSnapshot).toEqual(newSnapshot(6n, 1n, confState, state));
     expect(again.storage.initialState()).toEqual({ confState, hardState: newHardState(1n, 0n, 6n) });
     expect(contents(again)).toEqual(numbered(2, 9, 1));
+  });
+
+  test("may be followed by a Ready with an older commit index", async () => {
+    const log = await logWithEntries(temporaryFolder());
+    await log.saveSnapshot(6n, state, confState);
+    await log.append(writeOf(entriesOf(10, 10, 1), 5));
+    expect(log.storage.initialState().hardState.commit).toBe(6n);
+  });
+
+  test("is not changed through the values that the log returns, or by a refused call", async () => {
+    const log = await logWithEntries(temporaryFolder());
+    await log.saveSnapshot(6n, state, confState);
+    log.installedSnapshot?.data.fill(0);
+    log.storage.snapshot(0n, 4n).data.fill(0);
+    log.membership.confState?.voters.pop();
+    await expect(log.saveSnapshot(6n, state, newConfState())).rejects.toThrow("without voters");
+    await expect(
+      log.saveMembership({ ...MEMBERS, confState: newConfState({ voters: [1n, 1n] }) }),
+    ).rejects.toThrow("twice");
+    expect(log.installedSnapshot).toEqual(newSnapshot(6n, 1n, confState, state));
   });
 
   test("is offered to a peer, whose log accepts any bytes as the state", async () => {

@@ -5,6 +5,7 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import {
   type ConfChange,
   ConfChangeSchema,
+  type ConfChangeSingle,
   ConfChangeTransition,
   ConfChangeType,
   type ConfChangeV2,
@@ -13,6 +14,8 @@ import {
   EntryType,
 } from "../../gen/eraftpb_pb.js";
 import { ConfChangeError } from "../errors.js";
+import { isValueError, requireArray, requireObject, toBytes, toUint64 } from "../input/values.js";
+import { NO_BYTES } from "../messages.js";
 import { type NodeId, sortedIds } from "../types.js";
 
 /** A membership change encoded as a log entry, without its term and index. */
@@ -22,7 +25,7 @@ export interface EncodedConfChange {
 }
 
 export function isV2(change: ConfChange | ConfChangeV2): change is ConfChangeV2 {
-  return change.$typeName === "eraftpb.ConfChangeV2";
+  return "changes" in change;
 }
 
 /** Converts a change to `ConfChangeV2`, which can express every `ConfChange`. A V2 change is returned unchanged. */
@@ -33,6 +36,38 @@ export function asV2(change: ConfChange | ConfChangeV2): ConfChangeV2 {
     changes: [{ type: change.changeType, nodeId: change.nodeId }],
     context: change.context,
   });
+}
+
+/**
+ * Checks a caller's change, and returns it as a `ConfChangeV2` whose types are all in `type`.
+ * @throws ConfChangeError naming the field
+ */
+export function toConfChange(given: ConfChange | ConfChangeV2): ConfChangeV2 {
+  try {
+    requireObject("a membership change", given);
+    const { transition = ConfChangeTransition.Auto, changes } = isV2(given) ? given : { changes: [given] };
+    requireArray("changes", changes);
+    const context = toBytes("the context of a change", given.context ?? NO_BYTES);
+    const change = create(ConfChangeV2Schema, { transition, changes: changes.map(toSingleChange), context });
+    requireKnown(change);
+    return change;
+  } catch (cause) {
+    if (!isValueError(cause)) throw cause;
+    throw new ConfChangeError(`the membership change cannot be encoded: ${cause.message}`, { cause });
+  }
+}
+
+function toSingleChange(
+  given: Partial<Omit<ConfChangeSingle, "$typeName">>,
+): Pick<ConfChangeSingle, "type" | "nodeId"> {
+  const nodeId = toUint64("nodeId", given.nodeId);
+  const type = given.changeType ?? given.type;
+  if (type === undefined) throw new ConfChangeError(`the change of node ${nodeId} has no changeType`);
+  // `create` fills in AddNode for an omitted `type`.
+  if (![undefined, ConfChangeType.AddNode, type].includes(given.type)) {
+    throw new ConfChangeError(`type and changeType of the change of node ${nodeId} differ: set only one`);
+  }
+  return { type, nodeId };
 }
 
 /** An empty change leaves the joint configuration, regardless of its transition. */
@@ -63,10 +98,10 @@ export function enterJointMode(change: ConfChangeV2): "simple" | "auto" | "manua
  * @throws ConfChangeError for a change that no node could carry out, such as an id outside uint64 or an unknown type.
  */
 export function encodeConfChange(change: ConfChange | ConfChangeV2): EncodedConfChange {
-  requireKnown(asV2(change));
+  const checked = toConfChange(change);
   try {
     return isV2(change)
-      ? { entryType: EntryType.EntryConfChangeV2, data: toBinary(ConfChangeV2Schema, change) }
+      ? { entryType: EntryType.EntryConfChangeV2, data: toBinary(ConfChangeV2Schema, checked) }
       : { entryType: EntryType.EntryConfChange, data: toBinary(ConfChangeSchema, change) };
   } catch (error) {
     throw new ConfChangeError("the membership change cannot be encoded", { cause: error });
@@ -80,8 +115,10 @@ export function encodeConfChange(change: ConfChange | ConfChangeV2): EncodedConf
 export function decodeConfChange(entryType: EntryType, data: Uint8Array): ConfChangeV2 {
   const change = asV2(parse(entryType, data));
   requireKnown(change);
+  // Older versions and raft-rs do not know this field, and every node must apply the same change.
+  for (const single of change.changes) delete single.changeType;
   // The decoder returns views into its input.
-  change.context = change.context.slice();
+  change.context = new Uint8Array(change.context);
   return change;
 }
 
@@ -97,11 +134,11 @@ function parse(entryType: EntryType, data: Uint8Array): ConfChange | ConfChangeV
 
 /** Protobuf enums are open, so the decoder accepts any number. */
 function requireKnown(change: ConfChangeV2): void {
-  if (ConfChangeTransition[change.transition] === undefined) {
+  if (typeof ConfChangeTransition[change.transition] !== "string") {
     throw new ConfChangeError(`unknown transition ${change.transition}`);
   }
   for (const { type, nodeId } of change.changes) {
-    if (ConfChangeType[type] === undefined) {
+    if (typeof ConfChangeType[type] !== "string") {
       throw new ConfChangeError(`unknown type ${type} of a change of node ${nodeId}`);
     }
   }

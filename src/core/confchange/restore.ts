@@ -6,10 +6,15 @@ import { JointConfig } from "../quorum/joint.js";
 import { MajorityConfig } from "../quorum/majority.js";
 import { NodeIdSet } from "../quorum/node-id-set.js";
 import { type Configuration, toConfState } from "../tracker/configuration.js";
-import type { ProgressTracker } from "../tracker/progress-tracker.js";
+import { ProgressTracker } from "../tracker/progress-tracker.js";
 import { type LogIndex, NO_NODE, sortedIds } from "../types.js";
 import { checkMembership } from "./changer.js";
 import { confStateEquals } from "./conf-change.js";
+
+/** @throws ConfChangeError for a membership that no change can produce, and that no node could start with. */
+export function requireMembership(confState: ConfState): void {
+  restore(new ProgressTracker(1, 1), 1n, confState);
+}
 
 /**
  * Installs the membership and creates a progress for every member. An empty membership means that the node has not joined yet.

@@ -2,7 +2,8 @@
 // last, and persisted, the last index on this node's own disk.
 
 import { type Entry, EntryType, type Snapshot } from "../../gen/eraftpb_pb.js";
-import { InvariantViolation, invariant, StorageError } from "../errors.js";
+import { CommitBeyondLog, InvariantViolation, invariant, StorageError } from "../errors.js";
+import { wrongType } from "../input/values.js";
 import { frozenEntry, limitSize, snapshotPosition } from "../messages.js";
 import { type LogIndex, maxOf, minOf, NO_LIMIT, type NodeId, type Term } from "../types.js";
 import type { GetEntriesContext, Storage } from "./storage.js";
@@ -27,6 +28,10 @@ export class RaftLog {
    * then.
    */
   applied: LogIndex;
+  /** The last index that the embedder has been given to apply, as an entry or in a snapshot. */
+  handedOut: LogIndex;
+  /** The index of the last snapshot that has replaced the log since the start, or 0. */
+  restored: LogIndex = 0n;
   /** How many entries may be applied beyond `persisted`. Always 0 except on a leader. */
   maxApplyUnpersistedLogLimit = 0;
 
@@ -36,8 +41,11 @@ export class RaftLog {
   ) {
     const firstIndex = storage.firstIndex();
     const lastIndex = storage.lastIndex();
+    if (typeof firstIndex !== "bigint") throw wrongType("storage.firstIndex()", "a bigint", firstIndex);
+    if (typeof lastIndex !== "bigint") throw wrongType("storage.lastIndex()", "a bigint", lastIndex);
     this.committed = firstIndex - 1n;
     this.applied = maxOf(firstIndex - 1n, applied);
+    this.handedOut = this.applied;
     this.persisted = lastIndex;
     this.unstable = new Unstable(lastIndex + 1n);
   }
@@ -156,13 +164,7 @@ export class RaftLog {
   /** Moves the commit index forward; an index that is already covered is ignored. */
   commitTo(index: LogIndex): void {
     if (index <= this.committed) return;
-    invariant(
-      index <= this.lastIndex(),
-      () =>
-        `cannot commit ${index}, because the log ends at ${this.lastIndex()}: entries that this node acknowledged ` +
-        "are gone. Its disk lost data, or its data folder was replaced by an older copy. Replace this node with one " +
-        "that has an empty data folder and an id that was never used",
-    );
+    if (index > this.lastIndex()) throw new CommitBeyondLog(index, this.lastIndex());
     this.committed = index;
   }
 
@@ -215,12 +217,14 @@ export class RaftLog {
   /** Returns the highest index that may be handed out to be applied. */
   appliedIndexUpperBound(): LogIndex {
     const limit = this.maxApplyUnpersistedLogLimit;
+    if (limit === 0) return minOf(this.committed, this.persisted);
     if (limit === NO_LIMIT) return this.committed;
     return minOf(this.committed, this.persisted + BigInt(limit));
   }
 
   hasNextEntriesSince(since: LogIndex): boolean {
-    return this.appliedIndexUpperBound() >= maxOf(since + 1n, this.firstIndex());
+    const upperBound = this.appliedIndexUpperBound();
+    return upperBound > since && upperBound >= this.firstIndex();
   }
 
   /** Entries after `since` that may be applied, as many as fit into `maxBytes` but at least one. */
@@ -266,7 +270,7 @@ export class RaftLog {
 
   /** Returns a snapshot for `to` that covers `requestIndex`. @throws StorageError `snapshotTemporarilyUnavailable`. */
   snapshot(requestIndex: LogIndex, to: NodeId): Snapshot {
-    return this.storage.snapshot(requestIndex, to);
+    return this.storage.snapshot(requestIndex, to, { applied: this.applied, handedOut: this.handedOut });
   }
 
   /** Resets the log to this snapshot. Entries persisted beyond the old commit index are no longer trusted. */
@@ -275,6 +279,8 @@ export class RaftLog {
     invariant(index >= this.committed, () => `restoring ${index} would undo committed ${this.committed}`);
     // The snapshot also replaces a state machine that was ahead of the commit index after a restart.
     this.applied = minOf(this.applied, this.committed);
+    this.handedOut = minOf(this.handedOut, this.committed);
+    this.restored = index;
     this.persisted = minOf(this.persisted, this.committed);
     this.committed = index;
     this.unstable.restore(snapshot);

@@ -26,6 +26,14 @@ export type GetEntriesContext =
     }
   | { readonly canAsync: false; readonly purpose: "ready" | "confChangeScan" | "commitByVote" | "other" };
 
+/** How far the embedder has come. Its state is somewhere between the two indexes. */
+export interface ApplyProgress {
+  /** The last index that it has reported as applied. */
+  readonly applied: LogIndex;
+  /** The last index that it has been given to apply. */
+  readonly handedOut: LogIndex;
+}
+
 /**
  * The core's read access to the persisted log and state. All methods are synchronous and must see the contents of every `Ready`
  * that has been advanced, whether or not they are on disk yet. They throw `StorageError`; any other error stops the node.
@@ -59,7 +67,8 @@ export interface Storage {
   /**
    * Returns a snapshot for peer `to` that covers at least `requestIndex`. Its membership must include `to`, because a node
    * rejects a snapshot taken before it was added.
+   * @param progress for a storage that takes snapshots of the current state, and does not know its index
    * @throws StorageError `snapshotTemporarilyUnavailable` if there is none yet. The core retries later.
    */
-  snapshot(requestIndex: LogIndex, to: NodeId): Snapshot;
+  snapshot(requestIndex: LogIndex, to: NodeId, progress?: ApplyProgress): Snapshot;
 }

@@ -25,7 +25,8 @@ export class Unstable {
 
   /** Returns the last index, or undefined if there are no unstable entries and no pending snapshot. */
   maybeLastIndex(): LogIndex | undefined {
-    if (this.entries.length > 0) return this.offset + BigInt(this.entries.length) - 1n;
+    const last = this.entries.at(-1);
+    if (last !== undefined) return last.index;
     return this.snapshot === undefined ? undefined : snapshotPosition(this.snapshot).index;
   }
 
@@ -39,12 +40,17 @@ export class Unstable {
     return this.entries[Number(index - this.offset)]?.term;
   }
 
+  /** Whether this entry is in the tail. */
+  holds(index: LogIndex, term: Term): boolean {
+    return index >= this.offset && this.maybeTerm(index) === term;
+  }
+
   /**
    * Records that the storage serves everything up to (index, term). Ignored if that entry has been replaced since: an
    * acknowledgement of overwritten entries must not drop their replacements (etcd: ABA).
    */
   stableTo(index: LogIndex, term: Term): void {
-    if (index < this.offset || this.maybeTerm(index) !== term) return;
+    if (!this.holds(index, term)) return;
     this.entries = this.entries.slice(Number(index + 1n - this.offset));
     this.offset = index + 1n;
   }

@@ -2,7 +2,7 @@
 
 import { restore as restoreConf } from "../confchange/restore.js";
 import type { Config } from "../config.js";
-import { InvariantViolation } from "../errors.js";
+import { ConfigInvalid, InvariantViolation } from "../errors.js";
 import { type EntryId, RaftLog } from "../log/raft-log.js";
 import type { GetEntriesContext, InitialState, Storage } from "../log/storage.js";
 import { ProgressTracker } from "../tracker/progress-tracker.js";
@@ -59,6 +59,11 @@ export function createRaft(config: Config, storage: Storage, initial: InitialSta
   restoreConf(raft.tracker, maxOf(log.lastIndex(), 1n), confState);
   refreshPromotable(raft);
   becomeFollower(raft, raft.term, NO_NODE);
+  if (!(raft.randomizedElectionTimeout >= 0)) {
+    throw new ConfigInvalid(
+      `randomInt(min, max) must return a number, got ${raft.randomizedElectionTimeout}`,
+    );
+  }
   return raft;
 }
 

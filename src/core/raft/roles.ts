@@ -2,7 +2,7 @@
 // and pending change. Callers must continue with the role that a transition returns.
 
 import { maxElectionTick, minElectionTick } from "../config.js";
-import { InvariantViolation } from "../errors.js";
+import { InvariantViolation, invariant } from "../errors.js";
 import { NO_BYTES, newNormalEntry } from "../messages.js";
 import { NO_NODE, type NodeId, type Term } from "../types.js";
 import { ReadQueue } from "./reads/read-queue.js";
@@ -61,8 +61,14 @@ export function becomeCandidate(raft: RaftState): CandidateRole {
 export function becomeLeader(raft: RaftState): LeaderRole {
   if (raft.role.kind === "follower")
     throw new InvariantViolation("a follower cannot become leader without votes");
-  reset(raft, raft.term);
   const lastIndex = raft.log.lastIndex();
+  // A leader has every committed entry. This one would give new commands indexes that count as applied.
+  invariant(
+    raft.log.applied <= lastIndex + 1n,
+    () =>
+      `applied is ${raft.log.applied}, but this node was elected with a log that ends at ${lastIndex}: the log has lost entries, or the state belongs to another log`,
+  );
+  reset(raft, raft.term);
   const role: LeaderRole = {
     kind: "leader",
     heartbeatElapsed: 0,

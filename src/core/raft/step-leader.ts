@@ -2,7 +2,7 @@
 
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { assertNever } from "../errors.js";
-import { ACCEPTED, type StepOutcome } from "../types.js";
+import { ACCEPTED, dropped, type StepOutcome } from "../types.js";
 import { checkQuorum } from "./election/quorum-check.js";
 import { handleTransferLeader } from "./election/transfer.js";
 import { handleReadIndex } from "./reads/read-index.js";
@@ -44,7 +44,10 @@ export function stepLeader(raft: RaftState, leader: LeaderRole, message: Message
     case MessageType.MsgSnapshot:
       // The message has our term, so its sender claims to lead the term that this node won.
       emitTrace(raft, { type: "secondLeader", from: message.from, term: message.term });
-      return ACCEPTED;
+      return dropped(
+        "invalidMessage",
+        `node ${message.from} claims to lead term ${raft.term}, which this node leads`,
+      );
     case MessageType.MsgHup:
     case MessageType.MsgRequestVote:
     case MessageType.MsgRequestPreVote:

@@ -20,7 +20,7 @@ function handleHigherTerm(raft: RaftState, message: Message): "finished" | "proc
     case MessageType.MsgRequestPreVote:
       if (isInLease(raft) && !isTransferCampaign(message)) {
         const isPreVote = message.msgType === MessageType.MsgRequestPreVote;
-        if (isPreVote && raft.role.kind === "follower") raft.role.heldPreVote = message;
+        if (isPreVote && raft.role.kind === "follower") raft.role.heldPreVote = { ...message };
         emitTrace(raft, {
           type: "messageIgnored",
           msgType: message.msgType,

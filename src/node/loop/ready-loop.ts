@@ -64,6 +64,8 @@ export class ReadyLoop {
   /** The snapshot whose body is being installed, or was installed last. */
   #installing: Snapshot | undefined;
   #installed = true;
+  /** A write that the log does not serve, probably because it has failed. The next Ready would hide its error behind the core's. */
+  #unserved: Promise<void> | undefined;
 
   constructor(
     private readonly context: NodeContext,
@@ -92,7 +94,9 @@ export class ReadyLoop {
    * disks would cause elections. Only votes and new terms use up the reserve.
    */
   get hasCapacity(): boolean {
-    return this.#installed && this.#inFlight.length < 2 * this.parts.maxInFlight;
+    return (
+      this.#installed && this.#unserved === undefined && this.#inFlight.length < 2 * this.parts.maxInFlight
+    );
   }
 
   /** Schedules a turn for the end of the write in flight. Returns false if there is no such write, or if it is slow. */
@@ -151,6 +155,7 @@ export class ReadyLoop {
     // 2. Write the snapshot, entries and hard state together. The log serves them from now on.
     const written = this.#write(ready);
     node.advanceAppendAsync(ready);
+    if (node.raft.log.unstable.maybeLastIndex() !== undefined) this.#unserved = written;
     // 3. Send votes and acknowledgements once this Ready and all earlier ones are durable.
     if (written !== undefined) this.#awaitWrite(ready, written);
     else if (ready.persistedMessages.length > 0) this.#awaitEarlier(ready);
@@ -212,6 +217,7 @@ export class ReadyLoop {
     const nowMs = clock.nowMs();
     if (this.#wakesAfterWrite || !this.acceptsEntries || !this.hasCapacity) this.context.wake();
     this.#wakesAfterWrite = false;
+    if (written === this.#unserved) this.#unserved = undefined;
     // The log's promise covers all earlier writes.
     const count = this.#inFlight.findLastIndex((flight) => flight.written === written) + 1;
     try {

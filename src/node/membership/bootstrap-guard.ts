@@ -184,7 +184,7 @@ export class BootstrapGuard {
     const { id, node } = this.parts;
     const { term } = node.raft;
     const isLeader = isLeaderMessage(message);
-    if (isLeader) node.distrustLog(message.term, message.from);
+    if (isLeader && message.from !== id) node.distrustLog(message.term, message.from);
     // Without pre-votes its own campaigns raise its term, and the others never receive its vote requests.
     if (message.term < term && (isLeader || asksForVote(message)))
       this.send([termNotice(id, message.from, term)]);

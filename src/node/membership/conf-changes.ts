@@ -1,10 +1,12 @@
 // Tracks pending membership changes. Each resolves when its entry is applied on this node. Raft allows one change at a time and
 // replaces any other with an empty entry, which is how its proposer learns of the rejection.
 
+import { encodeConfChange } from "../../core/confchange/conf-change.js";
 import { ConfChangeError } from "../../core/errors.js";
 import type { EntryId } from "../../core/log/raft-log.js";
+import { NO_BYTES, newEntry, newMessage } from "../../core/messages.js";
 import type { RawNode } from "../../core/raw-node.js";
-import type { ConfChangeV2, Entry } from "../../gen/eraftpb_pb.js";
+import { type ConfChangeV2, type Entry, MessageType } from "../../gen/eraftpb_pb.js";
 import { RaftNodeError } from "../errors.js";
 import type { ConfChangeOutcome } from "../loop/applier.js";
 import type { NodeContext } from "../node-context.js";
@@ -15,7 +17,6 @@ import { isJoint, type Membership } from "./membership.js";
 
 /** Maximum number of pending changes. Only one runs at a time anyway. */
 const MAX_PENDING = 64;
-const NO_CONTEXT = new Uint8Array(0);
 
 interface PendingChange {
   readonly change: ConfChangeV2;
@@ -105,7 +106,10 @@ export class ConfChanges {
 
   #propose(node: RawNode, pending: PendingChange): void {
     try {
-      const outcome = node.proposeConfChange(NO_CONTEXT, pending.change);
+      // `proposeConfChange` would refuse at once. The empty entry is applied after the pending change, when a retry can succeed.
+      const { entryType, data } = encodeConfChange(pending.change);
+      const entries = [newEntry(entryType, 0n, 0n, data, NO_BYTES)];
+      const outcome = node.step(newMessage(MessageType.MsgPropose, node.id, { entries }));
       if (!outcome.accepted) {
         pending.call.reject(droppedBy(node, outcome.reason));
       } else if (outcome.appended === undefined) {

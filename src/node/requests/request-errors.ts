@@ -72,6 +72,9 @@ export function proposalDropped(reason: DropReason, leaderId: NodeId | undefined
       return dropped(reason, "the leader has too many reads waiting; retry shortly");
     case "pendingConfChange":
       return dropped(reason, "a membership change has to be applied first; retry shortly");
+    case "jointMismatch":
+    case "invalidMessage":
+    case "notAVoter":
     case "localMessage":
     case "unknownPeer":
     case "notPromotable":

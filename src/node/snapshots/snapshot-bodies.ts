@@ -1,6 +1,7 @@
 // Reads snapshot descriptors, and installs, verifies and restores snapshot bodies.
 
 import { fromBinary } from "@bufbuild/protobuf";
+import { requireMembership } from "../../core/confchange/restore.js";
 import { InvariantViolation } from "../../core/errors.js";
 import { snapshotPosition } from "../../core/messages.js";
 import type { Message, Snapshot } from "../../gen/eraftpb_pb.js";
@@ -20,7 +21,10 @@ const NO_BODY: SnapshotReader = {
 /** Whether a peer's snapshot has all the metadata needed to install it. */
 export function isComplete(snapshot: Snapshot): boolean {
   try {
-    return descriptorOf(snapshot).membership !== undefined;
+    const { membership } = descriptorOf(snapshot);
+    // The log would refuse to save an invalid membership, which stops the node.
+    if (membership?.confState !== undefined) requireMembership(membership.confState);
+    return membership !== undefined;
   } catch {
     return false;
   }

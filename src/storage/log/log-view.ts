@@ -107,14 +107,10 @@ export class LogView implements CachingLog {
     return result;
   }
 
-  /**
-   * Appends entries, replacing all existing ones from the first entry's index on.
-   * @throws InvariantViolation, without changing the log, if the entries do not continue it consecutively or their terms decrease
-   */
+  /** Appends entries that have passed `requireAppendable`, replacing all existing ones from the first entry's index on. */
   append(entries: readonly Entry[]): void {
     const first = entries[0];
     if (first === undefined) return;
-    this.#requireFollowing(first, entries);
     if (first.index <= this.#last) this.#truncateFrom(first.index);
     for (const entry of entries) {
       const bytes = entryRecordBytes(entry);
@@ -164,25 +160,6 @@ export class LogView implements CachingLog {
   /** Drops all entries from memory. The view must not be read afterwards. */
   release(): void {
     this.#clearTail();
-  }
-
-  #requireFollowing(first: Entry, entries: readonly Entry[]): void {
-    if (first.index < this.firstIndex || first.index > this.#last + 1n) {
-      throw new InvariantViolation(
-        `append at ${first.index} is not contiguous with the log [${this.firstIndex}, ${this.#last}]`,
-      );
-    }
-    let index = first.index;
-    let term = this.term(first.index - 1n);
-    for (const entry of entries) {
-      if (entry.index !== index || entry.term < term) {
-        throw new InvariantViolation(
-          `entry (index ${entry.index}, term ${entry.term}) cannot follow (index ${index - 1n}, term ${term})`,
-        );
-      }
-      index += 1n;
-      term = entry.term;
-    }
   }
 
   #truncateFrom(index: LogIndex): void {

@@ -1,9 +1,9 @@
-// Encodes and decodes Raft messages. Each received message is validated here, so the core can rely on properties that raft-rs
-// only assumes.
+// Encodes and decodes Raft messages. Each received message is checked here, so that its sender learns of a broken rule.
 
 import { WireType } from "@bufbuild/protobuf/wire";
+import { findDefect, isForwardable, type MessageDefect } from "../../core/input/message-rules.js";
 import type { GroupId, NodeId } from "../../core/types.js";
-import { EntryType, type Message, MessageSchema, MessageType } from "../../gen/eraftpb_pb.js";
+import { type Message, MessageSchema, MessageType } from "../../gen/eraftpb_pb.js";
 import { FRAME_PREFIX_BYTES, framed, writeFramePrefix } from "../../rpc/wire/message-frames.js";
 import { BackwardWriter } from "../../util/protobuf/backward-writer.js";
 import { encodeMessage, writeMessage } from "../../util/protobuf/codec.js";
@@ -23,14 +23,7 @@ import { readMessage } from "./message-decoder.js";
  * | `localType` | a type that is never sent over the network |
  * | `tooLarge` | larger than the limit |
  */
-export type EnvelopeErrorCode =
-  | "malformed"
-  | "unknownEnum"
-  | "termMissing"
-  | "wrongRecipient"
-  | "wrongSender"
-  | "localType"
-  | "tooLarge";
+export type EnvelopeErrorCode = MessageDefect["code"] | "tooLarge";
 
 export class EnvelopeError extends Error {
   override readonly name = "EnvelopeError";
@@ -147,151 +140,14 @@ export function decodeMessage(bytes: Uint8Array, expect: MessageExpectation): Me
       `${bytes.length} bytes are not a valid eraftpb.Message: ${messageOf(error)}`,
     );
   }
-  checkType(message);
-  checkSenderAndReceiver(message, expect);
-  checkTerm(message);
-  checkEntries(message);
-  if (message.msgType === MessageType.MsgSnapshot) checkSnapshot(message);
+  const defect = findDefect(message, expect.self, "peer");
+  if (defect !== undefined) throw new EnvelopeError(defect.code, defect.detail);
+  const { msgType, from } = message;
+  if (expect.sender !== undefined && from !== expect.sender && !isForwardable(msgType)) {
+    throw new EnvelopeError(
+      "wrongSender",
+      `${MessageType[msgType]} is from node ${from}, but node ${expect.sender} sent it`,
+    );
+  }
   return message;
-}
-
-/** The types that a node forwards for another one. Their `from` remains the original sender. */
-function isForwardable(type: MessageType): boolean {
-  return (
-    type === MessageType.MsgPropose ||
-    type === MessageType.MsgReadIndex ||
-    type === MessageType.MsgTransferLeader
-  );
-}
-
-function typeName(message: Message): string {
-  return MessageType[message.msgType] ?? `message type ${message.msgType}`;
-}
-
-function checkType(message: Message): void {
-  if (MessageType[message.msgType] === undefined) {
-    throw new EnvelopeError(
-      "unknownEnum",
-      `unknown message type ${message.msgType}: the sender is newer than this node, or speaks another protocol`,
-    );
-  }
-  switch (message.msgType) {
-    case MessageType.MsgHup:
-    case MessageType.MsgBeat:
-    case MessageType.MsgUnreachable:
-    case MessageType.MsgSnapStatus:
-    case MessageType.MsgCheckQuorum:
-      throw new EnvelopeError(
-        "localType",
-        `${typeName(message)} is local to a node and is never sent (an empty message decodes to MsgHup)`,
-      );
-    default:
-  }
-  for (const entry of message.entries) {
-    if (EntryType[entry.entryType] === undefined) {
-      throw new EnvelopeError(
-        "unknownEnum",
-        `unknown entry type ${entry.entryType} at index ${entry.index}: the sender is newer than this node`,
-      );
-    }
-  }
-}
-
-function checkSenderAndReceiver(message: Message, expect: MessageExpectation): void {
-  if (message.to !== expect.self) {
-    throw new EnvelopeError(
-      "wrongRecipient",
-      `${typeName(message)} is addressed to node ${message.to}, but this is node ${expect.self}: check the addresses in the membership`,
-    );
-  }
-  if (message.from === 0n) {
-    throw new EnvelopeError("wrongSender", `${typeName(message)} has no sender (from = 0)`);
-  }
-  if (isForwardable(message.msgType)) return;
-  if (message.from === expect.self) {
-    throw new EnvelopeError(
-      "wrongSender",
-      `${typeName(message)} is from this node itself (${expect.self}): two nodes run with one id, or an address points back here`,
-    );
-  }
-  if (expect.sender !== undefined && message.from !== expect.sender) {
-    throw new EnvelopeError(
-      "wrongSender",
-      `${typeName(message)} is from node ${message.from}, but node ${expect.sender} sent it`,
-    );
-  }
-}
-
-function checkTerm(message: Message): void {
-  // Forwarded proposals and reads travel without a term; term 0 means "local" to the core, which then checks nothing.
-  if (message.msgType === MessageType.MsgPropose || message.msgType === MessageType.MsgReadIndex) {
-    if (message.term !== 0n) {
-      throw new EnvelopeError(
-        "malformed",
-        `${typeName(message)} carries term ${message.term}, but must have none`,
-      );
-    }
-    return;
-  }
-  if (message.term === 0n) {
-    throw new EnvelopeError("termMissing", `${typeName(message)} from node ${message.from} carries no term`);
-  }
-}
-
-function checkEntries(message: Message): void {
-  const count = message.entries.length;
-  switch (message.msgType) {
-    case MessageType.MsgAppend:
-      checkAppendedEntries(message);
-      return;
-    case MessageType.MsgPropose:
-      if (count === 0) throw new EnvelopeError("malformed", "MsgPropose has no entries");
-      return;
-    case MessageType.MsgReadIndex:
-    case MessageType.MsgReadIndexResp:
-      // The one entry holds the context of the read.
-      if (count !== 1) {
-        throw new EnvelopeError(
-          "malformed",
-          `${typeName(message)} has ${count} entries where one is expected`,
-        );
-      }
-      return;
-    default:
-      if (count > 0) throw new EnvelopeError("malformed", `${typeName(message)} must not carry entries`);
-  }
-}
-
-function checkAppendedEntries(message: Message): void {
-  let expected = message.index + 1n;
-  let term = message.logTerm;
-  for (const entry of message.entries) {
-    if (entry.index !== expected) {
-      throw new EnvelopeError(
-        "malformed",
-        `MsgAppend after index ${message.index} has entry ${entry.index} where ${expected} is expected`,
-      );
-    }
-    if (entry.term === 0n || entry.term < term || entry.term > message.term) {
-      throw new EnvelopeError(
-        "malformed",
-        `MsgAppend of term ${message.term} has entry ${entry.index} of term ${entry.term} after one of term ${term}`,
-      );
-    }
-    term = entry.term;
-    expected += 1n;
-  }
-}
-
-function checkSnapshot(message: Message): void {
-  const metadata = message.snapshot?.metadata;
-  if (metadata === undefined || metadata.confState === undefined) {
-    throw new EnvelopeError("malformed", "MsgSnapshot carries no metadata, or metadata without a membership");
-  }
-  if (metadata.index === 0n || metadata.term === 0n || metadata.term > message.term) {
-    throw new EnvelopeError(
-      "malformed",
-      `MsgSnapshot of term ${message.term} covers index ${metadata.index} of term ${metadata.term}`,
-    );
-  }
 }

@@ -13,6 +13,7 @@ import {
   type Storage,
 } from "../../../src/core/index.js";
 import { entriesSize, entrySize, snapshotPosition } from "../../../src/core/messages.js";
+import { maxOf } from "../../../src/core/types.js";
 import { entriesAt, errorCodeOf, places } from "../../support/entries.js";
 import { propertyRuns } from "../../support/property.js";
 
@@ -228,8 +229,10 @@ test("matches a plain array under random appends, compactions and snapshots", ()
           case "append": {
             const at = last + 1n - step.back;
             if (at <= plain.boundary) break;
-            memory.append(entriesAt(at, ...step.terms));
-            plain.terms = [...plain.terms.slice(0, Number(at - plain.boundary)), ...step.terms];
+            const terms = plain.terms.slice(0, Number(at - plain.boundary));
+            for (const term of step.terms) terms.push(maxOf(term, terms.at(-1) ?? 0n));
+            memory.append(entriesAt(at, ...terms.slice(-step.terms.length)));
+            plain.terms = terms;
             break;
           }
           case "compact": {

@@ -52,5 +52,5 @@ export function forwardTransferLeader(
 
 function ignore(raft: RaftState, message: Message, reason: "notAVoter" | "alreadyThere"): StepOutcome {
   emitTrace(raft, { type: "messageIgnored", msgType: message.msgType, from: message.from, reason });
-  return ACCEPTED;
+  return reason === "notAVoter" ? dropped(reason) : ACCEPTED;
 }

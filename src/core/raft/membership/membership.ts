@@ -1,9 +1,10 @@
 // Changes to the group's members and their roles (paper §6, thesis §4). A change takes effect when it is applied.
 
-import type { ConfChange, ConfChangeV2, ConfState } from "../../../gen/eraftpb_pb.js";
+import type { ConfChangeV2, ConfState } from "../../../gen/eraftpb_pb.js";
 import { enterJoint, leaveJoint, type MembershipChange, simple } from "../../confchange/changer.js";
-import { asV2, enterJointMode, leavesJoint } from "../../confchange/conf-change.js";
-import { maxOf, NO_NODE } from "../../types.js";
+import { enterJointMode, leavesJoint } from "../../confchange/conf-change.js";
+import type { ProgressTracker } from "../../tracker/progress-tracker.js";
+import { type LogIndex, maxOf, NO_NODE } from "../../types.js";
 import { abortTransfer } from "../election/transfer.js";
 import { releaseConfirmedReads } from "../reads/read-index.js";
 import { maybeCommit } from "../replication/commit.js";
@@ -15,22 +16,27 @@ import { emitTrace, type RaftState } from "../state.js";
  * Applies a membership change. raft-rs: `apply_conf_change`.
  * @throws ConfChangeError when the change is invalid for the current membership, which is left unchanged.
  */
-export function applyConfChange(raft: RaftState, change: ConfChange | ConfChangeV2): ConfState {
-  const { conf, changes } = planChange(raft, asV2(change));
+export function applyConfChange(raft: RaftState, change: ConfChangeV2): ConfState {
   // Start at the last entry, not after it, so that a rejection of the first append reveals where the new peer's log ends.
-  raft.tracker.applyConf(conf, changes, maxOf(raft.log.lastIndex(), 1n));
+  changeTracker(raft.tracker, change, maxOf(raft.log.lastIndex(), 1n));
   return postConfChange(raft);
 }
 
-function planChange(raft: RaftState, change: ConfChangeV2): MembershipChange {
-  if (leavesJoint(change)) return leaveJoint(raft.tracker);
+/** @param nextIdx the next index of new members */
+export function changeTracker(tracker: ProgressTracker, change: ConfChangeV2, nextIdx: LogIndex): void {
+  const { conf, changes } = planChange(tracker, change);
+  tracker.applyConf(conf, changes, nextIdx);
+}
+
+function planChange(tracker: ProgressTracker, change: ConfChangeV2): MembershipChange {
+  if (leavesJoint(change)) return leaveJoint(tracker);
   const mode = enterJointMode(change);
   switch (mode) {
     case "simple":
-      return simple(raft.tracker, change.changes);
+      return simple(tracker, change.changes);
     case "auto":
     case "manual":
-      return enterJoint(raft.tracker, mode === "auto", change.changes);
+      return enterJoint(tracker, mode === "auto", change.changes);
   }
 }
 

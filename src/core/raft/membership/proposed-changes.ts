@@ -4,6 +4,7 @@ import { type Entry, EntryType } from "../../../gen/eraftpb_pb.js";
 import { decodeConfChange, leavesJoint } from "../../confchange/conf-change.js";
 import { ConfChangeError } from "../../errors.js";
 import { newNormalEntry } from "../../messages.js";
+import type { DropReason } from "../../types.js";
 import { emitTrace, type LeaderRole, type RaftState } from "../state.js";
 
 /** Whether the log may hold an unapplied membership change. False positives are possible, false negatives are not. */
@@ -34,30 +35,37 @@ export function filterConfChanges(
       continue;
     }
     const pending = pendingConfIndex > raft.log.applied;
-    const because = refusalReason(raft, entry, pending);
-    if (because === "malformed") return undefined;
-    if (because === undefined) {
+    const refusal = refusalOfChange(raft, entry, pending);
+    if (refusal?.reason === "malformedConfChange") return undefined;
+    if (refusal === undefined) {
       pendingConfIndex = index;
       entries.push(entry);
     } else {
-      emitTrace(raft, { type: "confChangeRefused", index, because });
+      emitTrace(raft, { type: "confChangeRefused", index, because: refusal.detail });
       entries.push(newNormalEntry(0n, 0n));
     }
   }
   return { entries, pendingConfIndex };
 }
 
-function refusalReason(raft: RaftState, entry: Entry, pending: boolean): string | undefined {
+/** Returns why a leader cannot append this change, if it cannot. */
+export function refusalOfChange(
+  raft: RaftState,
+  entry: Entry,
+  pending: boolean,
+): { readonly reason: DropReason; readonly detail: string } | undefined {
   let leaves: boolean;
   try {
     leaves = leavesJoint(decodeConfChange(entry.entryType, entry.data));
   } catch (error) {
-    if (error instanceof ConfChangeError) return "malformed";
+    if (error instanceof ConfChangeError) return { reason: "malformedConfChange", detail: error.message };
     throw error;
   }
-  if (pending) return "another change is not applied yet";
+  if (pending) return { reason: "pendingConfChange", detail: "another change is not applied yet" };
   const joint = raft.tracker.toConfState().votersOutgoing.length > 0;
-  if (joint && !leaves) return "the joint configuration has to be left first";
-  if (!joint && leaves) return "there is no joint configuration to leave";
+  if (joint && !leaves)
+    return { reason: "jointMismatch", detail: "the joint configuration has to be left first" };
+  if (!joint && leaves)
+    return { reason: "jointMismatch", detail: "there is no joint configuration to leave" };
   return undefined;
 }

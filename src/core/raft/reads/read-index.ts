@@ -120,5 +120,8 @@ function ignore(raft: RaftState, message: Message): StepOutcome {
     from: message.from,
     reason: "malformed",
   });
-  return ACCEPTED;
+  return dropped(
+    "invalidMessage",
+    `${MessageType[message.msgType]} must have one entry, the context of the read`,
+  );
 }

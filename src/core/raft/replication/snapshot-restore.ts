@@ -1,15 +1,17 @@
 // Restores and requests snapshots on a follower that cannot catch up from the leader's log (paper §7).
 
 import { type ConfState, type Message, MessageType, type Snapshot } from "../../../gen/eraftpb_pb.js";
-import { restore as restoreConf } from "../../confchange/restore.js";
+import { requireMembership, restore as restoreConf } from "../../confchange/restore.js";
 import { ConfChangeError, InvariantViolation } from "../../errors.js";
 import { copySnapshot, newConfState, newMessage, snapshotPosition } from "../../messages.js";
-import { ProgressTracker } from "../../tracker/progress-tracker.js";
+import type { TraceEvent } from "../../trace.js";
 import { ACCEPTED, dropped, NO_NODE, type NodeId, type StepOutcome } from "../../types.js";
 import { refreshPromotable } from "../membership/membership.js";
 import { send } from "../outbox.js";
 import { becomeFollower } from "../roles.js";
 import { emitTrace, leaderOf, type RaftState } from "../state.js";
+
+type IgnoredBecause = Extract<TraceEvent, { type: "snapshotIgnored" }>["because"];
 
 /** Handles a snapshot from the leader, and responds as to an append. raft-rs: `handle_snapshot`. */
 export function handleSnapshot(raft: RaftState, message: Message): StepOutcome {
@@ -31,33 +33,27 @@ export function restore(raft: RaftState, received: Snapshot): boolean {
   const { log } = raft;
   const { index, term } = snapshotPosition(received);
   const confState = received.metadata?.confState ?? newConfState();
+  // The term of a leader's snapshot is never higher here, but that of the embedder's may be.
+  const isFollower = raft.role.kind === "follower" || term > raft.term;
+  const ignore = (because: IgnoredBecause): false => {
+    emitTrace(raft, { type: "snapshotIgnored", index, because });
+    return false;
+  };
   // An equal index is accepted, because this node may have requested a snapshot of exactly what it has.
-  if (index < log.committed) {
-    emitTrace(raft, { type: "snapshotIgnored", index, because: "behindCommit" });
-    return false;
-  }
-  if (raft.role.kind !== "follower") {
-    emitTrace(raft, { type: "snapshotIgnored", index, because: "notAFollower" });
-    return false;
-  }
+  if (index < log.committed) return ignore("behindCommit");
+  if (!isFollower) return ignore("notAFollower");
   const members = [...confState.voters, ...confState.learners, ...confState.votersOutgoing];
-  if (!members.includes(raft.id)) {
-    emitTrace(raft, { type: "snapshotIgnored", index, because: "notAMember" });
-    return false;
-  }
+  if (!members.includes(raft.id)) return ignore("notAMember");
   // A snapshot that was already in flight before the request ends before this log does. Restoring it, as raft-rs does, would drop
   // acknowledged entries.
   const wasAskedFor = raft.pendingRequestSnapshot !== 0n && index >= raft.pendingRequestSnapshot;
   if (!wasAskedFor && log.matchTerm(index, term)) {
     // The log already has every entry that the snapshot covers, so only advance the commit index.
     log.commitTo(index);
-    emitTrace(raft, { type: "snapshotIgnored", index, because: "alreadyInLog" });
-    return false;
+    return ignore("alreadyInLog");
   }
-  if (!isMembership(confState)) {
-    emitTrace(raft, { type: "snapshotIgnored", index, because: "malformedMembership" });
-    return false;
-  }
+  if (!isMembership(confState)) return ignore("malformedMembership");
+  if (term > raft.term) becomeFollower(raft, term, NO_NODE);
   log.restore(copySnapshot(received));
   raft.tracker.clear();
   restoreConf(raft.tracker, log.lastIndex() + 1n, confState);
@@ -69,10 +65,10 @@ export function restore(raft: RaftState, received: Snapshot): boolean {
   return true;
 }
 
-/** Validates on a scratch tracker, so that a peer's invalid membership cannot leave this node half updated. */
+/** Validates first, so that a peer's invalid membership cannot leave this node half updated. */
 function isMembership(confState: ConfState): boolean {
   try {
-    restoreConf(new ProgressTracker(1, 1), 1n, confState);
+    requireMembership(confState);
     return true;
   } catch (error) {
     if (error instanceof ConfChangeError) return false;

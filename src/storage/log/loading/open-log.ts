@@ -2,6 +2,7 @@
 
 import { rename, rm } from "node:fs/promises";
 import { join } from "node:path";
+import { wrongType } from "../../../core/input/values.js";
 import type { NodeId } from "../../../core/types.js";
 import { FolderLock } from "../../folder-lock.js";
 import { removeCopies } from "../../lmdb/copy-and-swap.js";
@@ -79,6 +80,8 @@ async function createLog(dir: string, identity: LogIdentity): Promise<void> {
 }
 
 function requireIdentity({ clusterId, nodeId }: LogFolder): void {
+  if (typeof clusterId !== "string") throw wrongType("clusterId", "a string", clusterId);
+  if (typeof nodeId !== "bigint") throw wrongType("nodeId", "a bigint, such as 1n", nodeId);
   const bytes = Buffer.byteLength(clusterId);
   if (bytes === 0 || bytes > MAX_CLUSTER_ID_BYTES) {
     throw new RangeError(`clusterId must have 1 to ${MAX_CLUSTER_ID_BYTES} bytes of UTF-8, has ${bytes}`);

@@ -2,7 +2,14 @@
 
 import { describe, expect, test } from "vitest";
 import { encodeConfChange } from "../../../../src/core/confchange/conf-change.js";
-import { EntryType, MessageType, newMessage, newNormalEntry } from "../../../../src/core/index.js";
+import {
+  type ConfChangeV2,
+  EntryType,
+  type Message,
+  MessageType,
+  newMessage,
+  newNormalEntry,
+} from "../../../../src/core/index.js";
 import { newEntry } from "../../../../src/core/messages.js";
 import { change, leaveJoint } from "../../../support/conf-changes.js";
 import { Network } from "../../../support/network.js";
@@ -110,11 +117,19 @@ describe("a membership change", () => {
     expect(pendingIndexOf(leader)).toBe(last + 1n);
   });
 
-  test("becomes an empty entry while another is pending", () => {
+  function forwarded(proposed: ConfChangeV2): Message {
+    const { entryType, data } = encodeConfChange(proposed);
+    return newMessage(MessageType.MsgPropose, 1n, {
+      from: 2n,
+      entries: [newEntry(entryType, 0n, 0n, data, bytes(""))],
+    });
+  }
+
+  test("from a follower becomes an empty entry while another is pending", () => {
     const leader = stuckLeader();
     leader.proposeConfChange(change("v3"));
     const pending = pendingIndexOf(leader);
-    expect(leader.proposeConfChange(change("v4"))).toEqual({
+    expect(leader.step(forwarded(change("v4")))).toEqual({
       accepted: true,
       appended: { index: 3n, term: 1n },
     });
@@ -157,9 +172,9 @@ describe("a membership change", () => {
     expect(pendingIndexOf(leader)).toBe(2n);
   });
 
-  test("is refused if there is no joint configuration to leave", () => {
+  test("from a follower becomes an empty entry if there is no joint configuration to leave", () => {
     const leader = stuckLeader();
-    leader.proposeConfChange(leaveJoint());
+    leader.step(forwarded(leaveJoint()));
     expect(lastEntryOf(leader)).toMatchObject({ entryType: EntryType.EntryNormal });
     expect(leader.trace.at(-1)).toMatchObject({
       type: "confChangeRefused",
