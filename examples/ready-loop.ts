@@ -81,9 +81,14 @@ if (log.isBlank && FIRST_VOTERS.includes(id)) {
 // The Ready loop. One Ready is handled at a time, and whatever arrives meanwhile shares the next one, and its flush.
 const queue = new PQueue({ concurrency: 1 });
 
+/** A node must not continue after an error of its core or its log, or it could lose what it has acknowledged. */
+function stop(error: unknown): never {
+  console.error(error);
+  process.exit(1);
+}
+
 function wake(): void {
-  // A failed write is an unhandled rejection, which ends the process: a node must not continue without its log.
-  if (queue.size === 0 && raft.hasReady()) void queue.add(handleReady);
+  if (queue.size === 0 && raft.hasReady()) void queue.add(() => handleReady().catch(stop));
 }
 
 async function handleReady(): Promise<void> {
@@ -145,10 +150,23 @@ async function deliver(to: bigint, messages: readonly Message[]): Promise<void> 
   wake();
 }
 
+function receive(messages: readonly Message[]): void {
+  try {
+    for (const message of messages) {
+      const outcome = raft.step(message);
+      if (!outcome.accepted && outcome.detail !== undefined) console.warn(`ignored: ${outcome.detail}`);
+    }
+    wake();
+  } catch (error) {
+    // Connect would send the error to the peer, and keep serving.
+    stop(error);
+  }
+}
+
 function routes(router: ConnectRouter): void {
   router.rpc(PlacementCenterService.method.sendRaftMessage, ({ message }) => {
-    for (const bytes of message) raft.step(decodeMessage(bytes));
-    wake();
+    // Bytes that cannot be decoded only fail the call.
+    receive(message.map((bytes) => decodeMessage(bytes)));
     return {};
   });
 }
@@ -166,7 +184,7 @@ function propose(line: string): StepOutcome | undefined {
   if (key !== undefined) return raft.propose(NO_CONTEXT, encode([key, value]));
   const [, newId] = /^add ([1-9]\d?)$/.exec(line) ?? [];
   if (newId === undefined) return undefined;
-  const changes = [{ type: ConfChangeType.AddNode, nodeId: BigInt(newId) }];
+  const changes = [{ changeType: ConfChangeType.AddNode, nodeId: BigInt(newId) }];
   return raft.proposeConfChange(NO_CONTEXT, create(ConfChangeV2Schema, { changes }));
 }
 

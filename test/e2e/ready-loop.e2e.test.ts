@@ -100,3 +100,24 @@ test("an own Ready loop skips a committed change that would remove all voters", 
   start(2);
   await setKeys(start(1), 13, 13);
 });
+
+test("an own Ready loop survives bytes that are no message, and stops when it has lost entries", async () => {
+  const { start, base } = await installExample();
+  const node = start(1);
+  const peer = createClient(
+    PlacementCenterService,
+    createGrpcTransport({ baseUrl: `http://127.0.0.1:${base + 1}` }),
+  );
+  await expect.poll(() => peer.sendRaftMessage({})).toBeDefined();
+  await expect(peer.sendRaftMessage({ message: [Uint8Array.of(0xff)] })).rejects.toThrow();
+
+  const heartbeat = create(MessageSchema, {
+    msgType: MessageType.MsgHeartbeat,
+    from: 2n,
+    to: 1n,
+    term: 5n,
+    commit: 9n,
+  });
+  await expect(peer.sendRaftMessage({ message: [encodeMessage(heartbeat)] })).rejects.toThrow();
+  await expect.poll(() => [node.exit, node.stderr]).toEqual([1, expect.stringContaining("cannot commit 9")]);
+});
