@@ -27,44 +27,62 @@ export function expectationOf({ clusterId, identity }: KnownCluster): string | u
   return `${identity?.folders ?? "-"} ${encodeURIComponent(clusterId)}`;
 }
 
+/** What a client concludes from asking all its endpoints. */
+export type Verdict =
+  /** The client uses this cluster: its own, one restored from that, or one whose revisions and indexes may be unrelated. */
+  | { readonly kind: "own" | "restored" | "other"; readonly cluster: KnownCluster }
+  /** Most configured endpoints lead to clusters that the client does not follow. */
+  | { readonly kind: "displaced" }
+  | { readonly kind: "unreachable" };
+
+export const DISPLACED =
+  "no node of the client's cluster responds, and most of its endpoints lead to a rehearsal or to several other clusters: " +
+  "retry when the cluster is back, or create a new client";
+export const OTHER_HISTORY =
+  "the client has switched to a cluster that may have another history: read the current state and continue from there";
+
 /**
- * Returns the cluster that has replaced `own`, if any: one that was restored from it, or rebuilt under its id. A stranger that has
- * taken an address is neither, and nothing has replaced a cluster that still responds.
+ * A client stays with its own cluster while a node of it responds. Otherwise it follows the cluster at most of its configured
+ * endpoints, or one that was restored from its own, but never a rehearsal.
  * @param found the cluster at each endpoint that has responded
  * @param configured the endpoints that the client was given
  */
-export function successorOf(
+export function verdictOn(
   own: KnownCluster,
   found: ReadonlyMap<string, KnownCluster>,
   configured: readonly string[],
-): KnownCluster | undefined {
-  const clusters = [...found.values()];
-  if (clusters.some((other) => isSame(own, other))) return undefined;
-  const known = [...configured, ...own.addresses];
-  // Some of the members' addresses do not speak for the rest. Other endpoints, such as a load balancer, stand for the whole cluster.
-  const hasFrontEnd = configured.some((endpoint) => !own.addresses.includes(endpoint));
-  return clusters.find((other) => {
-    const holdsMostOf = (endpoints: readonly string[]): boolean =>
-      endpoints.filter((endpoint) => isSame(other, found.get(endpoint))).length > endpoints.length / 2;
-    const holdsMost = holdsMostOf(own.addresses) || (hasFrontEnd && holdsMostOf(configured));
-    // A name or an IP address can pass to another node by accident, but an operator has chosen the addresses of its members.
-    const knownMembers = other.addresses.filter((address) => known.includes(address)).length;
-    if (wasRestoredFrom(own, other)) return holdsMost || knownMembers > 0;
-    return other.clusterId === own.clusterId && holdsMost && knownMembers > own.addresses.length / 2;
-  });
+): Verdict {
+  // A node that waits to be added belongs to no cluster yet.
+  const clusters = [...found.values()]
+    .filter(({ addresses }) => addresses.length > 0)
+    .sort((one, other) => Number(other.index - one.index));
+  const responding = clusters.find((other) => isSame(own, other));
+  if (responding !== undefined) return { kind: "own", cluster: responding };
+  const holdMost = (nodes: readonly (KnownCluster | undefined)[]): boolean =>
+    2 * configured.filter((endpoint) => nodes.includes(found.get(endpoint))).length > configured.length;
+  const areRestored = (nodes: readonly KnownCluster[]): boolean =>
+    nodes.some((node) => wasRestoredFrom(own, node));
+  // One node speaks for its cluster, because those that were added after a restore have no record of it.
+  const candidates = clusters
+    .map((one) => clusters.filter((other) => isSame(one, other)))
+    .filter((nodes) => !nodes.some(({ identity }) => identity?.rehearsal));
+  const successor = candidates.find(holdMost) ?? candidates.find(areRestored) ?? [];
+  const [cluster] = successor;
+  if (cluster !== undefined) return { kind: areRestored(successor) ? "restored" : "other", cluster };
+  return { kind: holdMost(clusters) ? "displaced" : "unreachable" };
 }
 
-/** A backup may not name its cluster, and may be restored a second time. A rehearsal names no origin. */
+/** A second restore from the same origin replaces the first. The origin is empty if the backup did not name it. */
 function wasRestoredFrom(own: KnownCluster, other: KnownCluster): boolean {
-  const origin = other.identity?.restoredFrom;
-  return origin !== undefined && ["", own.clusterId, own.identity?.restoredFrom].includes(origin);
+  const origin = other.identity?.restoredFrom ?? "";
+  return origin !== "" && [own.clusterId, own.identity?.restoredFrom].includes(origin);
 }
 
-function isSame(one: KnownCluster, other: KnownCluster | undefined): boolean {
-  if (one.identity === undefined) return one.clusterId === other?.clusterId;
+function isSame(one: KnownCluster, other: KnownCluster): boolean {
+  if (one.identity === undefined) return one.clusterId === other.clusterId;
   return shareFolder(foldersOf(one), foldersOf(other));
 }
 
-function foldersOf(cluster: KnownCluster | undefined): Folders {
-  return parseRecords(cluster?.identity?.folders ?? "")?.folders ?? new Map();
+function foldersOf(cluster: KnownCluster): Folders {
+  return parseRecords(cluster.identity?.folders ?? "")?.folders ?? new Map();
 }

@@ -4,10 +4,11 @@ import { create, type DescMessage, type DescMethodUnary, type MessageShape } fro
 import type { Transport } from "@connectrpc/connect";
 import type { GroupId } from "../core/types.js";
 import { RaftMetricsService } from "../gen/service_pb.js";
+import { errorDetail } from "../services/connect-errors.js";
 import { callUnary } from "../services/unary.js";
 import { GROUP_HEADER } from "../transport/headers.js";
 import { EXPECTED_CLUSTER_HEADER } from "../util/folder-records.js";
-import { expectationOf, type KnownCluster, knownCluster, successorOf } from "./known-cluster.js";
+import { expectationOf, type KnownCluster, knownCluster, verdictOn } from "./known-cluster.js";
 import type { ClientDialer } from "./options.js";
 
 export interface KnownNodesOptions {
@@ -42,9 +43,12 @@ export class KnownNodes {
   #newestMembers: KnownCluster | undefined;
   /** The cluster that `#headers` name. */
   #cluster: KnownCluster | undefined;
-  /** The first response triggers a refresh, which tells the client its cluster. */
-  #refreshedMs = Number.NEGATIVE_INFINITY;
+  /** When the client last asked one node for its members, and all of them. The first response tells the client its cluster. */
+  readonly #askedMs = { one: Number.NEGATIVE_INFINITY, all: Number.NEGATIVE_INFINITY };
   #refreshing = false;
+  #history = 0;
+  /** When the nodes were asked, if the last verdict was `displaced`. */
+  #displacedMs: number | undefined;
 
   constructor(options: KnownNodesOptions) {
     this.#options = options;
@@ -63,6 +67,16 @@ export class KnownNodes {
   /** The configured endpoints, and the members as of the last refresh. */
   get endpoints(): readonly string[] {
     return this.#endpoints;
+  }
+
+  /** Changes when the client switches to a cluster that may use the same revisions and log indexes for other changes. */
+  get history(): number {
+    return this.#history;
+  }
+
+  /** Whether the client has found, since this `performance.now()` time, that its endpoints lead to clusters that it does not follow. */
+  isDisplacedSince(timeMs: number): boolean {
+    return this.#displacedMs !== undefined && this.#displacedMs >= timeMs;
   }
 
   /** Aborts when the client closes and no further call can be made. */
@@ -99,46 +113,60 @@ export class KnownNodes {
     own = this.#headers,
   ): Promise<MessageShape<O>> {
     const headers = { ...this.credentials, ...own };
-    return callUnary(this.dial(endpoint), method, create(method.input), { timeoutMs, headers });
+    return callUnary(this.dial(endpoint), method, create(method.input), { timeoutMs, headers }).catch(
+      (error: unknown) => {
+        this.noteFailure(errorDetail(error)?.reason);
+        throw error;
+      },
+    );
   }
 
   /** Refreshes the members' addresses in the background from a responsive node, because the configured nodes may be replaced. */
   refreshWhenDue(endpoint: string, hadFailures: boolean): void {
-    if (!this.#isDue(hadFailures ? REFRESH_AFTER_FAILURE_MS : REFRESH_MS)) return;
-    this.#refresh(async () => this.#learn(await this.#ask(endpoint, this.#headers)));
+    if (!this.#isDue("one", hadFailures ? REFRESH_AFTER_FAILURE_MS : REFRESH_MS)) return;
+    this.#refresh("one", async () => this.#learn(await this.#ask(endpoint, this.#headers)));
   }
 
   /** Call this when an attempt has failed. If it has reached another cluster, that may have replaced the client's own. */
-  noteFailure(reason: string): void {
+  noteFailure(reason: string | undefined): void {
     const own = this.#cluster;
-    if (reason !== "otherCluster" || own === undefined || !this.#isDue(REFRESH_AFTER_FAILURE_MS)) return;
-    this.#refresh(async () => {
-      const found = new Map<string, KnownCluster>();
-      const ask = async (endpoint: string): Promise<void> => {
-        // The dialer stays away from an address that has just rejected a call.
-        this.#options.dialer.dialAnew?.(endpoint);
-        found.set(endpoint, await this.#ask(endpoint, this.groupHeaders));
-      };
-      await Promise.allSettled(this.#endpoints.map(ask));
-      const successor = successorOf(own, found, this.#options.endpoints);
-      if (successor === undefined) return;
-      this.#newestMembers = undefined;
-      this.#learn(successor);
-    });
+    if (reason !== "otherCluster" || own === undefined || !this.#isDue("all", REFRESH_AFTER_FAILURE_MS))
+      return;
+    this.#refresh("all", () => this.#findCluster(own));
   }
 
-  #isDue(ageMs: number): boolean {
-    if (performance.now() - this.#refreshedMs < ageMs) return false;
+  async #findCluster(own: KnownCluster): Promise<void> {
+    const startedMs = performance.now();
+    const found = new Map<string, KnownCluster>();
+    const ask = async (endpoint: string): Promise<void> => {
+      // The dialer stays away from an address that has just rejected a call.
+      this.#options.dialer.dialAnew?.(endpoint);
+      found.set(endpoint, await this.#ask(endpoint, this.groupHeaders));
+    };
+    await Promise.allSettled(this.#endpoints.map(ask));
+    const verdict = verdictOn(own, found, this.#options.endpoints);
+    this.#displacedMs = verdict.kind === "displaced" ? startedMs : undefined;
+    if (!("cluster" in verdict)) return;
+    if (verdict.kind === "other") this.#history += 1;
+    if (verdict.kind !== "own") {
+      this.#newestMembers = undefined;
+      this.#cluster = undefined;
+    }
+    this.#learn(verdict.cluster);
+  }
+
+  #isDue(nodes: "one" | "all", ageMs: number): boolean {
+    if (performance.now() - this.#askedMs[nodes] < ageMs) return false;
     return !this.#refreshing && !this.isClosed && this.#options.learnsMembers;
   }
 
-  #refresh(run: () => Promise<void>): void {
+  #refresh(nodes: "one" | "all", run: () => Promise<void>): void {
     this.#refreshing = true;
     run()
       .catch(() => undefined)
       .finally(() => {
         this.#refreshing = false;
-        this.#refreshedMs = performance.now();
+        this.#askedMs[nodes] = performance.now();
       });
   }
 
@@ -153,6 +181,7 @@ export class KnownNodes {
    * a cluster restored under its old id restarts its indexes.
    */
   #learn(reported: KnownCluster): void {
+    this.#displacedMs = undefined;
     const known = this.#newestMembers;
     const newest = known?.clusterId === reported.clusterId && known.index > reported.index ? known : reported;
     this.#newestMembers = newest;

@@ -18,6 +18,7 @@ import { delay } from "../util/delay.js";
 import { abortedWith } from "./abort.js";
 import { type AttemptFailure, failureOf, PlacementError } from "./error.js";
 import type { KeySpace } from "./key-space.js";
+import { DISPLACED, OTHER_HISTORY } from "./known-cluster.js";
 import type { KnownNodes } from "./known-nodes.js";
 import { type KeyedEntry, type KeySelection, keyedEntry } from "./kv.js";
 
@@ -82,7 +83,8 @@ const ROUNDS_BEFORE_COMPACTED = 4;
 /**
  * Watches keys until the signal aborts or the client is closed.
  * @throws PlacementError `compacted` if no reachable node still has the changes from the revision; `unreachable` if certificate
- *   errors block every node from the start; `invalidArgument` or similar if trying another node would not help.
+ *   errors block every node from the start; `otherCluster` if the endpoints lead to a cluster that the client does not follow;
+ *   `invalidArgument` or similar if trying another node would not help.
  */
 export async function* watchKeys(
   context: WatchContext,
@@ -92,8 +94,7 @@ export async function* watchKeys(
 ): AsyncGenerator<WatchUpdate> {
   const { nodes, opening } = context;
   const range = context.space.range(keys);
-  let next = options.fromRevision ?? 0n;
-  let storeId = 0n;
+  const position = new WatchPosition(nodes, options.fromRevision ?? 0n);
   let at = Math.floor(nodes.random() * nodes.endpoints.length);
   const failures = new WatchFailures();
   let retry = { failedMs: 0, waitMs: 0 };
@@ -109,8 +110,8 @@ export async function* watchKeys(
     try {
       const request = {
         range,
-        fromRevision: next,
-        storeId,
+        fromRevision: position.next,
+        storeId: position.storeId,
         previousValues: options.previousValues ?? false,
         progressIntervalMs: options.progressIntervalMs ?? 0,
       };
@@ -118,7 +119,7 @@ export async function* watchKeys(
       encodeInput(WatchRequestSchema, request);
       for await (const response of inTurn(context, stream, retry, () =>
         createClient(KvService, nodes.dial(endpoint)).watch(request, {
-          headers: nodes.headers,
+          headers: position.opening(),
           ...stream.callOptions,
         }),
       )) {
@@ -129,16 +130,17 @@ export async function* watchKeys(
         nodes.refreshWhenDue(endpoint, !isReached);
         isReached = true;
         failures.clear();
-        storeId ||= response.storeId;
+        position.responded(response, endpoint);
         pendingEvents.push(...response.events);
         if (!response.partial) {
-          next = response.revision + 1n;
+          position.next = response.revision + 1n;
           yield watchUpdate(response.revision, pendingEvents.splice(0), context.space);
         }
         stream.startTimer();
       }
       failure = failureOf(new Error("the node ended the watch"), endpoint, false, () => true);
     } catch (error) {
+      if (error instanceof PlacementError) throw error;
       failure = failureOf(error, endpoint, false, nodes.neverSent);
     } finally {
       stream.close();
@@ -146,8 +148,48 @@ export async function* watchKeys(
     if (isOver()) return;
     at += 1;
     nodes.noteFailure(failure.reason);
+    position.requireCluster(failure);
     failures.add(failure, endpoints);
     retry = { failedMs: performance.now(), waitMs: failures.waitMs(endpoints, nodes.random) };
+  }
+}
+
+/** Where a watch continues, and in which store. */
+class WatchPosition {
+  /** 0n until a node has named it. */
+  storeId = 0n;
+  /** The client's history to which `next` belongs, and that in which the current stream was opened. */
+  readonly #history: { ofNext: number; ofStream: number };
+  #respondedMs = performance.now();
+
+  constructor(
+    private readonly nodes: KnownNodes,
+    public next: bigint,
+  ) {
+    this.#history = { ofNext: nodes.history, ofStream: nodes.history };
+  }
+
+  /** Returns the headers for a new stream. */
+  opening(): KnownNodes["headers"] {
+    this.#history.ofStream = this.nodes.history;
+    return this.nodes.headers;
+  }
+
+  /** @throws PlacementError if the client has switched clusters, and no store id proves that the revisions are the same */
+  responded({ storeId }: WatchResponse, endpoint: string): void {
+    const history = this.#history;
+    const isSameStore = history.ofNext === history.ofStream || (storeId !== 0n && storeId === this.storeId);
+    if (!isSameStore && this.next > 1n)
+      throw new PlacementError(OTHER_HISTORY, "compacted", "notApplied", endpoint, undefined);
+    history.ofNext = history.ofStream;
+    this.storeId ||= storeId;
+    this.#respondedMs = performance.now();
+  }
+
+  /** @throws PlacementError if the endpoints lead to a cluster that the client does not follow */
+  requireCluster({ endpoint, cause }: AttemptFailure): void {
+    if (this.nodes.isDisplacedSince(this.#respondedMs))
+      throw new PlacementError(DISPLACED, "otherCluster", "notApplied", endpoint, cause);
   }
 }
 

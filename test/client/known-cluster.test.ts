@@ -2,48 +2,83 @@
 
 import { create } from "@bufbuild/protobuf";
 import { expect, test, vi } from "vitest";
-import { type KnownCluster, successorOf } from "../../src/client/known-cluster.js";
+import { type KnownCluster, type Verdict, verdictOn } from "../../src/client/known-cluster.js";
 import { NodeIdentitySchema } from "../../src/gen/service_pb.js";
 import { EXPECTED_CLUSTER_HEADER } from "../../src/util/folder-records.js";
-import { endOf, inOrder, scriptedClient } from "./scripted-nodes.js";
+import { endOf, failsWith, inOrder, scriptedClient } from "./scripted-nodes.js";
 
 /** @param addresses one letter each */
-function cluster(folder: string, clusterId: string, addresses: string, restoredFrom?: string): KnownCluster {
-  const identity = create(NodeIdentitySchema, { folders: `1;1=${folder.repeat(16)}.2`, restoredFrom });
+function cluster(
+  folder: string,
+  clusterId: string,
+  addresses: string,
+  restoredFrom?: string,
+  rehearsal = false,
+): KnownCluster {
+  const identity = create(NodeIdentitySchema, {
+    folders: `1;1=${folder.repeat(16)}.2`,
+    restoredFrom,
+    rehearsal,
+  });
   return { clusterId, identity, index: 1n, addresses: [...addresses] };
 }
 
 const OWN = cluster("0", "shop", "abc", "older");
 
-test.each<[string, KnownCluster, string, string, boolean]>([
-  ["a twin at one address, while its own is down", cluster("1", "shop", "a"), "a", "", false],
-  ["a twin at most addresses, while its own responds", cluster("1", "shop", "ab"), "ab", "c", false],
-  ["a stranger at all addresses", cluster("1", "mail", "abc"), "abc", "", false],
-  ["a cluster that was restored from a stranger", cluster("1", "mail-2", "abc", "mail"), "abc", "", false],
-  ["a restored copy with addresses of its own", cluster("1", "test", "xyz", "shop"), "a", "", false],
-  ["a restored cluster, while its own responds", cluster("1", "shop-2", "a", "shop"), "a", "c", false],
-  ["a rehearsal at one address, while its own is down", cluster("1", "test", "a"), "a", "", false],
-  ["a twin with other members behind all its names", cluster("1", "shop", "xyz"), "abc", "", false],
-  ["a single node that was restored under a new id", cluster("1", "shop-2", "a", "shop"), "a", "", true],
-  ["a cluster that was rebuilt under its id", cluster("1", "shop", "abc"), "ab", "", true],
-  ["a restored cluster with fewer nodes", cluster("1", "shop-2", "ab", "shop"), "ab", "", true],
-  ["a single node that was restored under its id", cluster("1", "shop", "a", "shop"), "a", "", true],
-  ["a restored cluster behind the same names", cluster("1", "shop-2", "xyz", "shop"), "abc", "", true],
-  ["a second restore of the same backup", cluster("1", "shop-2", "abc", "older"), "ab", "", true],
-])("given %s, a client decides whether to move on", (_, other, otherAt, ownAt, movesOn) => {
-  const at = (endpoints: string, found: KnownCluster) => [...endpoints].map((each) => [each, found] as const);
-  const found = new Map([...at(otherAt, other), ...at(ownAt, OWN)]);
-  expect(successorOf(OWN, found, ["a", "b", "c"])).toBe(movesOn ? other : undefined);
+const TWIN = cluster("1", "shop", "xyz");
+const STRANGER = cluster("2", "mail", "abc");
+const RESTORED = cluster("3", "shop-2", "x", "shop");
+const REHEARSAL = cluster("4", "drill", "abc", undefined, true);
+const ADDED_TO_REHEARSAL = cluster("4", "drill", "abc");
+
+// The cluster that the client should use is the first one found.
+test.each<[string, string, Record<string, KnownCluster>, Verdict["kind"]]>([
+  ["its own beside a twin at most endpoints", "abc", { c: OWN, a: TWIN, b: TWIN }, "own"],
+  ["its own only at an address that it has learned", "l", { c: OWN, l: TWIN }, "own"],
+  ["its own beside a restored cluster", "abc", { c: OWN, a: RESTORED }, "own"],
+  ["a twin at one endpoint", "abc", { a: TWIN }, "unreachable"],
+  ["a twin at half of its endpoints", "ab", { a: TWIN }, "unreachable"],
+  ["a twin only at addresses that it has learned", "l", { a: TWIN, b: TWIN, c: TWIN }, "unreachable"],
+  ["a cluster restored from a stranger", "abc", { a: cluster("5", "new", "a", "mail") }, "unreachable"],
+  ["a cluster restored from an unknown one", "abc", { a: cluster("5", "new", "a", "") }, "unreachable"],
+  ["a node that waits to be added", "a", { a: cluster("5", "shop", "") }, "unreachable"],
+  ["a rehearsal at one endpoint", "abc", { a: REHEARSAL }, "unreachable"],
+  ["a rehearsal at its only endpoint", "a", { a: REHEARSAL }, "displaced"],
+  ["a rehearsal with new members", "a", { a: ADDED_TO_REHEARSAL, b: REHEARSAL }, "displaced"],
+  ["a different stranger at each endpoint", "ab", { a: TWIN, b: STRANGER }, "displaced"],
+  ["new nodes behind its load balancer", "l", { l: TWIN }, "other"],
+  ["a stranger at most endpoints", "abc", { a: STRANGER, b: STRANGER, c: RESTORED }, "other"],
+  ["a restored cluster at one endpoint", "abc", { a: RESTORED, b: TWIN }, "restored"],
+  ["a restored cluster at its only endpoint", "l", { l: RESTORED }, "restored"],
+  ["a restored cluster at an address that it has learned", "l", { a: RESTORED, l: REHEARSAL }, "restored"],
+  ["a second restore of the same backup", "abc", { a: cluster("5", "shop-2", "a", "older") }, "restored"],
+])("a client that finds %s decides which cluster to use", (_, configured, found, kind) => {
+  const used = kind === "unreachable" || kind === "displaced" ? undefined : Object.values(found)[0];
+  expect(verdictOn(OWN, new Map(Object.entries(found).reverse()), [...configured])).toEqual({
+    kind,
+    cluster: used,
+  });
 });
 
-test.each<[string, string, KnownCluster, boolean]>([
-  ["one member's address rejects a twin", "a", cluster("1", "shop", "a"), false],
-  ["a load balancer rejects a twin", "l", cluster("1", "shop", "xyz"), false],
-  ["a load balancer rejects a smaller twin", "l", cluster("1", "shop", "a"), false],
-  ["a load balancer accepts a rebuilt cluster", "l", cluster("1", "shop", "abc"), true],
-  ["a load balancer accepts a restored cluster", "l", cluster("1", "shop-2", "x", "shop"), true],
-])("a client that was given only %s there", (_, endpoint, other, movesOn) => {
-  expect(successorOf(OWN, new Map([[endpoint, other]]), [endpoint])).toBe(movesOn ? other : undefined);
+test.each<[string, KnownCluster, string, string, object]>([
+  ["continues in its store on new nodes", TWIN, "7", "7", { value: { revision: 9n } }],
+  ["ends in a store without an id", TWIN, "7", "0", { reason: "compacted" }],
+  ["ends if its own store had no id", TWIN, "0", "7", { reason: "compacted" }],
+  ["ends if neither store has an id", TWIN, "0", "0", { reason: "compacted" }],
+  ["ends at a rehearsal", REHEARSAL, "7", "7", { reason: "otherCluster" }],
+])("a watch whose endpoint changes hands %s", async (_, other, ownStore, otherStore, end) => {
+  let current = OWN;
+  const { client } = scriptedClient(({ method, headers }) => {
+    const { folders = "", rehearsal = false } = current.identity ?? {};
+    if (headers.get(EXPECTED_CLUSTER_HEADER)?.startsWith(folders) === false) return failsWith("otherCluster");
+    if (method === "Members")
+      return { identity: { folders, rehearsal }, membership: { members: [{ address: "a:1" }] } };
+    return current === OWN ? { revision: "5", storeId: ownStore } : { revision: "9", storeId: otherStore };
+  });
+  const watch = client.watch({ prefix: "" });
+  await endOf(watch.next());
+  current = other;
+  expect(await endOf(watch.next())).toMatchObject(end);
 });
 
 test("a client still names its cluster's folders after a node of an earlier version has responded", async () => {

@@ -6,7 +6,7 @@ import { create } from "@bufbuild/protobuf";
 import { newConfState, newHardState } from "../../core/messages.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { DurableTextFile } from "../../embed/files/durable-text-file.js";
-import { groupFolder, logFolder, restoredFromFile } from "../../embed/process/host-folder.js";
+import { groupFolder, logFolder, rehearsalFile, restoredFromFile } from "../../embed/process/host-folder.js";
 import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import { bootstrapIdOf } from "../../node/membership/bootstrap-id.js";
@@ -85,8 +85,8 @@ export async function restoreFiles<C>(
         await restoreGroup(id, backup, known, onProgress).finally(() => backup.close());
       });
     });
-    if (request.rehearsal !== true)
-      await new DurableTextFile(restoredFromFile(folder), SILENT).write(restoredFrom);
+    const record = request.rehearsal === true ? rehearsalFile(folder) : restoredFromFile(folder);
+    await new DurableTextFile(record, SILENT).write(restoredFrom);
     return summaries;
   });
 }

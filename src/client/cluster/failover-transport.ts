@@ -41,6 +41,7 @@ import { attemptFailure, callError, invalidCall, NotSent } from "./failures.js";
 import { InterceptorDeadline, limitedForStream } from "./interceptor-deadline.js";
 import { NodeMonitor } from "./node-monitor.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
+import { StreamOrigin } from "./stream-origin.js";
 
 /** How a platform reaches the nodes. */
 export interface Network {
@@ -57,6 +58,7 @@ type Request<M> = Pick<StreamRequest, "service" | "requestMethod" | "url" | "hea
 interface Call extends CallLimits {
   /** The idempotency key that the transport has generated. An interceptor may replace it. */
   readonly randomKey: string | undefined;
+  readonly origin?: StreamOrigin | undefined;
 }
 
 interface Attempt {
@@ -158,12 +160,13 @@ export class FailoverTransport implements ClusterTransport {
     const base = requestOf(method, headers, values);
     const randomKey = ensureIdempotencyKey(method, base.header);
     const hasOwnKey = mayBeRetry(method, base.header, randomKey);
+    const origin = hasOneRequest(method) ? StreamOrigin.of(signal) : undefined;
     return await runStreamingCall<I, O>({
       req: { ...base, stream: true, message: input },
       ...(signal && { signal }),
       ...(deadlineMs && { timeoutMs: deadlineMs }),
       interceptors: limitedForStream(this.#interceptors, deadlineMs ?? this.#failover.deadlineMs, hasOwnKey),
-      next: (request) => this.#openStream(request, { ...limits, randomKey }),
+      next: (request) => this.#openStream(request, { ...limits, randomKey, origin }),
     });
   }
 
@@ -205,7 +208,7 @@ export class FailoverTransport implements ClusterTransport {
   /** @param request its signal aborts when the call ends, which releases the last attempt */
   async #run<T>(
     { method, header, signal }: Request<DescMethod> & { readonly signal: AbortSignal },
-    { randomKey, ...limits }: Call,
+    { randomKey, origin, ...limits }: Call,
     send: (attempt: Attempt) => Promise<T>,
   ): Promise<T> {
     this.#requireOpen();
@@ -237,7 +240,9 @@ export class FailoverTransport implements ClusterTransport {
         plan,
         { ...limits, signal },
         (transport, { timeoutMs, headers: own }, endpoint) => {
+          origin?.require(this.#nodes);
           this.#monitor.requireReachable(endpoint);
+          origin?.sending(this.#nodes);
           this.#nodes.refreshWhenDue(endpoint, endpoint !== this.#lastEndpoint);
           this.#lastEndpoint = endpoint;
           ending = this.#beginAttempt(

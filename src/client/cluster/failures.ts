@@ -3,8 +3,9 @@
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { ServiceError } from "../../routing/errors.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
-import { errorDetail } from "../../services/connect-errors.js";
+import { errorDetail, NO_LEADER, toConnectError } from "../../services/connect-errors.js";
 import { hasSideEffects, isIdempotent, wasNotStarted } from "../../services/leader/retry-safety.js";
 import { rejectionOf } from "../../services/rejections.js";
 import { type AttemptFailure, failureOf, type PlacementError } from "../error.js";
@@ -18,6 +19,9 @@ export class NotSent extends Error {
     super("the call was not sent", { cause });
   }
 }
+
+/** The stream was not opened again, and no other node would help. */
+export class CannotContinue extends ServiceError {}
 
 /** Whether a running node sent this error. Only received errors have details or headers; proxies and stopping nodes send `Unavailable`. */
 export function isResponse(error: unknown): boolean {
@@ -34,6 +38,10 @@ export function attemptFailure(
   neverSent: (error: unknown) => boolean,
 ): AttemptFailure {
   if (error instanceof NotSent) return failureOf(error.cause, endpoint, false, () => true);
+  if (error instanceof CannotContinue) {
+    const cause = toConnectError(error, "read", NO_LEADER);
+    return { ...failureOf(cause, endpoint, false, neverSent), message: error.message, isTransient: false };
+  }
   const failure = failureOf(error, endpoint, hasSideEffects(method), neverSent);
   // Built-in calls share a stream, on which errors have no headers.
   const isNotStarted =

@@ -1,19 +1,21 @@
 // Continues a server stream on another node. Only the application knows which request continues after a given response.
 
-import { plainOptions } from "../../core/plain-options.js";
 import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
+import { plainOptions } from "../../core/plain-options.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { cancellable } from "../abort.js";
 import { invalidCall } from "./failures.js";
+import { StreamOrigin } from "./stream-origin.js";
 
 const BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
 
 /**
  * Calls a server-streaming method of a `clusterTransport` client, and calls it again whenever it fails with `Unavailable`.
- * Leaving the loop cancels the call.
+ * Leaving the loop cancels the call. It fails with the reason `compacted` if the transport switches to a cluster that was not
+ * restored from the former one.
  *
  * ```ts
  * const { index } = await client.listTopics({});
@@ -33,6 +35,7 @@ export function resumeStream<Request extends object, Response>(
   return cancellable(checkedSignal(options.signal, invalidCall), async function* ({ signal }) {
     const { timeoutMs = 0 } = options;
     const deadlineAtMs = systemClock.nowMs() + timeoutMs;
+    StreamOrigin.share(signal);
     let next = request;
     for (let failures = 0; ; failures += 1) {
       const remainingMs = timeoutMs > 0 ? Math.ceil(deadlineAtMs - systemClock.nowMs()) : 0;
@@ -40,7 +43,11 @@ export function resumeStream<Request extends object, Response>(
         throw new ConnectError(`the stream did not end within ${timeoutMs} ms`, Code.DeadlineExceeded);
       }
       try {
-        for await (const response of method(next, { ...plainOptions(options), signal, timeoutMs: remainingMs })) {
+        for await (const response of method(next, {
+          ...plainOptions(options),
+          signal,
+          timeoutMs: remainingMs,
+        })) {
           next = { ...request, ...after(response) };
           failures = 0;
           yield response;

@@ -24,6 +24,11 @@ export function restoredFromFile(dataDir: string): string {
   return join(logFolder(dataDir), "restored-from");
 }
 
+/** Takes the place of `restoredFromFile` in a rehearsal, so that no client of another cluster continues here. */
+export function rehearsalFile(dataDir: string): string {
+  return join(logFolder(dataDir), "rehearsal-of");
+}
+
 /**
  * Refuses the folder of another product. A folder in which a node has already run is accepted, whatever else it holds.
  * @throws StorageFault `foreignData`

@@ -1,10 +1,9 @@
 // The resources that all groups of a process share: addresses, certificates, access control, data folder, log, and connections to
 // other processes.
 
-import { DEFAULT_LOGGER } from "../../util/default-logger.js";
-import { plainOptions } from "../../core/plain-options.js";
 import { randomBytes } from "node:crypto";
 import { ConnectDialer } from "../../client/connections/peer-dialer.js";
+import { plainOptions } from "../../core/plain-options.js";
 import { DataLossDetected } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import { SILENT } from "../../node/options.js";
@@ -19,6 +18,7 @@ import { SnapshotSpace } from "../../storage/snapshots/snapshot-space.js";
 import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
 import { makeFolderDurable } from "../../storage/storage-files.js";
 import { createMemoryBudget } from "../../transport/listeners.js";
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 import { DiskProbe } from "../monitoring/disk-probe.js";
@@ -37,7 +37,7 @@ import { addressesOf } from "./addresses.js";
 import { Cleanup } from "./cleanup.js";
 import { readDataLoss, recordDataLoss } from "./data-loss.js";
 import { explainDeniedAccess } from "./denied-access.js";
-import { logFolder, requireOwnFolder, restoredFromFile } from "./host-folder.js";
+import { logFolder, rehearsalFile, requireOwnFolder, restoredFromFile } from "./host-folder.js";
 import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
 import { ClusterIdentity } from "./peers/cluster-identity.js";
 import { type HostNetwork, openNetwork } from "./peers/host-network.js";
@@ -272,10 +272,12 @@ async function openConnections(
   const network = await openNetwork({ ...common, tls, authorization, hasGroup0 });
   const { identities } = network;
   const restoredFrom = await new DurableTextFile(restoredFromFile(options.dataDir), logger).read();
+  const rehearsalOf = await new DurableTextFile(rehearsalFile(options.dataDir), logger).read();
   const identity = new ClusterIdentity({
     identities,
     clusterId: options.clusterId,
     restoredFrom,
+    rehearsal: rehearsalOf !== undefined,
     manyGroups,
   });
   access.requireCluster = (expected, method) => identity.require(expected, method);

@@ -6,10 +6,12 @@ import { expect, onTestFinished, test } from "vitest";
 import { restoreBackup, saveBackup } from "../../../src/backup/backups.js";
 import { PlacementClient } from "../../../src/client/client.js";
 import { clusterTransport } from "../../../src/client/cluster/node.js";
+import { resumeStream } from "../../../src/client/cluster/resume-stream.js";
 import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { expectationOf } from "../../../src/client/known-cluster.js";
-import { RaftClientService } from "../../../src/gen/service_pb.js";
+import { RaftClientService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { clientRoutes } from "../../../src/services/client-service.js";
+import { errorDetail } from "../../../src/services/connect-errors.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor, leaderOf, startWords, type TestAddress } from "../../services/nodes.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -64,17 +66,19 @@ test("clients and the command do not continue in a twin that has taken the leade
   expect((await runInProcess("member", "remove", "2", ...endpoints)).notes).toContain("several clusters");
 });
 
-test("a client rejects a stranger at its only address, and continues in a restored cluster", async () => {
+test("a client rejects a rehearsal at its only address, and continues in a restored cluster", async () => {
   const { addresses: members, leader } = await startGroup(1);
   const [at = expect.fail("there is one address")] = members;
   const write = await writerTo(members);
   const file = join(temporaryFolder(), "backup");
   await saveBackup(leader, file, PATIENT);
   await leader.close();
-  const stranger = await startWritable(at, { members, clusterId: "other" });
+  const copy = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId: "other" };
+  await restoreBackup(file, { ...copy, members, rehearsal: true });
+  const stranger = await startWritable(at, copy);
   await stranger.node.leaderKnown(PATIENT);
   await expect(write("lost", 3_000)).rejects.toThrow("belongs to another cluster");
-  expect(stranger.stateMachine.text).toBe("");
+  expect(stranger.stateMachine.text).toBe("a");
   await stranger.close();
 
   const options = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId: "restored" };
@@ -82,6 +86,35 @@ test("a client rejects a stranger at its only address, and continues in a restor
   const restored = await startWritable(at, options);
   await write("b");
   expect(restored.stateMachine.text).toBe("ab");
+});
+
+test.each([
+  { successor: "a fresh cluster", end: "compacted" },
+  { successor: "a rehearsal", end: "otherCluster" },
+  { successor: "a restored cluster", end: "continued" },
+])("a resumed stream whose only address passes to $successor has the result $end", async ({ end }) => {
+  const { addresses: members, leader } = await startGroup(1);
+  const [at = expect.fail("there is one address")] = members;
+  await leader.write("a", PATIENT);
+  const transport = clusterTransport({ endpoints: [at.address], ...PATIENT });
+  onTestFinished(() => transport.close());
+  const client = createClient(RaftMetricsService, transport);
+  await client.members({});
+  const stream = resumeStream(client.watchMetrics, {}, () => ({}));
+  await stream.next();
+  const file = join(temporaryFolder(), "backup");
+  await saveBackup(leader, file, PATIENT);
+  await leader.close();
+  const options = { dataDir: join(temporaryFolder(), "node"), id: at.id, clusterId: "next", members };
+  if (end !== "compacted") await restoreBackup(file, { ...options, rehearsal: end === "otherCluster" });
+  await startWritable(at, options);
+
+  const follow = async (): Promise<string> => {
+    for await (const { clusterId } of stream) if (clusterId === "next") return "continued";
+    return "done";
+  };
+  expect(await follow().catch((error: unknown) => errorDetail(error)?.reason)).toBe(end);
+  if (end !== "otherCluster") expect((await client.members({})).clusterId).toBe("next");
 });
 
 test("a client that has met only an earlier version is recognised by the cluster id", async () => {

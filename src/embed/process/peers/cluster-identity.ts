@@ -18,6 +18,7 @@ export interface ClusterIdentityOptions {
   readonly clusterId: string;
   /** The cluster id in the backup that the folder was restored from. */
   readonly restoredFrom: string | undefined;
+  readonly rehearsal: boolean;
   readonly manyGroups: boolean;
 }
 
@@ -31,10 +32,10 @@ export class ClusterIdentity {
   constructor(private readonly options: ClusterIdentityOptions) {}
 
   describe(): NodeIdentity {
-    const { identities, restoredFrom, manyGroups } = this.options;
+    const { identities, restoredFrom, rehearsal, manyGroups } = this.options;
     const { suspendedBy = 0n } = identities;
     const folders = identities.identityHeader();
-    return create(NodeIdentitySchema, { folders, restoredFrom, suspendedBy, manyGroups });
+    return create(NodeIdentitySchema, { folders, restoredFrom, rehearsal, suspendedBy, manyGroups });
   }
 
   /**
