@@ -1,6 +1,7 @@
 // Migrates the state of a machine: on a test cluster, and slice by slice on a real file.
 
-import { cpSync, readdirSync } from "node:fs";
+import { createHash } from "node:crypto";
+import { cpSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { expect, expectTypeOf, onTestFinished, test } from "vitest";
 import { encodeEnableVersion, encodeMigration } from "../../src/machine/entry-format.js";
@@ -287,19 +288,32 @@ test("a migration of format 2 still copies a field that its entry does not name"
   expect([stateMachine.definition.version, balanceOf(stateMachine, "ada")]).toEqual([2, 5]);
 });
 
+function digestOf(dir: string): string {
+  const hash = createHash("sha1");
+  for (const name of readdirSync(dir, { recursive: true, encoding: "utf8" })) {
+    const path = join(dir, name);
+    if (name.endsWith("-lock") || statSync(path, { throwIfNoEntry: false })?.isFile() !== true) continue;
+    hash.update(name).update(readFileSync(path));
+  }
+  return hash.digest("hex");
+}
+
 test("between any two slices, readers see a whole state, and a crash leaves one", async () => {
   const old = await standalone(first);
   for (const name of ["ada", "bob"]) await old.commands.deposit({ name, amount: 5 });
   const root = temporaryFolder();
-  const crashes: string[] = [];
+  /** Most slices leave the files as they were. */
+  const crashes = new Map<string, string>();
   const seen = new Set<unknown>();
   let [nowMs, stepMs] = [0, 0];
   const soon = (resume: () => void): void => {
     seen.add(balanceOf(stateMachine, "ada")).add(balanceOf(stateMachine, "bob"));
+    setImmediate(resume);
+    const digest = digestOf(root);
+    if (crashes.has(digest)) return;
     const copy = temporaryFolder();
     cpSync(root, copy, { recursive: true });
-    crashes.push(copy);
-    setImmediate(resume);
+    crashes.set(digest, copy);
   };
   const stateMachine: TypedStateMachine = await openMachine(rescaled(), {
     dir: root,
@@ -310,9 +324,9 @@ test("between any two slices, readers see a whole state, and a crash leaves one"
   await enable(stateMachine);
   await stateMachine.close();
   expect([...seen]).toEqual([5]);
-  expect(crashes.length).toBeGreaterThan(4);
+  expect(crashes.size).toBeGreaterThan(4);
 
-  for (const dir of [...crashes, root]) {
+  for (const dir of [...crashes.values(), root]) {
     const restarted = await openMachine(rescaled(), { dir });
     onTestFinished(() => restarted.close());
     expect(readdirSync(dir)).not.toContain("migration");

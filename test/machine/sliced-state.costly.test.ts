@@ -42,6 +42,7 @@ function stateTexts(body: Buffer): string[] {
 }
 
 const PADDING = "x".repeat(17_000);
+
 /** Shows the order of keys, and which objects are shared. */
 const textOf = (state: unknown): string => encodeValue(state).replaceAll(PADDING, "…");
 
@@ -54,6 +55,8 @@ const anySteps = fc.array(fc.tuple(fc.nat(EDITS.length - 1), fc.integer({ min: -
 function editAndPad(state: State, list: z.infer<typeof steps>): void {
   edit(state, list);
   state.set.add(PADDING);
+  // A copy pauses within a long array.
+  Object.assign(state.list[0] ?? {}, { zeros: Array(2_100).fill(0) });
   for (const item of [...state.list, ...state.map.values(), ...Object.values(state.fields)])
     Object.assign(item, { padding: PADDING });
 }
@@ -158,7 +161,7 @@ function decodeInPieces(text: string, size: number): unknown {
   return finish(builder.end()).root;
 }
 
-test("the text of any value is the same in pieces, and can be cut anywhere", () => {
+test("the text of any value is the same in pieces, in a copy, and after being cut anywhere", () => {
   const tricky = fc.string({ unit: fc.constantFrom(...'"\\[]{},:$1😀', '{"$":', "__proto__"), maxLength: 4 });
   const anyValue = fc.anything({
     key: tricky,
@@ -173,6 +176,7 @@ test("the text of any value is the same in pieces, and can be cut anywhere", () 
     fc.property(anyValue, fc.integer({ min: 1, max: 60 }), (value = null, size) => {
       const text = encodeValue(value);
       expect([...TrackedState.of(value).pin().pieces()].join("")).toBe(text);
+      expect(encodeValue(finish(new TrackedState(value).copy()).root)).toBe(text);
       expect(encodeValue(decodeInPieces(text, size))).toBe(text);
     }),
     propertyRuns(1_000),

@@ -1,7 +1,7 @@
 // Converts a state in memory to what its snapshots store, and back, with the `snapshot` and `restore` functions of its definition.
 
 import type { Work } from "../../util/work.js";
-import { copyOf, type PinnedState, type StateBuilder, TrackedState } from "./tracked-state.js";
+import { type PinnedState, type StateBuilder, TrackedState } from "./tracked-state.js";
 
 interface Conversions<State, Saved> {
   readonly snapshot?: (state: State) => Saved;
@@ -19,7 +19,7 @@ export class SavedForm<State, Saved> {
   *save(pinned: PinnedState<State>): Work<PinnedState<unknown>> {
     const { snapshot } = this.conversions;
     if (snapshot === undefined) return pinned;
-    const saved = snapshot((yield* copyOf(pinned)).root);
+    const saved = snapshot((yield* pinned.copy()).root);
     if (saved !== undefined) return new TrackedState(saved).pin();
     throw new TypeError("snapshot must return the state to save, but returned undefined");
   }

@@ -6,6 +6,7 @@
 import type { Work } from "../../util/work.js";
 import { WeakObjectSet } from "./object-tables.js";
 import { PinnedValues } from "./pinned-values.js";
+import { copyState } from "./state-copier.js";
 import { StateDecoder } from "./state-decoder.js";
 import { encodeState } from "./state-encoder.js";
 
@@ -15,6 +16,7 @@ export interface PinnedState<Root> {
   readonly values: PinnedValues;
   /** Yields the text of `encodeValue`. @param isExact see `EncodeOptions` */
   pieces(isExact?: boolean): Generator<string>;
+  copy(): Work<TrackedState<Root>>;
   release(): void;
 }
 
@@ -69,6 +71,7 @@ export class TrackedState<Root> {
       root: this.root,
       values: walk.values,
       pieces: (isExact = false) => this.#pieces(walk, isExact),
+      copy: () => this.#copy(walk),
       release: () => {
         this.#walks = this.#walks.filter((other) => other !== walk);
       },
@@ -79,19 +82,37 @@ export class TrackedState<Root> {
   *copy(): Work<TrackedState<Root>> {
     const pinned = this.pin();
     try {
-      return yield* copyOf(pinned);
+      return yield* pinned.copy();
     } finally {
       pinned.release();
     }
   }
 
-  *#pieces(walk: Walk, isExact: boolean): Generator<string> {
+  #pieces(walk: Walk, isExact: boolean): Generator<string> {
     const onShared = (object: object): void => walk.shared?.add(object);
-    for (const piece of encodeState(this.root, walk.values, { isExact, onShared })) {
-      yield piece;
+    return this.#complete(walk, encodeState(this.root, walk.values, { isExact, onShared }));
+  }
+
+  *#copy(walk: Walk): Work<TrackedState<Root>> {
+    const shared = new WeakObjectSet();
+    const steps = copyState(this.root, walk.values, (original, copy) => {
+      walk.shared?.add(original);
+      shared.add(copy);
+    });
+    return new TrackedState(yield* this.#complete(walk, steps), shared);
+  }
+
+  /** Runs steps that visit the whole state, and then keeps only the marks of this walk. */
+  *#complete<Step, Result>(walk: Walk, steps: Iterator<Step, Result>): Generator<Step, Result> {
+    for (;;) {
       if (!this.#walks.includes(walk)) throw new Error("the state was released while it was being read");
+      const { done, value } = steps.next();
+      if (done === true) {
+        this.shared = walk.shared;
+        return value;
+      }
+      yield value;
     }
-    this.shared = walk.shared;
   }
 }
 
@@ -108,10 +129,4 @@ export class StateBuilder<Root> {
   *end(): Work<TrackedState<Root>> {
     return new TrackedState((yield* this.#decoder.end()) as Root, this.#shared);
   }
-}
-
-export function* copyOf<Root>(pinned: PinnedState<Root>): Work<TrackedState<Root>> {
-  const builder = new StateBuilder<Root>();
-  for (const piece of pinned.pieces()) yield* builder.add(piece);
-  return yield* builder.end();
 }

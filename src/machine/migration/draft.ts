@@ -63,12 +63,17 @@ export class Draft {
 
   *#migrate(state: Fields, source: StateBackend<unknown>, names: readonly string[]): Work<void> {
     const old = yield* copyOf(source);
-    if (this.target.storage.tables === undefined) yield* copyFields(state, source, new Set(names));
-    else yield* this.#asCommands(copyTables(state, old, names));
-    yield* this.#asCommands(this.#steps(state, old, source.ledger.nowMs));
+    const steps = this.#steps(state, old, source.ledger.nowMs);
+    if (this.target.storage.tables === undefined) {
+      yield* copyFields(state, source, new Set(names));
+      while (steps.next().done !== true) yield;
+    } else {
+      yield* this.#asCommands(copyTables(state, old, names));
+      yield* this.#asCommands(steps);
+    }
   }
 
-  /** Gives each step its own budget. A cancellation is thrown here, where `migrate` cannot catch it. */
+  /** Gives each step its own transaction and budget. */
   *#asCommands(steps: Iterator<unknown>): Work<void> {
     const { backend } = this;
     for (let isDone = false; !isDone; yield) {
