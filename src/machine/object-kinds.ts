@@ -117,7 +117,11 @@ export function setField(object: object, key: string, value: unknown): void {
 export function requireExact(value: object, kind: ObjectKind): void {
   if (!hasBuiltInPrototype(value, kind)) throw notPlainData(instanceName(value));
   if (kind === "object" || kind === "array") {
-    const keys = Reflect.ownKeys(value);
+    // For an object, the two calls together are much faster than `Reflect.ownKeys`.
+    const keys =
+      kind === "array"
+        ? Reflect.ownKeys(value)
+        : [...Object.getOwnPropertyNames(value), ...Object.getOwnPropertySymbols(value)];
     if (Array.isArray(value)) {
       // The indexes come first, then `length`, then any other key.
       if (keys.pop() !== "length") throw extraProperties();

@@ -11,6 +11,8 @@ export interface Collection {
   set(key: unknown, value: unknown): unknown;
   delete(key: unknown): unknown;
   keys(): IterableIterator<unknown>;
+  /** In the order of `keys`. */
+  values?(): IterableIterator<unknown>;
 }
 
 export class FieldCollection implements Collection {
@@ -111,17 +113,24 @@ export class Entries {
     return true;
   }
 
+  keys(): Generator<unknown> {
+    return this.map((key) => key);
+  }
+
   /** Like the iterator of a Map, it sees the changes that are made meanwhile. */
-  *keys(): Generator<unknown> {
-    for (const key of this.#postponed === undefined
-      ? this.collection.keys()
-      : this.#fromHead(this.#postponed)) {
-      this.scope.work(1);
-      if (this.#postponed?.deleted.has(key) !== true) yield key;
+  *map<T>(convert: (key: unknown, value: unknown) => T): Generator<T> {
+    const { collection, scope } = this;
+    const postponed = this.#postponed;
+    // A second iterator is much faster than a lookup of each key.
+    const values = postponed === undefined ? collection.values?.() : undefined;
+    for (const key of postponed === undefined ? collection.keys() : this.#fromHead(postponed)) {
+      scope.work(1);
+      const value = values === undefined ? collection.get(key) : values.next().value;
+      if (this.#postponed?.deleted.has(key) !== true) yield convert(key, value);
     }
-    for (const key of this.#postponed?.appended.keys() ?? []) {
-      this.scope.work(1);
-      yield key;
+    for (const [key, value] of this.#postponed?.appended ?? []) {
+      scope.work(1);
+      yield convert(key, value);
     }
   }
 

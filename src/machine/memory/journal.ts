@@ -134,6 +134,10 @@ export class Journal implements Scope, Writer {
     this.#borrowed?.restore();
   }
 
+  protected isExposed(stored: object): boolean {
+    return this.#exposed.has(stored);
+  }
+
   #isInState(value: object): boolean {
     return originOf(value) !== undefined || this.#stored?.has(value) === true;
   }

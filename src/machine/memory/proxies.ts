@@ -19,7 +19,7 @@ import { Entries, FieldCollection, setCollection } from "./entries.js";
 import type { Scope, Writer } from "./scope.js";
 
 /** Reading this property of a proxy returns its handler. */
-const HANDLER = Symbol("handler");
+export const HANDLER = Symbol("handler");
 
 /** Moving this many elements of an array counts as one step. */
 const MOVES_PER_STEP = 1_024;
@@ -31,6 +31,13 @@ export function proxyOf(target: object, kind: ObjectKind, scope: Scope): object 
   if (kind === "object") return new ObjectHandler(target as Fields, scope).proxy;
   if (kind === "array") return new ArrayHandler(target as Fields, scope).proxy;
   return new CollectionHandler(target as Set<unknown>, kind === "set", scope).proxy;
+}
+
+/** Returns the traps of an object or array, for a proxy that already exists. */
+export function handlerOf(target: Fields, scope: Scope, proxy: Fields): ObjectHandler {
+  return Array.isArray(target)
+    ? new ArrayHandler(target, scope, proxy)
+    : new ObjectHandler(target, scope, proxy);
 }
 
 /** Returns undefined unless the value is a proxy of a state. */
@@ -50,8 +57,9 @@ abstract class Handler<Target extends object> implements ProxyHandler<Target> {
   constructor(
     readonly target: Target,
     readonly scope: Scope,
+    proxy?: Target,
   ) {
-    this.proxy = new Proxy(target, this);
+    this.proxy = proxy ?? new Proxy(target, this);
   }
 
   defineProperty(): never {
@@ -63,13 +71,21 @@ abstract class Handler<Target extends object> implements ProxyHandler<Target> {
   }
 }
 
-class ObjectHandler extends Handler<Fields> {
-  protected readonly entries = new Entries(new FieldCollection(this.target), this.scope);
+export class ObjectHandler extends Handler<Fields> {
+  /** Most objects are only read, which needs none. */
+  #entries: Entries | undefined;
+
+  protected get entries(): Entries {
+    this.#entries ??= new Entries(new FieldCollection(this.target), this.scope);
+    return this.#entries;
+  }
 
   get(target: Fields, key: string | symbol): unknown {
     if (key === HANDLER) return this;
     this.scope.work(1);
-    if (this.entries.has(key)) return this.scope.expose(this.entries.get(key));
+    const entries = this.#entries;
+    if (entries === undefined ? Object.hasOwn(target, key) : entries.has(key))
+      return this.scope.expose(entries === undefined ? target[key] : entries.get(key));
     // Without this, a key from a caller could reach Object.prototype.
     if (key === "__proto__") return undefined;
     return Reflect.get(Object.getPrototypeOf(target) ?? NOTHING, key, target);
@@ -220,7 +236,7 @@ interface Proxied<H> {
   readonly [HANDLER]: H;
 }
 
-const ARRAY_METHODS: ReadonlyMap<string | symbol, unknown> = new Map(
+export const ARRAY_METHODS: ReadonlyMap<string | symbol, unknown> = new Map(
   Object.entries({
     splice(this: Proxied<ArrayHandler>, ...args: unknown[]): unknown[] {
       return this[HANDLER].splice(args);
@@ -292,19 +308,19 @@ function isNative(method: object): boolean {
 
 type ProxiedCollection = Proxied<CollectionHandler>;
 
-function* keys(this: ProxiedCollection): Generator<unknown> {
+function keys(this: ProxiedCollection): Generator<unknown> {
   const { entries, scope } = this[HANDLER];
-  for (const key of entries.keys()) yield scope.expose(key);
+  return entries.map((key) => scope.expose(key));
 }
 
-function* values(this: ProxiedCollection): Generator<unknown> {
+function values(this: ProxiedCollection): Generator<unknown> {
   const { entries, scope } = this[HANDLER];
-  for (const key of entries.keys()) yield scope.expose(entries.get(key));
+  return entries.map((_, value) => scope.expose(value));
 }
 
-function* pairs(this: ProxiedCollection): Generator<[unknown, unknown]> {
+function pairs(this: ProxiedCollection): Generator<[unknown, unknown]> {
   const { entries, scope } = this[HANDLER];
-  for (const key of entries.keys()) yield [scope.expose(key), scope.expose(entries.get(key))];
+  return entries.map((key, value) => [scope.expose(key), scope.expose(value)]);
 }
 
 const COLLECTION_METHODS = {

@@ -1,25 +1,23 @@
 // Runs a query on a state in memory like a command that is rejected: if it sorts an array in place, it gets its result, and the
 // change is rolled back.
 
-import { Budget } from "../budget.js";
-import { NEWEST_FORMAT } from "../formats.js";
 import { copyValue } from "../plain-data.js";
-import { Journal } from "./journal.js";
 import { originOf } from "./proxies.js";
+import { QueryJournal } from "./views.js";
 
 /** Returns a copy of the result. A query that passes the state to native code, which does not accept proxies, runs again on a copy. */
 export function runQuery<Result>(state: object, query: (state: unknown) => Result): Result {
-  const journal = new Journal(NEWEST_FORMAT, Budget.UNLIMITED);
-  try {
-    const result = query(journal.expose(state));
-    if (!journal.wasTypeChecked) return copyValue(result, journal.hasChanges ? undefined : unwrap);
-  } catch (error) {
-    if (!journal.wasTypeChecked && !isCloneError(error)) throw error;
-  } finally {
-    journal.rollback();
-    journal.end();
-  }
-  return copyValue(query(copyValue(state)));
+  const outcome = QueryJournal.run((journal) => {
+    try {
+      const result = query(journal.expose(state));
+      if (!journal.wasTypeChecked)
+        return { copy: copyValue(result, journal.hasChanges ? undefined : unwrap) };
+    } catch (error) {
+      if (!journal.wasTypeChecked && !isCloneError(error)) throw error;
+    }
+    return undefined;
+  });
+  return outcome === undefined ? copyValue(query(copyValue(state))) : outcome.copy;
 }
 
 /** Returns the real object behind a proxy, which is faster to copy. */
