@@ -2,6 +2,8 @@
 // I/O run every few milliseconds, and no kind of work waits behind another kind. Within a lane, tasks run in arrival order.
 
 export interface WorkClock {
+  /** The clock that this one wraps. Both share one budget. */
+  readonly base?: WorkClock;
   nowMs(): number;
   /** Runs the task in a later turn of the event loop. */
   soon(task: () => void): void;
@@ -25,6 +27,12 @@ export type Lane = keyof typeof BUDGETS;
 /** A turn can serve this many tasks, plus twice as many as the last one did. */
 const SPARE_CALLBACKS = 32;
 
+interface Turn {
+  readonly scheduledAtMs: number;
+  /** The number of its callbacks that have not run yet. */
+  callbacks: number;
+}
+
 export class Turns {
   /** The groups of a process share a clock, and each simulated process has its own. */
   static readonly #lanes = new WeakMap<WorkClock, { [Name in Lane]?: Turns }>();
@@ -35,10 +43,10 @@ export class Turns {
   #spentMs = 0;
   /** When `enter` was first called in this turn. */
   #enteredAtMs: number | undefined;
-  #scheduledAtMs: number | undefined;
+  /** The turn that is scheduled or running. */
+  #turn: Turn | undefined;
   /** Defined while the waiting tasks are served. */
   #endMs: number | undefined;
-  #callbacks = 0;
   #served = 0;
 
   private constructor(
@@ -47,6 +55,7 @@ export class Turns {
   ) {}
 
   static of(clock: WorkClock, lane: Lane): Turns {
+    if (clock.base !== undefined) return Turns.of(clock.base, lane);
     const lanes = Turns.#lanes.get(clock) ?? {};
     Turns.#lanes.set(clock, lanes);
     lanes[lane] ??= new Turns(clock, BUDGETS[lane]);
@@ -83,16 +92,9 @@ export class Turns {
     }
   }
 
+  /** The task keeps the async context of its caller. */
   runLater<T>(task: () => T | Promise<T>): Promise<T> {
-    return new Promise((resolve, reject) => {
-      this.#enqueue(() => {
-        try {
-          resolve(task());
-        } catch (error) {
-          reject(error);
-        }
-      });
-    });
+    return this.next().then(task);
   }
 
   /** Resolves in a later turn. What the caller does next counts against the budget, and should end with `hasTime`. */
@@ -112,26 +114,30 @@ export class Turns {
 
   #enqueue(task: () => void): void {
     this.#waiting.push(task);
-    this.#schedule();
+    const turn = this.#turn;
+    if (turn === undefined) this.#schedule();
+    // That turn has ended by then, unless the fake timers of a test have dropped it. The lane outlives that test.
+    else this.clock.soon(() => this.#turn === turn && this.#endTurn());
   }
 
   /** Each task gets its own callback. Node.js runs promise reactions between them, so the time of whoever awaits a task counts too. */
   #schedule(): void {
-    if (this.#scheduledAtMs !== undefined) return;
-    this.#scheduledAtMs = this.clock.nowMs();
-    this.#callbacks = 2 + Math.min(this.#backlog, SPARE_CALLBACKS) + 2 * this.#served;
+    if (this.#turn !== undefined) return;
+    const callbacks = 2 + Math.min(this.#backlog, SPARE_CALLBACKS) + 2 * this.#served;
+    const turn: Turn = { scheduledAtMs: this.clock.nowMs(), callbacks };
+    this.#turn = turn;
     this.#served = 0;
-    for (let count = this.#callbacks; count > 0; count -= 1) this.clock.soon(this.#onCallback);
+    const callback = (): void => {
+      if (this.#turn !== turn) return;
+      turn.callbacks -= 1;
+      if (turn.callbacks === 0) this.#endTurn();
+      else this.#serve(turn);
+    };
+    for (let count = 0; count < callbacks; count += 1) this.clock.soon(callback);
   }
 
-  readonly #onCallback = (): void => {
-    this.#callbacks -= 1;
-    if (this.#callbacks === 0) this.#endTurn();
-    else this.#serve();
-  };
-
-  #serve(): void {
-    if (this.#endMs === undefined) this.#beginTurn();
+  #serve(turn: Turn): void {
+    if (this.#endMs === undefined) this.#beginTurn(turn);
     else if (!this.hasTime) return;
     const task = this.#due.pop();
     if (task === undefined) return;
@@ -139,10 +145,10 @@ export class Turns {
     task();
   }
 
-  #beginTurn(): void {
+  #beginTurn({ scheduledAtMs }: Turn): void {
     const { minMs, maxMs } = this.budget;
     const nowMs = this.clock.nowMs();
-    const othersMs = nowMs - (this.#scheduledAtMs ?? nowMs);
+    const othersMs = nowMs - scheduledAtMs;
     this.#endMs = nowMs + Math.min(Math.max(othersMs, minMs), maxMs);
     // A long backlog is not copied in every turn.
     if (this.#due.length <= this.#waiting.length) {
@@ -152,7 +158,7 @@ export class Turns {
   }
 
   #endTurn(): void {
-    this.#scheduledAtMs = undefined;
+    this.#turn = undefined;
     this.#enteredAtMs = undefined;
     this.#endMs = undefined;
     this.#spentMs = 0;

@@ -65,7 +65,7 @@ export interface Cancellable {
 /** Runs the work of a call. Its first slice runs at once, and the others take turns. @param call ends the work when it is cancelled */
 export function runInTurns<T>(work: Work<T>, clock: WorkClock, call?: Cancellable): T | Promise<T> {
   const first = runSlice(work, { clock });
-  return first.done === true ? first.value : takeTurns(work, Turns.of(clock, "responses"), call);
+  return first.done === true ? first.value : takeTurns(work, clock, Turns.of(clock, "responses"), call);
 }
 
 /** Runs work that many groups may start at once, such as a snapshot. Even its first step may have to wait for a later turn. */
@@ -73,17 +73,15 @@ export function runInBackground<T>(work: Work<T>, clock: WorkClock, call?: Cance
   const turns = Turns.of(clock, "background");
   const mustPause = (): boolean => !turns.hasTime;
   const first = mustPause() ? undefined : turns.runNow(() => runSlice(work, { clock, mustPause }));
-  return first?.done === true ? first.value : takeTurns(work, turns, call);
+  return first?.done === true ? first.value : takeTurns(work, clock, turns, call);
 }
 
-async function takeTurns<T>(work: Work<T>, turns: Turns, call: Cancellable | undefined): Promise<T> {
-  const slice = (): IteratorResult<void, T> => {
-    let step = call?.signal.aborted === true ? work.throw(call.signal.reason) : work.next();
-    while (step.done !== true && turns.hasTime) step = work.next();
-    return step;
-  };
-  for (;;) {
-    const step = await turns.runLater(slice);
-    if (step.done === true) return step.value;
-  }
+function takeTurns<T>(
+  work: Work<T>,
+  clock: WorkClock,
+  turns: Turns,
+  call: Cancellable | undefined,
+): Promise<T> {
+  const pause = (): Promise<void> => turns.runLater(() => call?.signal.throwIfAborted());
+  return runRemainingSlices(work, { clock, pause, mustPause: () => !turns.hasTime });
 }

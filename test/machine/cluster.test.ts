@@ -177,3 +177,23 @@ test("a silent session expires after a full timeout under the current leader", a
   expect(await leadFor(1n, 5)).toEqual(["failing", "alive"]);
   expect(() => trackHeartbeats(cluster.node(1), { ...options, timeoutMs: Number.NaN })).toThrow("timeoutMs");
 });
+
+test("many silent sessions expire a few at a time, unless a heartbeat arrives meanwhile", async () => {
+  const sessions = new Set(Array(10_000).keys());
+  const held: (() => void)[] = [];
+  await using cluster = await testCluster({ machine });
+  const tracker = trackHeartbeats(await cluster.leader(), {
+    timeoutMs: 1_000,
+    sessions: () => sessions,
+    key: Number,
+    expire: (id) => new Promise<void>((resolve) => held.push(resolve)).then(() => sessions.delete(id)),
+  });
+  await cluster.tick(12);
+  expect(held.length).toBeLessThan(100);
+  for (let id = 150; id < 9_999; id += 1) tracker.record(id);
+  while (held.length > 0) {
+    for (const release of held.splice(0)) release();
+    await cluster.tick(1);
+  }
+  expect([Math.min(...sessions), Math.max(...sessions), sessions.size]).toEqual([150, 9_998, 9_849]);
+});

@@ -1,5 +1,6 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { Turns } from "../../src/util/turns.js";
 import { runInBackground, runInTurns, type Work } from "../../src/util/work.js";
 import { BusyClock } from "../support/busy-clock.js";
@@ -65,6 +66,22 @@ test("the time of whoever awaits a turn counts against its budget", async () => 
   const turns = Turns.of(clock, "feeds");
   const all = () => Promise.all(COUNTS.map(() => turns.next().then(() => clock.jump(1))));
   expect(await clock.longestTurnOf(all)).toBeLessThanOrEqual(10);
+});
+
+test("a task that has waited runs in the async context of its caller", async () => {
+  const turns = Turns.of(new BusyClock(), "reads");
+  const tenant = new AsyncLocalStorage<string>();
+  const seen = ["a", "b"].map((name) => tenant.run(name, () => turns.runLater(() => tenant.getStore())));
+  expect(await Promise.all(seen)).toEqual(["a", "b"]);
+  tenant.disable();
+});
+
+test("a lane recovers from fake timers that have dropped its turn", async () => {
+  const turns = Turns.of(new BusyClock(), "reads");
+  vi.useFakeTimers();
+  turns.charge(100);
+  vi.useRealTimers();
+  expect(await turns.runLater(() => "served")).toBe("served");
 });
 
 test("a command does not wait behind background work", async () => {

@@ -2,6 +2,7 @@
 // messages can be batched.
 
 import type { Cancel, Clock } from "../../node/ports.js";
+import type { WorkClock } from "../../util/turns.js";
 
 interface Interval {
   readonly runs: Set<() => void>;
@@ -9,7 +10,7 @@ interface Interval {
 }
 
 /** Returns a clock with shared intervals. The first run of an `every` callback may come before a full period has passed. */
-export function withSharedIntervals(clock: Clock): Clock {
+export function withSharedIntervals(clock: Clock): Clock & WorkClock {
   const intervals = new Map<number, Interval>();
   const begin = (periodMs: number): Interval => {
     const runs = new Set<() => void>();
@@ -21,6 +22,7 @@ export function withSharedIntervals(clock: Clock): Clock {
     return interval;
   };
   return {
+    base: clock,
     nowMs: () => clock.nowMs(),
     after: (delayMs, run) => clock.after(delayMs, run),
     soon: (run) => clock.soon(run),

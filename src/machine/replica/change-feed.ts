@@ -44,6 +44,8 @@ export interface ChangesOptions {
 const DONE = { done: true, value: undefined } as const;
 /** Feeds that wake together all pass the check of the budget before the first consumer runs, so only a few may. */
 const MAX_WOKEN_AT_ONCE = 8;
+/** Those few have this long to consume a batch before the next one is applied, so they keep up with any rate of commands. */
+const PROMPT_MS = 15;
 
 /** It is not a generator, because `return` must also end a `next` that is waiting. */
 export class ChangeFeed implements AsyncIterableIterator<Change> {
@@ -56,6 +58,8 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   #stopWatching: Cancel | undefined;
   #waiting: (() => void)[] = [];
   #turn: "none" | "awaited" | "granted" = "none";
+  /** Defined while the feed consumes the batch that has woken it. */
+  #wokenAtMs: number | undefined;
   readonly #turns: Turns;
   readonly #until: LogIndex | undefined;
   readonly #signal: AbortSignal | undefined;
@@ -101,7 +105,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
           this.#after = applied.index;
           return { done: false, value: this.#decode(applied) };
         }
-        if (this.#turn === "granted") this.#turn = "none";
+        this.#endTurn();
         await new Promise<void>((resolve) => this.#waiting.push(resolve));
       }
     } catch (error) {
@@ -158,10 +162,20 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
 
   /** If it returns false, the feed is woken when its turn has come. */
   #takeTurn(): boolean {
+    if (this.#wokenAtMs !== undefined && this.stateMachine.clock.nowMs() - this.#wokenAtMs < PROMPT_MS)
+      return true;
     const mayContinue = this.#turn === "granted" || (this.#turn === "none" && this.#turns.enter());
     if (mayContinue) this.#turn = "none";
     else this.#awaitTurn();
     return mayContinue;
+  }
+
+  /** A prompt feed spends the budget for applying, which bounds the sum over all groups. */
+  #endTurn(): void {
+    const { clock } = this.stateMachine;
+    if (this.#wokenAtMs !== undefined) Turns.of(clock, "commands").charge(clock.nowMs() - this.#wokenAtMs);
+    this.#wokenAtMs = undefined;
+    if (this.#turn === "granted") this.#turn = "none";
   }
 
   #awaitTurn(): void {
@@ -174,9 +188,13 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   }
 
   readonly #onChange = (): void => {
-    if (this.#waiting.length === 0) return;
-    if (this.stateMachine.history.watchers > MAX_WOKEN_AT_ONCE) this.#awaitTurn();
-    else this.#wake();
+    if (this.#waiting.length === 0 || this.#turn === "awaited") return;
+    if (this.stateMachine.history.watchers > MAX_WOKEN_AT_ONCE) {
+      this.#awaitTurn();
+      return;
+    }
+    this.#wokenAtMs = this.stateMachine.clock.nowMs();
+    this.#wake();
   };
 
   readonly #wake = (): void => {

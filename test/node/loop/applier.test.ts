@@ -12,6 +12,7 @@ import { NodeMetrics } from "../../../src/node/metrics.js";
 import type { Entry, SnapshotReader } from "../../../src/node/ports.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { delay } from "../../../src/util/delay.js";
+import { BusyClock } from "../../support/busy-clock.js";
 import { change } from "../../support/conf-changes.js";
 import { bootstrapMembership } from "../../support/node-harness.js";
 import { MemoryLog } from "../../support/node-log.js";
@@ -27,8 +28,7 @@ function confChange(index: bigint, text = "l2"): Entry {
 }
 
 /** Creates the applier of a single-node group that has applied index 1. The step named `held` blocks until `release` is called. */
-function applierOf(held?: string, given: Partial<ApplierParts> = {}) {
-  const clock = new ManualClock();
+function applierOf(held?: string, given: Partial<ApplierParts> = {}, clock = new ManualClock()) {
   const metrics = new NodeMetrics();
   const steps: string[] = [];
   const [release, gate] = gateOf();
@@ -309,6 +309,22 @@ describe("command duration", () => {
     applier.apply(Array.from({ length: 8 }, (_, at) => command(BigInt(at + 2))));
     await clock.advance(1_000);
     expect(machine.batches).toEqual([4, 4]);
+  });
+
+  test("the groups of a process share the time of a turn", async () => {
+    const clock = new BusyClock();
+    const applyOne = () => {
+      const { applier, machine } = applierOf(undefined, {}, clock);
+      const { apply } = machine;
+      machine.apply = (commands, upTo) => {
+        clock.jump(3);
+        return apply(commands, upTo);
+      };
+      applier.apply([command(2n)]);
+      return new Promise<void>((resolve, reject) => applier.between(async () => resolve(), reject));
+    };
+    const longestMs = await clock.longestTurnOf(() => Promise.all(Array.from({ length: 50 }, applyOne)));
+    expect(longestMs).toBeLessThanOrEqual(30);
   });
 
   test("small batches do not raise the batch size", async () => {

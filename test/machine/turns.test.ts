@@ -1,0 +1,74 @@
+// Tests that the event loop keeps turning, however many feeds and commands wait.
+
+import { expect, test } from "vitest";
+import { z } from "zod";
+import { defineMachine } from "../../src/machine/index.js";
+import { BusyClock } from "../support/busy-clock.js";
+import { standalone } from "./support.js";
+
+async function start(maxChanges = 1_000) {
+  const clock = new BusyClock();
+  const machine = defineMachine({
+    initial: {},
+    changeHistory: { maxChanges },
+    commands: { work: { input: z.number(), apply: (_, ms) => clock.jump(ms) } },
+  });
+  return { clock, ...(await standalone(machine, { clock })) };
+}
+
+test.each([
+  { feeds: 200, before: 0, after: 3 },
+  { feeds: 1, before: 100, after: 0 },
+  { feeds: 10, before: 20, after: 20 },
+])(
+  "$feeds feeds get $before old and $after new changes in order, in short turns",
+  async ({ feeds, before, after }) => {
+    const { clock, commands, changes } = await start();
+    const write = async (count: number) => {
+      for (let written = 0; written < count; written += 1) await commands.work(0);
+    };
+    const follow = async () => {
+      const seen: number[] = [];
+      for await (const { index } of changes({ after: 0n, until: BigInt(before + after) })) {
+        seen.push(Number(index) - 1);
+        clock.jump(1);
+      }
+      expect(seen).toEqual([...Array(before + after).keys()]);
+    };
+    await write(before);
+    const all = () => Promise.all([...Array.from({ length: feeds }, follow), write(after)]);
+    expect(await clock.longestTurnOf(all)).toBeLessThanOrEqual(25);
+  },
+);
+
+test("a single cheap feed keeps up with commands that leave no time, however short the history is", async () => {
+  const { commands, changes } = await start(1);
+  const follow = async () => {
+    let count = 0;
+    for await (const _ of changes({ until: 20n })) count += 1;
+    return count;
+  };
+  const following = follow();
+  for (let count = 0; count < 20; count += 1) await commands.work(50);
+  expect(await following).toBe(20);
+});
+
+test("a feed that waits for its turn keeps the order of its calls, and can be ended", async () => {
+  const { clock, commands, changes } = await start();
+  const [feed, ended] = [changes(), changes()];
+  for (let count = 0; count < 4; count += 1) await commands.work(0);
+  await feed.next();
+  clock.jump(100);
+  const waiting = [feed.next(), feed.next(), feed.next(), ended.next()];
+  await ended.return?.();
+  expect((await Promise.all(waiting)).map(({ value }) => value?.index)).toEqual([2n, 3n, 4n, undefined]);
+});
+
+test("a batch ends after a costly command, and the next one continues there", async () => {
+  const [leader, { stateMachine }] = [await start(), await start()];
+  for (const ms of [0, 0, 50, 0, 0]) await leader.commands.work(ms);
+  const batch = leader.log.map((data, at) => ({ index: BigInt(at + 1), term: 1n, data }));
+  expect(await stateMachine.apply(batch, 5n, 1_000)).toHaveLength(3);
+  expect(stateMachine.appliedIndex).toBe(3n);
+  expect(await stateMachine.apply(batch.slice(3), 5n, 1_000)).toHaveLength(2);
+});
