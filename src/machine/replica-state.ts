@@ -74,6 +74,10 @@ export class ReplicaState {
     }
   }
 
+  get hadUndeclaredNames(): boolean {
+    return this.#reportedNames.size > 0;
+  }
+
   /** Warns once about each table or field that the state has, but the definition does not declare. */
   reportUndeclaredNames(logger: Logger): void {
     const names = this.backend.undeclaredNames?.().filter((name) => !this.#reportedNames.has(name)) ?? [];

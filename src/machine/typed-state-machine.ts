@@ -140,9 +140,9 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return this.#migrator.failure;
   }
 
-  /** Whether the state has a table or a top-level field that only other releases declare. */
-  get hasUndeclaredNames(): boolean {
-    return (this.#backend.undeclaredNames?.().length ?? 0) > 0;
+  /** Whether the state has had a table or a top-level field that only other releases declare, since it was opened. */
+  get hadUndeclaredNames(): boolean {
+    return this.#state.hadUndeclaredNames;
   }
 
   get isMigrating(): boolean {

@@ -3,11 +3,11 @@
 import type { NodeId } from "../core/types.js";
 import { delay, endsWithin } from "../util/delay.js";
 import { toError } from "../util/thrown.js";
-import type { NodeContext } from "./node-context.js";
 import type { RaftNodeOptions } from "./options.js";
 import type { Requests } from "./requests/requests.js";
 import { canTakeOver, mostUpToDate, type TransferContext, transferLeadership } from "./requests/transfer.js";
 import type { NodeSettings } from "./settings.js";
+import { type FinalSnapshotContext, saveFinalSnapshot } from "./snapshots/final-snapshot.js";
 import type { NodeState } from "./status.js";
 
 /** Options for `RaftNode.stop`. */
@@ -19,9 +19,14 @@ export interface StopOptions {
   readonly handOverMs?: number | undefined;
   /** The timeout for closing each of the transport, the log and the state machine. Default 30,000. */
   readonly closeMs?: number | undefined;
+  /**
+   * The timeout for saving a state in memory as a snapshot, so that the next start applies no command again. Keep it below
+   * `closeMs`. Default 0, which skips this step.
+   */
+  readonly saveMs?: number | undefined;
 }
 
-export interface StopContext extends TransferContext, Pick<NodeContext, "clock" | "logger"> {
+export interface StopContext extends TransferContext, FinalSnapshotContext {
   isLeaving: boolean;
   state: NodeState;
   readonly options: Pick<RaftNodeOptions, "id" | "log" | "stateMachine">;
@@ -47,13 +52,19 @@ export async function stopInOrder(context: StopContext, options: StopOptions = {
     }
   }
   const { log, stateMachine } = context.options;
+  const failures: Error[] = [];
+  const save = async (): Promise<void> => {
+    const { saveMs = 0 } = options;
+    if (saveMs > 0 && context.state !== "failed" && failures.length === 0)
+      await saveFinalSnapshot(context, saveMs);
+  };
   const steps: readonly (readonly [string, () => Promise<void>])[] = [
     ["the calls in flight", () => context.shutDown()],
     ["the transport", () => context.closeTransport()],
+    ["the final snapshot", save],
     ["the log", () => log.close()],
     ["the state machine", () => stateMachine.close()],
   ];
-  const failures: Error[] = [];
   for (const [what, close] of steps) {
     try {
       if (!(await endsWithin(clock, closeMs, close())))

@@ -22,6 +22,10 @@ export class Histogram {
 
   constructor(private readonly boundsMs = DURATION_BOUNDS_MS) {}
 
+  get sumMs(): number {
+    return this.#sumMs;
+  }
+
   record(durationMs: number): void {
     const found = this.boundsMs.findIndex((bound) => durationMs <= bound);
     const slot = found < 0 ? this.boundsMs.length : found;

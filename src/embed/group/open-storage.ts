@@ -1,6 +1,7 @@
 // The first step of opening a group: opens its snapshots, log and state machine.
 
 import { join } from "node:path";
+import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { invalid } from "../../node/errors.js";
 import { completeCompaction } from "../../node/options.js";
 import type { StateMachine } from "../../node/ports.js";
@@ -34,7 +35,9 @@ export async function openStorage<M extends StateMachine>({
   logger,
 }: GroupStartup<M>): Promise<GroupStorage<M>> {
   const folder = groupFolder(host.options.dataDir, id);
-  const snapshots = await SnapshotFiles.open(join(folder, "snapshots"), {
+  // The bootstrap writes a snapshot before the state machine is open.
+  let isTyped = false;
+  const snapshots: SnapshotFiles = await SnapshotFiles.open(join(folder, "snapshots"), {
     space: host.snapshotSpace,
     // `stateMachine` is set by then: no snapshot is received before the node runs.
     isStateOnDisk: () => stateMachine.inMemory !== true,
@@ -42,6 +45,8 @@ export async function openStorage<M extends StateMachine>({
       const { snapshots: made } = completeCompaction(options.compaction, stateMachine.inMemory);
       return made === "onDemand" && stateMachine.durableIndex >= index;
     },
+    isReplayBase: (index) =>
+      isTyped && stateMachine.inMemory === true && index + 1n >= log.storage.firstIndex(),
     createFolderLater: id !== 0n,
     onDamaged: (error) => logger.warn({ error, needsAction: true }, "ignored a damaged snapshot file"),
   });
@@ -55,6 +60,7 @@ export async function openStorage<M extends StateMachine>({
       "stateMachine did not return a state machine: wrap a plain state in new MemoryStateMachine(state)",
     );
   }
+  isTyped = stateMachine instanceof TypedStateMachine;
   const keepStateMachineOpen = cleanup.add(() => stateMachine.close());
   const owner = { clusterId: host.options.clusterId, groupId: id };
   await requireOwnState(host.options.dataDir, stateDir, stateMachine.stateOwner, owner);

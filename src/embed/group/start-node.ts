@@ -10,6 +10,7 @@ import { LocalClient } from "../../routing/local-client.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { LeaderCalls } from "../../services/leader/leader-calls.js";
 import { groupFolder } from "../process/host-folder.js";
+import { CleanStop } from "./clean-stop.js";
 import { commandForwarder } from "./command-forwarding.js";
 import { openDivergenceFile } from "./divergence-file.js";
 import type { GroupStartup } from "./group-startup.js";
@@ -29,6 +30,8 @@ export interface StartedNode {
   readonly calls: LeaderCalls;
   readonly client: LocalClient;
   readonly guard: PoisonGuard;
+  /** Lets the calls in flight finish before the process closes, and has the state saved when it does. */
+  drain(graceMs: number): Promise<void>;
 }
 
 /** @throws NodeRemoved if this node was removed from the group, or StorageFault */
@@ -85,8 +88,8 @@ export async function startNode<M extends StateMachine>(
   void node.fatal.then((error) => error instanceof DataLossDetected && host.condemn(error));
   host.groupTotals.add(node);
   cleanup.add(async () => host.groupTotals.close(node));
-  // Leadership has already been transferred if that was possible, so do not wait again.
-  cleanup.add(() => node.stop({ handOverMs: 0 }));
+  const cleanStop = new CleanStop(node, stateMachine, guard, clock);
+  cleanup.add(() => cleanStop.stop());
   if (inbox === undefined) throw new TypeError("the node was started without a transport");
   const durableTerm = () => node.durableTerm;
   network.identities.adopt(id, node.membership, durableTerm);
@@ -119,6 +122,7 @@ export async function startNode<M extends StateMachine>(
     dialer,
     calls,
     guard,
+    drain: (graceMs) => calls.drain(graceMs).then(() => cleanStop.prepare(graceMs)),
     client: new LocalClient({
       router: calls.router,
       node,

@@ -23,7 +23,7 @@ export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "me
   readonly peers: Pick<Peers, "adopt" | "membership" | "reportedRemoved">;
   readonly requests: Pick<Requests, "confChanges" | "entryApplied" | "reads" | "skippedBySnapshot">;
   readonly role: NodeRole;
-  readonly snapshotting: Pick<Snapshotting, "progressed">;
+  readonly snapshotting: Pick<Snapshotting, "commandApplied" | "progressed">;
 }
 
 export class ApplyHandler implements ApplyObserver {
@@ -34,7 +34,8 @@ export class ApplyHandler implements ApplyObserver {
   ) {}
 
   entryApplied(entry: Entry, result: Uint8Array | undefined): void {
-    const { options, requests } = this.context;
+    const { options, requests, snapshotting } = this.context;
+    if (result !== undefined) snapshotting.commandApplied(entry.index);
     requests.entryApplied(entry, result ?? options.applyGuard?.resultOfSkipped?.(entry.index));
   }
 

@@ -9,6 +9,7 @@ import { type LogIndex, maxOf, minOf, type NodeId } from "../../core/types.js";
 import { type Snapshot, type SnapshotMetadata, SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import { toError } from "../../util/thrown.js";
+import { tryAsync } from "../../util/try-async.js";
 import type { Operation } from "../health/impairment.js";
 import type { Applier } from "../loop/applier.js";
 import { confStateOf, fromRecord, type Membership, toRecord } from "../membership/membership.js";
@@ -30,6 +31,8 @@ import { descriptorOf } from "./snapshot-bodies.js";
 const RETRY_MS = 1_000;
 /** After a failed snapshot, or before one that no peer requested, pause for this multiple of the last snapshot's duration. */
 const PAUSE_PER_WORK = 9;
+/** A snapshot of a state in memory is due once a restart would spend this long applying commands again. */
+const MAX_REPLAY_MS = 2_000;
 /** Maximum delay before retrying for a peer, since space may have been freed. */
 const MAX_RETRY_MS = 5 * 60_000;
 /** How often, and for how long after the last applied entry, a due compaction checks whether the state has become durable. */
@@ -52,7 +55,7 @@ export interface CompactionOptions {
    * - `always`: whenever compaction is due. The log is compacted only up to a local snapshot, so the node can rebuild a lost
    *   state from the snapshot and the log. A state machine without a disk needs this, or its log grows forever. It costs a copy
    *   of the state every `afterEntries - keepEntries` entries, but at most a tenth of the time; the log grows longer to keep
-   *   within that. While space is low, it behaves like `onDemand`.
+   *   within that. While space is low, it behaves like `onDemand`. A state in memory is also saved after two seconds of applying.
    */
   readonly snapshots: "onDemand" | "always";
   /**
@@ -120,6 +123,9 @@ export class Snapshotting {
   #tailEntries: number | undefined;
   /** The core's applied index, which never exceeds the commit index written to the log. */
   #applied: LogIndex;
+  #lastCommandIndex: LogIndex = 0n;
+  /** The total time spent applying when the state was last pinned. */
+  #applyMsAtPin = 0;
 
   constructor(
     private readonly context: Pick<NodeContext, "clock" | "logger" | "metrics" | "fail">,
@@ -193,6 +199,28 @@ export class Snapshotting {
     return this.#taking;
   }
 
+  /** Whether the state is in memory, and a restart would apply commands again. */
+  get hasUnsavedCommands(): boolean {
+    const { snapshots, stateMachine } = this.parts;
+    return (
+      stateMachine.inMemory === true && this.#lastCommandIndex > (snapshots.latest()?.metadata?.index ?? 0n)
+    );
+  }
+
+  /**
+   * Takes a snapshot after `halt`, once the applier has halted too.
+   * @param requireWanted cancels the snapshot by throwing
+   */
+  async takeFinal(requireWanted: () => void): Promise<void> {
+    requireWanted();
+    if (!this.#isSettled) throw new Error("the node stopped while it applied entries");
+    await this.#make(() => this.#capture(), requireWanted);
+  }
+
+  commandApplied(index: LogIndex): void {
+    this.#lastCommandIndex = index;
+  }
+
   /** Compacts the log up to `upTo`, but keeps the entries needed to recover the state. Resolves when the compaction is durable. */
   async compact(upTo: LogIndex | undefined): Promise<void> {
     while (this.#compacting !== undefined) await this.#compacting;
@@ -207,6 +235,7 @@ export class Snapshotting {
     this.#applied = index;
     this.#durableWaitMs = 0;
     this.#replaceIfMissing();
+    if (this.#isReplayCostly) this.#maybeMakeOwn();
     this.#maybeMake();
     this.#maybeCompact();
   }
@@ -235,6 +264,17 @@ export class Snapshotting {
     this.#halted = true;
     this.#cancelDurableCheck?.();
     await Promise.all([this.#making, this.#compacting]);
+  }
+
+  get #isReplayCostly(): boolean {
+    const replayMs = this.context.metrics.applyDuration.sumMs - this.#applyMsAtPin;
+    return replayMs >= MAX_REPLAY_MS && this.hasUnsavedCommands && this.#isSettled;
+  }
+
+  /** False if a call of `apply` was interrupted, or a replay has not reached the membership with which the node started. */
+  get #isSettled(): boolean {
+    const { stateMachine, membership } = this.parts;
+    return stateMachine.appliedIndex === this.#applied && membership().index <= this.#applied;
   }
 
   /** The log lacks the entries before the snapshot, so the next start may depend on it. */
@@ -275,7 +315,12 @@ export class Snapshotting {
   }
 
   #begin(): Promise<Snapshot> {
-    const made = this.#make();
+    const made = this.#make(
+      () => this.#pin(),
+      () => {
+        if (this.#halted) throw halted();
+      },
+    );
     this.#making = made.then(
       () => {
         this.#making = undefined;
@@ -289,11 +334,11 @@ export class Snapshotting {
     return made;
   }
 
-  async #make(): Promise<Snapshot> {
+  async #make(pin: () => Promise<PinnedState>, requireWanted: () => void): Promise<Snapshot> {
     const { snapshots, created } = this.parts;
     const { metrics, clock } = this.context;
     const startedMs = clock.nowMs();
-    const { pinned, metadata, membership } = await this.#pin();
+    const { pinned, metadata, membership } = await pin();
     this.#pinnedIndex = metadata.index;
     let isWriting = true;
     const progressed = (): void => {
@@ -304,7 +349,10 @@ export class Snapshotting {
       const snapshot = await snapshots.create(metadata, toRecord(membership), (sink) =>
         pinned.write((chunk) => {
           progressed();
-          return this.#halted ? Promise.reject(halted()) : sink(chunk);
+          return tryAsync(() => {
+            requireWanted();
+            return sink(chunk);
+          });
         }),
       );
       metrics.count("snapshotsCreated");
@@ -319,32 +367,35 @@ export class Snapshotting {
     }
   }
 
-  /** Captures the state, index, term and membership consistently, between two calls of the state machine. */
   #pin(): Promise<PinnedState> {
-    const { applier, stateMachine, log, membership } = this.parts;
     return new Promise((resolve, reject) => {
-      applier.between(
-        async () => {
-          let pinned: StateMachineSnapshot | undefined;
-          try {
-            const current = membership();
-            pinned = await stateMachine.snapshot();
-            const index = pinned.appliedIndex;
-            const metadata = create(SnapshotMetadataSchema, {
-              confState: confStateOf(current),
-              index,
-              term: log.storage.term(index),
-            });
-            resolve({ pinned, metadata, membership: current });
-          } catch (error) {
-            // The term is no longer available if a newer snapshot has replaced the log.
-            pinned?.release();
-            reject(toError(error));
-          }
-        },
+      this.parts.applier.between(
+        () => this.#capture().then(resolve, reject),
         () => reject(halted()),
       );
     });
+  }
+
+  /** Captures the state, index, term and membership consistently. No call of the state machine may be in flight. */
+  async #capture(): Promise<PinnedState> {
+    const { stateMachine, log } = this.parts;
+    const membership = this.parts.membership();
+    this.#applyMsAtPin = this.context.metrics.applyDuration.sumMs;
+    let pinned: StateMachineSnapshot | undefined;
+    try {
+      pinned = await stateMachine.snapshot();
+      const index = pinned.appliedIndex;
+      const metadata = create(SnapshotMetadataSchema, {
+        confState: confStateOf(membership),
+        index,
+        term: log.storage.term(index),
+      });
+      return { pinned, metadata, membership };
+    } catch (error) {
+      // The term is no longer available if a newer snapshot has replaced the log.
+      pinned?.release();
+      throw toError(error);
+    }
   }
 
   #maybeCompact(): void {
@@ -425,7 +476,7 @@ export class Snapshotting {
     return snapshots.latest()?.metadata?.index ?? 0n;
   }
 
-  /** Takes a snapshot when compaction is due but no snapshot allows it yet. */
+  /** Takes a snapshot that no peer has requested, unless the last one was too recent. */
   #maybeMakeOwn(): void {
     if (!this.#compactsBehindSnapshots || this.#making !== undefined) return;
     if (this.context.clock.nowMs() < this.#pausedUntilMs) return;

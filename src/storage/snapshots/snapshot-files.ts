@@ -55,6 +55,11 @@ export interface SnapshotFilesOptions extends SnapshotSpaceOptions {
   readonly canDropLatest?: ((index: LogIndex) => boolean) | undefined;
   /** @deprecated the old name of `canDropLatest` */
   readonly mayGiveWay?: ((index: LogIndex) => boolean) | undefined;
+  /**
+   * Whether the log continues a snapshot at `index`, so that `replay` can start from it. The oldest such snapshot is kept beside
+   * the latest, unless its space is needed. Default: false.
+   */
+  readonly isReplayBase?: ((index: LogIndex) => boolean) | undefined;
   /** Defers creating the folder until the first snapshot, since most groups in a large process have none. Default: false. */
   readonly createFolderLater?: boolean | undefined;
   /** Makes `open` skip damaged files and report them here. They are deleted once there is a new snapshot. Default: `open` throws. */
@@ -77,6 +82,9 @@ export class SnapshotFiles implements SnapshotStore {
   readonly #space: SnapshotSpace;
   readonly #isStateOnDisk: () => boolean;
   readonly #canDropLatest: (index: LogIndex) => boolean;
+  readonly #isReplayBase: (index: LogIndex) => boolean;
+  /** No snapshot before this index is kept for `replay`. */
+  #lowestBase: LogIndex = 0n;
   /** Complete snapshots by id. */
   readonly #complete = new Map<string, Snapshot>();
   /** The ids of damaged files that `open` skipped. */
@@ -100,6 +108,7 @@ export class SnapshotFiles implements SnapshotStore {
     this.#space.enter(dir);
     this.#isStateOnDisk = options.isStateOnDisk ?? (() => false);
     this.#canDropLatest = options.canDropLatest ?? options.mayGiveWay ?? (() => false);
+    this.#isReplayBase = options.isReplayBase ?? (() => false);
   }
 
   /**
@@ -294,6 +303,7 @@ export class SnapshotFiles implements SnapshotStore {
       await syncFolder(this.#dir);
     }
     this.#adopt(snapshotId, snapshot);
+    this.#lowestBase = snapshotPosition(snapshot).index;
     // The core handles snapshots in order of arrival, so it has skipped the earlier ones.
     const announced = [...this.#announced.keys()];
     for (const id of announced.slice(0, announced.indexOf(snapshotId) + 1)) this.release(id);
@@ -404,13 +414,13 @@ export class SnapshotFiles implements SnapshotStore {
   }
 
   async removeBefore(index: LogIndex): Promise<void> {
-    if (this.#latest === undefined || snapshotPosition(this.#latest).index >= index) return;
-    this.#latest = undefined;
+    if (this.#latest === undefined) return;
+    if (snapshotPosition(this.#latest).index < index) this.#latest = undefined;
     await this.#cleanUp();
   }
 
   /**
-   * Reserves space. If that fails and the latest snapshot may be dropped, drops it and retries.
+   * Reserves space. If that fails and a snapshot may be dropped, drops it and retries.
    * @throws the error of `reserve`
    */
   async #withSpace(reserve: () => Promise<void>): Promise<void> {
@@ -418,6 +428,11 @@ export class SnapshotFiles implements SnapshotStore {
       await reserve();
     } catch (error) {
       const latest = this.#latest;
+      if (latest !== undefined && this.#replayBase() !== undefined) {
+        this.#lowestBase = snapshotPosition(latest).index;
+        await this.#cleanUp();
+        return this.#withSpace(reserve);
+      }
       if (latest === undefined || this.#readers.has(descriptorOf(latest).snapshotId)) throw error;
       if (!this.#canDropLatest(snapshotPosition(latest).index)) throw error;
       this.#latest = undefined;
@@ -440,9 +455,20 @@ export class SnapshotFiles implements SnapshotStore {
     this.#skipped.clear();
   }
 
+  #replayBase(): Snapshot | undefined {
+    let base = this.#latest;
+    for (const snapshot of this.#complete.values()) {
+      const { index } = snapshotPosition(snapshot);
+      const isOlder = base !== undefined && index < snapshotPosition(base).index;
+      if (isOlder && index >= this.#lowestBase && snapshot !== this.#unreadable && this.#isReplayBase(index))
+        base = snapshot;
+    }
+    return base === this.#latest ? undefined : base;
+  }
+
   async #removeUnneeded(): Promise<void> {
     for (const [id, snapshot] of [...this.#complete]) {
-      if (snapshot === this.#latest || this.#readers.has(id)) continue;
+      if (snapshot === this.#latest || snapshot === this.#replayBase() || this.#readers.has(id)) continue;
       this.#complete.delete(id);
       await rm(this.#path(id, COMPLETE), { force: true }).catch(() => {
         if (!this.#complete.has(id)) this.#complete.set(id, snapshot);

@@ -44,8 +44,6 @@ export interface ReplayReport {
 /** Equivalent handlers can write in different ways, and a comparison reads the whole state. */
 const MAX_EARLY_COMPARISONS = 20;
 
-const PROCESS_WARNINGS: Logger = { ...SILENT, warn: (_, message) => process.emitWarning(message) };
-
 /**
  * Tests a new release against a backup file, or the data folder of a stopped node, which it does not change.
  *
@@ -119,12 +117,14 @@ class Replay {
   }
 
   async #withPair(work: (pair: Pair) => Promise<Pass>): Promise<Pass> {
-    const { machine, upgradeFrom, logger = PROCESS_WARNINGS } = this.options;
+    const { machine, upgradeFrom, logger } = this.options;
     const scratch = await mkdtemp(join(tmpdir(), "raft-node-replay-"));
     let previous: TypedStateMachine | undefined;
     let next: TypedStateMachine | undefined;
     try {
-      previous = await asPrevious(() => this.stored.open(upgradeFrom, { dir: join(scratch, "previous") }));
+      previous = await asPrevious(() =>
+        this.stored.open(upgradeFrom, { dir: join(scratch, "previous"), logger: SILENT }),
+      );
       next = await this.stored.open(machine, { dir: join(scratch, "next"), logger });
       return await work({ previous, next });
     } finally {

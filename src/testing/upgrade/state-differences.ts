@@ -3,6 +3,7 @@
 import { Readable } from "node:stream";
 import type { Machine } from "../../machine/machine.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { SILENT } from "../../node/options.js";
 import type { ContentRecord, StateContents } from "../../node/ports.js";
 import { collectBody } from "../memory-snapshots.js";
 import { difference, MAX_DIFFERENCES } from "../simulator/state-view.js";
@@ -25,7 +26,7 @@ export async function stateDifferences(
 export async function restoredBy(machine: Machine, source: TypedStateMachine): Promise<TypedStateMachine> {
   const snapshot = await source.snapshot();
   const body = await collectBody((sink) => snapshot.write(sink)).finally(() => snapshot.release());
-  const restored = await openMachine(machine, { clock: STOPPED_CLOCK });
+  const restored = await openMachine(machine, { clock: STOPPED_CLOCK, logger: SILENT });
   await restored.restore(source.appliedIndex, Readable.from(body));
   return restored;
 }

@@ -194,10 +194,9 @@ test.each<[string, Machine, Machine]>([
   ["table", withTables("balances", "fees"), withTables("cents")],
 ])("data in an undeclared %s is kept, and every start and replay warn", async (_, upgradeFrom, machine) => {
   const dir = await folderOf(upgradeFrom, 8);
-  const emitWarning = vi.spyOn(process, "emitWarning").mockReturnValue();
-  await replay(dir, { machine, upgradeFrom });
-  expect(emitWarning).toHaveBeenCalledExactlyOnceWith(expect.stringContaining('"balances"'));
-  emitWarning.mockRestore();
+  const warn = vi.fn<Logger["warn"]>();
+  await replay(dir, { machine, upgradeFrom, logger: { ...SILENT, warn } });
+  expect(warn).toHaveBeenCalledExactlyOnceWith(expect.anything(), expect.stringContaining('"balances"'));
   for (let starts = 0; starts < 2; starts += 1)
     expect(await undeclaredBy(machine, dir)).toEqual(["balances"]);
   expect(await depositWith(upgradeFrom, dir)).toBe(37);

@@ -7,6 +7,7 @@ import { newHardState, newNormalEntry } from "../../../src/core/messages.js";
 import type { ProgressStatus } from "../../../src/core/status.js";
 import { fromRecord } from "../../../src/node/membership/membership.js";
 import { NodeMetrics } from "../../../src/node/metrics.js";
+import { saveFinalSnapshot } from "../../../src/node/snapshots/final-snapshot.js";
 import { type CompactionOptions, Snapshotting } from "../../../src/node/snapshots/snapshotting.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
@@ -66,7 +67,20 @@ function sceneOf(compaction: Partial<CompactionOptions> = {}, snapshots = new Me
     }
   };
   const { counters } = metrics;
-  return { snapshotting, clock, counters, fail, lines, log, snapshots, machine, group, applyTo, offered };
+  return {
+    snapshotting,
+    clock,
+    metrics,
+    counters,
+    fail,
+    lines,
+    log,
+    snapshots,
+    machine,
+    group,
+    applyTo,
+    offered,
+  };
 }
 
 /** Keeps snapshots from finishing until the returned function is called. */
@@ -336,4 +350,65 @@ test("a snapshot cancelled by a halt does not count as a failure", async () => {
   await Promise.all([offered(), snapshotting.halt()]);
   expect([snapshots.latest(), machine.pinned.size]).toEqual([undefined, 0]);
   expect([counters.snapshotFailures, lines]).toEqual([0, []]);
+});
+
+describe("a state in memory", () => {
+  type Scene = ReturnType<typeof sceneOf>;
+
+  /** Has applied a command at index 5. */
+  async function unsaved(): Promise<Scene> {
+    const scene = sceneOf({ snapshots: "always" });
+    Object.assign(scene.machine, { inMemory: true });
+    scene.snapshotting.commandApplied(5n);
+    await scene.applyTo(5n);
+    return scene;
+  }
+
+  async function stop(
+    { snapshotting, lines }: Scene,
+    clock: ManualClock,
+    isQuarantined = false,
+  ): Promise<void> {
+    await snapshotting.halt();
+    await saveFinalSnapshot({ snapshotting, clock, logger: loggerInto(lines), isQuarantined }, 100);
+  }
+
+  test("is saved whenever applying has taken two seconds", async () => {
+    const { snapshotting, metrics, snapshots, applyTo } = await unsaved();
+    const saved: unknown[] = [];
+    for (const index of [6n, 7n, 8n, 9n]) {
+      metrics.applyDuration.record(1_000);
+      snapshotting.commandApplied(index);
+      await applyTo(index);
+      saved.push(snapshots.latest()?.metadata?.index);
+    }
+    expect(saved).toEqual([undefined, 7n, 7n, 9n]);
+  });
+
+  test.each([
+    ["intact", 5n],
+    ["quarantined", undefined],
+    ["interrupted", undefined],
+  ])("is saved at a stop only if it is intact (%s)", async (condition, index) => {
+    const scene = await unsaved();
+    if (condition === "interrupted") await scene.machine.apply([], 6n);
+    await stop(scene, scene.clock, condition === "quarantined");
+    expect(scene.snapshots.latest()?.metadata?.index).toBe(index);
+  });
+
+  test("is given up with a warning at one deadline, however many groups wait for the disk", async () => {
+    const clock = new ManualClock();
+    const scenes = await Promise.all(Array.from({ length: 40 }, unsaved));
+    const gates = scenes.map(({ snapshots }) => holdSnapshots(snapshots));
+    const pinned = (): number => scenes.filter(({ machine }) => machine.pinned.size > 0).length;
+    const stopping = Promise.all(scenes.map((scene) => stop(scene, clock)));
+    await clock.settle();
+    expect(pinned()).toBeLessThan(scenes.length);
+    await clock.advance(1_100);
+    await stopping;
+    for (const { lines } of scenes) expect(JSON.stringify(lines)).toContain("was not saved");
+    for (const open of gates) open();
+    await clock.settle();
+    expect([pinned(), scenes.at(-1)?.snapshots.latest()]).toEqual([0, undefined]);
+  });
 });

@@ -205,6 +205,17 @@ test("the latest snapshot is evicted unless it is being read or the state needs 
   expect(readdirSync(dir)).not.toContain(`${idOf(own)}.snap`);
 });
 
+test("the snapshot that is kept for replay gives way when its space is needed", async () => {
+  const dir = temporaryFolder();
+  const options = { keepFreeBytes: KEEP_BYTES, freeBytes: async () => freeBytesIn(dir) };
+  const files = await SnapshotFiles.open(dir, { ...options, isReplayBase: () => true });
+  const base = await make(files, 9n, MAX_BYTES);
+  const latest = await make(files, 10n, MAX_BYTES);
+  expect(readdirSync(dir)).toContain(`${idOf(base)}.snap`);
+  await (await files.receive(descriptorOf("2-11", MAX_BYTES))).suspend();
+  expect(readdirSync(dir).filter((name) => name.endsWith(".snap"))).toEqual([`${idOf(latest)}.snap`]);
+});
+
 test("the old option names room and mayGiveWay still work", async () => {
   const dir = temporaryFolder();
   const room = new SnapshotSpace(dir, { keepFreeBytes: KEEP_BYTES, freeBytes: async () => freeBytesIn(dir) });

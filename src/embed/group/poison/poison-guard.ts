@@ -41,6 +41,8 @@ type HoldListener = (index: LogIndex, released: AbortSignal) => void;
 
 export class PoisonGuard implements ApplyGuard, SkippingReplica {
   hold: ApplyGuard["hold"];
+  /** Whether this process has applied commands that were in the log at its start. */
+  hasReplayed = false;
   #onHold: HoldListener | undefined;
   readonly #attempts: Attempts;
   readonly #mark: AppliedMark;
@@ -250,12 +252,12 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
       operation: { hangsAs: "poisonEntry", progressMs: clock.nowMs(), isBulk: false },
     };
     if (index === poisonOf(this.#attempts.suspects)) this.#attempts.allowRetry();
-    logger.error(
-      { index, command, error },
-      this.cannotApply(index)
-        ? "a command has exceeded a limit of this process; it fails if no replica can apply it"
-        : message,
-    );
+    if (this.cannotApply(index)) {
+      logger.error(
+        { index, command: this.parts.stateMachine.commandName?.(entry.data), error },
+        "a command has exceeded a limit of this process; it fails if no replica can apply it",
+      );
+    } else logger.error({ index, command, error }, message);
     this.#onHold?.(index, this.#held.release.signal);
   }
 
@@ -285,6 +287,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     const commands = entries.filter((entry) => this.#isCommand(entry));
     const [first, last] = [commands[0]?.index, commands.at(-1)?.index];
     const isWatched = first !== undefined && last !== undefined && first <= this.#lastIndexAtStart;
+    this.hasReplayed ||= isWatched;
     if (isWatched) this.#attempts.begin({ first, last });
     const end = (): void => {
       if (isWatched || this.#attempts.suspects.deaths > 0) this.#attempts.end(stateMachine.appliedIndex);

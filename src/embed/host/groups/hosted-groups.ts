@@ -182,7 +182,10 @@ export class HostedGroups<M extends StateMachine> {
         "rejected a new group from a peer: this node has reached its maximum number of groups",
       );
     } else if (logs.space !== "ok") {
-      logger.warn({ space: logs.space, needsAction: true }, "rejected a new group from a peer: the disk is full");
+      logger.warn(
+        { space: logs.space, needsAction: true },
+        "rejected a new group from a peer: the disk is full",
+      );
     } else {
       try {
         if (wasHere && invitation !== undefined)
@@ -272,7 +275,7 @@ export class HostedGroups<M extends StateMachine> {
     const open = this.list().flatMap((group) => group.open ?? []);
     await Promise.all(open.map(({ started }) => started.node.handOver()));
     const graceMs = shutdownGraceMs(this.#host.options);
-    await Promise.all(open.map(({ started }) => started.calls.drain(graceMs)));
+    await Promise.all(open.map(({ started }) => started.drain(graceMs)));
     await this.#host.cleanup.run(this.#host.logger);
   }
 
