@@ -62,8 +62,7 @@ export class CoreFeed {
     for (const message of messages) {
       if (this.parts.comparison?.intercepts(message) === true) continue;
       loop.received(message);
-      const accepted = gate.accepts(message) && node.step(message).accepted;
-      if (!accepted) this.context.metrics.count("messagesDropped");
+      if (!gate.deliver(message, node)) this.context.metrics.count("messagesDropped");
       if (message.snapshot !== undefined) releaseUnlessAccepted(message, node.snap(), snapshots);
       failover.received(message);
       sleep?.received(message);

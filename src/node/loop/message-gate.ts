@@ -1,5 +1,8 @@
 // Filters peer messages before they reach the core, which knows nothing about snapshot descriptors, disk space or time.
 
+import { CommitBeyondLog, MessageInvalid } from "../../core/errors.js";
+import { toMessage } from "../../core/input/records.js";
+import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { DataLossDetected } from "../errors.js";
@@ -31,13 +34,35 @@ export class MessageGate {
   #warnedMs: Map<string, number> | undefined;
 
   constructor(
-    private readonly context: Pick<NodeContext, "clock" | "logger" | "metrics" | "space" | "term">,
+    private readonly context: Pick<NodeContext, "clock" | "logger" | "metrics" | "space">,
     private readonly options: MessageGateOptions,
   ) {}
 
   /**
-   * Whether the core may step the message. A rejected message is treated as lost, and Raft retries if necessary.
+   * Passes the message to the core, and returns whether it was accepted. A rejected message is treated as lost, and Raft retries if
+   * necessary.
    * @throws DataLossDetected if the message shows that this node has acknowledged more than it has
+   * @throws BootstrapMismatch
+   */
+  deliver(received: Message, node: Pick<RawNode, "step">): boolean {
+    try {
+      // An embedder's own transport may deliver anything.
+      const message = toMessage(received);
+      if (!this.accepts(message)) return false;
+      const outcome = node.step(message);
+      if (!outcome.accepted && outcome.detail !== undefined) this.#warnInvalid(message, outcome.detail);
+      return outcome.accepted;
+    } catch (error) {
+      // The core throws these two before it changes anything.
+      if (error instanceof MessageInvalid) this.#warnInvalid(received, error.message);
+      else if (error instanceof CommitBeyondLog) this.#stopIfMember(received.from, error);
+      else throw error;
+      return false;
+    }
+  }
+
+  /**
+   * Whether the core may step the message.
    * @throws BootstrapMismatch
    */
   accepts(message: Message): boolean {
@@ -57,7 +82,6 @@ export class MessageGate {
       return false;
     }
     if (msgType === MessageType.MsgTransferLeader) reads.forfeitLease();
-    if (msgType === MessageType.MsgHeartbeat && this.#commitsBeyondLog(message)) return false;
     if (this.#isFromRemoved(message)) {
       peers.refuse(from);
       return false;
@@ -65,11 +89,12 @@ export class MessageGate {
     return !this.#withholdsVote(message) && this.#hasSpaceFor(message);
   }
 
-  /** A leader never sends a commit index beyond the entries that the follower has acknowledged to that leader. */
-  #commitsBeyondLog({ from, term, commit }: Message): boolean {
-    const { id, lastIndex, peers } = this.options;
-    const last = lastIndex();
-    if (term < this.context.term || commit <= last) return false;
+  #warnInvalid({ from }: Message, problem: string): void {
+    this.#warn("ignored an invalid message", { from: String(from), problem });
+  }
+
+  #stopIfMember(from: NodeId, { commit, lastIndex: last }: CommitBeyondLog): void {
+    const { id, peers } = this.options;
     if (isMember(peers.membership, from)) {
       const problem = `node ${from} sent commit index ${commit}, but this node's log ends at ${last}`;
       throw new DataLossDetected(id, problem);
@@ -79,7 +104,6 @@ export class MessageGate {
       "ignored a heartbeat from a node that is not a member: it sent a commit index beyond this node's log",
       { from: from.toString(), commit: commit.toString(), lastIndex: last.toString() },
     );
-    return true;
   }
 
   #warn(message: string, fields: Readonly<Record<string, string>>): void {

@@ -1,8 +1,11 @@
 // Tests which messages reach the core. A heartbeat with a commit index beyond the log fails the node only if a member sent it.
 
+import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
+import type { RawNode } from "../../../src/core/index.js";
 import { newConfState, newMessage, newNormalEntry, newSnapshot } from "../../../src/core/messages.js";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
+import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import { DataLossDetected } from "../../../src/node/errors.js";
 import { MessageGate } from "../../../src/node/loop/message-gate.js";
 import { membershipOf } from "../../../src/node/membership/membership.js";
@@ -10,6 +13,7 @@ import { NodeMetrics } from "../../../src/node/metrics.js";
 import { SILENT } from "../../../src/node/options.js";
 import type { Logger, SpaceState } from "../../../src/node/ports.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { TestNode } from "../../support/test-node.js";
 
 const clock = new ManualClock();
 const TYPES = Object.values(MessageType).filter((type) => typeof type === "number");
@@ -21,7 +25,7 @@ interface Given {
 }
 
 function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}) {
-  const context = { clock, logger, metrics: new NodeMetrics(), space, term: 5n };
+  const context = { clock, logger, metrics: new NodeMetrics(), space };
   const membership = membershipOf(newConfState({ voters: [1n, 2n], learners: [3n] }), 1n, new Map());
   return new MessageGate(context, {
     id: 1n,
@@ -44,22 +48,49 @@ const refusedSenders: bigint[] = [];
 const contacts: bigint[] = [];
 const spaceReported: boolean[] = [];
 
+/** Returns a follower in term 5 whose log ends at 10. */
+const core = (): RawNode => new TestNode(1n, { voters: [1n, 2n], logTerms: Array(10).fill(5n) }).node;
+
 const heartbeat = (from: bigint, commit: bigint, term = 5n) =>
   newMessage(MessageType.MsgHeartbeat, 1n, { from, term, commit });
 
 test("a member's commit index beyond the log throws DataLossDetected", () => {
-  expect(gate.accepts(heartbeat(2n, 10n))).toBe(true);
-  expect(gate.accepts(heartbeat(2n, 11n, 4n))).toBe(true);
-  expect(() => gate.accepts(heartbeat(2n, 11n))).toThrow(DataLossDetected);
+  expect(gate.deliver(heartbeat(2n, 10n), core())).toBe(true);
+  expect(gate.deliver(heartbeat(2n, 11n, 4n), core())).toBe(true);
+  expect(() => gate.deliver(heartbeat(2n, 11n), core())).toThrow(DataLossDetected);
   // The learner may have been promoted and elected in the meantime.
-  expect(() => gate.accepts(heartbeat(3n, 11n, 6n))).toThrow(
+  expect(() => gate.deliver(heartbeat(3n, 11n, 6n), core())).toThrow(
     "node 1 has lost data that its group relies on: node 3 sent commit index 11, but this node's log ends at 10",
   );
 });
 
 test("a non-member's commit index beyond the log is ignored", () => {
-  expect(gate.accepts(heartbeat(9n, 10n))).toBe(true);
-  expect(gate.accepts(heartbeat(9n, 11n))).toBe(false);
+  expect(gate.deliver(heartbeat(9n, 10n), core())).toBe(true);
+  expect(gate.deliver(heartbeat(9n, 11n), core())).toBe(false);
+});
+
+const confState = newConfState({ voters: [1n, 1n] });
+const descriptor = toBinary(
+  SnapshotDescriptorSchema,
+  create(SnapshotDescriptorSchema, { membership: { confState } }),
+);
+
+test.each<[string, object]>([
+  ["a field of the wrong type", { context: "text" }],
+  ["an unknown type", { msgType: 99 }],
+  ["another recipient", { to: 3n, commit: 11n }],
+  [
+    "an invalid membership",
+    {
+      msgType: MessageType.MsgSnapshot,
+      snapshot: newSnapshot(20n, 5n, newConfState({ voters: [1n] }), descriptor),
+    },
+  ],
+])("a member's message with %s only causes a warning", (_, fields) => {
+  const warnings: string[] = [];
+  const warning = gateWith({ logger: { ...SILENT, warn: (_, message) => warnings.push(message) } });
+  expect(warning.deliver({ ...heartbeat(2n, 0n), ...fields }, core())).toBe(false);
+  expect(warnings).toHaveLength(1);
 });
 
 test("warns about ignored heartbeats at most once in ten seconds", async () => {
@@ -67,7 +98,7 @@ test("warns about ignored heartbeats at most once in ten seconds", async () => {
   const beganMs = clock.nowMs();
   const warning = gateWith({ logger: { ...SILENT, warn: () => warnedMs.push(clock.nowMs() - beganMs) } });
   for (let beats = 0; beats <= 200; beats += 1) {
-    warning.accepts(heartbeat(9n, 11n));
+    warning.deliver(heartbeat(9n, 11n), core());
     await clock.advance(100);
   }
   expect(warnedMs).toEqual([0, 10_000, 20_000]);
@@ -137,7 +168,7 @@ test("a snapshot without a descriptor is ignored, with its own warning", () => {
   const warnings: string[] = [];
   const warning = gateWith({ logger: { ...SILENT, warn: (_, message) => warnings.push(message) } });
   const snapshot = newSnapshot(20n, 5n, newConfState({ voters: [1n, 2n] }));
-  warning.accepts(heartbeat(9n, 11n));
+  warning.deliver(heartbeat(9n, 11n), core());
   expect(warning.accepts(newMessage(MessageType.MsgSnapshot, 1n, { from: 2n, term: 5n, snapshot }))).toBe(
     false,
   );
