@@ -127,8 +127,9 @@ export interface RunningProcess extends AsyncDisposable {
   /** Reloads the tokens now, which also happens every `access.reloadIntervalMs`. Resolves with true if they have changed. */
   reloadAccess(): Promise<boolean>;
   /**
-   * Transfers leadership, lets calls in flight finish, and closes everything. A second call waits for the first. `await using`
-   * calls it. The data on disk is always complete, so killing the process instead loses nothing either.
+   * Transfers leadership, lets calls in flight finish, saves states in memory for up to ten seconds, and closes everything. A
+   * second call waits for the first. `await using` calls it. The data on disk is always complete, so killing the process instead
+   * loses nothing either.
    */
   close(): Promise<void>;
 }
