@@ -3,10 +3,11 @@
 import { create } from "@bufbuild/protobuf";
 import { type StateDigest, StateDigestSchema } from "../../gen/records_pb.js";
 import { hash32 } from "../../util/hash32.js";
+import { Turns } from "../../util/turns.js";
+import { runInBackground, type Work } from "../../util/work.js";
 import type { Clock, ContentRecord, StateContents } from "../ports.js";
 import type { Inspection } from "./inspection.js";
 
-const SLICE_MS = 2;
 /** The clock is read after this much work. A record counts as its size plus `RECORD_WORK`. */
 const WORK_PER_STEP = 16 * 1024;
 const RECORD_WORK = 256;
@@ -15,22 +16,19 @@ const RECORD_WORK = 256;
 const REQUEST_GAP_MS = 100;
 
 /**
- * Lets the replicas of a process take turns: one turn of its event loop runs one slice of a scan, and requests for rounds are
- * spread out. After a restart or a failover, thousands of groups are due at once.
+ * Lets the replicas of a process share the time for scans, and spreads out their requests for rounds.
+ * After a restart or a failover, thousands of groups are due at once.
  */
 export class ScanQueue {
   /** The groups of a process share a clock, and each simulated process has its own. */
   static readonly #queues = new WeakMap<object, ScanQueue>();
   /** The number of replicas that share the time for scans. */
   replicas = 0;
-  #last: Promise<void> = Promise.resolve();
   #requestNotBeforeMs = 0;
   #wasRequestRefused = false;
 
-  private constructor(private readonly clock: Pick<Clock, "soon">) {}
-
   static of(clock: Pick<Clock, "soon">): ScanQueue {
-    const queue = ScanQueue.#queues.get(clock) ?? new ScanQueue(clock);
+    const queue = ScanQueue.#queues.get(clock) ?? new ScanQueue();
     ScanQueue.#queues.set(clock, queue);
     return queue;
   }
@@ -42,11 +40,6 @@ export class ScanQueue {
     if (this.#wasRequestRefused) return undefined;
     this.#requestNotBeforeMs = nowMs + REQUEST_GAP_MS;
     return isContended ? this.replicas * REQUEST_GAP_MS : 0;
-  }
-
-  nextTurn(): Promise<void> {
-    this.#last = this.#last.then(() => new Promise((resolve) => this.clock.soon(resolve)));
-    return this.#last;
   }
 }
 
@@ -62,20 +55,13 @@ export class Scan {
     private readonly inspections: readonly Inspection[],
   ) {}
 
-  /** Resolves with undefined if the scan was cancelled. @param progressed is called after each slice */
+  /** Resolves with undefined if the scan was cancelled. @param progressed is called after each step */
   async run(progressed?: () => void): Promise<StateDigest | undefined> {
     const { clock, contents } = this;
     try {
       const records = (await contents.records)[Symbol.iterator]();
-      for (let isDone = false; !isDone; progressed?.()) {
-        await ScanQueue.of(clock).nextTurn();
-        if (this.#isOver) return undefined;
-        const startedMs = clock.nowMs();
-        do isDone = this.#step(records);
-        while (!isDone && clock.nowMs() - startedMs < SLICE_MS);
-        this.busyMs += clock.nowMs() - startedMs;
-      }
-      return stateDigest(contents.format ?? "", this.#sum);
+      await Turns.of(clock, "background").next();
+      return await runInBackground(this.#digest(records, progressed), clock);
     } finally {
       this.end();
     }
@@ -85,6 +71,18 @@ export class Scan {
   end(): void {
     if (!this.#isOver) this.contents.release?.();
     this.#isOver = true;
+  }
+
+  *#digest(records: Iterator<ContentRecord>, progressed?: () => void): Work<StateDigest | undefined> {
+    while (!this.#isOver) {
+      const startedMs = this.clock.nowMs();
+      const isDone = this.#step(records);
+      this.busyMs += this.clock.nowMs() - startedMs;
+      progressed?.();
+      if (isDone) return stateDigest(this.contents.format ?? "", this.#sum);
+      yield;
+    }
+    return undefined;
   }
 
   /** Returns true at the end of the records. */
