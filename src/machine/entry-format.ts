@@ -1,7 +1,6 @@
 // The log entries of a typed machine, and the outcomes that callers receive. docs/file-formats.md describes the bytes.
 
 import { FINGERPRINT_BYTES } from "./fingerprint.js";
-import { formatWith } from "./formats.js";
 import type { Payload } from "./input.js";
 import type { WriteId } from "./ledger/sessions.js";
 
@@ -182,6 +181,3 @@ export const Outcome = {
 export function outcomeText(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString();
 }
-
-export const EXACT_FORMAT = formatWith("inputFingerprints");
-export const PORTABLE_FORMAT = formatWith("parsedBy");

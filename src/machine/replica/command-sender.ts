@@ -9,15 +9,14 @@ import { tryAsync } from "../../util/try-async.js";
 import { WriteSequence } from "../../util/write-sequence.js";
 import {
   type CommandId,
-  EXACT_FORMAT,
   encodeCommand,
   MAX_NAME_BYTES,
   Outcome,
   outcomeText,
-  PORTABLE_FORMAT,
   SESSION_ID_BYTES,
 } from "../entry-format.js";
 import { CommandFailed, CommandRejected } from "../errors.js";
+import { formatWith, hasFeature } from "../formats.js";
 import type { Payload } from "../input.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
@@ -158,11 +157,11 @@ export class CommandSender {
     const definition = this.#definition;
     const payload = definition === versions.machine ? contents.payload : contents.earlier?.get(definition);
     if (payload === undefined) throw this.#notEnabled(name, definition.version + 1);
-    const format = this.#knownVersion > 0 ? PORTABLE_FORMAT : setup.format;
+    const format = this.#knownVersion > 0 ? formatWith("parsedBy") : setup.format;
     const id = request.id(
       maxOf(this.#knownIndex, port.node.commit),
-      format >= EXACT_FORMAT ? contents.fingerprint : undefined,
-      format >= PORTABLE_FORMAT ? definition.since : undefined,
+      hasFeature(format, "inputFingerprints") ? contents.fingerprint : undefined,
+      hasFeature(format, "parsedBy") ? definition.since : undefined,
     );
     const entry = encodeCommand(id, setup.nowMs(), contents.key, name, payload);
     return this.route.attempt(entry, request).then((applied) => this.#resultOf(request, name, applied));
