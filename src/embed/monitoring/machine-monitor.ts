@@ -1,21 +1,20 @@
 // Reports the versions of the typed machines in a process, and the metrics of their commands and leader tasks.
 
 import { CommandMetrics } from "../../machine/inspection/command-metrics.js";
-import { escapeInvisible } from "../../machine/inspection/value-text.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { Cancel } from "../../node/ports.js";
+import type { Cancel, Logger } from "../../node/ports.js";
 import type { MachineVersions } from "../../services/monitoring/metrics-service.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
-
-const MAX_FAILURE_LENGTH = 300;
+import { summaryOf } from "../../util/visible-text.js";
+import { watchHeap } from "./heap-watch.js";
 
 export function versionsOf(replica: TypedStateMachine): MachineVersions {
-  const failure = replica.migrationFailure?.message.slice(0, MAX_FAILURE_LENGTH).toWellFormed();
+  const failure = replica.migrationFailure;
   return {
     machineVersion: replica.machine.version,
     enabledMachineVersion: replica.commandFormats?.allowed ?? 1,
     migrating: replica.isMigrating || undefined,
-    migrationFailure: failure && escapeInvisible(failure),
+    migrationFailure: failure && summaryOf(failure),
     failingLeaderTasks: replica.leaderTasks.failing || undefined,
   };
 }
@@ -24,14 +23,22 @@ export class MachineMonitor {
   readonly #open = new Set<TypedStateMachine>();
   readonly #commands = new CommandMetrics();
   #taskFailuresOfClosed = 0;
+  #stopHeapWatch: Cancel | undefined;
+
+  constructor(private readonly logger: Logger) {}
 
   /** Returns the function to call when the replica is closed. Its commands stay in the counts while another has them. */
   add(replica: TypedStateMachine): Cancel {
     this.#commands.declare(replica.machine.commands.keys());
     replica.commandMetrics = this.#commands;
     this.#open.add(replica);
+    if (replica.inMemory)
+      this.#stopHeapWatch ??= watchHeap(this.logger, () => [...this.#open].some(({ inMemory }) => inMemory));
     return () => {
       if (this.#open.delete(replica)) this.#taskFailuresOfClosed += replica.leaderTasks.failures;
+      if (this.#open.size > 0) return;
+      this.#stopHeapWatch?.();
+      this.#stopHeapWatch = undefined;
     };
   }
 

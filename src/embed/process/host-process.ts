@@ -156,7 +156,7 @@ export async function prepareProcess<T>(
       groupLoggers: new GroupLoggers(logger, common.clock),
       callMemory: createMemoryBudget({ limits: options.transportLimits, logger }),
       groupTotals: new GroupTotals(),
-      machines: new MachineMonitor(),
+      machines: new MachineMonitor(logger),
       routeMetrics: new RouteMetrics(),
       splits: splitRecordsIn(options.dataDir, logger),
       tracing: loadTracing(),

@@ -1,11 +1,10 @@
 // Formats plain data as one line for people. Unlike `util.inspect`, it stops at a total length, however large or deep the value is.
 
+import { escapeInvisible } from "../../util/visible-text.js";
 import { type Fields, isObject, kindOf } from "../object-kinds.js";
 
 const MAX_DEPTH = 16;
 const IDENTIFIER = /^[a-z_$][\w$]{0,99}$/i;
-/** JSON leaves these in a string, where they could control a terminal or reverse the text. */
-const INVISIBLE = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 
 /** Returns the value in the notation of JavaScript. A text that was cut at `maxLength` ends with an ellipsis. */
 export function valueText(value: unknown, maxLength: number): string {
@@ -15,12 +14,6 @@ export function valueText(value: unknown, maxLength: number): string {
     if (text.length > maxLength) return `${text.slice(0, maxLength).toWellFormed()}…`;
   }
   return text;
-}
-
-/** Replaces invisible characters with the escape sequences of JSON. */
-export function escapeInvisible(text: string): string {
-  const escapeUnit = (unit: string): string => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
-  return text.replace(INVISIBLE, (character) => character.split("").map(escapeUnit).join(""));
 }
 
 function* partsOf(value: unknown, maxLength: number, parents: readonly object[]): Generator<string> {
