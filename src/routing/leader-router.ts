@@ -154,7 +154,7 @@ export class LeaderRouter {
       };
       const read = (): T | Promise<T> => {
         if (this.retrier.isDrained) throw new ShuttingDown();
-        if (this.#node.isQuarantined === true) throw quarantined("readDropped");
+        if (this.#node.isQuarantined === true || this.#node.isStateLost === true) this.requireMember();
         return reader();
       };
       const cancels = [

@@ -30,6 +30,7 @@ const INITIAL_MAP_BYTES = 64 * MIB;
 const REBUILD_BATCH_BYTES = MIB;
 /** A rebuild must leave this much disk space for the log. */
 const FREE_SPACE_MARGIN_BYTES = 64 * MIB;
+const UTF8 = new TextDecoder("utf-8", { ignoreBOM: true });
 
 interface About {
   readonly format: number;
@@ -223,6 +224,5 @@ function seal(key: string, text: string): Buffer {
 }
 
 function unseal(path: string, key: RowKey, stored: Uint8Array): string {
-  const { buffer, byteOffset, length } = verifiedBody(path, key, stored, "after");
-  return Buffer.from(buffer, byteOffset, length).toString();
+  return UTF8.decode(verifiedBody(path, key, stored, "after"));
 }

@@ -5,7 +5,7 @@ import { Budget } from "../budget.js";
 import { NEWEST_FORMAT } from "../formats.js";
 import { type Fields, isObject } from "../object-kinds.js";
 import { Journal } from "./journal.js";
-import { ARRAY_METHODS, HANDLER, handlerOf, type ObjectHandler, originOf } from "./proxies.js";
+import { ARRAY_METHODS, HANDLER, handlerOf, type ObjectHandler } from "./proxies.js";
 
 /** A view takes up to 72 bytes for as long as its object exists, so a query leaves none on the first objects that it reaches. */
 const OBJECTS_WITHOUT_VIEW = 256;
@@ -108,9 +108,12 @@ const OBJECT_TRAPS: ProxyHandler<Fields> = {
   preventExtensions: (target) => handlerFor(target).preventExtensions(),
 };
 
+/** Reading this property of a view returns its array. */
+const ARRAY = Symbol("array");
+
 const ARRAY_TRAPS: ProxyHandler<Fields> = {
   ...OBJECT_TRAPS,
-  get: (target, key) => VIEW_METHODS.get(key) ?? read(target, key),
+  get: (target, key) => (key === ARRAY ? target : (VIEW_METHODS.get(key) ?? read(target, key))),
 };
 
 class ElementIterator implements Iterator<unknown> {
@@ -152,10 +155,8 @@ function methods(names: readonly (string | symbol)[], shortcut: Shortcut): [stri
   return names.map((name) => {
     const builtIn: Method = Reflect.get(Array.prototype, name);
     function method(this: unknown, ...args: unknown[]): unknown {
-      const origin = originOf(this);
-      return origin?.scope === running && Array.isArray(origin.target)
-        ? shortcut(builtIn, origin.target, args, this)
-        : builtIn.apply(this, args);
+      const array = (this as Fields | undefined)?.[ARRAY];
+      return Array.isArray(array) ? shortcut(builtIn, array, args, this) : builtIn.apply(this, args);
     }
     return [name, method];
   });
