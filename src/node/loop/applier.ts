@@ -5,7 +5,7 @@
 import { decodeConfChange } from "../../core/confchange/conf-change.js";
 import { ConfChangeError, InvariantViolation } from "../../core/errors.js";
 import type { RawNode } from "../../core/raw-node.js";
-import { type LogIndex, maxOf } from "../../core/types.js";
+import type { LogIndex } from "../../core/types.js";
 import { type ConfState, type Entry, EntryType, type Snapshot } from "../../gen/eraftpb_pb.js";
 import { Turns } from "../../util/turns.js";
 import type { Operation } from "../health/impairment.js";
@@ -416,16 +416,9 @@ export class Applier {
     return { kind: "changed", membership: after };
   }
 
-  /**
-   * Whether the core has accepted a snapshot that contains this entry. Queued changes must not be applied on top of that
-   * snapshot's membership.
-   */
+  /** Whether the core has accepted a snapshot that contains this entry, and so has newer members and addresses to save. */
   #isSuperseded(index: LogIndex): boolean {
-    return index <= this.#newestSnapshotIndex();
-  }
-
-  #newestSnapshotIndex(): LogIndex {
-    return maxOf(this.parts.node.snap()?.metadata?.index ?? 0n, this.#snapshotIndex);
+    return index <= this.parts.node.raft.log.restored;
   }
 
   async #applySnapshot(snapshot: Snapshot, durable: Promise<void>): Promise<void> {

@@ -224,7 +224,7 @@ test.each([
 ])("a membership change at index 2 is applied only if it is new: %o", async (given) => {
   const membership = fromRecord({ ...bootstrapMembership([1n]), index: given.current });
   const { applier, clock, steps, node } = applierOf(undefined, { membership: () => membership });
-  if (given.snapshot !== undefined) vi.spyOn(node, "snap").mockReturnValue(snapshotAt(given.snapshot));
+  if (given.snapshot !== undefined) node.restore(snapshotAt(given.snapshot));
   applier.apply([confChange(2n)]);
   await clock.settle();
   expect(steps.includes("save membership 2")).toBe(given.isApplied);
@@ -241,7 +241,7 @@ describe("snapshot restore", () => {
 
   test("skips a snapshot when the core has accepted a newer one", async () => {
     const { applier, clock, steps, node } = applierOf();
-    vi.spyOn(node, "snap").mockReturnValue(snapshotAt(10n));
+    node.restore(snapshotAt(10n));
     applier.restore(snapshotAt(9n), Promise.resolve());
     await clock.settle();
     expect(steps).toEqual([]);
@@ -249,12 +249,13 @@ describe("snapshot restore", () => {
 
   test("restores the newer snapshot if it removes the body that is being opened", async () => {
     const [remove, removed] = gateOf();
-    const { applier, clock, steps, body } = applierOf(undefined, {
+    const { applier, clock, steps, body, node } = applierOf(undefined, {
       openBody: async ({ metadata }): Promise<SnapshotReader> =>
         metadata?.index === 10n ? body : removed.then(() => Promise.reject(new Error("it is gone"))),
     });
     applier.restore(snapshotAt(9n), Promise.resolve());
     await clock.settle();
+    node.restore(snapshotAt(10n));
     applier.restore(snapshotAt(10n), Promise.resolve());
     remove();
     await clock.settle();
