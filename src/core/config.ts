@@ -145,7 +145,7 @@ function withDefaults(input: ConfigInput): Config {
     requireObject("the configuration", input);
     const config = { ...DEFAULT_CONFIG, ...defined(input) };
     const { id, randomInt, trace, readOnlyOption } = config;
-    refuse(toBigInt("id", id) <= NO_NODE, `id must be greater than 0, got ${id}`);
+    if (toBigInt("id", id) <= NO_NODE) throw new ConfigInvalid(`id must be greater than 0, got ${id}`);
     config.id = toUint64("id", id);
     config.applied = toUint64("applied", config.applied ?? 0n);
     config.priority = toInt64("priority", config.priority ?? 0n);
@@ -181,10 +181,8 @@ export function maxElectionTick(config: Config): number {
 }
 
 function requireTicks(field: string, value: number, least: number): void {
-  refuse(
-    !Number.isSafeInteger(value) || value < least,
-    `${field} must be an integer of at least ${least}, got ${value}`,
-  );
+  if (Number.isSafeInteger(value) && value >= least) return;
+  throw new ConfigInvalid(`${field} must be an integer of at least ${least}, got ${value}`);
 }
 
 /** Reads a limit that is set at run time, where it may be the result of a division. @throws ConfigInvalid */
@@ -195,10 +193,8 @@ export function toLimit(field: string, value: number): number {
 
 function requireLimit(field: string, value: number, least: number): void {
   const isCount = Number.isSafeInteger(value) || value === NO_LIMIT;
-  refuse(
-    !isCount || value < least,
-    `${field} must be an integer of at least ${least}, or NO_LIMIT; got ${value}`,
-  );
+  if (isCount && value >= least) return;
+  throw new ConfigInvalid(`${field} must be an integer of at least ${least}, or NO_LIMIT; got ${value}`);
 }
 
 function refuse(condition: boolean, message: string): void {

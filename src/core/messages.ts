@@ -236,7 +236,9 @@ export function limitSize(entries: readonly Entry[], maxBytes: number): readonly
 const TAG = 1;
 
 function uintField(value: bigint): number {
-  return value === 0n ? 0 : TAG + varintSize(Number(value));
+  // Most terms fit into one byte, and a comparison is much cheaper than a conversion.
+  if (value < 128n) return value === 0n ? 0 : TAG + 1;
+  return TAG + varintSize(Number(value));
 }
 
 function bytesField(bytes: Uint8Array): number {

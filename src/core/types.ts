@@ -101,5 +101,7 @@ export function minOf(a: bigint, b: bigint): bigint {
 
 /** Sorts ids in ascending order. Every iteration over ids whose order is observable uses this order. */
 export function sortedIds(ids: Iterable<NodeId>): NodeId[] {
-  return [...ids].sort((a, b) => (a < b ? -1 : a > b ? 1 : 0));
+  const copy = [...ids];
+  // Most lists of a membership are empty, and a call of `sort` is costly even then.
+  return copy.length < 2 ? copy : copy.sort((a, b) => (a < b ? -1 : a > b ? 1 : 0));
 }

@@ -157,6 +157,7 @@ export function confStateEquals(left: ConfState, right: ConfState): boolean {
 
 function sameIds(left: readonly NodeId[], right: readonly NodeId[]): boolean {
   if (left.length !== right.length) return false;
+  if (left.every((id, position) => id === right[position])) return true;
   const rightInOrder = sortedIds(right);
   return sortedIds(left).every((id, position) => id === rightInOrder[position]);
 }

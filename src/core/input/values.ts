@@ -5,7 +5,10 @@ import { NO_BYTES } from "../messages.js";
 
 /** @throws TypeError unless the value is a bigint, a safe integer, or a decimal string as in protobuf's JSON. */
 export function toBigInt(name: string, value: unknown): bigint {
-  if (typeof value === "bigint") return value;
+  return typeof value === "bigint" ? value : convertToBigInt(name, value);
+}
+
+function convertToBigInt(name: string, value: unknown): bigint {
   if (typeof value === "number" && Number.isSafeInteger(value)) return BigInt(value);
   if (typeof value === "string" && /^-?\d{1,20}$/.test(value)) return BigInt(value);
   throw wrongType(name, "a bigint", value);

@@ -29,6 +29,9 @@ export class MemoryStorage implements Storage {
   #confState: ConfState = newConfState();
   /** The position before the first entry. */
   #boundary: { index: LogIndex; term: Term } = { index: 0n, term: 0n };
+  // These two follow the boundary and the entries. They are read often, and each sum of bigints allocates.
+  #firstIndex: LogIndex = 1n;
+  #lastIndex: LogIndex = 0n;
   #entries: Entry[] = [];
   #applied: LogIndex | undefined;
   /** The last entry that the core has read to have it applied, or 0. It is committed, even if the hard state lags. */
@@ -62,7 +65,11 @@ export class MemoryStorage implements Storage {
       throw new StorageError("logTemporarilyUnavailable");
     }
     if (low >= high) return [];
-    const entries = limitSize(this.#entries.slice(this.#position(low), this.#position(high)), maxBytes);
+    const range = this.#entries.slice(
+      this.#position(toBigInt("low", low)),
+      this.#position(toBigInt("high", high)),
+    );
+    const entries = limitSize(range, maxBytes);
     if (context?.purpose === "ready") this.#handedOut = entries.at(-1)?.index ?? this.#handedOut;
     return entries;
   }
@@ -77,11 +84,11 @@ export class MemoryStorage implements Storage {
   }
 
   firstIndex(): LogIndex {
-    return this.#boundary.index + 1n;
+    return this.#firstIndex;
   }
 
   lastIndex(): LogIndex {
-    return this.#entries.at(-1)?.index ?? this.#boundary.index;
+    return this.#lastIndex;
   }
 
   /**
@@ -161,7 +168,10 @@ export class MemoryStorage implements Storage {
     const [first] = own;
     if (first !== undefined && first.index <= this.lastIndex())
       this.#entries.length = this.#position(first.index);
-    for (const entry of own) this.#entries.push(entry);
+    for (const entry of own) {
+      this.#entries.push(entry);
+      this.#lastIndex = entry.index;
+    }
   }
 
   /**
@@ -173,8 +183,9 @@ export class MemoryStorage implements Storage {
     const { index, term } = snapshotPosition(own);
     if (index < maxOf(this.#boundary.index, this.#handedOut)) throw new StorageError("snapshotOutOfDate");
     if (this.#applied !== undefined) this.#applied = index;
-    this.#boundary = { index, term };
+    this.#beginAfter(index, term);
     this.#entries = [];
+    this.#lastIndex = index;
     this.#installed = own;
     this.#snapshotData = own.data;
     if (own.metadata?.confState !== undefined) this.#confState = own.metadata.confState;
@@ -199,7 +210,7 @@ export class MemoryStorage implements Storage {
     );
     this.#installed = undefined;
     this.#entries = this.#entries.slice(this.#position(index + 1n));
-    this.#boundary = { index, term };
+    this.#beginAfter(index, term);
   }
 
   /** Makes the next `snapshot()` call throw `snapshotTemporarilyUnavailable`. */
@@ -219,7 +230,12 @@ export class MemoryStorage implements Storage {
     return context;
   }
 
+  #beginAfter(index: LogIndex, term: Term): void {
+    this.#boundary = { index, term };
+    this.#firstIndex = index + 1n;
+  }
+
   #position(index: LogIndex): number {
-    return Number(toBigInt("index", index) - this.#boundary.index) - 1;
+    return Number(index - this.#firstIndex);
   }
 }

@@ -74,7 +74,7 @@ export class RaftLog {
   term(index: LogIndex): Term {
     const known = this.unstable.maybeTerm(index);
     if (known !== undefined) return known;
-    if (index + 1n < this.firstIndex()) throw new StorageError("compacted");
+    if (this.#isCompacted(index)) throw new StorageError("compacted");
     if (index > this.lastIndex()) throw new StorageError("unavailable");
     return this.storage.term(index);
   }
@@ -83,8 +83,14 @@ export class RaftLog {
   maybeTerm(index: LogIndex): Term | undefined {
     const known = this.unstable.maybeTerm(index);
     if (known !== undefined) return known;
-    if (index + 1n < this.firstIndex() || index > this.lastIndex()) return undefined;
+    if (this.#isCompacted(index) || index > this.lastIndex()) return undefined;
     return this.storage.term(index);
+  }
+
+  /** Whether even the term at `index` is gone. The first comparison spares most calls a bigint's allocation. */
+  #isCompacted(index: LogIndex): boolean {
+    const firstIndex = this.firstIndex();
+    return index < firstIndex && index + 1n < firstIndex;
   }
 
   /** Whether the log contains this entry and therefore, by log matching, the sender's whole log up to it. */

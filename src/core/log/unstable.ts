@@ -25,8 +25,8 @@ export class Unstable {
 
   /** Returns the last index, or undefined if there are no unstable entries and no pending snapshot. */
   maybeLastIndex(): LogIndex | undefined {
-    const last = this.entries.at(-1);
-    if (last !== undefined) return last.index;
+    const { length } = this.entries;
+    if (length > 0) return this.entries[length - 1]?.index;
     return this.snapshot === undefined ? undefined : snapshotPosition(this.snapshot).index;
   }
 
