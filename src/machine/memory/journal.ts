@@ -27,6 +27,8 @@ import type { TrackedState } from "./tracked-state.js";
 
 /** A handler may append to a long string in every command, so only its length goes into the checksum. */
 const MAX_HASHED_CHARS = 1_024;
+/** An array that grows reserves this many more elements. So the shell of a short one starts with its length. */
+const PLACEHOLDERS: readonly unknown[] = Array.from({ length: 16 }, () => 0);
 
 export class Journal implements Scope, Writer {
   /** Covers the primitives that the command has stored, and the number of its changes. */
@@ -197,7 +199,7 @@ export class Journal implements Scope, Writer {
   #newShell(value: object): object {
     const kind = kindOf(value);
     this.budget.allocate(sizeOf(value, kind));
-    return shellOf(value, kind);
+    return kind === "array" ? PLACEHOLDERS.slice(0, (value as unknown[]).length) : shellOf(value, kind);
   }
 
   #copy(held: object, stored: object): void {
@@ -211,7 +213,12 @@ export class Journal implements Scope, Writer {
     }
     requireUnfrozen(held);
     const contents = contentsOf(held, kind).map((item) => this.#admit(item));
-    if (kind !== "array") this.budget.allocate(contents.length * 2 * Cost.slot);
+    if (Array.isArray(stored)) {
+      for (let at = 0; at < contents.length; at += 1) stored[at] = contents[at];
+      if (stored.length > contents.length) stored.length = contents.length;
+      return;
+    }
+    this.budget.allocate(contents.length * 2 * Cost.slot);
     fill(stored, kind, contents);
   }
 
