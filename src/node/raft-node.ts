@@ -1,10 +1,10 @@
 // The public interface of a node.
 
-import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { withJson } from "../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
 import { type ConfChangeV2, ConfChangeV2Schema, ConfStateSchema } from "../gen/eraftpb_pb.js";
+import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { isSameAddress } from "../util/same-address.js";
 import type { Comparison } from "./comparison/comparison.js";
 import type { Inspector } from "./comparison/inspection.js";
@@ -28,7 +28,7 @@ import {
 import { changeMembership, changeWhatIsMissing } from "./membership/membership-requests.js";
 import { stepsTo, type TargetMember } from "./membership/membership-target.js";
 import type { NodeMetricsView } from "./metrics.js";
-import { type RaftNodeOptions } from "./options.js";
+import type { RaftNodeOptions } from "./options.js";
 import type { Cancel, Snapshot } from "./ports.js";
 import type { CallOptions } from "./requests/calls.js";
 import {
@@ -140,6 +140,11 @@ export class RaftNode implements AsyncDisposable {
   /** See `NodeStatus.slowWriteMs`. */
   get slowWriteMs(): number | undefined {
     return this.#runtime.slowWriteMs;
+  }
+
+  /** See `NodeStatus.snapshotFailure`. */
+  get snapshotFailure(): string | undefined {
+    return this.#runtime.snapshotting.failure;
   }
 
   /** True if the state was lost before this start and no snapshot from the leader has replaced it yet. It must not be read then. */
@@ -491,6 +496,7 @@ export class RaftNode implements AsyncDisposable {
       inboxMessages: runtime.inbox.size,
       readysInFlight: runtime.readysInFlight,
       slowWriteMs: runtime.slowWriteMs,
+      snapshotFailure: this.snapshotFailure,
       space: runtime.space,
     });
   }

@@ -61,6 +61,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
     ...checkProgress(responses, members, voters),
     ...checkSpace(responses, voters),
     ...checkDisks(responses),
+    ...checkSnapshotFailures(responses),
     ...checkVersions(responses),
     ...checkMigrations(responses),
     ...checkLeaderTasks(responses),
@@ -304,6 +305,15 @@ export function checkDisks(responses: readonly NodeResponse[]): Finding[] {
       const says = `its disk is slow or its thread pool is busy: the latest write to the log has taken ${response.metrics.slowWriteMs} ms`;
       return warning("disk", nodeName(response), says, remedy("fasterDisk"));
     });
+}
+
+export function checkSnapshotFailures(responses: readonly NodeResponse[]): Finding[] {
+  return responses.flatMap((response) => {
+    const { snapshotFailure } = response.metrics;
+    if (snapshotFailure === undefined) return [];
+    const says = `it could not create a snapshot: ${snapshotFailure}`;
+    return warning("snapshots", nodeName(response), says, remedy("repairSnapshots"));
+  });
 }
 
 export function checkMigrations(responses: readonly NodeResponse[]): Finding[] {

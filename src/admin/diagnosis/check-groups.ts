@@ -15,6 +15,7 @@ import {
   checkDisks,
   checkLeaderTasks,
   checkMigrations,
+  checkSnapshotFailures,
   checkVersions,
   MAX_LAG_ENTRIES,
 } from "./check-cluster.js";
@@ -73,6 +74,7 @@ export function checkGroups({ processes, groups, directory }: HostFacts): Findin
     ...checkSpread(processes, views),
     ...checkSpace(processes),
     ...checkDisks(responses),
+    ...checkSnapshotFailures(responses),
     ...checkVersions(responses),
     ...checkMigrations(responses),
     ...checkLeaderTasks(responses),

@@ -126,6 +126,8 @@ export interface GroupView {
   readonly impairment?: Impairment | undefined;
   /** See `NodeStatus.slowWriteMs`. */
   readonly slowWriteMs?: number | undefined;
+  /** See `NodeStatus.snapshotFailure`. */
+  readonly snapshotFailure?: string | undefined;
   /** What the comparisons of states have shown about the replica in this process. Undefined if it takes no part in them. */
   readonly agreement?: StateAgreement | undefined;
   /** The leader, if this process knows one. */

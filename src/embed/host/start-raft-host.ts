@@ -263,6 +263,7 @@ function viewOf<M extends StateMachine>({ id, state, error, open }: HostedGroup<
     error,
     impairment: node?.impairment,
     slowWriteMs: node?.slowWriteMs,
+    snapshotFailure: node?.snapshotFailure,
     agreement: node?.agreement,
     isLeader: node?.isLeader === true,
     leaderId: node?.leaderId,

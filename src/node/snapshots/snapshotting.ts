@@ -10,6 +10,7 @@ import { type Snapshot, type SnapshotMetadata, SnapshotMetadataSchema } from "..
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import { toError } from "../../util/thrown.js";
 import { tryAsync } from "../../util/try-async.js";
+import { summaryOf } from "../../util/visible-text.js";
 import type { Operation } from "../health/impairment.js";
 import type { Applier } from "../loop/applier.js";
 import { confStateOf, fromRecord, type Membership, toRecord } from "../membership/membership.js";
@@ -114,6 +115,7 @@ export class Snapshotting {
   #lookedUpMs = Number.NEGATIVE_INFINITY;
   #compacting: Promise<void> | undefined;
   #operation: Operation | undefined;
+  #failure: { readonly message: string; readonly applied: LogIndex } | undefined;
   #cancelDurableCheck: Cancel | undefined;
   #durableWaitMs = 0;
   #halted = false;
@@ -143,6 +145,14 @@ export class Snapshotting {
   /** The snapshot that is being written. */
   get operation(): Operation | undefined {
     return this.#operation;
+  }
+
+  /** See `NodeStatus.snapshotFailure`. */
+  get failure(): string | undefined {
+    if (this.#failure === undefined) return undefined;
+    // Installing the leader's snapshot can interrupt one that is being written.
+    const isReplaced = (this.parts.snapshots.latest()?.metadata?.index ?? 0n) > this.#failure.applied;
+    return isReplaced ? undefined : this.#failure.message;
   }
 
   /**
@@ -315,6 +325,7 @@ export class Snapshotting {
   }
 
   #begin(): Promise<Snapshot> {
+    const applied = this.#applied;
     const made = this.#make(
       () => this.#pin(),
       () => {
@@ -324,11 +335,14 @@ export class Snapshotting {
     this.#making = made.then(
       () => {
         this.#making = undefined;
+        this.#failure = undefined;
         this.#maybeCompact();
       },
-      () => {
+      (error: unknown) => {
         this.#making = undefined;
-        if (!this.#halted) this.context.metrics.count("snapshotFailures");
+        if (this.#halted) return;
+        this.#failure = { message: summaryOf(error), applied };
+        this.context.metrics.count("snapshotFailures");
       },
     );
     return made;

@@ -188,6 +188,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     bootstrapId: status.membership.bootstrapId ?? 0n,
     mismatchedPeers: [...status.mismatchedPeers],
     slowWriteMs: status.slowWriteMs ?? 0,
+    snapshotFailure: status.snapshotFailure,
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",
     heldIndex: status.impairment?.index ?? 0n,

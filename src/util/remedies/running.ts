@@ -83,6 +83,12 @@ export const RUNNING_REMEDIES = {
     see: "operations.md#rolling-restart",
     options: () => [option`finish the upgrade: one node at a time (docs/operations.md, Rolling restart)`],
   },
+  repairSnapshots: {
+    when: "a snapshot has failed",
+    options: () => [
+      option`remove the cause, because backups, new members and the log's compaction need snapshots: the warning ends with that node's next snapshot or restart`,
+    ],
+  },
   awaitMigration: {
     when: "a migration is running",
     see: "upgrading-your-machine.md#while-it-runs",

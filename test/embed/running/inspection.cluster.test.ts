@@ -4,7 +4,8 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import type { RunningProcess } from "../../../src/embed/embedded-node.js";
-import { embedRaftNode, type Replica, startRaftHost } from "../../../src/index.js";
+import { defineMachine, embedRaftNode, type Replica, startRaftHost } from "../../../src/index.js";
+import { SILENT } from "../../../src/node/options.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor } from "../../services/nodes.js";
@@ -152,3 +153,26 @@ test.each(["one group", "many groups"])(
     expect(lines.join("\n")).toContain("1 failing whileLeader task");
   },
 );
+
+test.each(["one group", "many groups"])("doctor warns while snapshots fail, with %s", async (kind) => {
+  let isBroken = true;
+  const machine = defineMachine({
+    initial: {},
+    commands: { touch: { apply() {} } },
+    snapshot: (state) => (isBroken ? /x/ : state),
+  });
+  const { members, id, clusterId, dataDir, listen } = await jobNodeOptions();
+  const options = { id, clusterId, dataDir, listen, machine, logger: SILENT };
+  await using node = await (kind === "one group"
+    ? embedRaftNode({ ...options, members })
+    : startRaftHost(options));
+  const replica = "createGroup" in node ? await node.createGroup({ id: 1, members }) : node;
+  await replica.commands.touch(undefined, { deadlineMs: 60_000 });
+  const doctor = async (): Promise<string> =>
+    (await runInProcess("doctor", "--endpoints", listen, "--deadline-ms", "60000")).lines.join("\n");
+  await expect(replica.node.takeSnapshot()).rejects.toThrow();
+  expect(await doctor()).toMatch(/^warning.*could not create a snapshot: an instance of RegExp/m);
+  isBroken = false;
+  await replica.node.takeSnapshot();
+  expect(await doctor()).not.toContain("could not create a snapshot");
+});

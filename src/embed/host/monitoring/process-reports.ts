@@ -47,11 +47,13 @@ export function ownReport(
   directory: Directory,
 ): ProcessReport {
   const slowWriteMs = groups.reduce((slowest, group) => Math.max(slowest, group.slowWriteMs ?? 0), 0);
+  const failed = groups.find((group) => group.snapshotFailure !== undefined);
+  const snapshotFailure = failed && `${failed.snapshotFailure} (group ${failed.id})`;
   return create(ProcessReportSchema, {
     id: host.options.id,
     address: directory.ownAddress,
     zone: directory.zone,
-    metrics: { ...processMetrics(host), slowWriteMs },
+    metrics: { ...processMetrics(host), slowWriteMs, snapshotFailure },
     groups: countGroups(groups),
   });
 }
