@@ -4,8 +4,11 @@
 import {
   type ConfChange,
   type ConfChangeV2,
+  decodeConfChange,
   type LogIndex,
   type Message,
+  MessageType,
+  NO_NODE,
   type NodeId,
   type Proposal,
   RawNode,
@@ -33,6 +36,14 @@ export type CoreInput = What & {
   readonly term: Term;
 };
 
+/** The runtime steps its own membership changes as proposals without a sender. */
+function stepped(message: Message): What {
+  const [entry] = message.entries;
+  const isOwnChange = message.msgType === MessageType.MsgPropose && message.from === NO_NODE;
+  if (!isOwnChange || entry === undefined) return { kind: "message", message };
+  return { kind: "confChange", change: decodeConfChange(entry.entryType, entry.data) };
+}
+
 /** Records until the returned function is called. */
 export function recordCoreInputs(inputs: CoreInput[]): () => void {
   const seen = new WeakSet<RawNode>();
@@ -48,7 +59,7 @@ export function recordCoreInputs(inputs: CoreInput[]): () => void {
   };
 
   const { prototype } = RawNode;
-  const { tick, step, proposeBatch, proposeConfChange, readIndex, requestSnapshot } = prototype;
+  const { tick, step, proposeBatch, readIndex, requestSnapshot } = prototype;
   const { campaign, transferLeader, reportUnreachable, ready, onPersistReady } = prototype;
   Object.assign(prototype, {
     tick(this: RawNode) {
@@ -63,18 +74,12 @@ export function recordCoreInputs(inputs: CoreInput[]): () => void {
       }));
     },
     step(this: RawNode, message: Message) {
-      return recorded(this, step.bind(this, message), () => ({ kind: "message", message }));
+      return recorded(this, step.bind(this, message), () => stepped(message));
     },
     proposeBatch(this: RawNode, proposals: readonly Proposal[]) {
       return recorded(this, proposeBatch.bind(this, proposals), ({ accepted }) => ({
         kind: "proposals",
         sizes: accepted ? proposals.map(({ context, data }) => context.length + data.length) : [],
-      }));
-    },
-    proposeConfChange(this: RawNode, context: Uint8Array, change: ConfChange | ConfChangeV2) {
-      return recorded(this, proposeConfChange.bind(this, context, change), () => ({
-        kind: "confChange",
-        change,
       }));
     },
     readIndex(this: RawNode, context: Uint8Array) {
@@ -97,7 +102,7 @@ export function recordCoreInputs(inputs: CoreInput[]): () => void {
     },
   });
   return () => {
-    Object.assign(prototype, { tick, step, proposeBatch, proposeConfChange, readIndex, requestSnapshot });
+    Object.assign(prototype, { tick, step, proposeBatch, readIndex, requestSnapshot });
     Object.assign(prototype, { campaign, transferLeader, reportUnreachable, ready, onPersistReady });
   };
 }

@@ -79,8 +79,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "vote not persisted",
     why: "a node votes twice in one term after a crash",
-    find: "return newHardState(term, vote, reached);",
-    replace: "return newHardState(term, this.#hardState.vote, reached);",
+    find: "if (next.commit >= before.commit) return next;",
+    replace: "if (next.commit >= before.commit) return newHardState(next.term, 0n, next.commit);",
   },
   {
     name: "append acknowledged before it is durable",
@@ -266,7 +266,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "two membership changes at once",
     why: "majorities of the first and the third configuration need not overlap (thesis §4.1)",
-    find: 'if (pending) return "another change is not applied yet";',
+    find: 'if (pending) return { reason: "pendingConfChange", detail: "another change is not applied yet" };',
     replace: "",
     theme: "two changes",
   },
@@ -279,8 +279,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "older snapshot replaces a newer log",
     why: "a delayed snapshot rolls back committed entries",
-    find: "if (index < log.committed) {",
-    replace: "if (index < log.committed && index < 0n) {",
+    find: "if (index < log.committed) return ignore(",
+    replace: "if (index < log.committed && index < 0n) return ignore(",
     theme: "snapshots sent again",
   },
   {

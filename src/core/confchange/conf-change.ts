@@ -12,11 +12,13 @@ import {
   ConfChangeV2Schema,
   type ConfState,
   EntryType,
+  type Message,
+  MessageType,
 } from "../../gen/eraftpb_pb.js";
 import { ConfChangeError } from "../errors.js";
 import { isValueError, requireArray, requireObject, toBytes, toUint64 } from "../input/values.js";
-import { NO_BYTES } from "../messages.js";
-import { type NodeId, sortedIds } from "../types.js";
+import { NO_BYTES, newEntry, newMessage } from "../messages.js";
+import { NO_NODE, type NodeId, sortedIds } from "../types.js";
 
 /** A membership change encoded as a log entry, without its term and index. */
 export interface EncodedConfChange {
@@ -106,6 +108,14 @@ export function encodeConfChange(change: ConfChange | ConfChangeV2): EncodedConf
   } catch (error) {
     throw new ConfChangeError("the membership change cannot be encoded", { cause: error });
   }
+}
+
+/** Returns a change as a message to step. A leader that cannot append the change then appends an empty entry, as in raft-rs. */
+export function confChangeProposal(change: ConfChange | ConfChangeV2): Message {
+  const { entryType, data } = encodeConfChange(change);
+  return newMessage(MessageType.MsgPropose, NO_NODE, {
+    entries: [newEntry(entryType, 0n, 0n, data, NO_BYTES)],
+  });
 }
 
 /**

@@ -1,12 +1,11 @@
 // Tracks pending membership changes. Each resolves when its entry is applied on this node. Raft allows one change at a time and
 // replaces any other with an empty entry, which is how its proposer learns of the rejection.
 
-import { encodeConfChange } from "../../core/confchange/conf-change.js";
+import { confChangeProposal } from "../../core/confchange/conf-change.js";
 import { ConfChangeError } from "../../core/errors.js";
 import type { EntryId } from "../../core/log/raft-log.js";
-import { NO_BYTES, newEntry, newMessage } from "../../core/messages.js";
 import type { RawNode } from "../../core/raw-node.js";
-import { type ConfChangeV2, type Entry, MessageType } from "../../gen/eraftpb_pb.js";
+import type { ConfChangeV2, Entry } from "../../gen/eraftpb_pb.js";
 import { RaftNodeError } from "../errors.js";
 import type { ConfChangeOutcome } from "../loop/applier.js";
 import type { NodeContext } from "../node-context.js";
@@ -107,9 +106,7 @@ export class ConfChanges {
   #propose(node: RawNode, pending: PendingChange): void {
     try {
       // `proposeConfChange` would refuse at once. The empty entry is applied after the pending change, when a retry can succeed.
-      const { entryType, data } = encodeConfChange(pending.change);
-      const entries = [newEntry(entryType, 0n, 0n, data, NO_BYTES)];
-      const outcome = node.step(newMessage(MessageType.MsgPropose, node.id, { entries }));
+      const outcome = node.step(confChangeProposal(pending.change));
       if (!outcome.accepted) {
         pending.call.reject(droppedBy(node, outcome.reason));
       } else if (outcome.appended === undefined) {

@@ -1,5 +1,6 @@
 // The commands of the stories. Each takes node numbers first, then words, then `key=value` options.
 
+import { confChangeProposal } from "../../core/confchange/conf-change.js";
 import { MessageType, type NodeId, type RawNode, type StepOutcome } from "../../core/index.js";
 import { Arguments, changeOf, configOf } from "./arguments.js";
 import type { DatadrivenCase } from "./cases.js";
@@ -74,7 +75,7 @@ const VERBS: Readonly<Record<string, Verb>> = {
   },
   /** `change 1 v4 r3 [transition=explicit]` proposes a membership change. Without changes, it leaves the joint configuration. */
   change: (stage, command) => {
-    request(stage, command, (node) => node.proposeConfChange(bytes(""), changeOf(command)));
+    request(stage, command, (node) => node.step(confChangeProposal(changeOf(command))));
   },
   read: (stage, command) => {
     request(stage, command, (node) => node.readIndex(bytes(command.text)));

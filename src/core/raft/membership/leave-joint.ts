@@ -1,8 +1,7 @@
 // The second step of a joint membership change: the entry that leaves the joint configuration (thesis §4.3).
 
-import { ConfChangeTransition, type ConfChangeV2, MessageType } from "../../../gen/eraftpb_pb.js";
-import { encodeConfChange } from "../../confchange/conf-change.js";
-import { NO_BYTES, newEntry, newMessage } from "../../messages.js";
+import { ConfChangeTransition, type ConfChangeV2 } from "../../../gen/eraftpb_pb.js";
+import { confChangeProposal } from "../../confchange/conf-change.js";
 import { handleProposal } from "../replication/proposal.js";
 import type { LeaderRole, RaftState } from "../state.js";
 import { hasPendingConfChange } from "./proposed-changes.js";
@@ -20,13 +19,5 @@ const LEAVE_JOINT: ConfChangeV2 = Object.freeze({
  */
 export function maybeLeaveJoint(raft: RaftState, leader: LeaderRole): void {
   if (!raft.tracker.conf.autoLeave || hasPendingConfChange(raft, leader)) return;
-  const { entryType, data } = encodeConfChange(LEAVE_JOINT);
-  handleProposal(
-    raft,
-    leader,
-    newMessage(MessageType.MsgPropose, raft.id, {
-      from: raft.id,
-      entries: [newEntry(entryType, 0n, 0n, data, NO_BYTES)],
-    }),
-  );
+  handleProposal(raft, leader, confChangeProposal(LEAVE_JOINT));
 }

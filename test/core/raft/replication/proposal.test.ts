@@ -1,7 +1,7 @@
 // A proposal is appended, forwarded, or dropped with a reason. A leader allows one pending membership change at a time.
 
 import { describe, expect, test } from "vitest";
-import { encodeConfChange } from "../../../../src/core/confchange/conf-change.js";
+import { confChangeProposal, encodeConfChange } from "../../../../src/core/confchange/conf-change.js";
 import {
   type ConfChangeV2,
   EntryType,
@@ -118,11 +118,7 @@ describe("a membership change", () => {
   });
 
   function forwarded(proposed: ConfChangeV2): Message {
-    const { entryType, data } = encodeConfChange(proposed);
-    return newMessage(MessageType.MsgPropose, 1n, {
-      from: 2n,
-      entries: [newEntry(entryType, 0n, 0n, data, bytes(""))],
-    });
+    return { ...confChangeProposal(proposed), from: 2n };
   }
 
   test("from a follower becomes an empty entry while another is pending", () => {
