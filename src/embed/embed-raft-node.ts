@@ -1,9 +1,8 @@
 // Starts a node from a state machine and a data folder. The process runs a single group, group 0.
 
-import { isMember, wasRemoved, type Membership } from "../node/membership/membership.js";
-import { type MemberList } from "./process/node-options.js";
 import { plainOptions } from "../core/plain-options.js";
 import type { Machine } from "../machine/machine.js";
+import { isMember, type Membership, wasRemoved } from "../node/membership/membership.js";
 import type { Logger, StateMachine } from "../node/ports.js";
 import { statusPage } from "../services/monitoring/operator-pages.js";
 import type { EmbedMachineOptions, EmbedOptions } from "./embed-options.js";
@@ -16,7 +15,7 @@ import { consoleFiles } from "./http/console-files.js";
 import { operatorHandler, pagesOf } from "./http/operator-http.js";
 import { prepareProcess, reloads } from "./process/host-process.js";
 import { openListeners } from "./process/listeners.js";
-import { checkNodeOptions } from "./process/node-options.js";
+import { checkNodeOptions, type MemberList } from "./process/node-options.js";
 
 /** A running node with a typed machine. Write its type as `EmbeddedReplica<typeof machine>`. */
 export interface EmbeddedReplica<M extends Machine = Machine> extends MachineGroup<M>, RunningProcess {}
@@ -52,7 +51,7 @@ export async function embedRaftNode<M extends StateMachine>(
   return prepareProcess({ ...options, advertise }, kind, async (host) => {
     const { access, logger, version } = host;
     const groups = new HostedGroups(host, () => options);
-    const { group, services, clientRoutes, routes } = await groups.open(0n, { members });
+    const { group, services, clientRoutes, memberRoutes } = await groups.open(0n, { members });
     warnOfIgnoredMembers(members, group.node.membership, logger);
     host.network.identities.allOpen();
     const { readiness } = services();
@@ -60,7 +59,8 @@ export async function embedRaftNode<M extends StateMachine>(
     const listeners = await openListeners(host, {
       routes: (router) => {
         peerRoutes(host)(router);
-        routes(router);
+        clientRoutes(router);
+        memberRoutes(router);
       },
       clientRoutes,
       pages: operatorHandler({

@@ -11,7 +11,9 @@ import type { RawNode } from "../core/raw-node.js";
 import { NO_NODE, type NodeId, type Term } from "../core/types.js";
 import type { Message } from "../gen/eraftpb_pb.js";
 import { isLeaderMessage } from "./message-kinds.js";
-import type { Clock, PeerLiveness } from "./ports.js";
+import type { RaftNodeOptions } from "./options.js";
+import type { Clock, PeerLiveness, PeerTransport } from "./ports.js";
+import type { NodeSettings } from "./settings.js";
 
 /** A follower waits this multiple of the lease, to allow for clocks that run at different rates. */
 const LEASE_MARGIN = 1.2;
@@ -28,6 +30,19 @@ export interface FailoverParts {
   readonly electionTimeoutMs: number;
   /** How long a leader may serve reads by its lease; 0 without lease reads. */
   readonly leaseMs: number;
+}
+
+export function createFailover(
+  { options, settings }: { readonly options: RaftNodeOptions; readonly settings: NodeSettings },
+  node: RawNode,
+  transport: Pick<PeerTransport, "isDown">,
+): Failover {
+  const { id, liveness, preferredLeader, fastFailover = true } = options;
+  const { clock, config, electionTimeoutMs, leaseMs } = settings;
+  // Without both settings, one node with wrong evidence could depose a healthy leader.
+  const isEnabled = fastFailover && config.preVote && config.checkQuorum;
+  const isDown = (peer: NodeId): boolean => isEnabled && transport.isDown?.(peer) === true;
+  return new Failover({ id, node, clock, isDown, liveness, preferredLeader, electionTimeoutMs, leaseMs });
 }
 
 export class Failover {
@@ -52,6 +67,11 @@ export class Failover {
   /** Called when `PeerLiveness` has lost contact with the leader's process. */
   leaderLost(): void {
     this.#isLeaderSilent = true;
+  }
+
+  /** Called when `PeerLiveness` is in contact with the leader's process again. */
+  leaderReturned(): void {
+    this.#isLeaderSilent = false;
   }
 
   /** Called when the leader reports that it has stopped, which also ends its lease. */

@@ -3,6 +3,7 @@
 import { newMessage } from "../core/messages.js";
 import type { NodeId, Term } from "../core/types.js";
 import { type Message, MessageType } from "../gen/eraftpb_pb.js";
+import { confirmsRead } from "./signals.js";
 
 export function asksForVote({ msgType }: Message): boolean {
   return msgType === MessageType.MsgRequestVote || msgType === MessageType.MsgRequestPreVote;
@@ -14,6 +15,23 @@ export function isLeaderMessage({ msgType }: Message): boolean {
     msgType === MessageType.MsgAppend ||
     msgType === MessageType.MsgSnapshot
   );
+}
+
+/** Whether the message is a step of a write or a read that goes well. */
+export function isRoutine(message: Message): boolean {
+  switch (message.msgType) {
+    case MessageType.MsgAppend:
+    case MessageType.MsgReadIndex:
+    case MessageType.MsgReadIndexResp:
+      return true;
+    case MessageType.MsgAppendResponse:
+      return !message.reject;
+    case MessageType.MsgHeartbeat:
+    case MessageType.MsgHeartbeatResponse:
+      return confirmsRead(message);
+    default:
+      return false;
+  }
 }
 
 /** Builds a message that announces a term and promises nothing. */

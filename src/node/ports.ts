@@ -5,6 +5,7 @@ import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
 import type { Entry, HardState, Message, Snapshot, SnapshotMetadata } from "../gen/eraftpb_pb.js";
 import type { MembershipRecord, SnapshotDescriptor } from "../gen/records_pb.js";
+import type { GroupQueue } from "../util/group-queue.js";
 
 /**
  * A structured logger, compatible with `pino`. Fields may contain bigints, and an Error under `error`. If the logger throws, the
@@ -437,6 +438,8 @@ export interface PeerLiveness {
   isAlive(id: NodeId): boolean;
   /** Calls `listener` on every change. A restarted process is reported as lost and then as alive, however fast it restarted. */
   watch(listener: (id: NodeId, isAlive: boolean) => void): Cancel;
+  /** The queue in which the groups take turns to react. Default: all groups react at once. */
+  readonly queue?: GroupQueue | undefined;
 }
 
 /** The interface through which a transport delivers messages and reports to a node. */

@@ -197,7 +197,7 @@ export class RaftNode implements AsyncDisposable {
     return this.hasFreeSpace(id);
   }
 
-  /** Whether the group is asleep. A sleeping group sends nothing until there is activity; see `RaftNodeOptions.liveness`. */
+  /** Whether the group is asleep. It then serves writes and reads without ticks or heartbeats; see `RaftNodeOptions.liveness`. */
   get isAsleep(): boolean {
     return this.#runtime.isAsleep;
   }
@@ -231,7 +231,9 @@ export class RaftNode implements AsyncDisposable {
   propose(data: Uint8Array, options?: ProposeOptions): Promise<ProposeResult> {
     // An async method would cost two more promises per call.
     try {
-      this.#runtime.requireRunning();
+      // A caller that tries a follower may have found the leader gone.
+      if (!this.isLeader) this.wake();
+      this.#runtime.requireServing();
       if (this.#runtime.isStateLost && this.isLeader) throw stateLost("noLeader");
       if (this.isQuarantined && this.isLeader) throw quarantined("noLeader");
       return this.#runtime.requests.proposals.submit(data, options);
@@ -248,7 +250,7 @@ export class RaftNode implements AsyncDisposable {
    *   `deadlineExceeded`, `inboxFull`, `aborted`, `nodeStopped`, `readDropped`.
    */
   async readIndex(options?: ReadIndexOptions): Promise<LogIndex> {
-    this.#runtime.requireRunning();
+    this.#runtime.requireServing();
     if (this.isQuarantined) throw quarantined("readDropped");
     return this.#runtime.requests.reads.submit(options);
   }
@@ -256,6 +258,11 @@ export class RaftNode implements AsyncDisposable {
   /** Wakes the group if it sleeps. Call it when the leader cannot be reached, so that the group replaces a dead leader at once. */
   wake(): void {
     this.#runtime.interruptSleep();
+  }
+
+  /** Call it when you forward a call to the leader. If that leader is lost, a group that is in use replaces it before idle ones do. */
+  markInUse(): void {
+    this.#runtime.markInUse();
   }
 
   /** Resolves with the leader's id as soon as this node knows one. @throws RaftNodeError `noLeader`. */

@@ -4,13 +4,14 @@
 import { RawNode } from "../core/raw-node.js";
 import type { Status } from "../core/status.js";
 import type { LogIndex, NodeId, StepOutcome, Term } from "../core/types.js";
+import { GroupQueue } from "../util/group-queue.js";
 import { toError } from "../util/thrown.js";
 import { Comparison } from "./comparison/comparison.js";
 import { completeComparison } from "./comparison/options.js";
 import { Standing } from "./comparison/standing.js";
 import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
-import { Failover } from "./failover.js";
+import { createFailover, type Failover } from "./failover.js";
 import { Health } from "./health/health.js";
 import type { Impairment } from "./health/impairment.js";
 import { Leadership } from "./leadership.js";
@@ -126,7 +127,8 @@ export class Runtime implements NodeContext {
     });
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
-    this.comparison = this.#makeComparison();
+    const queue = options.liveness && (options.liveness.queue ?? new GroupQueue(clock, electionTimeoutMs));
+    this.comparison = this.#makeComparison(queue);
     this.#ticker = this.#makeTicker();
     // Create the transport before subscribing to anything: if it throws, the caller owns the log again.
     this.#transport = options.transport(this.#makePeerInbox());
@@ -151,8 +153,8 @@ export class Runtime implements NodeContext {
     });
     this.#spaceMonitor = new SpaceMonitor(this, automaticTransfer);
     this.#loop = this.#makeLoop();
-    this.#failover = this.#makeFailover();
-    this.#sleep = this.#makeSleep();
+    this.#failover = createFailover(this, this.#node, this.#transport);
+    this.#sleep = queue && this.#makeSleep(queue);
     this.#feed = this.#makeFeed();
   }
 
@@ -160,7 +162,8 @@ export class Runtime implements NodeContext {
     this.peers.connect(this.#transport);
     this.bootstrapGuard.start();
     campaignIfSoleVoter(this.#node);
-    this.#ticker.start();
+    if (this.#sleep === undefined) this.#ticker.start();
+    else this.#sleep.begin();
     this.#checkHealth();
     this.wake();
   }
@@ -263,6 +266,20 @@ export class Runtime implements NodeContext {
    */
   requireRunning(): void {
     this.interruptSleep();
+    this.#requireAccepting();
+  }
+
+  /** Like `requireRunning`, for writes and reads, which a healthy group serves asleep. */
+  requireServing(): void {
+    this.markInUse();
+    this.#requireAccepting();
+  }
+
+  markInUse(): void {
+    this.#sleep?.use();
+  }
+
+  #requireAccepting(): void {
     switch (this.state) {
       case "running":
         if (this.isRemoved) throw notMember();
@@ -470,8 +487,8 @@ export class Runtime implements NodeContext {
     });
   }
 
-  #makeComparison(): Comparison | undefined {
-    const { id, stateMachine, snapshots, liveness, divergenceStore: store } = this.options;
+  #makeComparison(queue: GroupQueue | undefined): Comparison | undefined {
+    const { id, stateMachine, snapshots, divergenceStore: store } = this.options;
     const { mode, intervalMs } = completeComparison(this.options.comparison);
     if (mode === "off" || stateMachine.contents === undefined) return undefined;
     const renewSnapshot = async (): Promise<unknown> => snapshots.latest() && this.snapshotting.take();
@@ -485,7 +502,7 @@ export class Runtime implements NodeContext {
       send: (messages) => this.bootstrapGuard.send(messages),
       intervalMs,
       electionTimeoutMs: this.settings.electionTimeoutMs,
-      maySleep: liveness !== undefined,
+      queue,
     });
   }
 
@@ -515,30 +532,19 @@ export class Runtime implements NodeContext {
     });
   }
 
-  #makeFailover(): Failover {
-    const { id, liveness, preferredLeader, fastFailover = true } = this.options;
-    const { config, electionTimeoutMs, leaseMs } = this.settings;
-    // Without both settings, one node with wrong evidence could depose a healthy leader.
-    const isEnabled = fastFailover && config.preVote && config.checkQuorum;
-    return new Failover({
-      id,
-      node: this.#node,
-      clock: this.clock,
-      isDown: (peer) => isEnabled && this.#transport.isDown?.(peer) === true,
-      liveness,
-      preferredLeader,
-      electionTimeoutMs,
-      leaseMs,
-    });
-  }
-
-  #makeSleep(): Sleep | undefined {
-    const { id, liveness } = this.options;
+  #makeSleep(queue: GroupQueue): Sleep | undefined {
+    const { id, liveness, preferredLeader, fastFirstElection = false } = this.options;
     if (liveness === undefined) return undefined;
     return new Sleep(this, {
       id,
       liveness,
+      queue,
+      preferredLeader,
+      fastFirstElection,
+      electionTimeoutMs: this.settings.electionTimeoutMs,
       randomInt: this.settings.randomInt,
+      isFitToLead: () => this.#health.isFitToLead,
+      rested: () => this.comparison?.rested(),
       failover: this.#failover,
       node: this.#node,
       ticker: this.#ticker,

@@ -99,6 +99,19 @@ export function readAsleep({ context }: Message): number | undefined {
   return new DataView(context.buffer, context.byteOffset, context.length).getUint32(1);
 }
 
+// `index` of a heartbeat response that offers or confirms sleep.
+
+const WORKS_ASLEEP = 1n;
+
+/** Tells the leader that entries and reads do not wake this node. An older version wakes, and then expects heartbeats. */
+export function markWorksAsleep(response: Message): void {
+  response.index = WORKS_ASLEEP;
+}
+
+export function worksAsleep(response: Message): boolean {
+  return response.index === WORKS_ASLEEP;
+}
+
 export type ComparisonSignalFields = MessageInitShape<typeof ComparisonSignalSchema>;
 
 /** To older versions and other implementations, this is a heartbeat response of a term that never has a leader. */

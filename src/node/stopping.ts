@@ -33,6 +33,7 @@ export interface StopContext extends TransferContext, FinalSnapshotContext {
   readonly requests: Pick<Requests, "proposals" | "transfers">;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
   closeTransport(): Promise<void>;
+  interruptSleep(): void;
   shutDown(): Promise<void>;
 }
 
@@ -87,6 +88,7 @@ export async function handOver(context: StopContext, deadlineMs: number): Promis
   context.isLeaving = true;
   const others = peers.membership.voters.filter((id) => id !== options.id);
   if (!context.isLeader || others.length === 0) return false;
+  context.interruptSleep();
   try {
     await transferLeadership(context, chooseSuccessor(context), { deadlineMs });
   } catch (error) {

@@ -31,6 +31,8 @@ export interface RoutedNode {
   readonly failure?: Error | undefined;
   /** Wakes a sleeping group, so that it notices whether its leader is gone. */
   wake?(): void;
+  /** Tells a sleeping group that a call depends on its leader. */
+  markInUse?(): void;
   readIndex(options?: ReadIndexOptions): Promise<LogIndex>;
   on(event: "leader", listener: (event: NodeEvents["leader"]) => void): Cancel;
 }
@@ -104,6 +106,7 @@ export class LeaderRouter {
     const node = this.#node;
     this.#lastUsedMs = this.clock.nowMs();
     if (node.isLeader) return write.here();
+    node.markInUse?.();
     if (!write.mayForward) requireLeader(node);
     request.address ??= node.leaderAddress;
     const { address, attempts } = request;

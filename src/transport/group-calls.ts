@@ -3,6 +3,7 @@
 
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter, type HandlerContext } from "@connectrpc/connect";
+import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { ConfChangeV2Schema } from "../gen/eraftpb_pb.js";
 import {
   PlacementCenterService,
@@ -34,11 +35,20 @@ export interface GroupRoutesOptions extends SenderChecksOptions {
     | undefined;
 }
 
+const { sendRaftCommand, sendRaftConfChange } = PlacementCenterService.method;
+const PATHS: ReadonlySet<string> = new Set(
+  [sendRaftCommand, sendRaftConfChange].map((method) => createMethodUrl("/", method)),
+);
+
+/** Whether `groupRoutes` serves this path. */
+export function isMemberCall(path = ""): boolean {
+  return PATHS.has(path);
+}
+
 /** Returns the routes that one group serves to its members. Raft messages arrive separately, for all groups together. */
 export function groupRoutes(options: GroupRoutesOptions): (router: ConnectRouter) => void {
   const { inbox, proposeConfChange, takeCommand } = options;
   const checks = new SenderChecks(options, options.received ?? new ReceivedMetrics());
-  const { sendRaftCommand, sendRaftConfChange } = PlacementCenterService.method;
   const maxBytes = maxRequestBytes(transportLimits(options.limits));
   const limits = { readMaxBytes: maxBytes, writeMaxBytes: maxBytes };
   return (router) => {

@@ -7,14 +7,17 @@ import { ErrorDetail_Outcome, ErrorDetailSchema } from "../gen/service_pb.js";
 import type { Routes, SelectRoutes } from "../rpc/calls/routing.js";
 import { GROUP_HEADER, parseGroupId } from "./headers.js";
 
-/** Returns the routes of a group, or undefined if it is not open here. It must return the same function while they stay the same. */
-export type RoutesOfGroup = (id: GroupId) => Routes | undefined;
+/**
+ * Returns the routes of a group, or undefined if it is not open here. It must return the same function while they stay the same.
+ * It may leave out routes that do not serve the call's `path`.
+ */
+export type RoutesOfGroup = (id: GroupId, path?: string) => Routes | undefined;
 
 /** @param routes serve group 0, before the routes of that group itself */
 export function selectByGroup(routes: Routes, routesOfGroup: RoutesOfGroup | undefined): SelectRoutes {
-  return (headers) => {
+  return (headers, path) => {
     const id = groupOf(headers);
-    const groupRoutes = routesOfGroup?.(id);
+    const groupRoutes = routesOfGroup?.(id, path);
     if (id === 0n) return groupRoutes === undefined ? [routes] : [routes, groupRoutes];
     if (groupRoutes === undefined) throw unknownGroup(id);
     return [groupRoutes];

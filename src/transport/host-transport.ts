@@ -6,6 +6,7 @@ import { type Message, MessageType } from "../gen/eraftpb_pb.js";
 import type { Clock, Logger, PeerInbox, PeerLiveness, PeerTransport, SnapshotStore } from "../node/ports.js";
 import { classifyFailure, TransportError } from "../rpc/transport-errors.js";
 import { endsWithin } from "../util/delay.js";
+import type { GroupQueue } from "../util/group-queue.js";
 import { isAddress } from "./headers.js";
 import { type TransportLimits, transportLimits } from "./limits.js";
 import { CrashDetector, type InboundConnection } from "./liveness/crash-detector.js";
@@ -51,7 +52,7 @@ export interface HostTransport {
    */
   group(id: GroupId, inbox: PeerInbox, snapshots: SnapshotStore): PeerTransport;
   /** Tracks whether the members' processes are alive. It sends them heartbeats while it has listeners. */
-  readonly liveness: PeerLiveness;
+  readonly liveness: PeerLiveness & { readonly queue: GroupQueue };
   /** The open groups, for the receiving side. */
   readonly groups: OpenGroups;
   /** The members of all open groups, with their addresses. */

@@ -22,6 +22,7 @@ import { GroupLog } from "../../src/storage/group-log.js";
 import { GroupLogs } from "../../src/storage/group-logs.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { SnapshotSpace } from "../../src/storage/snapshots/snapshot-space.js";
+import { GroupQueue } from "../../src/util/group-queue.js";
 import { failEachFileOperation } from "../support/failing-files.js";
 import { propertyRuns } from "../support/property.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -475,7 +476,9 @@ const CATCHING_UP = [false, true].flatMap((hasLeader) =>
 );
 
 test("a process has caught up once each group is current or has long had no leader", async () => {
-  const { groups } = await start();
+  const { host, groups } = await start();
+  const queue = new GroupQueue(host.clock, 1_000);
+  const catchUp = () => new GroupsCatchUp(groups, queue, host.clock);
   const openForMs = vi.spyOn(groups, "openForMs", "get").mockReturnValue(0);
   /** Opens a group and returns a function that sets its state. */
   const open = async (id: bigint) => {
@@ -494,17 +497,17 @@ test("a process has caught up once each group is current or has long had no lead
     second(hasLeader, isWhole);
     openForMs.mockReturnValue(sinceMs);
     const isMissing = hasLeader ? !isWhole : sinceMs < 10_000;
-    const missing = await new GroupsCatchUp(groups).countMissing();
+    const missing = await catchUp().countMissing();
     expect(missing, JSON.stringify({ hasLeader, isWhole, sinceMs })).toBe(isMissing ? 1 : 0);
   }
   second(true, true);
-  const before = new GroupsCatchUp(groups);
+  const before = catchUp();
   expect(await before.countMissing()).toBe(0);
   // Groups opened later do not affect a process that was already ready.
   (await open(9n))(true, false);
-  expect([await before.countMissing(), await new GroupsCatchUp(groups).countMissing()]).toEqual([0, 1]);
+  expect([await before.countMissing(), await catchUp().countMissing()]).toEqual([0, 1]);
   openForMs.mockReturnValue(undefined);
-  expect(await new GroupsCatchUp(groups).countMissing()).toBe(0);
+  expect(await catchUp().countMissing()).toBe(0);
 });
 
 test("a host reports why it is not ready, and whether it is alive", async () => {

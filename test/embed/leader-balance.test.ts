@@ -6,6 +6,7 @@ import { electionTicks, preferredLeader } from "../../src/embed/group/preferred-
 import { type BalancedGroup, LeaderBalance } from "../../src/embed/host/groups/leader-balance.js";
 import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { GroupQueue } from "../../src/util/group-queue.js";
 import { seenBy, TestLiveness } from "../support/node-liveness.js";
 import { propertyRuns } from "../support/property.js";
 
@@ -118,6 +119,7 @@ function balanceOf(groups: readonly LedGroup[], liveness: TestLiveness, clock: M
     groups: () => groups,
     addresses: () => new Map(),
     liveness: others,
+    queue: new GroupQueue(clock, 1_000),
     clock,
     logger: SILENT,
   });
@@ -156,18 +158,6 @@ describe("a process that leads all groups", () => {
     balance.stop();
     expect(clock.timerCount).toBe(0);
   });
-});
-
-test("a process that has stalled transfers nothing until it has kept up for a while", async () => {
-  const { clock, balance, leaders } = balanced();
-  balance.start();
-  await clock.advance(9_000);
-  await clock.stall(2_000);
-  await clock.advance(4_900);
-  expect(new Set(leaders())).toEqual(new Set([1n]));
-  await clock.advance(5_000);
-  expect(leaders()).toContain(2n);
-  balance.stop();
 });
 
 test("a round transfers every eligible group and counts the rest as waiting", async () => {

@@ -231,7 +231,7 @@ export class Group {
     if (scheduler.nowMs - this.#repairedAtMs < RETIRE_AFTER_MS) return false;
     if (this.world.swarm.machines === undefined) this.#retireNonMembers();
     for (const user of [...this.#clients, ...this.#holders, ...this.#applications]) user.stop();
-    return this.#agrees();
+    return this.agrees();
   }
 
   /** Resolves when every key has been written and read. */
@@ -348,7 +348,7 @@ export class Group {
   }
 
   /** Whether all members have the same leader and membership, and have applied the whole log. */
-  #agrees(): boolean {
+  agrees(): boolean {
     const leader = this.leader?.up;
     if (leader === undefined || isJoint(leader.node.membership)) return false;
     const { commit, lastIndex, membership } = leader.node.status();

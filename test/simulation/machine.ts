@@ -26,6 +26,8 @@ export interface MachineWorld {
   readonly random: Random;
   /** The silence after which a process counts as lost. Undefined disables liveness tracking. */
   readonly lostAfterMs: number | undefined;
+  /** See `Swarm.maxTurns`. */
+  readonly maxTurns: number | undefined;
 }
 
 const MAX_RESTART_MS = 3_000;
@@ -108,6 +110,7 @@ export class Machine {
       clock: this.#clock,
       network,
       lostAfterMs,
+      maxTurns: this.world.maxTurns,
       others: () =>
         [...this.machines.values()].flatMap((machine) => (machine === this ? [] : (machine.#liveness ?? []))),
     });

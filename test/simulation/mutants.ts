@@ -482,9 +482,16 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "loss of a sleeping group's leader not detected",
     why: "TiKV: the members of a hibernated region wait for a leader that is gone",
-    find: "} else if (!isAlive && id === leaderOf(raft)) {",
-    replace: "} else if (!isAlive && id !== leaderOf(raft)) {",
+    find: "if (!isAlive && id === leaderOf(raft)) {",
+    replace: "if (!isAlive && id !== leaderOf(raft)) {",
     theme: "sleeping groups",
+  },
+  {
+    name: "sleeping leader ignores a returning member",
+    why: "a member that was frozen does not know that it has missed entries",
+    find: 'return this.parts.node.raft.role.kind === "leader" && this.#agreement.lacksMember;',
+    replace: "return false;",
+    theme: "queued groups",
   },
   {
     name: "leader sleeps before its followers",

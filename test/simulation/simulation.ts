@@ -1,5 +1,6 @@
 // Runs one seed: groups are created and run under faults, and must converge and serve requests once the faults end.
 
+import type { RaftNode } from "../../src/node/raft-node.js";
 import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
 import { Random } from "../../src/testing/time/random.js";
 import { Scheduler } from "../../src/testing/time/scheduler.js";
@@ -20,6 +21,7 @@ const LIVENESS_ELECTIONS = 80;
 /** The election timeouts that an idle group may stay awake, and that it may then stay leaderless after losing its leader. */
 const AWAKE_ELECTIONS = 10;
 const LEADERLESS_ELECTIONS = 3;
+const IDLE_DISTURBANCES = 6;
 /** A stopping leader must have a successor before any follower's election timeout. */
 const RESTART_TRANSFER_ELECTIONS = 0.5;
 /** Allows earlier proposals to finish, and all writes to reach the disk. */
@@ -66,6 +68,10 @@ export async function simulate(seed: number, tailLines = 60, theme?: string): Pr
   const simulation = new Simulation(seed, theme);
   await simulation.run();
   return simulation.outcome(tailLines);
+}
+
+function proposeAnything(node: RaftNode): void {
+  node.propose(encodeSet("last", Buffer.from("word"))).catch(() => {});
 }
 
 class Simulation {
@@ -192,6 +198,7 @@ class Simulation {
       network,
       random: this.#random,
       lostAfterMs: this.#swarm.sleeps ? this.#electionMs : undefined,
+      maxTurns: this.#swarm.maxTurns,
     };
     const machine = new Machine(id, world, machines);
     machines.set(id, machine);
@@ -245,6 +252,7 @@ class Simulation {
     await this.#expectLeasesExpire();
     await this.#expectWatchersCatchUp();
     await this.#failDiskOfLeader();
+    if (this.#swarm.sleeps) await this.#disturbIdleMachines();
   }
 
   /** Once writes have stopped, every watcher's copy must catch up with the store. */
@@ -299,9 +307,7 @@ class Simulation {
     if (group?.survivesOne !== true || up?.node.isLeader !== true || up.node.term !== term) return;
     Object.assign(disk.health, hangs ? { hanging: true } : { freeBytes: LOW_SPACE_BYTES });
     // Only a write reveals that a disk hangs.
-    this.#scheduler.soon(up.process, () => {
-      up.node.propose(encodeSet("last", Buffer.from("word"))).catch(() => {});
-    });
+    this.#scheduler.soon(up.process, () => proposeAnything(up.node));
     const limitMs = SPACE_CHECK_MS + TRANSFER_ELECTIONS * this.#electionMs;
     const isReplaced = (): boolean => group.leader !== undefined && group.leader !== before;
     if (await this.#runUntil(this.#scheduler.nowMs + limitMs, isReplaced)) return;
@@ -331,8 +337,37 @@ class Simulation {
     lost.start();
   }
 
+  /** Machines go, freeze and return in any order. Without a further call, every group must get a leader, catch up and sleep. */
+  async #disturbIdleMachines(): Promise<void> {
+    const random = this.#random.fork("idle machines");
+    const hosts = this.#groups.flatMap((group) => [...group.hosts].filter(({ up }) => up !== undefined));
+    const machines = [...new Set(hosts.map(({ machine }) => machine))];
+    const bringBack = (machine: Machine): void => {
+      machine.resume();
+      machine.start();
+    };
+    const steps = [
+      (machine: Machine) => machine.crash("killed while idle"),
+      (machine: Machine) => machine.freeze(),
+      bringBack,
+    ];
+    for (let step = 0; step < IDLE_DISTURBANCES && this.#violation === undefined; step += 1) {
+      // The machines that are away miss this write.
+      const up = random.pick(this.#groups).leader?.up;
+      if (up !== undefined) this.#scheduler.soon(up.process, () => proposeAnything(up.node));
+      random.pick(steps)(random.pick(machines));
+      await this.#runUntil(this.#scheduler.nowMs + random.pick([0.1, 1, 3, 6]) * this.#electionMs);
+    }
+    for (const machine of machines) bringBack(machine);
+    const haveSettled = (): boolean => this.#groups.every((group) => group.isAsleep && group.agrees());
+    if (!(await this.#happensWithin(2 * AWAKE_ELECTIONS, haveSettled)))
+      this.#violatedLiveness("an idle group has not caught up under one leader after its machines returned");
+  }
+
   #happensWithin(elections: number, what: () => boolean): Promise<boolean> {
-    return this.#runUntil(this.#scheduler.nowMs + elections * this.#electionMs, what);
+    const { groups, maxTurns = groups } = this.#swarm;
+    const rounds = Math.ceil(groups / maxTurns);
+    return this.#runUntil(this.#scheduler.nowMs + rounds * elections * this.#electionMs, what);
   }
 
   #violatedLiveness(what: string): void {

@@ -278,6 +278,21 @@ const DIRECTED_THEMES = {
     faults: ["split", "crash", "crashInMidCall", "partition", "slowDisk", "requestSnapshot"],
     needs: { ...HOSTED, machines: 5, groups: 3, calmMs: 500 },
   },
+  "queued groups": {
+    faults: ["crash", "partition", "freeze"],
+    needs: {
+      ...SLEEP,
+      voters: 3,
+      groups: 5,
+      maxTurns: 1,
+      priorities: false,
+      clients: 1,
+      watchers: 0,
+      thinkMs: 300,
+      calmMs: 3_000,
+      safetyMs: 10_000,
+    },
+  },
   "late logs": { faults: ["lateLog"], needs: LATE_DISKS },
   "late states": { faults: ["lateState"], needs: LATE_DISKS },
 } satisfies Readonly<Record<string, Theme>>;
@@ -344,6 +359,8 @@ export interface Swarm {
   readonly machines?: number;
   /** Whether groups sleep while their clients pause. */
   readonly sleeps: boolean;
+  /** Limits the queue of each process, so that a few groups wait for their turns as thousands would. */
+  readonly maxTurns?: number;
   readonly workMs: number;
   readonly restMs: number;
 }

@@ -6,6 +6,7 @@ import type { Cancel, PeerLiveness } from "../../src/node/ports.js";
 /** Returns the view of one node. A process gets no liveness information about itself. */
 export function seenBy(self: NodeId, liveness: PeerLiveness): PeerLiveness {
   return {
+    queue: liveness.queue,
     isAlive: (id) => id !== self && liveness.isAlive(id),
     watch: (listener) =>
       liveness.watch((id, isAlive) => {

@@ -155,71 +155,12 @@ describe("notifications to a thousand groups", () => {
     return { clock, watchers, sum };
   }
 
-  it("a loss is reported in batches within a second, and a recovery sooner", async () => {
-    const { clock, watchers, sum } = thousand();
-    watchers.update(2n, true);
-    await clock.advance(500);
-    expect([sum("alive"), sum("lost")]).toEqual([1_000, 0]);
-    watchers.update(2n, false);
-    await clock.advance(100);
-    expect(sum("lost")).toBeGreaterThan(0);
-    expect(sum("lost")).toBeLessThan(200);
-    await clock.advance(900);
-    expect(sum("lost")).toBe(1_000);
-    watchers.update(2n, true);
-    await clock.advance(500);
-    expect(sum("alive")).toBe(2_000);
-  });
-
-  it("a flapping process does not wake every group each time", async () => {
-    const { clock, watchers, sum } = thousand();
-    for (let times = 0; times < 20; times += 1) {
-      watchers.update(2n, true);
-      await clock.advance(1_000);
-      watchers.update(2n, false);
-      await clock.advance(1_000);
-    }
-    expect(sum("alive")).toBeLessThan(10_000);
-    // No watcher is left with a stale state.
-    expect(sum("lost")).toBe(sum("alive"));
-    watchers.update(2n, true);
-    await clock.advance(60_000);
-    expect(sum("alive") - sum("lost")).toBe(1_000);
-  });
-
-  it.each([
-    { losses: 0, sinceMs: 0, pauseMs: 5 },
-    { losses: 1, sinceMs: 0, pauseMs: 5 },
-    { losses: 4, sinceMs: 0, pauseMs: 40 },
-    { losses: 20, sinceMs: 0, pauseMs: 2_000 },
-    // One loss is forgotten every 30 seconds, however many occur meanwhile.
-    { losses: 7, sinceMs: 10_000, pauseMs: 80 },
-    { losses: 6, sinceMs: 20_000, pauseMs: 10 },
-    { losses: 4, sinceMs: 100_000, pauseMs: 5 },
-  ])(
-    "a recovery is paced at $pauseMs ms after $losses losses, $sinceMs ms apart",
-    async ({ losses, sinceMs, pauseMs }) => {
-      const { clock, watchers, sum } = thousand();
-      for (let lost = 0; lost < losses; lost += 1) {
-        watchers.update(2n, true);
-        clock.jump(sinceMs);
-        watchers.update(2n, false);
-      }
-      watchers.update(2n, true);
-      await clock.advance(pauseMs - 1);
-      expect(sum("alive")).toBe(64);
-      await clock.advance(1);
-      expect(sum("alive")).toBe(128);
-    },
-  );
-
   it("forgetting one process does not affect notifications about another", async () => {
     const { clock, watchers, sum } = thousand();
     for (const id of [2n, 3n]) watchers.update(id, true);
-    await clock.advance(0);
     watchers.forget(2n);
     await clock.advance(500);
-    expect([sum("alive"), watchers.isAlive(2n), watchers.isAlive(3n)]).toEqual([64 + 1_000, false, true]);
+    expect([sum("alive"), watchers.isAlive(2n), watchers.isAlive(3n)]).toEqual([1_000, false, true]);
   });
 
   /** Throws on endless timers, since a notification loop without a pause would block everything else. */
@@ -281,21 +222,11 @@ describe("notifications to a thousand groups", () => {
     await fc.assert(property, propertyRuns(12));
   });
 
-  it("a recovery is paced after recent flapping, even after a long quiet time", async () => {
-    const { clock, watchers, sum } = thousand();
-    watchers.update(2n, true);
-    clock.jump(3_600_000);
-    for (const isAlive of [false, true, false, true, false, true]) watchers.update(2n, isAlive);
-    await clock.advance(19);
-    expect(sum("alive")).toBe(64);
-  });
-
   it("late watchers are notified of losses, and removed watchers are not", async () => {
     const clock = new ManualClock();
     const watchers = new LivenessNotifier(clock);
     const notifications: string[] = [];
     for (const id of [2n, 3n]) watchers.update(id, true);
-    // This is more than one batch of watchers.
     const cancels = Array.from({ length: 100 }, () =>
       watchers.add((id) => notifications.push(`gone: ${id}`)),
     );

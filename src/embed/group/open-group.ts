@@ -29,8 +29,8 @@ export interface OpenGroup<M extends StateMachine> {
   readonly services: () => GroupServices;
   /** The routes for client calls that name this group. */
   readonly clientRoutes: Routes;
-  /** The client routes plus the routes for peers. */
-  readonly routes: Routes;
+  /** The routes for the calls of other members. */
+  readonly memberRoutes: Routes;
   /** Stops the node and closes its files, without transferring leadership. */
   close(): Promise<void>;
 }
@@ -87,10 +87,7 @@ export async function openGroup<M extends StateMachine>(
           throw error;
         }),
       clientRoutes,
-      routes: (router) => {
-        clientRoutes(router);
-        memberRoutes(host, id, started)(router);
-      },
+      memberRoutes: (router) => memberRoutes(host, id, started)(router),
       close: () => {
         closing ??= cleanup.run(logger);
         return closing;

@@ -9,6 +9,7 @@ import { readInvitation } from "../../node/membership/readmission.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { requireDialable } from "../../services/address.js";
+import { isMemberCall } from "../../transport/group-calls.js";
 import { isRunningAt } from "../../util/operation-lease.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
@@ -98,7 +99,10 @@ export async function startRaftHost<M extends StateMachine>(
       balanceLeaders: () => balance.run(),
     };
     const listeners = await serveGroups(host, groups, managed);
-    const close = () => groups.close();
+    const close = (): Promise<void> => {
+      balance.stop();
+      return groups.close();
+    };
     function createGroup(group: CreateGroupOptions): Promise<RaftGroup<M>>;
     function createGroup(group: PlaceGroupOptions): Promise<PlacedGroup<RaftGroup<M>>>;
     async function createGroup(
@@ -106,7 +110,7 @@ export async function startRaftHost<M extends StateMachine>(
     ): Promise<RaftGroup<M> | PlacedGroup<RaftGroup<M>>> {
       if (group.replicas !== undefined) return placeGroup({ host, groups, directory, replicas }, group);
       const { id, begin } = bootstrapOf(host.options.id, group, (known) => groups.find(known) !== undefined);
-      return (await groups.open(id, begin)).group;
+      return (await groups.open(id, begin, "open")).group;
     }
     const raftHost: RaftHost<M> = {
       ...listeners,
@@ -181,6 +185,7 @@ function balanceOf<M extends StateMachine>(
     areReplicasMoving: () => isRunningAt(directory.current.operation, BigInt(Date.now())),
     addresses: () => network.transport.members,
     liveness,
+    queue: liveness.queue,
     clock,
     logger,
   });
@@ -212,14 +217,15 @@ function serveGroups<M extends StateMachine>(
   const hostRoutes = hostServiceRoutes(host, managed, groups);
   const toPeers = peerRoutes(host, (id, _, message) => groups.join(id, readInvitation(message)));
   const withoutGroup = routesWithoutGroup(host, groups);
-  const routesOf = (id: GroupId, from: "routes" | "clientRoutes"): Routes | undefined =>
-    groups.find(id)?.open?.[from] ?? (id === 0n ? withoutGroup : undefined);
+  const routesOf = (id: GroupId, from: "memberRoutes" | "clientRoutes"): Routes | undefined =>
+    groups.findForCall(id)?.[from] ?? (id === 0n ? withoutGroup : undefined);
   return openListeners(host, {
     routes: (router) => {
       toPeers(router);
       hostRoutes(router);
     },
-    routesOfGroup: (id) => routesOf(id, "routes"),
+    // A forwarded command must not pay for mounting all services of its group.
+    routesOfGroup: (id, path) => routesOf(id, isMemberCall(path) ? "memberRoutes" : "clientRoutes"),
     clientRoutes: hostRoutes,
     clientRoutesOfGroup: (id) => routesOf(id, "clientRoutes"),
     pages: operatorHandler({

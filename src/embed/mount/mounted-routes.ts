@@ -103,7 +103,7 @@ export class MountedRoutes {
     }
     const own = id === 0n ? this.#table(this.#options.routes).get(path) : undefined;
     if (own !== undefined) return own;
-    const routes = this.#options.routesOfGroup?.(id);
+    const routes = this.#options.routesOfGroup?.(id, path);
     if (routes === undefined && id !== 0n) throw unknownGroup(id);
     const route = routes && this.#table(routes).get(path);
     if (route === undefined) throw new ConnectError(`group ${id} does not serve ${path}`, Code.Unimplemented);

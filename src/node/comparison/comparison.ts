@@ -1,5 +1,5 @@
 // Compares this replica's state with those of the other members, at an index that the leader announces. The steps travel beside
-// Raft and add nothing to the log. Only ticks start a round, so a sleeping group stays asleep. See docs/decisions/0034.
+// Raft and add nothing to the log. A round does not wake a sleeping group. See docs/decisions/0034.
 
 import { create } from "@bufbuild/protobuf";
 import type { RawNode } from "../../core/raw-node.js";
@@ -11,6 +11,7 @@ import {
   type StateDigest,
   ComparisonSignal_Step as Step,
 } from "../../gen/records_pb.js";
+import type { GroupQueue, Turn } from "../../util/group-queue.js";
 import type { Applier } from "../loop/applier.js";
 import { isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
@@ -20,7 +21,7 @@ import type { Call, CallOptions } from "../requests/calls.js";
 import { type ComparisonSignalFields, comparisonMessage, readComparisonSignal } from "../signals.js";
 import { Inspection, type Inspector } from "./inspection.js";
 import { Rounds } from "./rounds.js";
-import { Scan, ScanQueue, stateDigest } from "./scan.js";
+import { Scan, ScanShare, stateDigest } from "./scan.js";
 import { Schedule } from "./schedule.js";
 import { differs, type Standing } from "./standing.js";
 import type { StateComparison } from "./verdict.js";
@@ -35,8 +36,12 @@ export interface ComparisonParts {
   readonly send: (messages: readonly Message[]) => void;
   readonly intervalMs: number;
   readonly electionTimeoutMs: number;
-  readonly maySleep: boolean;
+  /** Spreads out the rounds of the groups that may sleep. */
+  readonly queue: GroupQueue | undefined;
 }
+
+/** Timers may fire slightly early relative to the clock. */
+const TIMER_MARGIN_MS = 5;
 
 /** This replica's part in a round. */
 interface Part {
@@ -61,6 +66,8 @@ export class Comparison {
   #part: Part | undefined;
   /** The state machine's `changeChecksum` in the previous round. */
   #baseline: { readonly index: LogIndex; readonly checksum: number } | undefined;
+  #turn: Turn | undefined;
+  #cancelTimer: Cancel | undefined;
   #isHalted = false;
 
   constructor(
@@ -68,7 +75,7 @@ export class Comparison {
     private readonly parts: ComparisonParts,
   ) {
     this.#schedule = new Schedule({ ...parts, clock: context.clock });
-    ScanQueue.of(context.clock).replicas += 1;
+    ScanShare.of(context.clock).replicas += 1;
   }
 
   get standing(): Standing {
@@ -100,18 +107,24 @@ export class Comparison {
   }
 
   ticked(): void {
-    const { id, node, peers, standing } = this.parts;
     this.#followLeader();
     this.#rounds?.ticked();
-    if (this.#calls.size > 0) {
-      this.#request();
-      return;
-    }
-    const { membership } = peers;
-    if (!isMember(membership, id) || (membership.addresses.size < 2 && !standing.hasDiverged)) return;
-    if (this.#isTakingPart || this.context.leaderId === undefined) return;
-    const kind = this.#schedule.takeRequest(node.raft.log.committed);
-    if (kind !== undefined) this.#request({ quick: kind === "quick", scheduled: true });
+    if (this.#calls.size > 0) this.#request();
+    else this.#requestIfDue();
+  }
+
+  /** Sets a timer for the next round of a sleeping group, if it needs one. */
+  rested(): void {
+    if (this.#cancelTimer !== undefined || this.#turn?.state === "waiting" || !this.#mayRequest) return;
+    const { clock, isLeader } = this.context;
+    this.#followLeader();
+    const dueMs = this.#schedule.nextRequestMs(isLeader);
+    if (dueMs === undefined) return;
+    this.#cancelTimer = clock.after(Math.max(dueMs - clock.nowMs(), 0) + TIMER_MARGIN_MS, () => {
+      this.#cancelTimer = undefined;
+      if (this.#schedule.nextRequestMs(this.context.isLeader) === dueMs) this.#requestIfDue();
+      else this.rested();
+    });
   }
 
   /** Returns true if the message is not for the core. */
@@ -133,13 +146,55 @@ export class Comparison {
   }
 
   halt(): void {
-    if (!this.#isHalted) ScanQueue.of(this.context.clock).replicas -= 1;
+    if (!this.#isHalted) ScanShare.of(this.context.clock).replicas -= 1;
     this.#isHalted = true;
+    this.#cancelTimer?.();
+    this.#turn?.end();
     this.#leaveRound();
   }
 
   get #isTakingPart(): boolean {
     return this.#part !== undefined && this.#part.phase !== "reported";
+  }
+
+  get #mayRequest(): boolean {
+    const { id, peers, standing } = this.parts;
+    const { membership } = peers;
+    if (!isMember(membership, id) || (membership.addresses.size < 2 && !standing.hasDiverged)) return false;
+    return !this.#isHalted && !this.#isTakingPart && this.context.leaderId !== undefined;
+  }
+
+  get #dueRequest(): "full" | "quick" | undefined {
+    return this.#mayRequest ? this.#schedule.dueRequest(this.parts.node.raft.log.committed) : undefined;
+  }
+
+  #requestIfDue(): void {
+    const { queue, standing } = this.parts;
+    if (this.#turn?.state === "waiting" || this.#dueRequest === undefined) return;
+    this.#turn?.end();
+    // A quarantined replica serves nobody until it has been compared again.
+    if (queue === undefined || standing.isQuarantined) this.#requestScheduled();
+    else {
+      this.#turn = queue.request("compare", (turn) => {
+        if (!this.#requestScheduled()) turn.end();
+      });
+    }
+  }
+
+  /** Returns whether a round was still due. */
+  #requestScheduled(): boolean {
+    const kind = this.#dueRequest;
+    // In a sleeping group, a turn of the node starts the watchdog, which leads to `rested` again.
+    if (this.parts.queue !== undefined) this.context.wake();
+    if (kind === undefined) return false;
+    this.#schedule.requested();
+    this.#request({ quick: kind === "quick", scheduled: true });
+    return true;
+  }
+
+  /** A round serves all members, whichever has requested it. */
+  #endTurnAfterRound(): void {
+    if (!this.#isTakingPart && this.#rounds?.isBusy !== true) this.#turn?.end();
   }
 
   #followLeader(): void {
@@ -178,6 +233,7 @@ export class Comparison {
     else if (step === Step.REPORT) this.#rounds?.reported(from, signal);
     else if (step === Step.ANNOUNCE && from === this.context.leaderId) this.#announced(from, signal);
     else if (step === Step.RESULT && from === this.#part?.leader) this.#concluded(this.#part, signal);
+    if (step === Step.REPORT) this.#endTurnAfterRound();
   }
 
   #announced(leader: NodeId, { round, index, quick }: ComparisonSignal): void {
@@ -247,6 +303,7 @@ export class Comparison {
   #report(part: Part, digest: StateDigest | undefined): void {
     part.phase = "reported";
     this.#send(part.leader, { step: Step.REPORT, round: part.round, ...(digest && { digest }) });
+    this.#endTurnAfterRound();
   }
 
   #concluded(part: Part, { round, index, majority, differing }: ComparisonSignal): void {

@@ -12,34 +12,16 @@ import type { Inspection } from "./inspection.js";
 const WORK_PER_STEP = 16 * 1024;
 const RECORD_WORK = 256;
 
-/** A round costs about a millisecond of messages, even if the state is empty. */
-const REQUEST_GAP_MS = 100;
-
-/**
- * Lets the replicas of a process share the time for scans, and spreads out their requests for rounds.
- * After a restart or a failover, thousands of groups are due at once.
- */
-export class ScanQueue {
+/** Counts the replicas of a process, which share the time for scans. */
+export class ScanShare {
   /** The groups of a process share a clock, and each simulated process has its own. */
-  static readonly #queues = new WeakMap<object, ScanQueue>();
-  /** The number of replicas that share the time for scans. */
+  static readonly #shares = new WeakMap<Clock, ScanShare>();
   replicas = 0;
-  #requestNotBeforeMs = 0;
-  #wasRequestRefused = false;
 
-  static of(clock: Pick<Clock, "soon">): ScanQueue {
-    const queue = ScanQueue.#queues.get(clock) ?? new ScanQueue();
-    ScanQueue.#queues.set(clock, queue);
-    return queue;
-  }
-
-  /** Returns undefined if no round may be requested now. Otherwise returns how long the caller must leave the requests to others. */
-  takeRequest(nowMs: number): number | undefined {
-    const isContended = this.#wasRequestRefused;
-    this.#wasRequestRefused = nowMs < this.#requestNotBeforeMs;
-    if (this.#wasRequestRefused) return undefined;
-    this.#requestNotBeforeMs = nowMs + REQUEST_GAP_MS;
-    return isContended ? this.replicas * REQUEST_GAP_MS : 0;
+  static of(clock: Clock): ScanShare {
+    const share = ScanShare.#shares.get(clock) ?? new ScanShare();
+    ScanShare.#shares.set(clock, share);
+    return share;
   }
 }
 

@@ -3,7 +3,7 @@
 
 import type { LogIndex } from "../../core/types.js";
 import type { Clock, StateMachine } from "../ports.js";
-import { ScanQueue } from "./scan.js";
+import { ScanShare } from "./scan.js";
 
 /** The pause after a scan, as a multiple of its cost: regular scans take 1% of the time of a process. */
 const PAUSE_PER_WORK = 100;
@@ -32,8 +32,6 @@ export interface ScheduleParts {
   readonly stateMachine: Pick<StateMachine, "appliedIndex" | "changeChecksum">;
   readonly intervalMs: number;
   readonly electionTimeoutMs: number;
-  /** Whether the group sleeps after an idle election timeout. It then compares before that, because it has no ticks afterwards. */
-  readonly maySleep: boolean;
 }
 
 export class Schedule {
@@ -43,29 +41,39 @@ export class Schedule {
   #roundAtMs = Number.NEGATIVE_INFINITY;
   #scanNotBeforeMs = 0;
   #requestNotBeforeMs = 0;
-  #turnNotBeforeMs = 0;
   #retryMs = 0;
-  #seenIndex: LogIndex = 0n;
-  #changedAtMs = 0;
 
   constructor(private readonly parts: ScheduleParts) {}
 
-  /** Returns the kind of round to request now, if any. Must be called on every tick on which there is a leader. */
-  takeRequest(commit: LogIndex): "full" | "quick" | undefined {
+  /** Returns the kind of round to request now, if any. */
+  dueRequest(commit: LogIndex): "full" | "quick" | undefined {
     const { clock, stateMachine } = this.parts;
     const nowMs = clock.nowMs();
-    const due = this.#due(nowMs);
-    if (due === undefined || nowMs < Math.max(this.#requestNotBeforeMs, this.#turnNotBeforeMs))
-      return undefined;
+    if (nowMs < this.#requestNotBeforeMs) return undefined;
     if (this.#comparedIndex === undefined && isCatchingUp(stateMachine.appliedIndex, commit))
       return undefined;
-    const pauseMs = ScanQueue.of(clock).takeRequest(nowMs);
-    if (pauseMs === undefined) return undefined;
-    this.#turnNotBeforeMs = nowMs + pauseMs;
+    return this.#due(nowMs);
+  }
+
+  requested(): void {
+    const { clock, electionTimeoutMs } = this.parts;
     // A leader of an older version never responds.
-    this.#retryMs = Math.min(Math.max(2 * this.#retryMs, this.parts.electionTimeoutMs), MAX_RETRY_MS);
-    this.#requestNotBeforeMs = nowMs + this.#retryMs;
-    return due;
+    this.#retryMs = Math.min(Math.max(2 * this.#retryMs, electionTimeoutMs), MAX_RETRY_MS);
+    this.#requestNotBeforeMs = clock.nowMs() + this.#retryMs;
+  }
+
+  /**
+   * Returns when a sleeping replica requests its next round, or undefined if it needs none. The leader requests those for new
+   * entries, and a follower only its first.
+   */
+  nextRequestMs(isLeader: boolean): number | undefined {
+    const { stateMachine, intervalMs } = this.parts;
+    const isNeeded = isLeader
+      ? stateMachine.appliedIndex !== this.#roundIndex
+      : this.#roundIndex === undefined;
+    if (!isNeeded || this.#retryMs === MAX_RETRY_MS) return undefined;
+    const scanMs = stateMachine.changeChecksum === undefined ? this.#scanNotBeforeMs : 0;
+    return Math.max(this.#roundAtMs + intervalMs, this.#requestNotBeforeMs, scanMs);
   }
 
   /** A new leader first serves the calls that have waited for it. */
@@ -83,7 +91,7 @@ export class Schedule {
 
   scanned({ busyMs, stalledMs }: ScanCost): void {
     const { clock } = this.parts;
-    const pauseMs = busyMs * PAUSE_PER_WORK * ScanQueue.of(clock).replicas;
+    const pauseMs = busyMs * PAUSE_PER_WORK * ScanShare.of(clock).replicas;
     this.#scanNotBeforeMs =
       clock.nowMs() + Math.max(pauseMs, stalledMs > MAX_STALL_MS ? UNCHANGED_INTERVAL_MS : 0);
   }
@@ -99,18 +107,16 @@ export class Schedule {
 
   restored(): void {
     this.#comparedIndex = undefined;
+    this.#roundIndex = undefined;
     this.#roundAtMs = Number.NEGATIVE_INFINITY;
     this.#scanNotBeforeMs = 0;
   }
 
   #due(nowMs: number): "full" | "quick" | undefined {
-    const { stateMachine, intervalMs, electionTimeoutMs, maySleep } = this.parts;
+    const { stateMachine, intervalMs } = this.parts;
     const { appliedIndex, changeChecksum } = stateMachine;
-    if (appliedIndex !== this.#seenIndex) this.#changedAtMs = nowMs;
-    this.#seenIndex = appliedIndex;
     const hasNewEntries = appliedIndex !== this.#roundIndex;
-    const isAboutToSleep = maySleep && hasNewEntries && nowMs - this.#changedAtMs >= electionTimeoutMs / 2;
-    if (nowMs < this.#roundAtMs + intervalMs && !isAboutToSleep) return undefined;
+    if (nowMs < this.#roundAtMs + intervalMs) return undefined;
     const isStale =
       appliedIndex !== this.#comparedIndex || nowMs >= this.#comparedAtMs + UNCHANGED_INTERVAL_MS;
     if (isStale && nowMs >= this.#scanNotBeforeMs) return "full";

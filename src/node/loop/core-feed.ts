@@ -51,6 +51,7 @@ export class CoreFeed {
     // Group commit: proposals cannot be written before the write in flight ends, so they may share their messages too.
     const isCollecting = requests.prefersLargerBatch && loop.wakeAfterWrite();
     requests.flush(node, loop.acceptsEntries && !isCollecting);
+    sleep?.endTurn();
   }
 
   #feedMessages(): void {
@@ -71,10 +72,12 @@ export class CoreFeed {
   }
 
   #feedReports(): void {
-    const { node, inbox } = this.parts;
+    const { node, inbox, sleep } = this.parts;
     for (const report of inbox.takeReports()) {
-      if (report.kind === "unreachable") node.reportUnreachable(report.id);
-      else node.reportSnapshot(report.id, report.delivered ? "finish" : "failure");
+      if (report.kind === "unreachable") {
+        node.reportUnreachable(report.id);
+        sleep?.unreachable(report.id);
+      } else node.reportSnapshot(report.id, report.delivered ? "finish" : "failure");
     }
   }
 

@@ -1,12 +1,13 @@
-// The leader's side of putting a group to sleep. Heartbeat responses report which members are ready to sleep. When all have been
-// ready for an election timeout, the heartbeats ask them to sleep. The leader sleeps last, so it can repeat lost requests, and
-// wake the others with its next heartbeat if there is new activity.
+// The leader's side of putting a group to sleep. Heartbeat responses report which members are ready to sleep. When all are, the
+// heartbeats ask them to sleep. The leader sleeps last, so it can repeat lost requests, and wake the others with its next
+// heartbeat if there is new activity.
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
 import type { Message } from "../../gen/eraftpb_pb.js";
+import type { RaftNodeOptions } from "../options.js";
 import type { PeerLiveness } from "../ports.js";
-import { encodeSleepRequest, READY, readAsleep, says } from "../signals.js";
+import { encodeSleepRequest, READY, readAsleep, says, worksAsleep } from "../signals.js";
 
 /**
  * How many election timeouts an idle leader keeps contacting a learner that has not responded. A process that shares no group
@@ -19,6 +20,7 @@ export interface AgreementParts {
   readonly node: RawNode;
   readonly liveness: Pick<PeerLiveness, "isAlive">;
   readonly randomInt: (min: number, max: number) => number;
+  readonly preferredLeader?: RaftNodeOptions["preferredLeader"];
 }
 
 interface Round {
@@ -31,10 +33,14 @@ export class Agreement {
   #quietTicks = 0;
   #rounds = 0;
   #round: Round | undefined;
-  /** Members whose last response said that they are ready to sleep. */
-  readonly #ready = new Set<NodeId>();
+  /** Members whose last response said that they are ready to sleep, and whether they work while asleep. */
+  readonly #ready = new Map<NodeId, boolean>();
 
-  constructor(private readonly parts: AgreementParts) {}
+  /** @param isExcused whether the group may sleep without this member, although its process is alive */
+  constructor(
+    private readonly parts: AgreementParts,
+    private readonly isExcused: (id: NodeId) => boolean,
+  ) {}
 
   /** The sleep request to put into heartbeats, if any. */
   get mark(): Uint8Array | undefined {
@@ -72,8 +78,35 @@ export class Agreement {
       this.#ready.delete(from);
       return false;
     }
-    this.#ready.add(from);
+    this.#ready.set(from, worksAsleep(message));
     if (round !== undefined && round === this.#round?.number) this.#round.asleep.add(from);
+    return true;
+  }
+
+  /** Records that a member may no longer be asleep. */
+  forget(id: NodeId): void {
+    this.#round?.asleep.delete(id);
+  }
+
+  isAsleep(id: NodeId): boolean {
+    return this.#round?.asleep.has(id) === true;
+  }
+
+  /** Whether a member whose process is alive is not known to sleep. */
+  get lacksMember(): boolean {
+    const { id: self, node, liveness } = this.parts;
+    return node.raft.tracker.ids().some((id) => id !== self && liveness.isAlive(id) && !this.isAsleep(id));
+  }
+
+  /** Whether the sleeping members take entries and confirm reads without waking. */
+  get worksAsleep(): boolean {
+    for (const id of this.#round?.asleep ?? []) if (this.#ready.get(id) !== true) return false;
+    return true;
+  }
+
+  /** Whether the sleeping members have the whole log. */
+  get isReplicated(): boolean {
+    for (const id of this.#round?.asleep ?? []) if (!this.#hasLog(id)) return false;
     return true;
   }
 
@@ -88,7 +121,15 @@ export class Agreement {
     const hasSilentLearner = tracker
       .ids()
       .some((id) => !tracker.isVoter(id) && tracker.get(id)?.matched === 0n);
-    return settings.electionTick * (hasSilentLearner ? SILENT_LEARNER_TIMEOUTS : 1);
+    if (hasSilentLearner) return settings.electionTick * SILENT_LEARNER_TIMEOUTS;
+    // If the next write would wake the group again, sleeping only pays after a pause.
+    return this.#alivePeers().every((id) => this.#ready.get(id)) ? 1 : settings.electionTick;
+  }
+
+  #hasLog(id: NodeId): boolean {
+    const { log, tracker } = this.parts.node.raft;
+    const peer = tracker.get(id);
+    return peer?.state === "Replicate" && peer.matched === log.lastIndex();
   }
 
   /** Whether the live members are a quorum and have the whole log. A dead member makes contact when it returns. */
@@ -99,28 +140,22 @@ export class Agreement {
     const alive = this.#alivePeers();
     return (
       tracker.hasQuorum(new Set([this.parts.id, ...alive])) &&
-      alive.every((id) => {
-        const peer = tracker.get(id);
-        return (
-          this.#ready.has(id) &&
-          peer?.state === "Replicate" &&
-          peer.matched === log.lastIndex() &&
-          peer.committedIndex === log.committed
-        );
-      })
+      alive.every(
+        (id) => this.#ready.has(id) && this.#hasLog(id) && tracker.get(id)?.committedIndex === log.committed,
+      )
     );
   }
 
-  /** The other members whose processes are alive. */
+  /** The other members whose processes are alive, unless they are excused. */
   #alivePeers(): readonly NodeId[] {
     const { id: self, node, liveness } = this.parts;
-    return node.raft.tracker.ids().filter((id) => id !== self && liveness.isAlive(id));
+    return node.raft.tracker.ids().filter((id) => id !== self && liveness.isAlive(id) && !this.isExcused(id));
   }
 
-  /** Chooses at random, so that the groups of a lost process spread evenly over the others. */
+  /** The groups of a lost process must spread evenly over the others, preferably as balancing would spread them. */
   #successor(): NodeId {
-    const { node, id: self, randomInt } = this.parts;
+    const { node, id: self, randomInt, preferredLeader } = this.parts;
     const voters = this.#alivePeers().filter((id) => node.raft.tracker.isVoter(id));
-    return voters[voters.length > 1 ? randomInt(0, voters.length) : 0] ?? self;
+    return preferredLeader?.(voters) ?? voters[voters.length > 1 ? randomInt(0, voters.length) : 0] ?? self;
   }
 }

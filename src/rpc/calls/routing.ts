@@ -13,7 +13,7 @@ export type Routes = (router: ConnectRouter) => void;
  * Returns the routes in which the path of a call is looked up, in order. The same routes must be the same function.
  * @throws ConnectError to refuse the call
  */
-export type SelectRoutes = (headers: IncomingHttpHeaders) => readonly Routes[];
+export type SelectRoutes = (headers: IncomingHttpHeaders, path: string) => readonly Routes[];
 
 /** The settings that apply to all routes of a listener. */
 export interface CallSettings {
@@ -48,7 +48,7 @@ export function buildRouting({
   // Other tables are built on their first call, since there may be thousands, and are collected with their routes.
   const tables = new WeakMap<Routes, RouteTable>([[routes, routeTable(routes)]]);
   const find = (path: string, headers: IncomingHttpHeaders): Route | undefined => {
-    for (const selected of selectRoutes(headers)) {
+    for (const selected of selectRoutes(headers, path)) {
       let table = tables.get(selected);
       if (table === undefined) {
         table = routeTable(selected);

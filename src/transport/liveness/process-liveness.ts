@@ -14,6 +14,7 @@
 import type { NodeId } from "../../core/types.js";
 import type { Cancel, Clock, PeerLiveness } from "../../node/ports.js";
 import type { FailureClass } from "../../rpc/transport-errors.js";
+import { GroupQueue } from "../../util/group-queue.js";
 import { LivenessNotifier } from "./liveness-notifier.js";
 
 export interface ProcessLivenessOptions {
@@ -38,6 +39,7 @@ interface PeerState {
 const TICKS_PER_TIMEOUT = 4;
 
 export class ProcessLiveness implements PeerLiveness {
+  readonly queue: GroupQueue;
   readonly #options: ProcessLivenessOptions;
   readonly #notifier: LivenessNotifier;
   readonly #peers = new Map<NodeId, PeerState>();
@@ -45,6 +47,7 @@ export class ProcessLiveness implements PeerLiveness {
 
   constructor(options: ProcessLivenessOptions) {
     this.#options = options;
+    this.queue = new GroupQueue(options.clock, options.electionTimeoutMs);
     this.#notifier = new LivenessNotifier(options.clock);
   }
 

@@ -4,12 +4,11 @@ import { expect, test } from "vitest";
 import type { NodeId } from "../../../src/core/types.js";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
 import type { Divergence, DivergenceStore } from "../../../src/node/comparison/options.js";
-import { ScanQueue } from "../../../src/node/comparison/scan.js";
-import { Schedule } from "../../../src/node/comparison/schedule.js";
+
 import type { StateContents } from "../../../src/node/ports.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
 import { readComparisonSignal } from "../../../src/node/signals.js";
-import { ManualClock } from "../../../src/testing/manual-clock.js";
+
 import {
   bootstrapMembership,
   ELECTION_MS,
@@ -142,34 +141,6 @@ test("regular scans wait for a minute while a member lags, and requested ones do
   await group.propose(leader, "next");
   await group.clock.advance(70_000);
   expect(node.agreement?.agreedIndex).toBe(1_104n);
-});
-
-test("the groups of a process that are due at once request ten rounds a second, and each gets its turn", async () => {
-  const clock = new ManualClock();
-  const stateMachine = { appliedIndex: 1n, changeChecksum: 0 };
-  const parts = {
-    clock,
-    stateMachine,
-    intervalMs: INTERVAL_MS,
-    electionTimeoutMs: ELECTION_MS,
-    maySleep: false,
-  };
-  const schedules = Array.from({ length: 200 }, () => new Schedule(parts));
-  ScanQueue.of(clock).replicas = schedules.length;
-  const requesters: number[] = [];
-  for (let elapsedMs = 0; elapsedMs < 21_000; elapsedMs += 50) {
-    stateMachine.appliedIndex += 1n;
-    for (const [id, schedule] of schedules.entries()) {
-      if (schedule.takeRequest(stateMachine.appliedIndex) === undefined) continue;
-      requesters.push(id);
-      schedule.announced(stateMachine.appliedIndex);
-    }
-    clock.jump(50);
-  }
-  expect({ rounds: requesters.length, groups: new Set(requesters).size }).toEqual({
-    rounds: 210,
-    groups: 200,
-  });
 });
 
 test("a follower that differs reports the range, serves nothing from its state, and keeps it", async () => {

@@ -91,6 +91,8 @@ test.each([
 ])("a change that needs a member that $member ends with $code", async ({ silentMs, isLost, code }) => {
   const liveness = new TestLiveness();
   const { group, leader, follower, other } = await settledGroup({ liveness });
+  leader.node.wake();
+  await group.clock.settle();
   group.clock.jump(silentMs);
   if (isLost) liveness.lose(other.id);
   // A call with an aborted signal shows whether the change would be accepted, without making it.

@@ -16,6 +16,7 @@ import {
 } from "../../../src/node/signals.js";
 import { Sleep } from "../../../src/node/sleep/sleep.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { GroupQueue } from "../../../src/util/group-queue.js";
 import { ELECTION_MS } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { ack, fromPeer, heartbeatResponse, ofType } from "../../support/peer-messages.js";
@@ -53,14 +54,18 @@ class Member {
     });
     this.failover = failover;
     this.sleep = new Sleep(
-      { calls, wake: () => {} },
+      { calls, clock, wake: () => {} },
       {
         id,
         node,
         liveness,
         failover,
         ticker: { start: note("start"), stop: note("stop") },
-        peers: { pause: note("pause"), resume: note("resume") },
+        queue: new GroupQueue(clock, ELECTION_MS),
+        electionTimeoutMs: ELECTION_MS,
+        isFitToLead: () => true,
+        rested: () => {},
+        peers: { isActive: () => true, pause: note("pause"), resume: note("resume") },
         isBusy: () => false,
         isRemoved: () => this.isRemoved,
         randomInt: (min) => min,
@@ -156,7 +161,6 @@ describe("a follower", () => {
 
   test.each<[string, bigint, MessageType, Partial<Message>, boolean]>([
     ["a heartbeat from its leader", 1n, MsgHeartbeat, {}, false],
-    ["entries from its leader", 1n, MsgAppend, entry, false],
     ["a snapshot from its leader", 1n, MsgSnapshot, { snapshot: snapshotOf(9n, 2n, VOTERS) }, false],
     ["another member's wake-up signal", 3n, MsgHeartbeatResponse, { context: WAKE_UP }, false],
     ["a candidate", 3n, MsgRequestPreVote, { term: 3n }, true],
@@ -168,12 +172,9 @@ describe("a follower", () => {
     expect(member.sent.map(({ to }) => to)).toEqual(wakesOthers ? [1n, 3n, 4n, 5n] : []);
   });
 
-  test.each<[string, (member: Member) => void]>([
-    ["resolves at once", ({ sleep }) => sleep.interrupt()],
-    ["waits", (member) => member.openCall()],
-  ])("is woken by a call that %s, and sends its commit index to the others", (_, call) => {
+  test("sends its commit index to the others when a call wakes it", () => {
     const member = asleep(follower());
-    call(member);
+    member.sleep.interrupt();
     member.sleep.beginTurn();
     const fields = { from: 2n, term: 2n, commit: 2n, context: WAKE_UP };
     expect(member.sent).toEqual([1n, 3n, 4n, 5n].map((to) => newMessage(MsgHeartbeatResponse, to, fields)));
@@ -284,7 +285,7 @@ describe("a leader", () => {
   const roundOf = (member: Member) =>
     readSleepRequest(newMessage(MsgHeartbeat, 2n, { context: member.says(MsgHeartbeat) }))?.round;
 
-  test("asks the others to sleep after an election timeout, and sleeps last", () => {
+  test("asks older members to sleep after an election timeout, and sleeps last", () => {
     const member = leader();
     member.tick(ELECTION_TICKS - 1);
     expect(roundOf(member)).toBeUndefined();

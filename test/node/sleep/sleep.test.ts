@@ -52,24 +52,61 @@ test("an idle group sends nothing and has no timers", async () => {
   expect(liveness.isWatched).toBe(false);
 });
 
-test("a write wakes a group at once, and it sleeps again afterwards", async () => {
-  const { group, leader } = await sleepingGroup();
-  const response = leader.node.propose(bytesOf("x"));
+test("a sleeping group serves writes and reads without a tick", async () => {
+  const { group, leader, follower } = await sleepingGroup();
+  const ticks = () => group.stations.map(({ node }) => node.metrics.counters.ticks);
+  const before = { ticks: ticks(), messages: messagesSent(group) };
+  const written = leader.node.propose(bytesOf("x"));
   await group.clock.settle();
-  expect((await response).index).toBeGreaterThan(1n);
+  const { index } = await written;
+  await group.clock.advance(QUIET_MS);
+  // Each follower gets the entry, acknowledges it, and learns of the commit.
+  expect(messagesSent(group) - before.messages).toBe(6);
+  expect(group.stations.map(({ machine }) => machine.commands)).toEqual(IDS.map(() => ["x"]));
+  const reads = Promise.all([leader.node.readIndex(), follower.node.readIndex()]);
+  await group.clock.settle();
+  expect(await reads).toEqual([index, index]);
+  await group.clock.advance(QUIET_MS);
+  expect(ticks()).toEqual(before.ticks);
+  await group.stop();
+});
+
+test("a write wakes a group with an older member for an election timeout", async () => {
+  const { group, leader, follower } = await sleepingGroup();
+  const inbox = group.network.inboxOf(leader.id);
+  const step = inbox.step.bind(inbox);
+  const asOlder = (message: Message): Message =>
+    message.from === follower.id && message.msgType === MessageType.MsgHeartbeatResponse
+      ? { ...message, index: 0n }
+      : message;
+  inbox.step = (messages) => step(messages.map(asOlder));
+  leader.node.wake();
+  await group.clock.advance(QUIET_MS);
+  await group.propose(leader.id, "x");
   await group.clock.advance(ELECTION_MS - TICK_MS);
   expect(group.stations.some(isAsleep)).toBe(false);
   await group.clock.advance(QUIET_MS);
   expect(group.stations.every(isAsleep)).toBe(true);
-  expect(group.stations.map(({ machine }) => machine.commands)).toEqual(IDS.map(() => ["x"]));
   await group.stop();
 });
 
-test("a read on a follower wakes a group at once", async () => {
-  const { group, follower } = await sleepingGroup();
-  const response = follower.node.readIndex();
-  await group.clock.settle();
-  expect(await response).toBeGreaterThan(0n);
+test.each<[string, (message: Message) => boolean]>([
+  ["entries", ({ entries }) => entries.length > 0],
+  ["acknowledgements", ({ msgType }) => msgType === MessageType.MsgAppendResponse],
+  ["commit notices", ({ msgType, entries }) => msgType === MessageType.MsgAppend && entries.length === 0],
+])("a sleeping group completes a write whose %s were lost silently", async (_, isLost) => {
+  const { group, leader } = await sleepingGroup();
+  const lostAtMs = group.clock.nowMs();
+  for (const id of IDS) {
+    const inbox = group.network.inboxOf(id);
+    const step = inbox.step.bind(inbox);
+    inbox.step = (messages) =>
+      step(messages.filter((each) => group.clock.nowMs() > lostAtMs || !isLost(each)));
+  }
+  const written = leader.node.propose(bytesOf("x"));
+  await group.clock.advance(ELECTION_MS / 2);
+  expect(group.stations.map(({ machine }) => machine.commands)).toEqual(IDS.map(() => ["x"]));
+  await written;
   await group.stop();
 });
 
@@ -139,8 +176,8 @@ test("a sleeping leader with a full disk transfers leadership only after a call"
 
 test("the last named successor takes over from a leader that is lost while awake", async () => {
   const { group, liveness, leader } = await sleepingGroup();
-  await group.propose(leader.id, "x");
-  await group.clock.advance(TICK_MS);
+  leader.node.wake();
+  await group.clock.settle();
   expect(group.stations.some(isAsleep)).toBe(false);
   group.crash(leader.id);
   // After the last heartbeat, but before any follower's election timeout.
@@ -332,8 +369,8 @@ test("members still count as active for a membership change after a long sleep",
 
 test("a member silent since the group woke is inactive, even if its process lives", async () => {
   const { group, leader, follower, other } = await sleepingGroup();
-  await group.propose(leader.id, "x");
   group.network.isolate(follower.id);
+  await group.propose(leader.id, "x");
   await group.clock.advance(2 * ELECTION_MS);
   expect((await resultOf(group, errorOf(leader.node.removeNode(other.id)))).code).toBe("membershipRefused");
   await group.stop();
@@ -370,11 +407,12 @@ test("a response from an earlier sleep round does not put the leader to sleep", 
       late.push(message);
     return true;
   };
-  await group.propose(leader.id, "x");
+  leader.node.wake();
   await group.clock.advance(QUIET_MS);
   const [response] = late;
   if (response === undefined) throw new Error("the follower never acknowledged a sleep request");
-  await group.propose(leader.id, "y");
+  leader.node.wake();
+  await group.clock.settle();
   // Drop the message silently, because the network would report a known loss to the leader.
   const inbox = group.network.inboxOf(follower.id);
   const step = inbox.step.bind(inbox);

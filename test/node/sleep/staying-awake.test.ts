@@ -52,10 +52,11 @@ const CASES = (["leader", "follower", "learner"] as const).flatMap((role) =>
   Object.entries(OBSTACLES).map(([name, obstruct]) => [role, name, obstruct] as const),
 );
 
-test.each(CASES)("no member sleeps while a %s %s", async (role, _, obstruct) => {
+test.each(CASES)("all members wake, and stay awake, while a %s %s", async (role, _, obstruct) => {
   const { group, members } = await sleepingGroup();
   const release = obstruct(members[role], group);
   await group.settled(members.leader.node.propose(bytesOf("x"), { deadlineMs: 1 }).catch(() => undefined));
+  await group.clock.advance(2 * TICK_MS);
   for (let ms = 0; ms < 2 * QUIET_MS; ms += TICK_MS) {
     await group.clock.advance(TICK_MS);
     expect(sleepers(group), `after ${ms} ms`).toEqual([]);

@@ -78,7 +78,8 @@ test("the successor rotates, so that a lost process's groups are spread out", as
     await group.add(5n);
     await group.settled(leader.node.addLearner(5n, addressOf(5n)));
     for (let times = 0; times <= sleeps; times += 1) {
-      await group.propose(leader.id, "x");
+      leader.node.wake();
+      await group.clock.settle();
       await untilAsleep(group);
     }
     await group.clock.advance(ELECTION_MS);

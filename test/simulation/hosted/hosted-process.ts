@@ -9,8 +9,10 @@ import type { Message } from "../../../src/gen/eraftpb_pb.js";
 import { readInvitation } from "../../../src/node/membership/readmission.js";
 import type { Logger, StateMachine } from "../../../src/node/ports.js";
 import type { GroupLogs } from "../../../src/storage/group-logs.js";
+import { ProcessClock } from "../../../src/testing/time/process-clock.js";
 import { Process, type Scheduler } from "../../../src/testing/time/scheduler.js";
 import { UnknownGroups } from "../../../src/transport/peers/unknown-groups.js";
+import { GroupQueue } from "../../../src/util/group-queue.js";
 import type { Machine, Tenant } from "../machine.js";
 import type { Replica } from "./replica.js";
 
@@ -47,7 +49,7 @@ export class HostedProcess implements Tenant {
   open(): void {
     if (this.process?.alive === true) return;
     this.process = new Process(`host-${this.machine.id}`, this.scheduler);
-    const host = this.#host();
+    const host = this.#host(this.process);
     const groups = new HostedGroups<StateMachine>(host, () => Object.create(null));
     const unknown = new UnknownGroups((id, _, message) => groups.join(id, readInvitation(message)));
     this.#running = { host, groups, unknown };
@@ -76,8 +78,9 @@ export class HostedProcess implements Tenant {
   }
 
   /** Builds only the parts of a process that the simulated code uses. */
-  #host(): HostProcess {
+  #host(process: Process): HostProcess {
     const { replicas, logger, scheduler } = this;
+    const queue = new GroupQueue(new ProcessClock(scheduler, process, 0), 1_000);
     const logs: Logs = {
       get groupIds() {
         return replicas.filter((replica) => replica.exists).map(({ groupId }) => groupId);
@@ -97,7 +100,7 @@ export class HostedProcess implements Tenant {
       logger,
       groupLoggers: { of: (id: bigint) => this.replicaOf(id).host.logger() },
       clock: { nowMs: () => scheduler.nowMs },
-      network: { identities: { allOpen: () => {} } },
+      network: { identities: { allOpen: () => {} }, transport: { liveness: { queue } } },
       cleanup: new Cleanup(),
       fatal: new Promise(() => {}),
     });

@@ -4,6 +4,7 @@ import type { NodeId } from "../../../src/core/types.js";
 import type { Cancel, Clock, PeerLiveness } from "../../../src/node/ports.js";
 import type { Process } from "../../../src/testing/time/scheduler.js";
 import { ProcessLiveness } from "../../../src/transport/liveness/process-liveness.js";
+import { GroupQueue } from "../../../src/util/group-queue.js";
 import type { Network } from "./network.js";
 
 export interface MachineLivenessOptions {
@@ -14,6 +15,7 @@ export interface MachineLivenessOptions {
   readonly clock: Clock;
   readonly network: Network;
   readonly lostAfterMs: number;
+  readonly maxTurns: number | undefined;
   /** Returns the tracker of each other machine's current or last run. */
   readonly others: () => readonly MachineLiveness[];
 }
@@ -22,12 +24,14 @@ export interface MachineLivenessOptions {
 const HEARTBEATS_IN_TIME = 4;
 
 export class MachineLiveness implements PeerLiveness {
+  readonly queue: GroupQueue;
   readonly #liveness: ProcessLiveness;
   /** The latest run seen of each peer. */
   readonly #runs = new Map<NodeId, number>();
 
   constructor(private readonly options: MachineLivenessOptions) {
     const { clock, lostAfterMs, others } = options;
+    this.queue = new GroupQueue(clock, lostAfterMs, options.maxTurns);
     this.#liveness = new ProcessLiveness({
       clock,
       electionTimeoutMs: lostAfterMs,

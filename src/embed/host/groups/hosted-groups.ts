@@ -17,6 +17,7 @@ import {
 import type { StateMachine } from "../../../node/ports.js";
 import { isDamage } from "../../../storage/storage-fault.js";
 import { syncFolder } from "../../../storage/storage-files.js";
+import type { GroupQueue, Turn, TurnReason } from "../../../util/group-queue.js";
 import { toError } from "../../../util/thrown.js";
 import type { GroupSettings } from "../../group/group-options.js";
 import type { GroupBootstrap } from "../../group/group-startup.js";
@@ -24,6 +25,7 @@ import { type OpenGroup, openGroup } from "../../group/open-group.js";
 import { groupFolder, groupsWithFolder } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { shutdownGraceMs } from "../../process/listeners.js";
+import { handOverAll } from "./hand-over.js";
 
 /**
  * The state of a group in this process.
@@ -49,8 +51,6 @@ interface Place<M extends StateMachine> {
   opening: Promise<OpenGroup<M>>;
 }
 
-/** How many groups are opened concurrently at startup. Opening mostly waits for the disk. */
-const MAX_CONCURRENT_OPENS = 16;
 /** Limits the groups that peers can create here, because each one uses memory and files. */
 const MAX_GROUPS = 100_000;
 
@@ -59,6 +59,8 @@ export class HostedGroups<M extends StateMachine> {
   readonly #settingsOf: (id: GroupId) => GroupSettings<M>;
   readonly #places = new Map<GroupId, Place<M>>();
   readonly #removing = new Map<GroupId, Promise<void>>();
+  /** The turns of the groups that are being opened. */
+  readonly #turns = new Map<GroupId, Turn>();
   /** When all groups found at startup had been opened or had failed to open. */
   #openedMs: number | undefined;
   #isClosing = false;
@@ -85,10 +87,11 @@ export class HostedGroups<M extends StateMachine> {
    * Opens or creates a group. Callers share a group that is already open or opening. A failed group is reopened. So is a group
    * that is still waiting for its members when they are passed now: a peer may have created it, or a crash may have interrupted
    * its bootstrap.
+   * @param reason `open` for groups that are opened in bulk
    * @throws the same errors as `embedRaftNode`, StorageFault `removed`, or the error that has stopped all groups
    */
-  async open(id: GroupId, begin: GroupBootstrap): Promise<OpenGroup<M>> {
-    const open = await this.#openOnce(id, begin);
+  async open(id: GroupId, begin: GroupBootstrap, reason: TurnReason = "caller"): Promise<OpenGroup<M>> {
+    const open = await this.#openOnce(id, begin, reason);
     const { bootstrapId } = open.started.node.membership;
     if (begin.state === undefined || bootstrapId === undefined || hasInitialState(bootstrapId)) return open;
     throw new RaftNodeError(
@@ -97,21 +100,22 @@ export class HostedGroups<M extends StateMachine> {
     );
   }
 
-  async #openOnce(id: GroupId, begin: GroupBootstrap): Promise<OpenGroup<M>> {
+  async #openOnce(id: GroupId, begin: GroupBootstrap, reason: TurnReason): Promise<OpenGroup<M>> {
     this.requireOpen();
     await this.#removing.get(id);
     this.requireOpen();
     const known = this.#places.get(id);
     if (known !== undefined && known.state !== "failed") {
+      this.#turns.get(id)?.promote(reason);
       const open = await known.opening;
       if (!lacks(open, begin)) return open;
       // A concurrent caller may have reopened the group first.
       if (this.#isClosing || this.#removing.has(id) || this.#places.get(id) !== known)
-        return this.#openOnce(id, begin);
+        return this.#openOnce(id, begin, reason);
     }
     if (this.isDeleted(id))
       throw new RaftNodeError("invalidArgument", `group ${id} was deleted: use a new id`);
-    const opening = this.#open(id, begin, known);
+    const opening = this.#open(id, begin, known, reason);
     const place: Place<M> = { id, state: "opening", error: undefined, open: undefined, opening };
     this.#places.set(id, place);
     try {
@@ -142,24 +146,21 @@ export class HostedGroups<M extends StateMachine> {
   async openAll(): Promise<void> {
     const { logs, logger, network } = this.#host;
     await this.#removeLeftovers();
-    const waiting = sortedIds(logs.groupIds).values();
-    const openSome = async (): Promise<void> => {
-      for (const id of waiting) {
-        if (this.#fatal !== undefined) return;
-        try {
-          await (this.isDeleted(id) ? this.remove(id) : this.open(id, { members: [] }));
-        } catch (error) {
-          if (error instanceof NodeRemoved)
-            logger.info(
-              { group: id.toString() },
-              "this node is no longer a member of a group, and does not open it",
-            );
-          else
-            logger.error({ group: id.toString(), error }, "a group could not be opened; the others continue");
-        }
+    const open = async (id: GroupId): Promise<void> => {
+      try {
+        if (this.isDeleted(id)) await this.#queue.run("open", () => this.remove(id));
+        else await this.open(id, { members: [] }, "open");
+      } catch (error) {
+        if (error instanceof NodeRemoved)
+          logger.info(
+            { group: id.toString() },
+            "this node is no longer a member of a group, and does not open it",
+          );
+        else if (error !== this.#fatal)
+          logger.error({ group: id.toString(), error }, "a group could not be opened; the others continue");
       }
     };
-    await Promise.all(Array.from({ length: MAX_CONCURRENT_OPENS }, openSome));
+    await Promise.all(sortedIds(logs.groupIds).map(open));
     network.identities.allOpen();
     this.#openedMs = this.#host.clock.nowMs();
   }
@@ -199,6 +200,13 @@ export class HostedGroups<M extends StateMachine> {
 
   find(id: GroupId): HostedGroup<M> | undefined {
     return this.#places.get(id);
+  }
+
+  /** Returns the group if it is open. If it waits to be opened, it goes first, because a caller needs it. */
+  findForCall(id: GroupId): OpenGroup<M> | undefined {
+    const open = this.#places.get(id)?.open;
+    if (open === undefined) this.#turns.get(id)?.promote("caller");
+    return open;
   }
 
   list(): readonly HostedGroup<M>[] {
@@ -273,15 +281,34 @@ export class HostedGroups<M extends StateMachine> {
   async #close(): Promise<void> {
     this.#isClosing = true;
     const open = this.list().flatMap((group) => group.open ?? []);
-    await Promise.all(open.map(({ started }) => started.node.handOver()));
+    await handOverAll(
+      this.#host,
+      open.map(({ group }) => ({ id: group.groupId, node: group.node })),
+    );
     const graceMs = shutdownGraceMs(this.#host.options);
     await Promise.all(open.map(({ started }) => started.drain(graceMs)));
     await this.#host.cleanup.run(this.#host.logger);
   }
 
-  async #open(id: GroupId, begin: GroupBootstrap, before: Place<M> | undefined): Promise<OpenGroup<M>> {
+  get #queue(): GroupQueue {
+    return this.#host.network.transport.liveness.queue;
+  }
+
+  async #open(
+    id: GroupId,
+    begin: GroupBootstrap,
+    before: Place<M> | undefined,
+    reason: TurnReason,
+  ): Promise<OpenGroup<M>> {
     await before?.open?.close();
-    return openGroup(this.#host, id, this.#settingsOf(id), begin);
+    const turn = await new Promise<Turn>((start) => this.#turns.set(id, this.#queue.request(reason, start)));
+    try {
+      this.requireOpen();
+      return await openGroup(this.#host, id, this.#settingsOf(id), begin);
+    } finally {
+      this.#turns.delete(id);
+      turn.end();
+    }
   }
 
   async #remove(id: GroupId): Promise<void> {

@@ -8,7 +8,7 @@ import type { Cancel, Clock, Logger, PeerLiveness } from "../../../node/ports.js
 import type { CallOptions } from "../../../node/requests/calls.js";
 import { canTakeOver } from "../../../node/requests/transfer.js";
 import type { NodeStatus } from "../../../node/status.js";
-import { delay } from "../../../util/delay.js";
+import type { GroupQueue } from "../../../util/group-queue.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { preferredLeader } from "../../group/preferred-leader.js";
 
@@ -36,6 +36,7 @@ export interface LeaderBalanceOptions {
   /** Periodic rounds wait while replicas move, because each move may change a group's preferred leader again. */
   readonly areReplicasMoving?: () => boolean;
   readonly liveness: PeerLiveness;
+  readonly queue: Pick<GroupQueue, "run">;
   readonly clock: Clock;
   readonly logger: Logger;
 }
@@ -51,12 +52,7 @@ export interface BalanceResult {
 const ROUND_INTERVAL_MS = 5_000;
 /** A process that has just started is busy catching up, and may stop again. */
 const SETTLE_MS = 10_000;
-/** Transferring a thousand groups one by one would be slow, and transferring all at once would disturb clients. */
-const MAX_CONCURRENT_TRANSFERS = 8;
-const PAUSE_MS = 100;
 const TRANSFER_DEADLINE_MS = 2_000;
-/** A round that starts this late is skipped, because the process, and perhaps the machine, is busy. */
-const BUSY_DELAY_MS = 250;
 
 export class LeaderBalance {
   readonly #options: LeaderBalanceOptions;
@@ -77,16 +73,12 @@ export class LeaderBalance {
     });
   }
 
-  /** Starts periodic rounds, which are skipped while the process is busy or has only just started. */
+  /** Starts periodic rounds, which are skipped while the process has only just started. */
   start(): void {
     if (this.#stopped) return;
     const { clock, liveness } = this.#options;
-    let dueMs = clock.nowMs() + ROUND_INTERVAL_MS;
     this.#stopRounds = clock.every(ROUND_INTERVAL_MS, () => {
-      const nowMs = clock.nowMs();
-      const isBusy = nowMs - dueMs > BUSY_DELAY_MS;
-      dueMs = nowMs + ROUND_INTERVAL_MS;
-      if (isBusy || this.#options.areReplicasMoving?.() === true || !this.#isSettled(this.#startedMs)) return;
+      if (this.#options.areReplicasMoving?.() === true || !this.#isSettled(this.#startedMs)) return;
       void this.#run((id) => liveness.isAlive(id) && this.#isSettled(this.#aliveSinceMs.get(id) ?? 0));
     });
   }
@@ -114,26 +106,26 @@ export class LeaderBalance {
   }
 
   async #round(mayLead: (id: NodeId) => boolean): Promise<BalanceResult> {
-    const { self, groups, clock, logger } = this.#options;
+    const { self, groups, queue, logger } = this.#options;
     let moved = 0;
     let waiting = 0;
     const addresses = this.#options.addresses();
-    const misplaced = groups().values();
-    const transferNext = async (): Promise<void> => {
-      for (const { id, node } of misplaced) {
-        if (!node.isLeader || this.#stopped) continue;
-        const { voters } = node.membership;
-        const to = preferredLeader(id, voters, (voter) => voter === self || mayLead(voter));
-        if (to === undefined || to === self) continue;
-        // Followers forward writes to the address in the membership, which is outdated until a move has reached this group.
-        const hasMoved = !isSameAddress(node.membership.addresses.get(to), addresses.get(to));
-        if (!hasMoved && isReady(node, to) && (await this.#move(node, to))) moved += 1;
-        else waiting += 1;
-        // A leader change keeps a group awake for a while. Too many awake groups would starve all other work.
-        await delay(clock, PAUSE_MS);
-      }
+    const targetOf = ({ id, node }: BalancedGroup): NodeId | undefined => {
+      if (!node.isLeader || this.#stopped) return undefined;
+      const to = preferredLeader(id, node.membership.voters, (voter) => voter === self || mayLead(voter));
+      return to === self ? undefined : to;
     };
-    await Promise.all(Array.from({ length: MAX_CONCURRENT_TRANSFERS }, transferNext));
+    const transfer = async (group: BalancedGroup): Promise<void> => {
+      const { node } = group;
+      const to = targetOf(group);
+      if (to === undefined) return;
+      // Followers forward writes to the address in the membership, which is outdated until a move has reached this group.
+      const hasMoved = !isSameAddress(node.membership.addresses.get(to), addresses.get(to));
+      if (!hasMoved && isReady(node, to) && (await this.#move(node, to))) moved += 1;
+      else waiting += 1;
+    };
+    const misplaced = groups().filter((group) => targetOf(group) !== undefined);
+    await Promise.all(misplaced.map((group) => queue.run("routine", () => transfer(group))));
     if (moved > 0) logger.info({ moved, waiting }, "transferred leadership of groups to balance the leaders");
     return { moved, waiting };
   }
@@ -153,7 +145,7 @@ export class LeaderBalance {
  * Whether the target can take over at once: it has all committed entries and free space, and no transfer or membership change is
  * in progress.
  */
-function isReady(node: BalancedNode, to: NodeId): boolean {
+export function isReady(node: BalancedNode, to: NodeId): boolean {
   const { progress, commit, firstIndex, transferringTo } = node.status();
   const target = progress.find(({ id }) => id === to);
   const isCaughtUp = target !== undefined && canTakeOver(target, firstIndex) && target.matched >= commit;

@@ -24,7 +24,7 @@ export class HostReadiness<M extends StateMachine> implements ReadinessReports {
     private readonly host: HostProcess,
     private readonly groups: HostedGroups<M>,
   ) {
-    this.#catchUp = new GroupsCatchUp(groups);
+    this.#catchUp = new GroupsCatchUp(groups, host.network.transport.liveness.queue, host.clock);
     void host.fatal.then(() => {
       this.#isFatal = true;
     });

@@ -1,0 +1,47 @@
+// Transfers the leadership of all groups before a process stops. The groups take turns, so that the others keep serving.
+
+import type { GroupId } from "../../../core/types.js";
+import type { RaftNode } from "../../../node/raft-node.js";
+import { preferredLeader } from "../../group/preferred-leader.js";
+import type { HostProcess } from "../../process/host-process.js";
+import { isReady } from "./leader-balance.js";
+
+/** Leaves time for the rest of the shutdown within the 30 seconds that Kubernetes allows by default. */
+const DEADLINE_MS = 20_000;
+
+/** Never rejects. The groups that this process still leads afterwards elect a leader when it has stopped. */
+export async function handOverAll(
+  { clock, logger, network }: Pick<HostProcess, "clock" | "logger" | "network">,
+  groups: readonly { readonly id: GroupId; readonly node: RaftNode }[],
+): Promise<void> {
+  const { liveness } = network.transport;
+  const startedMs = clock.nowMs();
+  let succeededMs = startedMs;
+  let skipped = 0;
+  const handOver = async (id: GroupId, node: RaftNode): Promise<void> => {
+    const nowMs = clock.nowMs();
+    // If transfers have stopped succeeding, each further one would only wait for its timeout.
+    if (nowMs - succeededMs > 2 * node.electionTimeoutMs || nowMs - startedMs > DEADLINE_MS) {
+      skipped += 1;
+      return;
+    }
+    // Balancing would move the group again if another voter took over. `handOver` joins this transfer, and logs its failure.
+    const to = preferredLeader(id, node.membership.voters, (voter) => liveness.isAlive(voter));
+    if (to !== undefined && isReady(node, to))
+      node.transferLeadership(to, { deadlineMs: node.electionTimeoutMs }).catch(() => {});
+    await node.handOver();
+    if (node.leaderId !== undefined && !node.isLeader) succeededMs = clock.nowMs();
+  };
+  await Promise.all(
+    groups.map(({ id, node }) =>
+      node.isLeader && node.membership.voters.length > 1
+        ? liveness.queue.run("leader", () => handOver(id, node))
+        : node.handOver(),
+    ),
+  );
+  if (skipped > 0)
+    logger.warn(
+      { groups: skipped },
+      "leadership of some groups was not transferred before the stop; the other nodes will elect leaders",
+    );
+}

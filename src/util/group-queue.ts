@@ -1,0 +1,228 @@
+// The one queue in which the groups of a process wait for work that thousands of them may need at once. A limited number of turns
+// run, and the next one begins when one ends, so the pace follows the work that completes. The limit grows while the event loop
+// is punctual, because the turns then wait for timers or the network, and shrinks when it is late. See docs/decisions/0021.
+
+/**
+ * Why a group needs a turn, from the most urgent reason to the least.
+ *
+ * - `caller`: it is in use, and has no leader or is not open.
+ * - `overdue`: it has not finished its work while asleep.
+ * - `leader`: it has lost its leader, or is about to.
+ * - `open`: it is not open yet.
+ * - `catchUp`: one of its replicas has started or returned.
+ * - `routine`: it is healthy, and is balanced or checked.
+ * - `retry`: its last turn has not helped.
+ * - `compare`: its states are due for a comparison.
+ */
+export type TurnReason = (typeof REASONS)[number];
+
+const REASONS = ["caller", "overdue", "leader", "open", "catchUp", "routine", "retry", "compare"] as const;
+
+/** A group's place in the queue. */
+export interface Turn {
+  readonly reason: TurnReason;
+  readonly state: "waiting" | "running" | "ended";
+  /** Moves a waiting turn forward, if this reason is more urgent. */
+  promote(reason: TurnReason): void;
+  /** Ends the turn, or leaves the queue. */
+  end(): void;
+}
+
+interface QueueClock {
+  nowMs(): number;
+  after(delayMs: number, run: () => void): () => void;
+  soon(run: () => void): void;
+}
+
+interface Rule {
+  /** The share of the limit. One turn may always run, so that no reason starves. */
+  readonly share: number;
+  /** After this many election timeouts, a turn no longer counts against the limit. */
+  readonly timeouts: number;
+  /** The pause after a turn, as a multiple of its duration. Work that never runs out would otherwise fill the CPU. */
+  readonly rest?: number;
+}
+
+const RULES: Readonly<Record<TurnReason, Rule>> = {
+  caller: { share: 1, timeouts: 5 },
+  overdue: { share: 1 / 2, timeouts: 5 },
+  leader: { share: 1, timeouts: 5 },
+  open: { share: 1 / 4, timeouts: 30 },
+  catchUp: { share: 1, timeouts: 5 },
+  routine: { share: 1 / 4, timeouts: 5 },
+  retry: { share: 1 / 4, timeouts: 5 },
+  compare: { share: 0, timeouts: 1, rest: 30 },
+};
+
+const MIN_LIMIT = 32;
+const FIRST_LIMIT = 64;
+const MAX_LIMIT = 256;
+const LIMIT_STEP = 16;
+/** What is left of a share while more urgent turns wait. */
+const YIELDING_SHARE = 1 / 4;
+const CHECK_INTERVAL_MS = 100;
+/** A write passes through about ten iterations of the event loops, so they must stay well below a tenth of an election timeout. */
+const MAX_DELAY_MS = 15;
+
+interface Entry extends Turn {
+  reason: TurnReason;
+  state: Turn["state"];
+  startedMs: number;
+  readonly start: (turn: Turn) => void;
+}
+
+class Lane {
+  readonly waiting = new Set<Entry>();
+  readonly running = new Set<Entry>();
+  restsUntilMs = Number.NEGATIVE_INFINITY;
+  /** When a turn last stopped waiting. */
+  waitedUntilMs = Number.NEGATIVE_INFINITY;
+}
+
+/** Limits how many groups of a process are opened, woken, balanced or compared at a time. */
+export class GroupQueue {
+  readonly #lanes: Partial<Record<TurnReason, Lane>> = {};
+  #limit = FIRST_LIMIT;
+  #isDispatchDue = false;
+  /** Set while turns wait. */
+  #cancelCheck: (() => void) | undefined;
+
+  /** @param maxLimit lets a simulation make a few groups compete as thousands would */
+  constructor(
+    private readonly clock: QueueClock,
+    private readonly electionTimeoutMs: number,
+    private readonly maxLimit = MAX_LIMIT,
+  ) {}
+
+  /** Calls `start` when it is the group's turn, which may be before this returns. `start` must not throw. */
+  request(reason: TurnReason, start: (turn: Turn) => void): Turn {
+    const entry: Entry = {
+      reason,
+      start,
+      state: "waiting",
+      startedMs: 0,
+      promote: (to) => this.#promote(entry, to),
+      end: () => this.#end(entry),
+    };
+    this.#add(entry);
+    return entry;
+  }
+
+  /** Runs `work` as one turn. */
+  run<T>(reason: TurnReason, work: () => Promise<T>): Promise<T> {
+    return new Promise<Turn>((start) => this.request(reason, start)).then((turn) => work().finally(turn.end));
+  }
+
+  /** Returns how long no turn has been waiting for this reason. */
+  emptyForMs(reason: TurnReason): number {
+    const { waiting, waitedUntilMs } = this.#lane(reason);
+    return waiting.size > 0 ? 0 : this.clock.nowMs() - waitedUntilMs;
+  }
+
+  #lane(reason: TurnReason): Lane {
+    this.#lanes[reason] ??= new Lane();
+    return this.#lanes[reason];
+  }
+
+  get #mostUrgent(): TurnReason | undefined {
+    return REASONS.find((reason) => (this.#lanes[reason]?.waiting.size ?? 0) > 0);
+  }
+
+  #add(entry: Entry): void {
+    const { waiting } = this.#lane(entry.reason);
+    if (waiting.size === 0 && this.#freePlaces(entry.reason) > 0) {
+      this.#start(entry);
+      return;
+    }
+    waiting.add(entry);
+    if (this.#cancelCheck === undefined) this.#scheduleCheck();
+  }
+
+  #promote(entry: Entry, reason: TurnReason): void {
+    if (entry.state !== "waiting" || !isMoreUrgent(reason, entry.reason)) return;
+    this.#stopWaiting(entry);
+    entry.reason = reason;
+    this.#add(entry);
+  }
+
+  #stopWaiting(entry: Entry): void {
+    const lane = this.#lane(entry.reason);
+    if (!lane.waiting.delete(entry)) return;
+    lane.waitedUntilMs = this.clock.nowMs();
+    if (this.#mostUrgent !== undefined) return;
+    this.#cancelCheck?.();
+    this.#cancelCheck = undefined;
+  }
+
+  #start(entry: Entry): void {
+    this.#stopWaiting(entry);
+    entry.state = "running";
+    entry.startedMs = this.clock.nowMs();
+    this.#lane(entry.reason).running.add(entry);
+    entry.start(entry);
+  }
+
+  #end(entry: Entry): void {
+    const lane = this.#lane(entry.reason);
+    this.#stopWaiting(entry);
+    entry.state = "ended";
+    if (!lane.running.delete(entry)) return;
+    const nowMs = this.clock.nowMs();
+    const { rest = 0 } = RULES[entry.reason];
+    lane.restsUntilMs = nowMs + Math.min(rest * (nowMs - entry.startedMs), this.electionTimeoutMs);
+    if (lane.waiting.size === 0 || this.#isDispatchDue) return;
+    // Turns that never wait for I/O would block the event loop if they followed each other directly.
+    this.#isDispatchDue = true;
+    this.clock.soon(() => {
+      this.#isDispatchDue = false;
+      this.#dispatch();
+    });
+  }
+
+  #freePlaces(reason: TurnReason): number {
+    const { running, restsUntilMs } = this.#lane(reason);
+    if (this.clock.nowMs() < restsUntilMs) return 0;
+    const share =
+      RULES[reason].share * (isMoreUrgent(this.#mostUrgent ?? reason, reason) ? YIELDING_SHARE : 1);
+    return Math.max(Math.floor(share * Math.min(this.#limit, this.maxLimit)), 1) - running.size;
+  }
+
+  #dispatch(): void {
+    for (const reason of REASONS) {
+      let free = this.#freePlaces(reason);
+      for (const entry of this.#lane(reason).waiting) {
+        if (free <= 0) break;
+        free -= 1;
+        this.#start(entry);
+      }
+    }
+  }
+
+  #scheduleCheck(): void {
+    const dueMs = this.clock.nowMs() + CHECK_INTERVAL_MS;
+    this.#cancelCheck = this.clock.after(CHECK_INTERVAL_MS, () => {
+      this.#scheduleCheck();
+      this.#adaptLimit(this.clock.nowMs() - dueMs);
+      this.#forgetStuckTurns();
+      this.#dispatch();
+    });
+  }
+
+  #adaptLimit(delayMs: number): void {
+    if (delayMs > MAX_DELAY_MS) this.#limit = Math.max(this.#limit / 2, MIN_LIMIT);
+    // Comparisons do not use the limit, so they do not show that a higher one would be safe.
+    else if (this.#mostUrgent !== "compare") this.#limit = Math.min(this.#limit + LIMIT_STEP, MAX_LIMIT);
+  }
+
+  #forgetStuckTurns(): void {
+    for (const reason of REASONS) {
+      const { running } = this.#lane(reason);
+      const stuckMs = this.clock.nowMs() - RULES[reason].timeouts * this.electionTimeoutMs;
+      for (const entry of running) if (entry.startedMs <= stuckMs) running.delete(entry);
+    }
+  }
+}
+
+function isMoreUrgent(reason: TurnReason, other: TurnReason): boolean {
+  return REASONS.indexOf(reason) < REASONS.indexOf(other);
+}
