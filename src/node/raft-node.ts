@@ -257,12 +257,12 @@ export class RaftNode implements AsyncDisposable {
 
   /** Wakes the group if it sleeps. Call it when the leader cannot be reached, so that the group replaces a dead leader at once. */
   wake(): void {
-    this.#runtime.interruptSleep();
+    this.#runtime.sleep?.callFailed();
   }
 
   /** Call it when you forward a call to the leader. If that leader is lost, a group that is in use replaces it before idle ones do. */
   markInUse(): void {
-    this.#runtime.markInUse();
+    this.#runtime.sleep?.use();
   }
 
   /** Resolves with the leader's id as soon as this node knows one. @throws RaftNodeError `noLeader`. */

@@ -59,6 +59,8 @@ export class Runtime implements NodeContext {
   readonly snapshotting: Snapshotting;
   /** Undefined if this replica does not compare its state with the other members. */
   readonly comparison: Comparison | undefined;
+  /** Undefined if this replica never sleeps. */
+  readonly sleep: Sleep | undefined;
   readonly fatal: Promise<Error>;
   state: NodeState = "running";
   /** True if this node is about to stop. Until it leads again, it asks leaders to choose other transfer targets. */
@@ -74,7 +76,6 @@ export class Runtime implements NodeContext {
   readonly #ticker: Ticker;
   readonly #loop: ReadyLoop;
   readonly #failover: Failover;
-  readonly #sleep: Sleep | undefined;
   readonly #feed: CoreFeed;
   readonly #spaceMonitor: SpaceMonitor;
   #resolveFatal: (error: Error) => void = () => {};
@@ -154,7 +155,7 @@ export class Runtime implements NodeContext {
     this.#spaceMonitor = new SpaceMonitor(this, automaticTransfer);
     this.#loop = this.#makeLoop();
     this.#failover = createFailover(this, this.#node, this.#transport);
-    this.#sleep = queue && this.#makeSleep(queue);
+    this.sleep = queue && this.#makeSleep(queue);
     this.#feed = this.#makeFeed();
   }
 
@@ -162,8 +163,8 @@ export class Runtime implements NodeContext {
     this.peers.connect(this.#transport);
     this.bootstrapGuard.start();
     campaignIfSoleVoter(this.#node);
-    if (this.#sleep === undefined) this.#ticker.start();
-    else this.#sleep.begin();
+    if (this.sleep === undefined) this.#ticker.start();
+    else this.sleep.begin();
     this.#checkHealth();
     this.wake();
   }
@@ -251,7 +252,7 @@ export class Runtime implements NodeContext {
 
   /** Whether the group is asleep, waiting for activity. */
   get isAsleep(): boolean {
-    return this.#sleep?.isAsleep === true;
+    return this.sleep?.isAsleep === true;
   }
 
   /** The error for calls made after the node has failed or stopped. */
@@ -271,12 +272,8 @@ export class Runtime implements NodeContext {
 
   /** Like `requireRunning`, for writes and reads, which a healthy group serves asleep. */
   requireServing(): void {
-    this.markInUse();
+    this.sleep?.use();
     this.#requireAccepting();
-  }
-
-  markInUse(): void {
-    this.#sleep?.use();
   }
 
   #requireAccepting(): void {
@@ -325,7 +322,7 @@ export class Runtime implements NodeContext {
   }
 
   interruptSleep(): void {
-    this.#sleep?.interrupt();
+    this.sleep?.interrupt();
   }
 
   wake(): void {
@@ -371,9 +368,9 @@ export class Runtime implements NodeContext {
   }
 
   async #end(errorOf: CallErrorOf): Promise<void> {
-    if (!this.#ended) this.#sleep?.resign();
+    if (!this.#ended) this.sleep?.resign();
     this.#ended = true;
-    this.#sleep?.halt();
+    this.sleep?.halt();
     this.comparison?.halt();
     this.#ticker.stop();
     this.#spaceMonitor.stop();
@@ -521,7 +518,7 @@ export class Runtime implements NodeContext {
       isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving,
       isAwaited: () => this.options.isAwaited?.() ?? true,
       mark: (messages) => {
-        this.#sleep?.mark(messages);
+        this.sleep?.mark(messages);
         this.#readmission.mark(messages);
       },
       stateChanged: (soft, hard) => {
@@ -565,7 +562,7 @@ export class Runtime implements NodeContext {
       ticker: this.#ticker,
       requests: this.requests,
       snapshots: this.options.snapshots,
-      sleep: this.#sleep,
+      sleep: this.sleep,
       comparison: this.comparison,
     });
   }
@@ -581,8 +578,9 @@ export class Runtime implements NodeContext {
     this.#scheduled = false;
     if (this.#ended) return;
     try {
-      // A sleeping node has no ticks.
-      if (this.#ticker.isDue || this.isAsleep) this.#checkHealth();
+      // A sleeping node has no ticks. Slow work wakes it, but a quarantine and a recovery do not.
+      if (this.isAsleep ? this.isQuarantined || !this.#health.isFitToLead : this.#ticker.isDue)
+        this.#checkHealth();
       this.#node.deferElections(!this.#health.isFitToLead);
       this.#loop.beginTurn();
       if (this.#loop.hasCapacity) this.#feed.feed();

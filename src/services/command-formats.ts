@@ -9,6 +9,7 @@ import { type Membership, memberIds } from "../node/membership/membership.js";
 import type { Cancel, Clock, CommandFormats, FormatProposer, Logger } from "../node/ports.js";
 import type { ProposeOptions } from "../node/requests/proposals.js";
 import { ServiceError } from "../routing/errors.js";
+import type { GroupQueue } from "../util/group-queue.js";
 import type { PeerDialer } from "./leader/forwarding.js";
 import { memberMetrics } from "./query-peer.js";
 
@@ -28,6 +29,8 @@ export interface CommandFormatMonitorOptions {
   readonly dialer: PeerDialer;
   readonly clock: Clock;
   readonly logger: Logger;
+  /** Limits how many groups of a process check by themselves at a time. Default: no limit. */
+  readonly queue?: Pick<GroupQueue, "run"> | undefined;
 }
 
 const CHECK_INTERVAL_MS = 2_000;
@@ -51,10 +54,11 @@ export class CommandFormatMonitor {
   readonly #options: CommandFormatMonitorOptions;
   readonly #cancels: readonly Cancel[];
   #checking: Promise<readonly MemberFormat[]> | undefined;
+  #isWaiting = false;
 
   constructor(options: CommandFormatMonitorOptions) {
     this.#options = options;
-    const check = () => void this.#check();
+    const check = () => this.#checkInTurn();
     const { node, clock, formats } = options;
     this.#cancels =
       formats === undefined ? [] : [node.on("leader", check), clock.every(CHECK_INTERVAL_MS, check)];
@@ -101,6 +105,18 @@ export class CommandFormatMonitor {
         return { id, metrics: await memberMetrics(dialer, id, address, RESPONSE_TIMEOUT_MS) };
       }),
     );
+  }
+
+  #checkInTurn(): void {
+    const { node, formats, queue } = this.#options;
+    if (this.#isWaiting || formats === undefined || !node.isLeader || formats.allowed >= formats.newest)
+      return;
+    const check = (): Promise<unknown> => {
+      this.#isWaiting = false;
+      return this.#check();
+    };
+    this.#isWaiting = true;
+    void (queue?.run("routine", check) ?? check());
   }
 
   /** Runs one check at a time; concurrent callers share it. */

@@ -23,7 +23,8 @@ export function groupContext<M extends StateMachine>(
   const { clock, access } = host;
   const { stateMachine } = storage;
   const { commandFormats } = stateMachine;
-  const formats = new CommandFormatMonitor({ node, formats: commandFormats, dialer, clock, logger });
+  const queue = id === 0n ? undefined : host.network.transport.liveness.queue;
+  const formats = new CommandFormatMonitor({ node, formats: commandFormats, dialer, clock, logger, queue });
   cleanup.add(async () => formats.stop());
   const ownAt = (address: string) => clientsAddressAt(address, host.options);
   const clientsAddresses = new ClientsAddresses({ node, ownAt, dialer, clock });

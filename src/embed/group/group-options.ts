@@ -10,6 +10,7 @@ import type { LocalClient } from "../../routing/local-client.js";
 import type { CallBudgetLimits } from "../../routing/request.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { EmbedContext, RaftGroup } from "../embedded-node.js";
+import type { PeerReports } from "../process/peers/peer-reports.js";
 import type { StoreRules } from "../security/access.js";
 
 /** The options of one Raft group with a state machine that works on bytes. */
@@ -58,5 +59,5 @@ export interface SoleGroupOptions<M extends StateMachine> {
 /** All options that are needed to open a group. */
 export interface GroupSettings<M extends StateMachine> extends GroupOptions<M>, SoleGroupOptions<M> {
   /** Adds the typed API to the group, before `onOpen` and `routes` see it. */
-  readonly extend?: ((group: RaftGroup<M>, client: LocalClient) => void) | undefined;
+  readonly extend?: ((group: RaftGroup<M>, client: LocalClient, peers: PeerReports) => void) | undefined;
 }

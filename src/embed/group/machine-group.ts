@@ -1,19 +1,23 @@
 // Runs a typed machine as a group: translates the `machine` option, and adds the typed API to the group.
 
-import { plainOptions } from "../../core/plain-options.js";
 import { randomInt } from "node:crypto";
 import type { ConnectRouter } from "@connectrpc/connect";
+import { plainOptions } from "../../core/plain-options.js";
+import { NEWEST_FORMAT } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
 import { type Replica, routedReplica } from "../../machine/replica/replica.js";
 import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { invalid } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
+import { memberIds } from "../../node/membership/membership.js";
 import type { Logger } from "../../node/ports.js";
+import type { RaftNode } from "../../node/raft-node.js";
 import { LeaderError } from "../../routing/errors.js";
 import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
 import { shown } from "../../util/shown.js";
 import type { RaftGroup } from "../embedded-node.js";
+import { memberReport, type PeerReports } from "../process/peers/peer-reports.js";
 import type { GroupOptions, GroupSettings } from "./group-options.js";
 
 /** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */
@@ -51,8 +55,8 @@ export function resolveMachine<Options extends object>(
   }
   const resolved: GroupSettings<TypedStateMachine> = {
     stateMachine: (dir) => openMachine(machine, { dir, logger }),
-    extend: (group, client) => {
-      Object.assign(group, routedReplica(group.stateMachine, portOf(group, options), client));
+    extend: (group, client, peers) => {
+      Object.assign(group, routedReplica(group.stateMachine, portOf(group, options, peers), client));
       void group.stateMachine.needsSnapshot.then(() => saveState(group));
     },
   };
@@ -78,6 +82,7 @@ function hasMachine(options: object): options is MachineGroupOptions {
 function portOf(
   group: RaftGroup<TypedStateMachine>,
   { callBudget, forwarding }: MachineGroupOptions,
+  peers: PeerReports,
 ): ReplicaServices {
   return {
     node: group.node,
@@ -91,7 +96,7 @@ function portOf(
     isFinal: (error) =>
       (error.code === "notLeader" && forwarding === "refuse") ||
       (error.code === "nodeStopped" && group.calls.isDraining && !(error instanceof LeaderError)),
-    surveyMembers: () => surveyMembers(group),
+    surveyMembers: () => (group.groupId === 0n ? surveyMembers(group) : surveyProcesses(group, peers)),
   };
 }
 
@@ -101,14 +106,33 @@ async function surveyMembers({
 }: RaftGroup<TypedStateMachine>): Promise<(MemberReport | undefined)[]> {
   const { index, voters } = node.membership;
   const members = await formats.survey();
-  const reports = members.map(
-    ({ metrics }) =>
-      metrics && { wallClockMs: Number(metrics.nowMs), format: Math.max(metrics.typedMachineFormat, 1) },
-  );
+  const reports = members.map(({ metrics }) => metrics && memberReport(metrics));
   // A node that is joining or lagging does not know all members.
   const isOutdated =
     voters.length === 0 || members.some(({ metrics }) => (metrics?.membership?.index ?? 0n) > index);
   return isOutdated ? [...reports, undefined] : reports;
+}
+
+/** Like `surveyMembers`, for one group of many. */
+async function surveyProcesses(
+  { node, stateMachine }: RaftGroup<TypedStateMachine>,
+  peers: PeerReports,
+): Promise<(MemberReport | undefined)[]> {
+  // Only the decision for a newer format depends on every member.
+  const isComplete = stateMachine.ledger.format === NEWEST_FORMAT || (await knowsAllMembers(node));
+  const { membership } = node;
+  const others = memberIds(membership).filter((id) => id !== node.id);
+  const reports = await Promise.all(others.map((id) => peers.of(id, membership.addresses.get(id))));
+  return isComplete ? reports : [...reports, undefined];
+}
+
+/** A node that is joining or lagging does not know all members until it has caught up. */
+async function knowsAllMembers(node: RaftNode): Promise<boolean> {
+  if (node.leaderId === undefined) return false;
+  return node.readIndex().then(
+    () => true,
+    () => false,
+  );
 }
 
 async function saveState({ node, logger }: RaftGroup<TypedStateMachine>): Promise<void> {

@@ -1,11 +1,12 @@
 // The third step of opening a group: mounts its services for clients and operators.
 
 import type { DescService } from "@bufbuild/protobuf";
-import { type ConnectRouter, createConnectRouter } from "@connectrpc/connect";
+import type { ConnectRouter } from "@connectrpc/connect";
 import { Health } from "../../gen/grpc/health/v1/health_pb.js";
 import { NEWEST_FORMAT } from "../../machine/formats.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { StateMachine } from "../../node/ports.js";
+import { routeTable } from "../../rpc/calls/route-table.js";
 import { accessRoutes } from "../../services/access/access-service.js";
 import { adminRoutes } from "../../services/admin-service.js";
 import { healthRoutes } from "../../services/monitoring/health-service.js";
@@ -103,7 +104,6 @@ export function mountServices<M extends StateMachine>(
 
 /** Returns all services that `mounts` register. */
 function servicesOf(mounts: readonly ((router: ConnectRouter) => void)[]): readonly DescService[] {
-  const router = createConnectRouter();
-  for (const mount of mounts) mount(router);
-  return [...new Set(router.handlers.map(({ service }) => service))];
+  const routes = mounts.flatMap((mount) => [...routeTable(mount).values()]);
+  return [...new Set(routes.map(({ spec }) => spec.method.parent))];
 }

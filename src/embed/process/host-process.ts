@@ -41,6 +41,7 @@ import { logFolder, rehearsalFile, requireOwnFolder, restoredFromFile } from "./
 import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
 import { ClusterIdentity } from "./peers/cluster-identity.js";
 import { type HostNetwork, openNetwork } from "./peers/host-network.js";
+import { PeerReports } from "./peers/peer-reports.js";
 import { withSharedIntervals } from "./shared-intervals.js";
 import { type SplitRecords, splitRecordsIn } from "./split-records.js";
 
@@ -76,6 +77,7 @@ export interface HostProcess {
   readonly identity: ClusterIdentity;
   /** Dials other processes. */
   readonly dialer: ConnectDialer;
+  readonly peerReports: PeerReports;
   readonly eventLoopDelay: EventLoopDelay;
   readonly openFiles: OpenFiles;
   readonly diskProbe: DiskProbe;
@@ -155,6 +157,7 @@ export async function prepareProcess<T>(
       groupClock: withSharedIntervals(common.clock),
       groupLoggers: new GroupLoggers(logger, common.clock),
       callMemory: createMemoryBudget({ limits: options.transportLimits, logger }),
+      peerReports: new PeerReports(connections.dialer, common.clock),
       groupTotals: new GroupTotals(),
       machines: new MachineMonitor(logger),
       routeMetrics: new RouteMetrics(),

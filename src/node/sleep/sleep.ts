@@ -128,6 +128,14 @@ export class Sleep {
     else this.#wakeSoon();
   }
 
+  /** Wakes the node after a call has failed. If the leader seems alive, overload is the likely cause, so the node waits for a turn. */
+  callFailed(): void {
+    this.use();
+    if (!this.isAsleep || this.#isHalted) return;
+    this.#watchdog.failed();
+    this.#setAlarm();
+  }
+
   /** Must be called before the core is fed new input. */
   beginTurn(): void {
     if (this.#isInterrupted) this.#wakeUp();
@@ -164,7 +172,7 @@ export class Sleep {
     // The leader's process has returned without this group.
     if (isLeader && this.#leaderFate === "lost") failover.leaderLost();
     if (!this.isAsleep || !(isLeader || this.#agreement.isAsleep(id))) return;
-    this.#watchdog.expire();
+    this.#watchdog.failed();
     this.#setAlarm();
   }
 

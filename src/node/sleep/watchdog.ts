@@ -13,12 +13,13 @@ export interface WatchdogParts {
 export class Watchdog {
   #busySinceMs = 0;
   #hasExpired = false;
+  #hasFailed = false;
   #cancelTimer: Cancel | undefined;
 
   constructor(private readonly parts: WatchdogParts) {}
 
   get isOverdue(): boolean {
-    return this.#hasExpired && !this.parts.isFinished();
+    return this.#hasFailed || (this.#hasExpired && !this.parts.isFinished());
   }
 
   /** Must be called before the replica takes on work. */
@@ -30,12 +31,13 @@ export class Watchdog {
     this.#cancelTimer ??= clock.after(timeoutMs, () => this.#check());
   }
 
-  /** Makes unfinished work overdue at once. */
-  expire(): void {
-    this.#hasExpired = true;
+  /** Records that a message or a call has failed, which counts as overdue at once. */
+  failed(): void {
+    this.#hasFailed = true;
   }
 
   stop(): void {
+    this.#hasFailed = false;
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
     this.#hasExpired = false;

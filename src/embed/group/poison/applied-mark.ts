@@ -62,6 +62,7 @@ export class AppliedMark {
   #descriptor: number | undefined;
   #cancelClosing: Cancel | undefined;
   #hasWarned = false;
+  #hasFolder = false;
 
   constructor(
     private readonly folder: string,
@@ -112,6 +113,7 @@ export class AppliedMark {
 
   /** An outdated file would pass for proof at the next start. */
   #discard(): void {
+    this.#hasFolder = false;
     this.close();
     try {
       rmSync(join(this.folder, FILE_NAME), { force: true });
@@ -121,7 +123,8 @@ export class AppliedMark {
   }
 
   #open(): number {
-    mkdirSync(this.folder, { recursive: true });
+    if (!this.#hasFolder) mkdirSync(this.folder, { recursive: true });
+    this.#hasFolder = true;
     this.#descriptor = openSync(join(this.folder, FILE_NAME), constants.O_WRONLY | constants.O_CREAT);
     this.#cancelClosing = this.clock.after(KEEP_OPEN_MS, () => this.close());
     return this.#descriptor;

@@ -301,9 +301,11 @@ export class HostedGroups<M extends StateMachine> {
     reason: TurnReason,
   ): Promise<OpenGroup<M>> {
     await before?.open?.close();
-    const turn = await new Promise<Turn>((start) => this.#turns.set(id, this.#queue.request(reason, start)));
+    const started = new Promise<Turn>((start) => this.#turns.set(id, this.#queue.request(reason, start)));
+    const waits = this.#turns.get(id)?.state === "waiting";
+    const turn = await started;
     try {
-      this.requireOpen();
+      if (waits) this.requireOpen();
       return await openGroup(this.#host, id, this.#settingsOf(id), begin);
     } finally {
       this.#turns.delete(id);
