@@ -141,7 +141,7 @@ const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
   ],
   "@connectrpc/connect-node": ["transport", "rpc", "services", "client", "embed", "placement", "cli"],
   lmdb: ["storage", "machine", "placement", "backup"],
-  "p-queue": ["transport", "rpc", "placement", "client"],
+  "p-queue": ["node", "transport", "rpc", "placement", "client"],
   commander: ["cli"],
 };
 

@@ -1,5 +1,6 @@
 // Stops the node of a group so that its next start has no acknowledged command to apply. That start may have edited handlers.
 
+import type { ProgressStatus } from "../../core/status.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { Clock, StateMachine } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
@@ -20,15 +21,33 @@ export class CleanStop {
     private readonly clock: Clock,
   ) {}
 
-  /** Lets a follower apply its last entries, which the leader acknowledges before it reports their commit. */
+  /** Lets the followers learn what this leader has committed. If they are stopping too, no later leader tells them. */
+  async informFollowers(timeoutMs: number): Promise<void> {
+    const { node, clock } = this;
+    if (!this.#runsHandlers || !node.isLeader || node.isAsleep) return;
+    const { commit } = node;
+    const isUninformed = ({ committedIndex, recentActive, state }: ProgressStatus): boolean =>
+      committedIndex < commit && (recentActive || state === "Replicate");
+    const untilMs = clock.nowMs() + Math.min(timeoutMs, node.electionTimeoutMs);
+    await this.#waitUntil(() => !node.status().progress.some(isUninformed), untilMs);
+  }
+
+  /** Applies the last entries. A leader acknowledges them before it reports their commit, and before a minority has them. */
   async prepare(timeoutMs: number): Promise<void> {
-    const { node, stateMachine, clock } = this;
+    const { node, clock } = this;
     this.#isPrepared = true;
-    if (stateMachine.inMemory !== true && !(stateMachine instanceof TypedStateMachine)) return;
+    if (!this.#runsHandlers || !this.#canAdvance) return;
     const untilMs = clock.nowMs() + timeoutMs;
-    const { lastIndex } = node.status();
-    while (node.applied < lastIndex && this.#canAdvance && clock.nowMs() < untilMs)
-      await delay(clock, POLL_MS);
+    // A group falls asleep only when its replicas know all commits.
+    if (!node.isLeader && !node.isAsleep) {
+      let hasEnded = false;
+      void Promise.allSettled([node.readIndex({ deadlineMs: timeoutMs })]).then(() => {
+        hasEnded = true;
+      });
+      await this.#waitUntil(() => hasEnded, untilMs);
+    }
+    const { commit } = node;
+    await this.#waitUntil(() => node.applied >= commit, untilMs);
   }
 
   /** Without `prepare`, as when the group is removed, the state is not saved. */
@@ -38,10 +57,18 @@ export class CleanStop {
     return this.node.stop({ handOverMs: 0, saveMs });
   }
 
+  async #waitUntil(isDone: () => boolean, untilMs: number): Promise<void> {
+    while (!isDone() && this.#canAdvance && this.clock.nowMs() < untilMs) await delay(this.clock, POLL_MS);
+  }
+
+  get #runsHandlers(): boolean {
+    return this.stateMachine.inMemory === true || this.stateMachine instanceof TypedStateMachine;
+  }
+
   get #canAdvance(): boolean {
-    const { applied, commit, failure, impairment, isLeader, leaderId } = this.node;
-    if (failure !== undefined || impairment !== undefined) return false;
-    return applied < commit || (leaderId !== undefined && !isLeader);
+    const { applied, commit, state, impairment, leaderId } = this.node.status();
+    if (state !== "running" || impairment !== undefined) return false;
+    return applied < commit || leaderId !== undefined;
   }
 
   /** The data of an undeclared field may exist only as commands in the log, which a rollback must apply again. */

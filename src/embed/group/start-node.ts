@@ -30,8 +30,7 @@ export interface StartedNode {
   readonly calls: LeaderCalls;
   readonly client: LocalClient;
   readonly guard: PoisonGuard;
-  /** Lets the calls in flight finish before the process closes, and has the state saved when it does. */
-  drain(graceMs: number): Promise<void>;
+  readonly cleanStop: CleanStop;
 }
 
 /** @throws NodeRemoved if this node was removed from the group, or StorageFault */
@@ -122,7 +121,7 @@ export async function startNode<M extends StateMachine>(
     dialer,
     calls,
     guard,
-    drain: (graceMs) => calls.drain(graceMs).then(() => cleanStop.prepare(graceMs)),
+    cleanStop,
     client: new LocalClient({
       router: calls.router,
       node,

@@ -1,5 +1,6 @@
 // Saves a state in memory when its node stops, so that the next start applies no command again.
 
+import PQueue from "p-queue";
 import { endsWithin } from "../../util/delay.js";
 import type { NodeContext } from "../node-context.js";
 import type { Clock } from "../ports.js";
@@ -9,6 +10,9 @@ import type { Snapshotting } from "./snapshotting.js";
 const MAX_CONCURRENT_SAVES = 16;
 /** How long a cancelled snapshot may take to remove its file. */
 const CANCEL_MS = 1_000;
+
+/** The groups of a process share a clock. */
+const queues = new WeakMap<Clock, PQueue>();
 
 export interface FinalSnapshotContext extends Pick<NodeContext, "clock" | "logger"> {
   readonly isQuarantined: boolean;
@@ -23,7 +27,9 @@ export async function saveFinalSnapshot(context: FinalSnapshotContext, timeoutMs
   const requireTime = (): void => {
     if (clock.nowMs() >= untilMs) throw new Error(`the snapshot was not complete within ${timeoutMs} ms`);
   };
-  const saving = SaveQueue.of(clock).run(() => snapshotting.takeFinal(requireTime));
+  const queue = queues.get(clock) ?? new PQueue({ concurrency: MAX_CONCURRENT_SAVES });
+  queues.set(clock, queue);
+  const saving = queue.add(() => snapshotting.takeFinal(requireTime));
   try {
     if (!(await endsWithin(clock, timeoutMs + CANCEL_MS, saving))) requireTime();
   } catch (error) {
@@ -31,30 +37,5 @@ export async function saveFinalSnapshot(context: FinalSnapshotContext, timeoutMs
       { error, needsAction: true },
       "the state was not saved before the stop: the next start applies recent commands again, so keep their handlers unchanged",
     );
-  }
-}
-
-class SaveQueue {
-  /** The groups of a process share a clock. */
-  static readonly #queues = new WeakMap<Clock, SaveQueue>();
-  readonly #waiting: (() => void)[] = [];
-  #running = 0;
-
-  static of(clock: Clock): SaveQueue {
-    const queue = SaveQueue.#queues.get(clock) ?? new SaveQueue();
-    SaveQueue.#queues.set(clock, queue);
-    return queue;
-  }
-
-  async run(save: () => Promise<void>): Promise<void> {
-    if (this.#running < MAX_CONCURRENT_SAVES) this.#running += 1;
-    else await new Promise<void>((start) => this.#waiting.push(start));
-    try {
-      await save();
-    } finally {
-      const next = this.#waiting.shift();
-      if (next === undefined) this.#running -= 1;
-      else next();
-    }
   }
 }

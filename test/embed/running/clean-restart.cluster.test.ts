@@ -20,24 +20,29 @@ function startAlone<M extends Machine>(machine: M, dataDir: string) {
   return embedRaftNode({ ...HOST, ...GROUP, members: SELF, dataDir, machine });
 }
 
-test("a follower that closes just after a write keeps it under an edited handler", async () => {
-  const [folder, members] = [temporaryFolder(), await addressesFor(2)];
+test.each([
+  ["followers", 1],
+  ["all nodes", 0],
+])("if %s close just after a write, they keep it under an edited handler", async (_, staying) => {
+  const [folder, members] = [temporaryFolder(), await addressesFor(3)];
   const start = async (id: bigint, machine: typeof first) => {
     const options = { id, clusterId: "bank", dataDir: join(folder, `${id}`), members, machine };
     const replica = await embedRaftNode({
       ...options,
       callBudget: GROUP.callBudget,
-      shutdownGraceMs: 60_000,
+      shutdownGraceMs: 10_000,
     });
     closeAfterTest(replica);
     return replica;
   };
-  const [one, two] = await Promise.all([start(1n, first), start(2n, first)]);
-  await one.commands.deposit(DEPOSIT);
-  const [leader, follower] = one.node.isLeader ? [one, two] : [two, one];
-  await leader.commands.deposit(DEPOSIT);
-  await follower.close();
-  expect(await (await start(follower.node.id, edited)).queries.balance("ada")).toBe(2);
+  const replicas = await Promise.all(members.map(({ id }) => start(id, first)));
+  for (const { commands } of replicas) await commands.deposit(DEPOSIT);
+  const leaderFirst = replicas.toSorted((a, b) => Number(b.node.isLeader) - Number(a.node.isLeader));
+  await leaderFirst[0]?.commands.deposit(DEPOSIT);
+  const closing = leaderFirst.slice(staying);
+  await Promise.all(closing.map((replica) => replica.close()));
+  for (const { queries } of await Promise.all(closing.map(({ node }) => start(node.id, edited))))
+    expect(await queries.balance("ada")).toBe(4);
 });
 
 test("a host saves all groups, and writes no snapshot for one without new commands", async () => {

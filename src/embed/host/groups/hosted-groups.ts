@@ -281,12 +281,14 @@ export class HostedGroups<M extends StateMachine> {
   async #close(): Promise<void> {
     this.#isClosing = true;
     const open = this.list().flatMap((group) => group.open ?? []);
+    const graceMs = shutdownGraceMs(this.#host.options);
+    await Promise.all(open.map(({ started }) => started.cleanStop.informFollowers(graceMs)));
     await handOverAll(
       this.#host,
       open.map(({ group }) => ({ id: group.groupId, node: group.node })),
     );
-    const graceMs = shutdownGraceMs(this.#host.options);
-    await Promise.all(open.map(({ started }) => started.drain(graceMs)));
+    await Promise.all(open.map(({ started }) => started.calls.drain(graceMs)));
+    await Promise.all(open.map(({ started }) => started.cleanStop.prepare(graceMs)));
     await this.#host.cleanup.run(this.#host.logger);
   }
 
