@@ -1,16 +1,14 @@
 // Measures many groups in each of three processes: idle cost, writes to many groups versus one, and the time without a leader
-// after a process is killed.
+// after a process is killed. Then measures what callers of typed groups notice.
 
-import { mkdtemp, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
-import { BenchProcess } from "./bench-process.js";
-import type { HostCalls, HostCounts, HostMemory, HostSettings } from "./groups/calls.js";
+import type { BenchProcess } from "./bench-process.js";
+import { measureCallers } from "./groups/callers.js";
+import type { HostCalls, HostCounts, HostMemory } from "./groups/calls.js";
+import { withHosts } from "./groups/hosts.js";
 import type { Latencies } from "./node/calls.js";
-import { freeAddresses, sleep, until } from "./node/cluster.js";
+import { sleep, until } from "./node/cluster.js";
 import type { Benchmark, Report } from "./report.js";
 
-const PROCESSES = 3;
 const BYTES = 256;
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -34,12 +32,13 @@ export const groups: Benchmark = {
     "written-groups": { text: "number of groups that receive writes", default: 100 },
   },
   lists: {
+    "write-rates": { text: "writes a second to random groups", default: [300, 1_000] },
     "groups-in-flight": { text: "total number of writes in flight", default: [256, 8_192] },
   },
   async run(report, note, options, lists) {
     const { groups: count = 0, seconds = 0, "idle-seconds": idleSeconds = 0 } = options;
     const { "written-groups": written = 0 } = options;
-    await withHosts(async (hosts, startAgain) => {
+    await withHosts<HostCalls>("runGroupHost", async (hosts, startAgain) => {
       const blank = await Promise.all(hosts.map((host) => host.call("memory", {})));
       note(`creating ${count} groups`);
       const tookMs = await Promise.all(hosts.map((host) => host.call("createGroups", { count })));
@@ -62,6 +61,7 @@ export const groups: Benchmark = {
       }
       await failover(hosts, startAgain, count, report, note);
     });
+    await measureCallers({ count, seconds, rates: lists["write-rates"] ?? [] }, report, note);
   },
 };
 
@@ -191,9 +191,8 @@ async function failover(
   const ledAtMs = await Promise.all(others.map((host) => host.call("allLed", { lost: lost.id })));
   note("restarting the process");
   const startedAgainMs = performance.now();
-  const again = await startAgain(lost.id);
+  await startAgain(lost.id);
   report("open-all", performance.now() - startedAgainMs, "ms", { groups: count });
-  await again.kill();
   const params = { groups: count, led, electionTimeoutMs: ELECTION_TIMEOUT_MS };
   const tookMs = Math.max(...ledAtMs) - startedMs;
   report("failover-of-all", tookMs, "ms", params);
@@ -204,24 +203,4 @@ type Note = (text: string) => void;
 
 function counts(hosts: readonly Host[]): Promise<HostCounts[]> {
   return Promise.all(hosts.map((host) => host.call("counts", {})));
-}
-
-async function withHosts(
-  work: (hosts: readonly Host[], start: (id: number) => Promise<Host>) => Promise<void>,
-): Promise<void> {
-  const dir = await mkdtemp(join(tmpdir(), "raft-node-bench-"));
-  const addresses = await freeAddresses(PROCESSES);
-  const members = addresses.map((address, at) => ({ id: at + 1, address }));
-  const start = (id: number) => {
-    const port = Number(addresses[id - 1]?.split(":")[1]);
-    const settings: HostSettings = { id, port, members, dataDir: join(dir, `${id}`) };
-    return BenchProcess.start<HostCalls>("runGroupHost", settings);
-  };
-  const hosts = await Promise.all(members.map(({ id }) => start(id)));
-  try {
-    await work(hosts, start);
-  } finally {
-    await Promise.all(hosts.map((host) => host.kill()));
-    await rm(dir, { recursive: true, force: true });
-  }
 }

@@ -18,6 +18,7 @@ import { transport } from "./transport.js";
 // Entry points of the processes that benchmarks start from this bundle.
 export { runFailoverProcess } from "./failover/child.js";
 export { runGroupHost } from "./groups/child.js";
+export { runTypedGroupHost } from "./groups/typed-child.js";
 export { runBenchNode } from "./node/child.js";
 export { runEchoServer } from "./node/yardsticks.js";
 export { runClientWorker } from "./placement/client-worker.js";

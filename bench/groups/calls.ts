@@ -22,6 +22,27 @@ export interface HostMemory extends Memory {
   readonly heapBytes: number;
 }
 
+export interface WriteOutcomes {
+  readonly sent: number;
+  readonly failed: number;
+  readonly p50Ms: number;
+  readonly p99Ms: number;
+}
+
+export type TypedHostCalls = {
+  createGroups: { args: { readonly count: number }; response: unknown };
+  writeToEach: { args: { readonly count: number }; response: unknown };
+  /** Sends `rate` writes a second to random groups from 1 to `groups`, until `stopWriting`. */
+  write: { args: { readonly rate: number; readonly groups: number }; response: WriteOutcomes };
+  stopWriting: { args: object; response: unknown };
+  /** `terms` counts those that elections have begun. */
+  counts: {
+    args: object;
+    response: Readonly<Record<"cpuSeconds" | "led" | "withoutLeader" | "terms", number>>;
+  };
+  close: { args: object; response: unknown };
+};
+
 export type HostCalls = {
   /** Creates groups 1 to `count`; resolves with how long that took, in milliseconds. */
   createGroups: { args: { readonly count: number }; response: number };

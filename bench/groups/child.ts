@@ -5,6 +5,7 @@ import type { RaftHost } from "../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
 import { type Handlers, ownSettings, serveCalls } from "../bench-process.js";
 import { memoryNow } from "../node/child.js";
+import { sleep } from "../node/cluster.js";
 import { Load } from "../node/load.js";
 import { BenchMachine } from "../node/machine.js";
 import type { HostCalls, HostSettings } from "./calls.js";
@@ -42,9 +43,10 @@ function handlersOf(host: RaftHost<BenchMachine>, members: HostSettings["members
       return performance.now() - startedMs;
     },
     allLed: async ({ lost }) => {
-      const isLed = ({ leaderId }: { readonly leaderId: bigint | undefined }) =>
-        leaderId !== undefined && leaderId !== BigInt(lost);
-      while (!host.groups().every(isLed)) await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+      // Listing all groups for each poll would slow down the elections.
+      for (const node of nodes()) {
+        while (node.leaderId === undefined || node.leaderId === BigInt(lost)) await sleep(POLL_MS);
+      }
       return Date.now();
     },
     counts: async () => {
