@@ -1,9 +1,9 @@
 // The options and limits of a node, and their defaults.
 
-import { plainOptions } from "../core/plain-options.js";
 import { type Config, type ConfigInput, DEFAULT_CONFIG, validateConfig } from "../core/config.js";
 import { defined } from "../core/defined.js";
 import { ConfigInvalid } from "../core/errors.js";
+import { plainOptions } from "../core/plain-options.js";
 import type { NodeId } from "../core/types.js";
 import type { ComparisonOptions, DivergenceStore } from "./comparison/options.js";
 import { invalid, RaftNodeError } from "./errors.js";
@@ -171,7 +171,7 @@ export interface RaftNodeOptions {
    */
   readonly mayRejoin?: boolean | undefined;
   /**
-   * Lets the group sleep while it is idle, without ticks, heartbeats or timers. Any activity wakes it immediately. Intended for
+   * Lets the group sleep while it is idle, without ticks, heartbeats or timers. It serves writes and reads asleep. Intended for
    * processes with many groups. A group does not sleep if a member lacks this option. Default: the group never sleeps.
    */
   readonly liveness?: PeerLiveness | undefined;

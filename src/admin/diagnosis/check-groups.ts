@@ -179,11 +179,18 @@ function checkLeaders(views: readonly GroupView[]): Finding[] {
         .filter((report) => isRunning(report) && report.leaderId !== leaderId)
         // Without terms, it is unknown which of two leaders is the current one.
         .filter((report) => report.leaderId === 0n || report.term !== 0n)
-        .map((report) => ({ id, says: followedLeader(report), isVoter: voters.includes(report.processId) })),
+        .map((report) => ({
+          id,
+          says: followedLeader(report),
+          waits: report.asleep,
+          isVoter: voters.includes(report.processId),
+        })),
     );
   for (const [says, groups] of groupBy(apart, (each) => each.says)) {
     const warn = groups.some(({ isVoter }) => isVoter) ? passing : warning;
-    findings.push(warn("leader", named(groups), says, remedy("checkNetwork")));
+    // A sleeping replica has not tried to reach its leader yet.
+    const advice = groups.some(({ waits }) => waits) ? remedy("awaitOperation") : remedy("checkNetwork");
+    findings.push(warn("leader", named(groups), says, advice));
   }
   const which = able.length === views.length ? "every group" : "every group with a majority";
   return findings.length === 0 ? [ok("leader", ALL, `${which} has a leader`)] : findings;
