@@ -48,8 +48,9 @@ export function newEntry(
   index: LogIndex,
   data: Uint8Array,
   context: Uint8Array,
+  syncLog = false,
 ): Entry {
-  return { $typeName: "eraftpb.Entry", entryType, term, index, data, context, syncLog: false };
+  return { $typeName: "eraftpb.Entry", entryType, term, index, data, context, syncLog };
 }
 
 /** Creates a normal (command) entry. `data` and `context` default to empty. */
@@ -181,8 +182,11 @@ export function frozenEntry(entry: Entry): Entry {
   return Object.isFrozen(entry) ? entry : frozenEntryCopy(entry, new EntryArena([entry]));
 }
 
-function frozenEntryCopy({ entryType, term, index, data, context }: Entry, bytes: EntryArena): Entry {
-  return Object.freeze(newEntry(entryType, term, index, bytes.copy(data), bytes.copy(context)));
+function frozenEntryCopy(
+  { entryType, term, index, data, context, syncLog }: Entry,
+  bytes: EntryArena,
+): Entry {
+  return Object.freeze(newEntry(entryType, term, index, bytes.copy(data), bytes.copy(context), syncLog));
 }
 
 /** Returns a message whose entries and context the core may keep, even if the caller later modifies the original. */

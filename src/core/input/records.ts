@@ -87,6 +87,7 @@ function convertEntry(entry: Entry): Entry {
     toUint64("entry.index", index),
     toBytesField("entry.data", data),
     toBytesField("entry.context", context),
+    entry.syncLog,
   );
 }
 

@@ -35,9 +35,10 @@ export class Narrator implements StageObserver {
 
   responded({ id, raft }: RawNode, outcome: StepOutcome): void {
     if (!outcome.accepted) {
-      // A refused campaign is already explained by the node's trace event. For a proposal, the two remarks are identical and get
-      // merged.
-      if (this.#command !== "campaign") this.#remarks.push(explainRefusal(id, outcome.reason));
+      // A refused campaign or target is already explained by the node's trace event. For a proposal, the two remarks are
+      // identical and get merged.
+      if (this.#command !== "campaign" && outcome.reason !== "notAVoter")
+        this.#remarks.push(explainRefusal(id, outcome.reason));
       return;
     }
     if (outcome.appended === undefined) return;

@@ -140,14 +140,14 @@ export function decodeMessage(bytes: Uint8Array, expect: MessageExpectation): Me
       `${bytes.length} bytes are not a valid eraftpb.Message: ${messageOf(error)}`,
     );
   }
-  const defect = findDefect(message, expect.self, "peer");
-  if (defect !== undefined) throw new EnvelopeError(defect.code, defect.detail);
   const { msgType, from } = message;
-  if (expect.sender !== undefined && from !== expect.sender && !isForwardable(msgType)) {
+  if (expect.sender !== undefined && from !== expect.sender && from !== 0n && !isForwardable(msgType)) {
     throw new EnvelopeError(
       "wrongSender",
-      `${MessageType[msgType]} is from node ${from}, but node ${expect.sender} sent it`,
+      `${MessageType[msgType] ?? "a message"} is from node ${from}, but node ${expect.sender} sent it`,
     );
   }
+  const defect = findDefect(message, expect.self, "peer");
+  if (defect !== undefined) throw new EnvelopeError(defect.code, defect.detail);
   return message;
 }

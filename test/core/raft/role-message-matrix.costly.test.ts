@@ -73,7 +73,7 @@ const TABLE: Record<MessageType, Row> = {
   [MessageType.MsgAppend]: {
     fields: (term) => ({ index: 3n, logTerm: 5n, commit: 3n, entries: [newNormalEntry(term, 4n)] }),
     lower: all("responds"),
-    equal: ["handled", "handled", "stepsDown", "stepsDown", "ignored", "handled"],
+    equal: ["handled", "handled", "stepsDown", "stepsDown", "dropped", "handled"],
     higher: all("stepsDown"),
   },
   [MessageType.MsgAppendResponse]: {
@@ -85,13 +85,13 @@ const TABLE: Record<MessageType, Row> = {
   [MessageType.MsgSnapshot]: {
     fields: () => ({ snapshot: snapshotOf(9n, 5n, VOTERS, LEARNERS) }),
     lower: all("ignored"),
-    equal: ["handled", "handled", "stepsDown", "stepsDown", "ignored", "handled"],
+    equal: ["handled", "handled", "stepsDown", "stepsDown", "dropped", "handled"],
     higher: all("stepsDown"),
   },
   [MessageType.MsgHeartbeat]: {
     fields: () => ({ commit: 3n }),
     lower: all("responds"),
-    equal: ["handled", "handled", "stepsDown", "stepsDown", "ignored", "handled"],
+    equal: ["handled", "handled", "stepsDown", "stepsDown", "dropped", "handled"],
     higher: all("stepsDown"),
   },
   [MessageType.MsgHeartbeatResponse]: {

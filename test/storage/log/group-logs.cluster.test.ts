@@ -234,14 +234,14 @@ test("a closed log is garbage collected while its group still exists", async () 
 });
 
 test.each([
-  ["a commit index", newHardState(2n, 1n, 20n), 0],
+  ["a commit index", newHardState(2n, 0n, 20n), 0],
   ["a vote", newHardState(2n, 3n, 10n), 1],
-  ["a term", newHardState(3n, 1n, 10n), 1],
+  ["a term", newHardState(3n, 0n, 10n), 1],
 ])("changing %s is flushed only if Raft needs it to be durable", async (_name, hardState, batches) => {
   for (const groupId of [0n, 1n]) {
     const logs = await openGroups(temporaryFolder());
     const log = await openGroup(logs, groupId);
-    await log.append({ ...writeOf(entriesOf(2, 30, 1)), hardState: newHardState(2n, 1n, 10n) });
+    await log.append({ ...writeOf(entriesOf(2, 30, 1)), hardState: newHardState(2n, 0n, 10n) });
     const before = logs.stats().batches;
     await log.append({ snapshot: undefined, entries: [], hardState, mustSync: false });
     expect(logs.stats().batches - before).toBe(batches);

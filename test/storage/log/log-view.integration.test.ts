@@ -2,11 +2,12 @@
 
 import { describe, expect, test } from "vitest";
 import { InvariantViolation } from "../../../src/core/errors.js";
+import { requireAppendable } from "../../../src/core/log/write-rules.js";
 import { EntryCache } from "../../../src/storage/log/entry-cache.js";
 import { LogView } from "../../../src/storage/log/log-view.js";
 import { ENTRY_HEADER_BYTES } from "../../../src/storage/log/records/record-codec.js";
 import { TermRuns } from "../../../src/storage/log/term-runs.js";
-import { entriesAt, errorCodeOf, places } from "../../support/entries.js";
+import { entriesAt, errorCodeOf } from "../../support/entries.js";
 
 /** Returns an empty log that follows entry 10 of term 2. Its entries carry no data. */
 function viewOn(cache: EntryCache): LogView {
@@ -27,10 +28,14 @@ test.each([
   ["have a lower term than the last entry", entriesAt(14n, 2n)],
   ["have a lower term than the last compacted entry", entriesAt(11n, 1n)],
   ["have decreasing terms", entriesAt(12n, 5n, 4n)],
-])("rejects entries that %s, and changes nothing", (_, entries) => {
+])("entries that %s cannot be appended", (_, entries) => {
   const view = filled();
-  expect(() => view.append(entries)).toThrow(InvariantViolation);
-  expect(places(view.entries(11n, view.lastIndex + 1n, Infinity))).toEqual(["11/2", "12/3", "13/3"]);
+  const log = {
+    firstIndex: () => view.firstIndex,
+    lastIndex: () => view.lastIndex,
+    term: view.term.bind(view),
+  };
+  expect(() => requireAppendable(log, entries, 0n)).toThrow(InvariantViolation);
 });
 
 test("entries may replace those of a later term", () => {
