@@ -111,13 +111,13 @@ describe("classification of failed envelopes", () => {
 
   it("killed: the peer dies while the call is open", async () => {
     const one = await start({ id: 1n });
-    pointAt(one, await serverThat((stream) => stream.session?.destroy()));
+    pointAt(one, await unaryServerThat((stream) => stream.session?.destroy()));
     expect(await classAfterSending(one)).toEqual(["killed"]);
   });
 
   it("reset: the connection is reset during the call", async () => {
     const one = await start({ id: 1n });
-    const wire = await wireTo(await serverThat(() => wire.cut()));
+    const wire = await wireTo(await unaryServerThat(() => wire.cut()));
     onTestFinished(() => wire.close());
     pointAt(one, wire.port);
     const [failure] = await classAfterSending(one);
@@ -207,6 +207,32 @@ describe("classification of failed envelopes", () => {
     expect(await classAfterSending(one)).toEqual(["rejected"]);
     expect(one.transport.metrics().peers[0]?.lastError).toMatch(/HTTP 404/);
   });
+});
+
+it.each<[string, (stream: ServerHttp2Stream) => void]>([
+  [
+    "responds with 200 and a reset",
+    (stream) => {
+      stream.respond({ ":status": 200 });
+      stream.close(8);
+    },
+  ],
+  ["closes the connection", (stream) => stream.session?.destroy()],
+  ["stays silent", () => {}],
+])("a peer that %s when it sees an unknown stream receives calls", async (_, refuse) => {
+  const one = await start({ id: 1n });
+  let accepted = 0;
+  const port = await serverThat((stream, contentType) => {
+    if (contentType === "application/connect+proto") refuse(stream);
+    else if (contentType === "application/proto") accept(stream, () => accepted++);
+    else stream.resume().respond({ ":status": 415 }, { endStream: true });
+  });
+  pointAt(one, port);
+  const beat = (): number => {
+    one.transport.send([heartbeat(1n, 2n)]);
+    return accepted;
+  };
+  await expect.poll(beat, { interval: 5 }).toBeGreaterThan(5);
 });
 
 describe("an unresponsive peer", () => {
