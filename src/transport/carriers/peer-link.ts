@@ -25,9 +25,9 @@ export class PeerLink {
   }
 
   callEnded(hasSucceeded: boolean): void {
-    if (hasSucceeded && this.#hasCallFailed) {
-      this.oneWay.peerRecovered();
-      this.exchange.peerRecovered();
+    if (hasSucceeded) {
+      this.oneWay.callSucceeded(this.#hasCallFailed);
+      this.exchange.callSucceeded(this.#hasCallFailed);
     }
     this.#hasCallFailed = !hasSucceeded;
   }

@@ -12,7 +12,7 @@ import type { ClientHttp2Stream } from "node:http2";
 import type { Cancel } from "../../node/ports.js";
 import { protocolAfter } from "../../rpc/exchange/unary-fallback.js";
 import { MessageStream, STREAM_HEADERS, type StreamEnd } from "../../rpc/sessions/message-stream.js";
-import { TransportError } from "../../rpc/transport-errors.js";
+import { classifyFailure, TransportError } from "../../rpc/transport-errors.js";
 import { maxRequestBytes } from "../limits.js";
 import { type Carrier, type Envelope, failAll, type RequestHeaders } from "./carrier.js";
 import type { PeerLink } from "./peer-link.js";
@@ -85,8 +85,7 @@ export class ProbedStream implements Carrier {
 
   /** Whether the peer may yet confirm the stream. */
   get isPending(): boolean {
-    const state = this.#state;
-    return state.kind === "opening" || (state.kind === "probing" && state.stream.isUsable);
+    return this.#state.kind === "opening" || this.#state.kind === "probing";
   }
 
   /** Whether a call should wait, because it needs the same connection, or would have to guess the peer's protocol. */
@@ -133,12 +132,12 @@ export class ProbedStream implements Carrier {
 
   #probe(kind: StreamKind, request: ClientHttp2Stream): void {
     const { source, limits, clock } = this.link;
-    const [{ connection }, { session }] = [source, request];
+    const { connection } = source;
     const stream = new MessageStream(request, {
       source,
       maxBytes: maxRequestBytes(limits),
       onMessage: (response) => this.#receive(response),
-      onEnd: (end) => this.#ended(end, session?.closed || session?.destroyed ? undefined : connection),
+      onEnd: (end) => this.#ended(end, connection),
     });
     if (this.#state.kind === "ended") {
       stream.cancel();
@@ -147,7 +146,7 @@ export class ProbedStream implements Carrier {
     const framing = new kind(stream, this.link);
     const timers = [
       clock.after(FIRST_CONTACT_MS, () => this.#releaseCalls()),
-      clock.after(limits.envelopeDeadlineMs, () => this.#refused(connection)),
+      clock.after(limits.envelopeDeadlineMs, () => this.#refused(connection, false)),
     ];
     this.#enter({ kind: "probing", stream, framing, timers });
     framing.probe();
@@ -168,7 +167,6 @@ export class ProbedStream implements Carrier {
     }
   }
 
-  /** @param connection undefined if it has ended too */
   #ended(end: StreamEnd, connection: object | undefined): void {
     if (end.kind !== "refused" && this.#state.kind === "confirmed") {
       this.abort(end.error ?? new TransportError("killed", "the peer ended the stream"));
@@ -176,12 +174,12 @@ export class ProbedStream implements Carrier {
     }
     if (end.kind !== "broken")
       this.link.unary.prefer(end.kind === "ended" ? "connect" : protocolAfter(end.status));
-    this.#refused(connection);
+    this.#refused(connection, end.kind === "broken" && classifyFailure(end.error) !== "rejected");
   }
 
-  #refused(connection: object | undefined): void {
+  #refused(connection: object | undefined, mayBeFatal: boolean): void {
     this.#end();
-    this.support.refused(connection);
+    this.support.refused(connection, mayBeFatal);
     this.#releaseCalls();
   }
 

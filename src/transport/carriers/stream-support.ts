@@ -6,8 +6,9 @@ import type { StreamSource } from "../../rpc/sessions/stream-source.js";
 import { fullBackoffMs } from "../../util/backoff.js";
 
 interface Refusal {
-  /** Undefined if the connection ended with the probe. The probe may have caused that, so the next connection is spared. */
   readonly connection: object | undefined;
+  /** The probe may have made the peer close the connection, so the refusal holds for later connections too. */
+  readonly mayBeFatal: boolean;
   readonly count: number;
   readonly retryAtMs: number;
 }
@@ -33,21 +34,23 @@ export class StreamSupport {
     this.#last = undefined;
   }
 
-  refused(connection: object | undefined): void {
+  refused(connection: object | undefined, mayBeFatal: boolean): void {
     // The probes of several channels count as one.
     if (!this.isProbeDue) return;
     const earlier = this.#current?.count ?? 0;
     const retryAtMs = this.clock.nowMs() + fullBackoffMs(RETRY_STREAM, earlier);
-    this.#last = { connection, count: earlier + 1, retryAtMs };
+    this.#last = { connection, mayBeFatal, count: earlier + 1, retryAtMs };
   }
 
-  /** The peer accepts calls again. What it refused while they failed too says nothing about streams. */
-  peerRecovered(): void {
-    if (this.#last?.connection !== undefined) this.#last = undefined;
+  /** @param hasRecovered the previous call has failed. What the peer refused at that time says nothing about streams */
+  callSucceeded(hasRecovered: boolean): void {
+    const last = this.#last;
+    if (last === undefined || last.connection !== this.source.connection) return;
+    this.#last = hasRecovered ? undefined : { ...last, mayBeFatal: false };
   }
 
   get #current(): Refusal | undefined {
-    const connection = this.#last?.connection;
-    return connection === undefined || connection === this.source.connection ? this.#last : undefined;
+    const last = this.#last;
+    return last?.mayBeFatal === true || last?.connection === this.source.connection ? last : undefined;
   }
 }

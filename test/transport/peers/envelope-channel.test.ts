@@ -254,22 +254,18 @@ describe("a peer without the stream", () => {
   });
 
   test.each([
-    { previous: "outlived the probe", destroyed: false, probes: 2 },
-    { previous: "ended with the probe", destroyed: true, probes: 1 },
-  ])(
-    "has had $probes probes after a reconnect, if the connection $previous",
-    async ({ destroyed, probes }) => {
-      const { source, clock, send, frames } = open();
-      const request = source.request.bind(source);
-      source.request = async (...call) => Object.assign(await request(...call), { session: { destroyed } });
-      await send(1);
-      source.stream.close(8);
-      await clock.settle();
-      source.connection = {};
-      await send(2);
-      expect(frames()).toHaveLength(probes);
-    },
-  );
+    ["is probed on a new connection if the last one has outlived its probe", true],
+    ["is not probed on a new connection if the last one has ended with its probe", false],
+  ])("%s", async (_, hasOutlived) => {
+    const { source, clock, send, acceptCall, frames } = open();
+    await send(1);
+    source.stream.close(8);
+    await clock.settle();
+    if (hasOutlived) await acceptCall();
+    source.connection = {};
+    await send(2);
+    expect(frames()).toHaveLength(hasOutlived ? 2 : 1);
+  });
 
   test("is probed again as soon as it recovers, if its calls have failed too", async () => {
     const { source, clock, send, acceptCall, frames } = await refused();
