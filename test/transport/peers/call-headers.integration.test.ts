@@ -73,7 +73,11 @@ test("every request carries the current headers, including snapshots", async () 
   });
   const two = await startTestNode({
     id: 2n,
-    guard: ({ method, authorization }) => void shown.add(`${method.name}: ${authorization}`),
+    guard: ({ method, authorization }) => {
+      shown.add(`${method.name}: ${authorization}`);
+      // Otherwise the guard would be asked about the old streams every second.
+      return { onWithdrawn: () => () => {} };
+    },
     receiving: { verifyPeer: (_, identityHeader) => void shown.add(identityHeader) },
   });
   onTestFinished(async () => {
