@@ -55,13 +55,12 @@ let running = new QueryJournal();
 running.rollback();
 running.end();
 
-/** Its subclasses add their fields to an existing object. */
-class Existing {
-  constructor(object: object) {
-    // biome-ignore lint/correctness/noConstructorReturn: there is no other way to add a private field to an object
-    return object;
-  }
+function identity(object: object): object {
+  return object;
 }
+
+/** As a constructor, it returns its argument. So a subclass adds its fields to an existing object. */
+const Existing = identity as typeof identity & (new (object: object) => object);
 
 /** Works like a `WeakMap` without its table, which would be slow with millions of keys. No other code can see a private field. */
 class Viewed extends Existing {
