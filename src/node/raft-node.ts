@@ -202,6 +202,11 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.isAsleep;
   }
 
+  /** Whether the group is asleep, and has served no write or read for two election timeouts. */
+  get isIdle(): boolean {
+    return this.#runtime.sleep?.isUnused === true;
+  }
+
   /** Whether this node is a voter or learner in the applied membership, and no peer has reported its removal since. */
   get isMember(): boolean {
     return isMember(this.membership, this.id) && !this.#runtime.isRemoved;

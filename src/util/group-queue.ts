@@ -54,10 +54,10 @@ const RULES: Readonly<Record<TurnReason, Rule>> = {
   compare: { share: 0, timeouts: 1, rest: 30 },
 };
 
-const MIN_LIMIT = 32;
-const FIRST_LIMIT = 64;
+const MIN_LIMIT = 16;
+const FIRST_LIMIT = 32;
 const MAX_LIMIT = 256;
-const LIMIT_STEP = 16;
+const LIMIT_STEP = 8;
 /** What is left of a share while more urgent turns wait. */
 const YIELDING_SHARE = 1 / 4;
 const CHECK_INTERVAL_MS = 100;
@@ -149,7 +149,10 @@ export class GroupQueue {
     const lane = this.#lane(entry.reason);
     if (!lane.waiting.delete(entry)) return;
     lane.waitedUntilMs = this.clock.nowMs();
-    if (this.#mostUrgent !== undefined) return;
+    const next = this.#mostUrgent;
+    // The next burst may consist of more expensive work.
+    if (next === undefined || next === "compare") this.#limit = Math.min(this.#limit, FIRST_LIMIT);
+    if (next !== undefined) return;
     this.#cancelCheck?.();
     this.#cancelCheck = undefined;
   }

@@ -24,7 +24,9 @@ export class CleanStop {
   /** Lets the followers learn what this leader has committed. If they are stopping too, no later leader tells them. */
   async informFollowers(timeoutMs: number): Promise<void> {
     const { node, clock } = this;
-    if (!this.#runsHandlers || !node.isLeader || node.isAsleep) return;
+    if (!this.#runsHandlers || !node.isLeader || node.isIdle) return;
+    // Only the responses to heartbeats report what the followers know.
+    node.wake();
     const { commit } = node;
     const isUninformed = ({ committedIndex, recentActive, state }: ProgressStatus): boolean =>
       committedIndex < commit && (recentActive || state === "Replicate");
@@ -36,10 +38,10 @@ export class CleanStop {
   async prepare(timeoutMs: number): Promise<void> {
     const { node, clock } = this;
     this.#isPrepared = true;
-    if (!this.#runsHandlers || !this.#canAdvance) return;
+    if (!this.#runsHandlers || (node.isIdle && node.applied === node.commit) || !this.#canAdvance) return;
     const untilMs = clock.nowMs() + timeoutMs;
-    // A group falls asleep only when its replicas know all commits.
-    if (!node.isLeader && !node.isAsleep) {
+    // The replicas of an idle group know all commits.
+    if (!node.isLeader && !node.isIdle) {
       let hasEnded = false;
       void Promise.allSettled([node.readIndex({ deadlineMs: timeoutMs })]).then(() => {
         hasEnded = true;

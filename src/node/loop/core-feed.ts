@@ -45,8 +45,8 @@ export class CoreFeed {
     sleep?.beginTurn();
     this.#feedMessages();
     this.#feedReports();
-    // A message of the leader that is still queued would end the early election.
-    if (this.parts.inbox.size === 0) failover.check();
+    // A message of the leader that is still queued would end the early election. A sleeping group waits for its turn.
+    if (this.parts.inbox.size === 0 && sleep?.isAsleep !== true) failover.check();
     this.#feedTicks();
     // Group commit: proposals cannot be written before the write in flight ends, so they may share their messages too.
     const isCollecting = requests.prefersLargerBatch && loop.wakeAfterWrite();

@@ -15,6 +15,9 @@ import { encodeSleepRequest, READY, readAsleep, says, worksAsleep } from "../sig
  */
 export const SILENT_LEARNER_TIMEOUTS = 60;
 
+/** The first request may bring a commit index, which the followers have yet to apply when they respond. */
+const EARLY_REQUESTS = 3;
+
 export interface AgreementParts {
   readonly id: NodeId;
   readonly node: RawNode;
@@ -32,6 +35,9 @@ interface Round {
 export class Agreement {
   #quietTicks = 0;
   #rounds = 0;
+  #earlyRequests = 0;
+  /** The members that have not responded to the last heartbeat that no tick has caused. */
+  #awaited: readonly NodeId[] = [];
   #round: Round | undefined;
   /** Members whose last response said that they are ready to sleep, and whether they work while asleep. */
   readonly #ready = new Map<NodeId, boolean>();
@@ -60,7 +66,29 @@ export class Agreement {
       return;
     }
     this.#quietTicks += 1;
-    if (this.#round !== undefined || this.#quietTicks < this.#requiredQuietTicks()) return;
+    if (this.#round === undefined && this.#quietTicks >= this.#requiredQuietTicks()) this.#beginRound();
+  }
+
+  woke(isInUse: boolean): void {
+    this.#earlyRequests = isInUse ? 0 : EARLY_REQUESTS;
+    // A leader that wakes sends heartbeats, and the responses show what the members lack.
+    this.#awaited = this.parts.node.raft.role.kind === "leader" ? this.#alivePeers() : [];
+  }
+
+  /**
+   * Begins a round without waiting for ticks or offers, if the members have the whole log. One that is not ready ignores the
+   * request. Returns whether the leader must send heartbeats now.
+   */
+  requestEarly(): boolean {
+    if (this.#earlyRequests === 0 || this.#awaited.length > 0 || this.#round !== undefined) return false;
+    if (!this.#isSettled() || this.#hasSilentLearner()) return false;
+    this.#earlyRequests -= 1;
+    this.#awaited = this.#alivePeers();
+    this.#beginRound();
+    return true;
+  }
+
+  #beginRound(): void {
     this.#rounds += 1;
     const number = this.#rounds;
     this.#round = {
@@ -74,6 +102,7 @@ export class Agreement {
   responded(message: Message): boolean {
     const { from } = message;
     const round = readAsleep(message);
+    this.#awaited = this.#awaited.filter((id) => id !== from);
     if (round === undefined && !says(message, READY)) {
       this.#ready.delete(from);
       return false;
@@ -116,12 +145,14 @@ export class Agreement {
     return asleep !== undefined && this.#mayAllSleep() && this.#alivePeers().every((id) => asleep.has(id));
   }
 
+  #hasSilentLearner(): boolean {
+    const { tracker } = this.parts.node.raft;
+    return tracker.ids().some((id) => !tracker.isVoter(id) && tracker.get(id)?.matched === 0n);
+  }
+
   #requiredQuietTicks(): number {
-    const { settings, tracker } = this.parts.node.raft;
-    const hasSilentLearner = tracker
-      .ids()
-      .some((id) => !tracker.isVoter(id) && tracker.get(id)?.matched === 0n);
-    if (hasSilentLearner) return settings.electionTick * SILENT_LEARNER_TIMEOUTS;
+    const { settings } = this.parts.node.raft;
+    if (this.#hasSilentLearner()) return settings.electionTick * SILENT_LEARNER_TIMEOUTS;
     // If the next write would wake the group again, sleeping only pays after a pause.
     return this.#alivePeers().every((id) => this.#ready.get(id)) ? 1 : settings.electionTick;
   }
@@ -133,17 +164,19 @@ export class Agreement {
   }
 
   /** Whether the live members are a quorum and have the whole log. A dead member makes contact when it returns. */
-  #mayAllSleep(): boolean {
-    const { log, role, tracker } = this.parts.node.raft;
+  #isSettled(): boolean {
+    const { role, tracker } = this.parts.node.raft;
     if (role.kind !== "leader" || role.transferTarget !== undefined || role.reads.size > 0) return false;
     if (tracker.conf.voters.isJoint()) return false;
     const alive = this.#alivePeers();
-    return (
-      tracker.hasQuorum(new Set([this.parts.id, ...alive])) &&
-      alive.every(
-        (id) => this.#ready.has(id) && this.#hasLog(id) && tracker.get(id)?.committedIndex === log.committed,
-      )
-    );
+    return alive.every((id) => this.#hasLog(id)) && tracker.hasQuorum(new Set([this.parts.id, ...alive]));
+  }
+
+  #mayAllSleep(): boolean {
+    const { log, tracker } = this.parts.node.raft;
+    const isReady = (id: NodeId): boolean =>
+      this.#ready.has(id) && tracker.get(id)?.committedIndex === log.committed;
+    return this.#isSettled() && this.#alivePeers().every(isReady);
   }
 
   /** The other members whose processes are alive, unless they are excused. */

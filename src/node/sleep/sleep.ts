@@ -75,6 +75,7 @@ export class Sleep {
   /** When the members that sleep with this leader stopped being a quorum. */
   #quorumLostMs: number | undefined;
   #search: LeaderSearch | undefined;
+  #askedToSleepMs = Number.NEGATIVE_INFINITY;
   #usedMs = Number.NEGATIVE_INFINITY;
 
   constructor(
@@ -95,6 +96,11 @@ export class Sleep {
 
   get isAsleep(): boolean {
     return this.#slept !== undefined;
+  }
+
+  /** Whether the node sleeps, and has seen no write or read for so long that all commit notices have arrived. */
+  get isUnused(): boolean {
+    return this.isAsleep && !this.#isInUse();
   }
 
   /** A member begins asleep, and looks for its leader when its turn comes. */
@@ -143,9 +149,14 @@ export class Sleep {
     if (this.isAsleep && this.#hasLeader()) this.#watchdog.watch();
   }
 
-  /** Must be called after the core has been fed. An election needs ticks, whatever has started it. */
+  /** Must be called after the core has been fed. */
   endTurn(): void {
+    const { node, isBusy } = this.parts;
+    // An election needs ticks, whatever has started it.
     if (this.isAsleep && !this.#isUnchanged()) this.#wakeUp(true);
+    // A group that nobody uses makes room for the next one as soon as it can.
+    if (this.isAsleep || node.raft.role.kind !== "leader" || this.#isInUse() || isBusy()) return;
+    if (this.#agreement.requestEarly()) node.ping();
   }
 
   /** Must be called after the core has stepped a peer's message. */
@@ -284,6 +295,12 @@ export class Sleep {
     const { from, term, msgType } = message;
     // The members of a new group introduce themselves one by one.
     if (!this.#hasLeader()) return says(message, INTRODUCTION) || says(message, INTRODUCTION_RESPONSE);
+    // The leader has probably acted on the same signal already. If not, the sender repeats it.
+    if (says(message, WAKE_UP) && from !== leaderOf(raft) && !this.#isLeaderInDoubt())
+      return (
+        this.context.clock.nowMs() - this.#askedToSleepMs < OVERDUE_SHARE * this.parts.electionTimeoutMs &&
+        raft.role.kind === "follower"
+      );
     if (!isRoutine(message) || (term !== raft.term && msgType !== MessageType.MsgReadIndex)) return false;
     if (!this.#worksAsleep() || !(from === leaderOf(raft) || this.#agreement.isAsleep(from))) return false;
     this.#usedMs = this.context.clock.nowMs();
@@ -381,6 +398,7 @@ export class Sleep {
   #sleepsOnRequest(message: Message): boolean {
     const rest = message.msgType === MessageType.MsgHeartbeat ? readSleepRequest(message) : undefined;
     if (rest === undefined || this.#isLeaderInDoubt() || !this.#maySleep()) return false;
+    this.#askedToSleepMs = this.context.clock.nowMs();
     this.#asleepMark = encodeAsleep(rest.round);
     this.parts.failover.nameSuccessor(rest.successor);
     if (!this.isAsleep) this.#fallAsleep();
@@ -418,6 +436,7 @@ export class Sleep {
     const { node, peers, ticker, failover } = this.parts;
     this.#slept = undefined;
     this.#alarm.woke();
+    this.#agreement.woke(this.#isInUse());
     this.#watchdog.stop();
     ticker.start();
     peers.resume();

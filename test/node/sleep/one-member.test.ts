@@ -167,6 +167,7 @@ describe("a follower", () => {
     ["a heartbeat from an earlier term", 1n, MsgHeartbeat, { term: 1n }, true],
   ])("when woken by %s, wakes the others only if needed", (_, from, type, fields, wakesOthers) => {
     const member = asleep(follower());
+    member.clock.jump(ELECTION_MS);
     member.hear({ ...fromPeer(member.core, from, type), ...fields });
     expect(member.steps).toEqual(["stop", "pause", "start", "resume"]);
     expect(member.sent.map(({ to }) => to)).toEqual(wakesOthers ? [1n, 3n, 4n, 5n] : []);

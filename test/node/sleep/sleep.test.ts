@@ -277,6 +277,7 @@ test("a group falls asleep under the same leader despite lost sleep messages", a
     context.length > 1;
   let left = 12;
   group.network.filter = (message) => !isAboutSleep(message) || left-- % 2 === 0 || left < 0;
+  leader?.node.wake();
   await group.clock.advance(10 * ELECTION_MS);
   expect(left).toBeLessThan(0);
   expect(group.stations.every(isAsleep)).toBe(true);
@@ -287,6 +288,7 @@ test("a group falls asleep under the same leader despite lost sleep messages", a
 test("a follower that wakes alone wakes its leader without causing an election", async () => {
   const { group, leader, follower } = await sleepingGroup();
   const { term } = leader.node.status();
+  leader.node.markInUse();
   await follower.node.leaderKnown();
   await group.clock.settle();
   expect(isAsleep(follower), "the follower sleeps").toBe(false);

@@ -40,6 +40,8 @@ test.each([0, 300, 600, 900])(
       if (isVoteRequest(message)) requestedMs ??= group.clock.nowMs();
       return true;
     };
+    leader.node.wake();
+    await group.clock.settle();
     await untilAsleep(group);
     await group.clock.advance(lostAfterMs);
     lose(leader.id);
@@ -94,6 +96,8 @@ test("the successor rotates, so that a lost process's groups are spread out", as
 test("a successor that was named in an earlier term waits like any other follower", async () => {
   const { group, leader, lose } = await ledGroup([1n, 2n, 3n]);
   await untilAsleep(group);
+  // A group that is in use does not fall asleep before the next tick.
+  for (const { node } of group.stations) node.markInUse();
   await group.settled(leader.node.transferLeadership());
   const next = await group.elect();
   let isRequested = false;

@@ -44,7 +44,7 @@ test("a returning member catches up in its turn, without a call", async () => {
   await group.clock.advance(LONG_MS);
   expect([sleeps(), returned.node.leaderId]).toEqual([true, undefined]);
   await giveTurns();
-  expect(returned.machine.commands).toEqual(["x"]);
+  expect([returned.machine.commands, sleeps()]).toEqual([["x"], true]);
   await group.stop();
 });
 
@@ -62,15 +62,19 @@ test.each(["before", "after"])("a group that is called %s its leader is lost doe
   await group.stop();
 });
 
-test("a leader that fails on a living node is replaced in the group's turn", async () => {
-  const { group, leader, giveTurns } = await waitingGroup();
-  leader.node.fail(new Error("its disk is gone"));
-  await group.clock.advance(LONG_MS);
-  expect(group.leader()).toBeUndefined();
-  await giveTurns();
-  expect(group.leader()).toBeDefined();
-  await group.stop();
-});
+test.each(["lives", "is lost too"])(
+  "a failed leader whose process %s is replaced in the group's turn",
+  async (process) => {
+    const { group, liveness, leader, giveTurns } = await waitingGroup();
+    leader.node.fail(new Error("its disk is gone"));
+    if (process === "is lost too") liveness.lose(leader.id);
+    await group.clock.advance(LONG_MS);
+    expect(group.leader()).toBeUndefined();
+    await giveTurns();
+    expect(group.leader()).toBeDefined();
+    await group.stop();
+  },
+);
 
 test("a leader whose process returns before the group's turn keeps its term", async () => {
   const { group, liveness, leader, giveTurns } = await waitingGroup();

@@ -8,6 +8,7 @@ import { isReady } from "./leader-balance.js";
 
 /** Leaves time for the rest of the shutdown within the 30 seconds that Kubernetes allows by default. */
 const DEADLINE_MS = 20_000;
+const PATIENCE_TIMEOUTS = 5;
 
 /** Never rejects. The groups that this process still leads afterwards elect a leader when it has stopped. */
 export async function handOverAll(
@@ -21,7 +22,7 @@ export async function handOverAll(
   const handOver = async (id: GroupId, node: RaftNode): Promise<void> => {
     const nowMs = clock.nowMs();
     // If transfers have stopped succeeding, each further one would only wait for its timeout.
-    if (nowMs - succeededMs > 2 * node.electionTimeoutMs || nowMs - startedMs > DEADLINE_MS) {
+    if (nowMs - succeededMs > PATIENCE_TIMEOUTS * node.electionTimeoutMs || nowMs - startedMs > DEADLINE_MS) {
       skipped += 1;
       return;
     }
