@@ -61,7 +61,6 @@ class Member {
       clusterId: "deep",
       dataDir,
       members,
-      tickIntervalMs: 30,
       machine: counter(maxDepth),
     });
     closeAfterTest(this.#replica);
@@ -199,6 +198,19 @@ test.runIf(process.platform === "linux")(
     await expectCount([one, two, down], 1);
   },
 );
+
+test("a new group skips its first command once its last member has started", async () => {
+  const addresses = await addressesFor(3);
+  const [one = expect.fail(), two = expect.fail(), late = expect.fail()] = addresses.map(
+    (at) => new Member(at, addresses),
+  );
+  await Promise.all([one.start(), two.start()]);
+  const outcome = one.replica.commands.add(DEEP).catch(String);
+  await one.heldIndex();
+  await late.start();
+  expect(await outcome).toContain("all replicas have skipped it");
+  await expectCount([one, two, late], 0);
+});
 
 test("a member finishes a skip that another has begun, although the third is down", async () => {
   const [one, two] = await waiting();

@@ -161,7 +161,9 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     if (this.#standingOf(index) !== EntryStanding.HELD) return false;
     // After a promise, a restart does not try the command again.
     if (this.records.all.get(index)?.automatic === true) return true;
-    return index === this.#exceeded?.index && !this.#exceeded.isOfEarlierFormat && this.#mark.excludes(index);
+    if (index !== this.#exceeded?.index || !this.#mark.excludes(index)) return false;
+    // An earlier version, which writes no mark, may have run just before this process.
+    return !this.#exceeded.isOfEarlierFormat || index > this.#lastIndexAtStart;
   }
 
   /** Whether an operator has begun to skip the entry. */
@@ -265,8 +267,9 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     if (index <= this.#mark.index) return remedy("appliedEntry");
     const { groupId } = this.parts;
     if (index !== this.#exceeded?.index) return remedy("poisonEntry", index, groupId);
+    if (this.cannotApply(index)) return remedy("exceededLimit", index, groupId);
     if (this.#exceeded.isOfEarlierFormat) return remedy("entryOfEarlierVersion");
-    return remedy(this.cannotApply(index) ? "exceededLimit" : "possiblyAppliedEntry", index, groupId);
+    return remedy("possiblyAppliedEntry", index, groupId);
   }
 
   #release(): void {
