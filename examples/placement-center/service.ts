@@ -26,10 +26,11 @@ export function placementRoutes(
       },
       ...forwardToLeader(replica, PlacementService, {
         async heartbeat({ id, epoch }, { signal }) {
+          // The heartbeat counts even if the query is slow. One of an expired session has no effect.
+          heartbeats.record(epoch);
           const broker = await queries.broker(id, { signal }).catch(retryIfBusy);
           if (broker?.epoch !== epoch)
             throw new ConnectError("the session has expired: register again", Code.NotFound);
-          heartbeats.record(epoch);
           return {};
         },
       }),

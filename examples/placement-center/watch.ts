@@ -41,10 +41,17 @@ export async function* watch(
   }
 
   async function* follow(position: Position | undefined): AsyncGenerator<Update> {
+    // After one linearizable read, this node is at least as far as the client, and can read the pages locally.
+    await replica.read(() => {}, { signal });
     while (position === undefined || position.next !== undefined) {
-      const { index, next, placements } = await replica.read(
-        ({ state, appliedIndex }) => ({ index: appliedIndex, ...readPage(state, brokerId, position?.next) }),
-        { signal },
+      const { index, next, placements } = await oneAtATime(() =>
+        replica.read(
+          ({ state, appliedIndex }) => ({
+            index: appliedIndex,
+            ...readPage(state, brokerId, position?.next),
+          }),
+          { signal, consistency: "serializable" },
+        ),
       );
       if (position !== undefined) yield* changes(position, index);
       yield { ...update({ index, next }, placements), reset: position === undefined };
@@ -61,6 +68,15 @@ export async function* watch(
       if (!(error instanceof ChangesCompacted)) throw error;
     }
   }
+}
+
+let lastRead: Promise<unknown> = Promise.resolve();
+
+/** A node serves reads in order. When all brokers start together, a heartbeat waits for one page instead of one for each broker. */
+function oneAtATime<T>(read: () => Promise<T>): Promise<T> {
+  const result = lastRead.then(read, read);
+  lastRead = result;
+  return result;
 }
 
 /** The index is 0 until the last page, so a client that resumes without its cursor starts again instead of missing pages. */
