@@ -1,0 +1,206 @@
+// Three processes of examples/placement-center serve brokers and a writer while a broker dies, the leader is killed during its
+// failover, and a node is added. EXAMPLE_PARTITIONS and EXAMPLE_BROKERS set the size.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { type Client, createClient, type Transport } from "@connectrpc/connect";
+import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
+import { expect, onTestFailed, onTestFinished, test } from "vitest";
+import { type Placement, PlacementService } from "../../../examples/placement-center/gen/placement_pb.js";
+import { clusterTransport, resumeStream } from "../../../src/client.js";
+import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { freePorts } from "../../support/ports.js";
+import { installExample, run } from "./support.js";
+
+const PARTITIONS = Number(process.env["EXAMPLE_PARTITIONS"] ?? 12_000);
+const BROKERS = Number(process.env["EXAMPLE_BROKERS"] ?? 4);
+const PARTITIONS_PER_TOPIC = 1_000;
+const TIMEOUT_MS = 480_000 + PARTITIONS;
+
+type PlacementClient = Client<typeof PlacementService>;
+
+const nameOf = ({ topic, partition }: Placement): string => `${topic}/${partition}`;
+
+/** The calls that run in the background. The first one that fails ends the test. */
+class Background {
+  readonly slowestMs = { write: 0, heartbeat: 0 };
+  readonly #failure = new AbortController();
+
+  add(work: Promise<unknown>): void {
+    work.catch((error: unknown) => this.#failure.abort(error));
+  }
+
+  async time(kind: "write" | "heartbeat", call: Promise<unknown>): Promise<void> {
+    const startedMs = performance.now();
+    await call;
+    this.slowestMs[kind] = Math.max(this.slowestMs[kind], Math.round(performance.now() - startedMs));
+  }
+
+  async until(condition: () => boolean | Promise<boolean>, intervalMs = 10): Promise<void> {
+    do {
+      await sleep(intervalMs);
+      this.#failure.signal.throwIfAborted();
+    } while (!(await condition()));
+  }
+}
+
+/** Does what broker.ts does. A hundred processes would not fit on a small machine. */
+class Broker {
+  readonly partitions = new Set<string>();
+  isAlive = true;
+
+  constructor(
+    readonly id: number,
+    private readonly client: PlacementClient,
+  ) {}
+
+  async register(background: Background): Promise<void> {
+    const session = await this.client.registerBroker({ id: this.id, address: `broker-${this.id}:9092` });
+    const sendHeartbeats = async (): Promise<void> => {
+      for (; this.isAlive; await sleep(1_000))
+        await background.time("heartbeat", this.client.heartbeat(session));
+    };
+    background.add(sendHeartbeats());
+  }
+
+  async follow(onPlacement: (name: string) => void): Promise<void> {
+    const updates = resumeStream(this.client.watch, { brokerId: this.id }, ({ index, cursor }) => ({
+      after: index,
+      cursor,
+    }));
+    for await (const { reset, placements } of updates) {
+      if (reset) this.partitions.clear();
+      for (const name of placements.map(nameOf)) {
+        this.partitions.add(name);
+        onPlacement(name);
+      }
+    }
+  }
+}
+
+function connectToCluster(endpoints: string[]): Transport {
+  const transport = clusterTransport({ endpoints, deadlineMs: 60_000 });
+  onTestFinished(() => transport.close());
+  return transport;
+}
+
+/** Returns the broker of each partition, as one node has stored it. */
+async function placementsOn(address: string): Promise<Map<string, number>> {
+  const baseUrl = `http://${address}`;
+  const sessionManager = new Http2SessionManager(baseUrl);
+  onTestFinished(() => sessionManager.abort());
+  const client = createClient(PlacementService, createGrpcTransport({ baseUrl, sessionManager }));
+  const stored = new Map<string, number>();
+  for await (const { placements, cursor } of resumeStream(client.watch, {}, ({ cursor }) => ({ cursor }))) {
+    for (const placement of placements) stored.set(nameOf(placement), placement.brokerId);
+    if (cursor === undefined) break;
+  }
+  return stored;
+}
+
+test("no write is lost, and every broker gets its partitions, while a broker dies, the leader is killed and a node is added", {
+  timeout: TIMEOUT_MS,
+}, async () => {
+  const [folder, ports] = await Promise.all([installExample(), freePorts(4)]);
+  const [spare = "", ...endpoints] = ports.map((port) => `127.0.0.1:${port}`);
+  const MEMBERS = endpoints.map((address, at) => `${at + 1}=${address}`).join();
+  const start = (id: number) => run(folder, ["main.mjs"], { ID: `${id}`, MEMBERS });
+  const nodes = [1, 2, 3].map(start);
+  onTestFailed(() => console.log(nodes.map(({ stdout, stderr }) => stdout + stderr).join("\n")));
+  const transport = connectToCluster(endpoints);
+  const client = createClient(PlacementService, transport);
+  const metrics = createClient(RaftMetricsService, transport);
+  const admin = createClient(RaftAdminService, transport);
+  const background = new Background();
+  const startedMs = performance.now();
+  const progress = async (text: string): Promise<void> => {
+    const { term } = await metrics.leader({});
+    console.log(
+      `${((performance.now() - startedMs) / 1_000).toFixed(1)} s, term ${term}: ${text}. Slowest calls in ms:`,
+      background.slowestMs,
+    );
+  };
+  await background.until(async () => (await metrics.metrics({})).enabledMachineVersion === 3, 100);
+
+  const brokerWith = (id: number) =>
+    new Broker(id, createClient(PlacementService, connectToCluster(endpoints)));
+  const dead = brokerWith(BROKERS);
+  const survivors = Array.from({ length: BROKERS - 1 }, (_, at) => brokerWith(at + 1));
+  const brokers = [...survivors, dead];
+  for (const broker of brokers) await broker.register(background);
+  const acknowledged = new Map<string, number>();
+  const createTopic = async (name: string, partitions: number): Promise<void> => {
+    const { placements } = await client.createTopic({ name, partitions });
+    for (const placement of placements) acknowledged.set(nameOf(placement), placement.brokerId);
+  };
+  const topics = Array(Math.ceil(PARTITIONS / PARTITIONS_PER_TOPIC)).keys();
+  const fill = async (): Promise<void> => {
+    for (const topic of topics) {
+      await createTopic(`orders-${topic}`, PARTITIONS_PER_TOPIC);
+      if (acknowledged.size % 200_000 === 0) await progress(`${acknowledged.size} partitions`);
+    }
+  };
+  await Promise.all([fill(), fill(), fill()]);
+
+  let isWriting = true;
+  const writer = (async () => {
+    for (let topic = 0; isWriting; topic += 1) {
+      await background.time("write", createTopic(`payments-${topic}`, 3));
+      await sleep(50);
+    }
+  })();
+  background.add(writer);
+  let moved = 0;
+  for (const broker of brokers) {
+    background.add(
+      broker.follow((name) => {
+        if (broker !== dead && acknowledged.get(name) === dead.id) moved += 1;
+      }),
+    );
+  }
+  const haveAll = (some: Broker[]) =>
+    some.reduce((sum, { partitions }) => sum + partitions.size, 0) >= acknowledged.size;
+  await background.until(() => haveAll(brokers));
+  await progress(`${BROKERS} brokers have their partitions`);
+
+  dead.isAlive = false;
+  await background.until(() => moved > 0);
+  const leaderId = Number((await metrics.leader({})).leaderId);
+  await nodes[leaderId - 1]?.kill();
+  await progress(
+    `the leader was killed when ${moved} of the dead broker's ${dead.partitions.size} partitions had moved`,
+  );
+  await background.until(() => haveAll(survivors));
+  await progress("the failover is complete");
+
+  // Without the log, the new node needs a snapshot.
+  await admin.compact({});
+  nodes.push(start(leaderId), run(folder, ["main.mjs"], { ID: "4", LISTEN: spare }));
+  const patience = { timeout: TIMEOUT_MS, interval: 500 };
+  await expect.poll(() => admin.addLearner({ nodeId: 4n, address: spare }), patience).toBeDefined();
+  await expect.poll(() => admin.promoteLearner({ nodeId: 4n }), patience).toBeDefined();
+  isWriting = false;
+  await writer;
+  await background.until(() => haveAll(survivors));
+  await progress("node 4 votes");
+
+  // The brokers have followed the surviving nodes, so the two others remain to be checked.
+  const replicas = await Promise.all([endpoints[leaderId - 1] ?? "", spare].map(placementsOn));
+  await progress("the restarted node and the new one have sent their placements");
+  // The comparisons come last, because they block the heartbeats of this process.
+  const held = new Map(
+    survivors.flatMap(({ id, partitions }) => Array.from(partitions, (name) => [name, id])),
+  );
+  const loads = survivors.map(({ partitions }) => partitions.size);
+  expect(
+    loads.reduce((sum, load) => sum + load),
+    "no partition has two brokers",
+  ).toBe(held.size);
+  expect(Math.max(...loads) - Math.min(...loads)).toBeLessThanOrEqual(1);
+  expect(
+    [...acknowledged].find(([name, id]) => (id === dead.id ? !held.has(name) : held.get(name) !== id)),
+  ).toBeUndefined();
+  for (const stored of replicas) {
+    expect(stored.size).toBe(acknowledged.size);
+    expect([...stored].find(([name, id]) => held.get(name) !== id)).toBeUndefined();
+  }
+});
