@@ -75,8 +75,7 @@ test.each([
 
 test("a feed refuses an end that is not a log index", async () => {
   const { changes } = await standalone(machine);
-  // @ts-expect-error JavaScript can pass a number.
-  expect(() => changes({ until: 4 })).toThrow("until must be a log index");
+  expect(() => changes({ until: JSON.parse("4") })).toThrow("until must be a log index");
 });
 
 test("the feed resumes after a change only in the history that contains it", async () => {
