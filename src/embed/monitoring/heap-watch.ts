@@ -42,7 +42,7 @@ function oldGenerationBytes(): number {
 
 /** V8's figure includes the young generation, which a state cannot use. In a small heap, that is a large part. */
 function heapLimitBytes(): number {
-  const flags = [process.env.NODE_OPTIONS, ...process.execArgv].join(" ");
+  const flags = [process.env["NODE_OPTIONS"], ...process.execArgv].join(" ");
   const given = [...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1];
   return Math.min(getHeapStatistics().heap_size_limit, Number(given) * MIB || Number.POSITIVE_INFINITY);
 }
