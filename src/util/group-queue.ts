@@ -45,7 +45,7 @@ interface Rule {
 
 const RULES: Readonly<Record<TurnReason, Rule>> = {
   caller: { share: 1, timeouts: 5 },
-  overdue: { share: 1 / 2, timeouts: 5 },
+  overdue: { share: 1 / 4, timeouts: 5 },
   leader: { share: 1, timeouts: 5 },
   open: { share: 1 / 4, timeouts: 30 },
   catchUp: { share: 1, timeouts: 5 },

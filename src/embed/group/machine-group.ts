@@ -118,11 +118,14 @@ async function surveyProcesses(
   { node, stateMachine }: RaftGroup<TypedStateMachine>,
   peers: PeerReports,
 ): Promise<(MemberReport | undefined)[]> {
-  // Only the decision for a newer format depends on every member.
-  const isComplete = stateMachine.ledger.format === NEWEST_FORMAT || (await knowsAllMembers(node));
   const { membership } = node;
   const others = memberIds(membership).filter((id) => id !== node.id);
   const reports = await Promise.all(others.map((id) => peers.of(id, membership.addresses.get(id))));
+  // Only the decision for a newer format depends on every member.
+  const allowsNewer = [...reports, { format: NEWEST_FORMAT }].every(
+    (report) => (report?.format ?? 1) > stateMachine.ledger.format,
+  );
+  const isComplete = !allowsNewer || ((await knowsAllMembers(node)) && node.membership === membership);
   return isComplete ? reports : [...reports, undefined];
 }
 

@@ -157,7 +157,7 @@ export async function prepareProcess<T>(
       groupClock: withSharedIntervals(common.clock),
       groupLoggers: new GroupLoggers(logger, common.clock),
       callMemory: createMemoryBudget({ limits: options.transportLimits, logger }),
-      peerReports: new PeerReports(connections.dialer, common.clock),
+      peerReports: new PeerReports(connections.dialer, connections.network.transport.liveness, common.clock),
       groupTotals: new GroupTotals(),
       machines: new MachineMonitor(logger),
       routeMetrics: new RouteMetrics(),

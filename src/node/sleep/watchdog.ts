@@ -10,6 +10,11 @@ export interface WatchdogParts {
   readonly checked: () => void;
 }
 
+/** A write passes through about this many iterations of the event loops. */
+const ITERATIONS = 10;
+/** A late event loop extends the timeout by at most this multiple. */
+const MAX_EXTENSION = 5;
+
 export class Watchdog {
   #busySinceMs = 0;
   #hasExpired = false;
@@ -28,7 +33,7 @@ export class Watchdog {
     const isNewWork = isFinished();
     if (isNewWork) this.#hasExpired = false;
     if (isNewWork || this.#cancelTimer === undefined) this.#busySinceMs = clock.nowMs();
-    this.#cancelTimer ??= clock.after(timeoutMs, () => this.#check());
+    if (this.#cancelTimer === undefined) this.#checkAfter(timeoutMs);
   }
 
   /** Records that a message or a call has failed, which counts as overdue at once. */
@@ -43,14 +48,22 @@ export class Watchdog {
     this.#hasExpired = false;
   }
 
-  #check(): void {
+  #checkAfter(delayMs: number): void {
+    const { clock } = this.parts;
+    const dueMs = clock.nowMs() + delayMs;
+    this.#cancelTimer = clock.after(delayMs, () => this.#check(clock.nowMs() - dueMs));
+  }
+
+  #check(lateMs: number): void {
     const { clock, timeoutMs, isFinished, checked } = this.parts;
-    const remainingMs = this.#busySinceMs + timeoutMs - clock.nowMs();
+    // In an overloaded process all work is slow, and heartbeats would make it slower.
+    const extensionMs = Math.min(ITERATIONS * Math.max(lateMs, 0), MAX_EXTENSION * timeoutMs);
+    const remainingMs = this.#busySinceMs + timeoutMs + extensionMs - clock.nowMs();
     this.#cancelTimer = undefined;
     if (isFinished()) this.#hasExpired = false;
     // Timers may fire slightly early relative to the clock.
     else if (remainingMs < 1) this.#hasExpired = true;
-    else this.#cancelTimer = clock.after(remainingMs, () => this.#check());
+    else this.#checkAfter(remainingMs);
     checked();
   }
 }

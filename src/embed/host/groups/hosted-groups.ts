@@ -361,7 +361,10 @@ export class HostedGroups<M extends StateMachine> {
     const open = await Promise.all(
       [...this.#places.values()].map(({ opening }) => opening.catch(() => undefined)),
     );
-    await Promise.all(open.map((group) => group?.close()));
+    // Only the starts take turns, so that the process keeps responding while the groups share one timeout for saving.
+    await Promise.all(
+      open.map((group) => this.#queue.run("leader", async () => group).then((next) => next?.close())),
+    );
   }
 
   /** @throws if the process is shutting down or has failed */

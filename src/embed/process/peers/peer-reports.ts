@@ -4,11 +4,13 @@
 import type { NodeId } from "../../../core/types.js";
 import type { MetricsResponse } from "../../../gen/service_pb.js";
 import type { MemberReport } from "../../../machine/replica/replica-port.js";
-import type { Clock } from "../../../node/ports.js";
+import type { Clock, PeerLiveness } from "../../../node/ports.js";
 import type { PeerDialer } from "../../../services/leader/forwarding.js";
 import { memberMetrics } from "../../../services/query-peer.js";
 
 const RESPONSE_TIMEOUT_MS = 1_000;
+/** Commands wait for the response. A process that seems lost is still asked, because it may have just started. */
+const LOST_TIMEOUT_MS = 200;
 /** Too short for a process to be replaced by an older version. */
 const VALID_MS = 500;
 
@@ -23,6 +25,7 @@ export class PeerReports {
 
   constructor(
     private readonly dialer: PeerDialer,
+    private readonly liveness: Pick<PeerLiveness, "isAlive">,
     private readonly clock: Pick<Clock, "nowMs">,
   ) {}
 
@@ -39,7 +42,8 @@ export class PeerReports {
   }
 
   async #query(id: NodeId, address: string): Promise<MemberReport | undefined> {
-    const metrics = await memberMetrics(this.dialer, id, address, RESPONSE_TIMEOUT_MS);
+    const timeoutMs = this.liveness.isAlive(id) ? RESPONSE_TIMEOUT_MS : LOST_TIMEOUT_MS;
+    const metrics = await memberMetrics(this.dialer, id, address, timeoutMs);
     const report = metrics && memberReport(metrics);
     this.#queries.delete(id);
     if (report !== undefined) this.#responses.set(id, { report, receivedMs: this.clock.nowMs() });
