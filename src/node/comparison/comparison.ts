@@ -51,7 +51,7 @@ interface Part {
   readonly leader: NodeId;
   readonly term: Term;
   /** The calls that began before the round. */
-  readonly calls: readonly Call<StateComparison>[];
+  readonly calls: Call<StateComparison>[];
   phase: "waiting" | "scanning" | "reported";
   scan?: Scan;
 }
@@ -312,7 +312,7 @@ export class Comparison {
     if (part.scan !== undefined) this.#schedule.compared(index);
     this.context.metrics.count("comparisons");
     void this.standing.record(result).then(() => {
-      for (const call of part.calls) call.resolve(result);
+      for (const call of part.calls.splice(0)) call.resolve(result);
     });
   }
 }

@@ -66,7 +66,10 @@ export class Agreement {
       return;
     }
     this.#quietTicks += 1;
-    if (this.#round === undefined && this.#quietTicks >= this.#requiredQuietTicks()) this.#beginRound();
+    const isDue = this.#quietTicks >= this.#requiredQuietTicks();
+    if (isDue && this.#round === undefined) this.#beginRound();
+    // The learner may have been added after an early request.
+    if (!isDue && this.#hasSilentLearner()) this.#round = undefined;
   }
 
   woke(isInUse: boolean): void {
