@@ -20,7 +20,7 @@ const calls = {
     for (const id of ids) {
       const { node } = await host.createGroup({ id, members: options.peers });
       // Earlier releases are overwhelmed by too many new groups at once.
-      if (id % 50 === 0) await Promise.all([node.leaderKnown({ deadlineMs: 60_000 }), sleep(500)]);
+      if (id % 50 === 0) await Promise.all([node.leaderKnown({ deadlineMs: 60_000 }), sleep(300)]);
     }
   },
   startWriting() {
@@ -36,7 +36,9 @@ const calls = {
   },
   async counts() {
     const counts = [];
-    for (const id of ids) counts.push(await host.group(id).queries.count(undefined, { deadlineMs: 30_000 }));
+    const countOf = (id) => host.group(id).queries.count(undefined, { deadlineMs: 30_000 });
+    for (let at = 0; at < groups; at += 50)
+      counts.push(...(await Promise.all(ids.slice(at, at + 50).map(countOf))));
     return counts;
   },
   close: () => host.close(),
