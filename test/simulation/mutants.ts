@@ -487,18 +487,11 @@ export const MUTANTS: readonly Mutant[] = [
     theme: "sleeping groups",
   },
   {
-    name: "sleeping leader ignores a returning member",
-    why: "a member that was frozen does not know that it has missed entries",
-    find: 'return this.parts.node.raft.role.kind === "leader" && this.#agreement.lacksMember;',
-    replace: "return false;",
+    name: "waiting groups never get a turn",
+    why: "a group that nobody calls stays without a leader",
+    find: "if (free <= 0) break;",
+    replace: "break;",
     theme: "queued groups",
-  },
-  {
-    name: "leader sleeps before its followers",
-    why: "followers that are still awake wake it repeatedly",
-    find: "return asleep !== undefined && this.#mayAllSleep() && this.#alivePeers().every((id) => asleep.has(id));",
-    replace: "return asleep !== undefined && this.#mayAllSleep();",
-    theme: "sleeping groups",
   },
   {
     name: "entries replaced while the log's file is copied",
