@@ -3,7 +3,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type CommandOptions, RaftNodeError, type RaftNodeErrorCode } from "raft-node";
 
 /** With any other code, another call on the same replica would fail in the same way. */
-const TRANSIENT: readonly RaftNodeErrorCode[] = ["noLeader", "proposalDropped", "readDropped", "inboxFull", "outcomeUnknown", "deadlineExceeded"];
+const TRANSIENT: readonly RaftNodeErrorCode[] = [
+  "noLeader",
+  "proposalDropped",
+  "readDropped",
+  "inboxFull",
+  "outcomeUnknown",
+  "deadlineExceeded",
+];
 const MAX_ATTEMPTS = 5;
 
 /** Applies a command at most once, as in `retry((options) => replica.commands.book(booking, options))`. */

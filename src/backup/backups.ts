@@ -1,10 +1,10 @@
 // Backups of any state machine, for programs and for the command: save, describe, verify and restore.
 
-import { plainOptions } from "../core/plain-options.js";
 import { resolve } from "node:path";
 import type { PlacementClient } from "../client/client.js";
 import { PlacementError } from "../client/error.js";
 import { withJson } from "../core/json-view.js";
+import { plainOptions } from "../core/plain-options.js";
 import type { GroupId, LogIndex, NodeId, Term } from "../core/types.js";
 import {
   checkMembers,
@@ -120,7 +120,9 @@ export async function saveBackup(
   const { overwrite = false, onProgress = NO_PROGRESS } = options;
   const signal = checkedSignal(options.signal, usage);
   const findSource = () =>
-    "node" in source ? fromReplica(source, { ...plainOptions(options), signal }) : fromClient(source, options);
+    "node" in source
+      ? fromReplica(source, { ...plainOptions(options), signal })
+      : fromClient(source, options);
   const saved = await saveFile({ file, overwrite, format: storeFormat(), findSource, signal, onProgress });
   return withJson({ ...descriptionOf(saved), endpoint: saved.endpoint });
 }
@@ -264,7 +266,8 @@ async function requiredRevision(
 ): Promise<bigint> {
   if ((await client.metrics(endpoint, options)).linearizableDownloads) return 0n;
   try {
-    return (await client.range({ prefix: "" }, { limit: 1, keysOnly: true, ...plainOptions(options) })).revision;
+    return (await client.range({ prefix: "" }, { limit: 1, keysOnly: true, ...plainOptions(options) }))
+      .revision;
   } catch (error) {
     if (error instanceof PlacementError && error.reason === "unimplemented") return 0n;
     throw error;

@@ -1,6 +1,5 @@
 // Sends a PlacementClient's reads and writes, and numbers the writes. Shared by a client and its namespaces.
 
-import { plainOptions } from "../core/plain-options.js";
 import type {
   DescMessage,
   DescMethodUnary,
@@ -10,6 +9,7 @@ import type {
 } from "@bufbuild/protobuf";
 import type { GenMessage } from "@bufbuild/protobuf/codegenv2";
 import type { Transport, UnaryResponse } from "@connectrpc/connect";
+import { plainOptions } from "../core/plain-options.js";
 import { KvService, ReadConsistency } from "../gen/service_pb.js";
 import { clientDialer } from "./connections/client-dialer.js";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "./endpoints.js";

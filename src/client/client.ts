@@ -1,7 +1,7 @@
 // The client of the placement center.
 
-import { plainOptions } from "../core/plain-options.js";
 import { withJson, withShallowJson } from "../core/json-view.js";
+import { plainOptions } from "../core/plain-options.js";
 import type { NodeId } from "../core/types.js";
 import { Auth } from "../gen/etcd/rpc_pb.js";
 import { KvService, type MetricsResponse, type SnapshotInfo } from "../gen/service_pb.js";
@@ -228,7 +228,9 @@ export class PlacementClient implements AsyncDisposable {
    * @throws PlacementError in the same cases as `range`
    */
   entries(keys: KeySelection, options?: RangeOptions): AsyncGenerator<KeyedEntry> {
-    return cancellable(options?.signal, ({ signal }) => this.#entries(keys, { ...plainOptions(options), signal }));
+    return cancellable(options?.signal, ({ signal }) =>
+      this.#entries(keys, { ...plainOptions(options), signal }),
+    );
   }
 
   async *#entries(keys: KeySelection, options: RangeOptions): AsyncGenerator<KeyedEntry> {

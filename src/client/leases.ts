@@ -1,8 +1,8 @@
 // Implements the PlacementClient calls for leases, and tracks the leases that the client renews until it is closed. The calls are
 // documented on PlacementClient.
 
-import { plainOptions } from "../core/plain-options.js";
 import { withJson } from "../core/json-view.js";
+import { plainOptions } from "../core/plain-options.js";
 import { KvService } from "../gen/service_pb.js";
 import { callUnary } from "../services/unary.js";
 import { durationMs, longMs, shortMs } from "../util/long-duration.js";
@@ -24,7 +24,7 @@ export class ClientLeases {
   ) {}
 
   async grant(given: GrantLeaseOptions): Promise<Lease> {
-const { ttlMs, id = 0n, ...options } = plainOptions(given);
+    const { ttlMs, id = 0n, ...options } = plainOptions(given);
     const sent = readClocks();
     const request = { ttlMs: shortMs(ttlMs), longTtlMs: longMs(ttlMs), leaseId: id };
     const { leaseId, refused } = await this.channel.write(KvService.method.grantLease, request, options);

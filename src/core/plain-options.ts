@@ -10,7 +10,8 @@ export function plainOptions<T>(options: T, names?: readonly string[]): T {
   for (const name of names ?? propertyNames(options)) {
     if (name in copy) continue;
     const value: unknown = Reflect.get(options, name);
-    if (value !== undefined) Reflect.set(copy, name, typeof value === "function" ? value.bind(options) : value);
+    if (value !== undefined)
+      Reflect.set(copy, name, typeof value === "function" ? value.bind(options) : value);
   }
   return copy;
 }

@@ -143,7 +143,9 @@ function compile(name: string, definition: unknown, earliest: number): CompiledC
     since = earliest,
     apply,
     ...others
-  } = Object.fromEntries(entriesOf(plainOptions(definition, ["input", "since", "apply"]), path, "{ input, apply }"));
+  } = Object.fromEntries(
+    entriesOf(plainOptions(definition, ["input", "since", "apply"]), path, "{ input, apply }"),
+  );
   const [unknown] = Object.keys(others);
   if (unknown !== undefined)
     throw new TypeError(`${path}.${unknown} is not an option: a command has input, since and apply`);

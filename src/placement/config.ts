@@ -1,8 +1,8 @@
 // The typed configuration of a placement center node. All user-supplied text is parsed here.
 
-import { plainOptions } from "../core/plain-options.js";
 import { invalidConfig, PlacementConfigInvalid } from "../client/endpoints.js";
 import { defined } from "../core/defined.js";
+import { plainOptions } from "../core/plain-options.js";
 import type { NodeId } from "../core/types.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../embed/http/console-files.js";
 import {

@@ -107,7 +107,10 @@ const HTTP2_LIMITS: ReadonlySet<string> = new Set([
  * @throws RangeError if a limit is not a positive number, or two limits contradict each other
  */
 export function transportLimits(changes: Partial<TransportLimits> = {}): TransportLimits {
-  const given = defined(changes, [...Object.keys(DEFAULT_TRANSPORT_LIMITS), ...Object.entries(NEW_NAMES).flat()]);
+  const given = defined(changes, [
+    ...Object.keys(DEFAULT_TRANSPORT_LIMITS),
+    ...Object.entries(NEW_NAMES).flat(),
+  ]);
   const byOldNames = Object.entries(given).flatMap(([name, value]) =>
     isOldName(name) ? [[NEW_NAMES[name], value] as const] : [],
   );

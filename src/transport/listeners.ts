@@ -1,6 +1,5 @@
 // The listeners of a node: those of `rpc`, with limits that fit Raft's messages, and with calls routed by group.
 
-import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { plainOptions } from "../core/plain-options.js";
 import type { Logger } from "../node/ports.js";
 import * as http1 from "../rpc/listeners/http1-server.js";
@@ -8,6 +7,7 @@ import * as http2 from "../rpc/listeners/http2-server.js";
 import type { ListenTarget } from "../rpc/listeners/listen.js";
 import * as listener from "../rpc/listeners/listener.js";
 import type { MemoryBudget } from "../rpc/memory/memory-budget.js";
+import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { type RoutesOfGroup, selectByGroup } from "./group-routing.js";
 import { FORWARDED_USER_HEADER } from "./headers.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";

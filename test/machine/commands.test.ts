@@ -160,7 +160,8 @@ describe("a repeated command", () => {
     await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
     await expect(commands.add(1, key)).rejects.toMatchObject({
       code: "invalidArgument",
-      outcome: "unknown", mayBeApplied: false,
+      outcome: "unknown",
+      mayBeApplied: false,
     });
   });
 });

@@ -1,16 +1,15 @@
 // Retries with an idempotency key: by other releases, after failures, and of handlers that send several commands.
 
-import { type RaftNodeErrorCode } from "../../src/node/errors.js";
-import { retry } from "../../examples/retry.js";
 import { createHash } from "node:crypto";
 import fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
+import { retry } from "../../examples/retry.js";
 import { commandOptions } from "../../src/embed/command-options.js";
 import { encodeCommand } from "../../src/machine/entry-format.js";
 import { fingerprintOfInput } from "../../src/machine/fingerprint.js";
 import { defineMachine } from "../../src/machine/index.js";
-import { RaftNodeError } from "../../src/node/errors.js";
+import { RaftNodeError, type RaftNodeErrorCode } from "../../src/node/errors.js";
 import { propertyRuns } from "../support/property.js";
 import { copyState, standalone } from "./support.js";
 
@@ -49,7 +48,8 @@ test.each<[string, z.ZodType]>([
   expect(await next.commands.pay({ euros: 5 }, KEY)).toBe(1);
   await expect(next.commands.pay({ euros: 6 }, KEY)).rejects.toMatchObject({
     code: "invalidArgument",
-    outcome: "unknown", mayBeApplied: false,
+    outcome: "unknown",
+    mayBeApplied: false,
   });
   expect(await next.queries.paid()).toEqual([{ euros: 5 }]);
 });
@@ -79,7 +79,11 @@ test("a failure says that nothing was applied only if the ledger lacks the key",
   const unused = { idempotencyKey: "unused" };
   await expect(commands.pay("bob", unused)).rejects.toMatchObject({ code: "noSpace", outcome: "notApplied" });
   world.confirmRead = withoutLeader;
-  await expect(commands.pay("ann", KEY)).rejects.toMatchObject({ code: "noSpace", outcome: "unknown", mayBeApplied: false });
+  await expect(commands.pay("ann", KEY)).rejects.toMatchObject({
+    code: "noSpace",
+    outcome: "unknown",
+    mayBeApplied: false,
+  });
 });
 
 test("a handler that runs again pays each item once, whichever commands have failed", async () => {
@@ -187,8 +191,20 @@ test("a handler repeats no command of an earlier version whose input it cannot r
 
 describe("the retry loop of the manual", () => {
   const IS_RETRIED: Record<RaftNodeErrorCode, boolean> = {
-    noLeader: true, proposalDropped: true, readDropped: true, inboxFull: true, outcomeUnknown: true, deadlineExceeded: true,
-    notLeader: false, aborted: false, nodeStopped: false, noSpace: false, tooLarge: false, invalidArgument: false, membershipRefused: false, notMember: false,
+    noLeader: true,
+    proposalDropped: true,
+    readDropped: true,
+    inboxFull: true,
+    outcomeUnknown: true,
+    deadlineExceeded: true,
+    notLeader: false,
+    aborted: false,
+    nodeStopped: false,
+    noSpace: false,
+    tooLarge: false,
+    invalidArgument: false,
+    membershipRefused: false,
+    notMember: false,
   };
 
   test.each(Object.entries(IS_RETRIED))("ends if every call fails with %s", async (code, isRetried) => {

@@ -1,7 +1,7 @@
 // Checks that an operation is possible, and returns the cluster's state with the directory entries that the operation sets.
 
-import { plainOptions } from "../../core/plain-options.js";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { plainOptions } from "../../core/plain-options.js";
 import type { NodeId } from "../../core/types.js";
 import { firstEntry } from "../../embed/host/directory/directory.js";
 import { type IdOption, readGroupId, readId } from "../../embed/process/node-options.js";
@@ -46,7 +46,7 @@ const TYPES = [
 
 /** Validates an operation, and converts its ids to bigints. */
 export function readOperation(operation: HostOperation): HostOperation<bigint> {
-const given = plainOptions(operation);
+  const given = plainOptions(operation);
   if (!TYPES.includes(given.type))
     throw invalid(`type must be one of ${TYPES.join(", ")}, got ${shown(given.type)}`);
   if (given.type === "rebalance") {

@@ -1,8 +1,8 @@
 // Backups of all groups of a cluster, for programs and for the command: save, describe, verify and restore.
 
-import { plainOptions } from "../../core/plain-options.js";
 import { resolve } from "node:path";
 import { withShallowJson } from "../../core/json-view.js";
+import { plainOptions } from "../../core/plain-options.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { type IdOption, readGroupId, readId, readMembers } from "../../embed/process/node-options.js";
 import { checkedSignal } from "../../util/shared-signal.js";

@@ -63,7 +63,10 @@ export class DurableTextFile {
       try {
         await this.write(text());
       } catch (error) {
-        this.logger.warn({ file: this.file, error, needsAction: true }, "a file could not be written; it is unchanged");
+        this.logger.warn(
+          { file: this.file, error, needsAction: true },
+          "a file could not be written; it is unchanged",
+        );
       }
     }
   }

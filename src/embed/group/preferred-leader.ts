@@ -1,9 +1,9 @@
 // Chooses a group's preferred leader, and gives it a head start in elections. This spreads leaders evenly from the first election
 // on, and reduces split votes.
 
-import { plainOptions } from "../../core/plain-options.js";
 import { DEFAULT_CONFIG } from "../../core/config.js";
 import { defined } from "../../core/defined.js";
+import { plainOptions } from "../../core/plain-options.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { RaftOptions } from "../../node/options.js";
 

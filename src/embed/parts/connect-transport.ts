@@ -1,8 +1,7 @@
 // The sending side of the network for a process with one group.
 
-import { DEFAULT_LOGGER } from "../../util/default-logger.js";
-import { plainOptions } from "../../core/plain-options.js";
 import { randomBytes } from "node:crypto";
+import { plainOptions } from "../../core/plain-options.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "../../node/ports.js";
 import { addressProblem } from "../../transport/headers.js";
@@ -11,6 +10,7 @@ import {
   type HostTransport,
   type HostTransportOptions,
 } from "../../transport/host-transport.js";
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 
 /** Options for `createConnectTransport`. */
 export interface ConnectTransportOptions
@@ -40,7 +40,11 @@ export interface ConnectPeerTransport
  */
 export function createConnectTransport(options: ConnectTransportOptions): ConnectPeerTransport {
   const { inbox, snapshots, identityHeader = options.introduction } = options;
-  const { incarnation = randomBytes(8).toString("hex"), logger = DEFAULT_LOGGER, clock = systemClock } = options;
+  const {
+    incarnation = randomBytes(8).toString("hex"),
+    logger = DEFAULT_LOGGER,
+    clock = systemClock,
+  } = options;
   const host = createHostTransport({ ...plainOptions(options), identityHeader, incarnation, logger, clock });
   const group = host.group(0n, inbox, snapshots);
   return {

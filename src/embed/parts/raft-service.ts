@@ -1,8 +1,7 @@
 // The receiving side of the network for a process with one group.
 
-import { DEFAULT_LOGGER } from "../../util/default-logger.js";
-import { plainOptions } from "../../core/plain-options.js";
 import type { ConnectError, ConnectRouter } from "@connectrpc/connect";
+import { plainOptions } from "../../core/plain-options.js";
 import type { NodeId } from "../../core/types.js";
 import { systemClock } from "../../node/loop/system-clock.js";
 import type { Clock, Logger, SnapshotStore } from "../../node/ports.js";
@@ -10,6 +9,7 @@ import { type GroupRoutesOptions, groupRoutes } from "../../transport/group-call
 import { type HostServiceOptions, hostRoutes } from "../../transport/host-service.js";
 import type { OpenGroup } from "../../transport/peers/open-groups.js";
 import { ReceivedMetrics } from "../../transport/transport-metrics.js";
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 
 /** Options for `raftRoutes`. */
 export interface RaftServiceOptions
@@ -29,7 +29,13 @@ export interface RaftServiceOptions
 
 /** Returns the routes that serve peers. Pass them to `listenHttp2`, which also serves the streams that peers prefer. */
 export function raftRoutes(options: RaftServiceOptions): (router: ConnectRouter) => void {
-  const { inbox, snapshots, verifyPeer = options.objection, logger = DEFAULT_LOGGER, clock = systemClock } = options;
+  const {
+    inbox,
+    snapshots,
+    verifyPeer = options.objection,
+    logger = DEFAULT_LOGGER,
+    clock = systemClock,
+  } = options;
   const group: OpenGroup = { id: 0n, inbox, snapshots, tasks: new Set() };
   const groups = { find: (id: bigint) => (id === 0n ? group : undefined) };
   const received = options.received ?? new ReceivedMetrics();

@@ -1,11 +1,9 @@
 // Validates and normalizes a node's options. Ids may be numbers or bigints, and addresses may be strings or objects. Each error
 // message says what a valid value looks like.
 
-import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
-import { plainAccessOptions } from "../security/access.js";
-import { plainOptions } from "../../core/plain-options.js";
 import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
+import { plainOptions } from "../../core/plain-options.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { type ComparisonOptions, completeComparison } from "../../node/comparison/options.js";
 import { invalid } from "../../node/errors.js";
@@ -21,6 +19,7 @@ import {
 } from "../../node/options.js";
 import type { CompactionOptions } from "../../node/snapshots/snapshotting.js";
 import { FORWARDING } from "../../routing/leader-router.js";
+import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
 import {
   type CreateError,
   formatAddress,
@@ -33,6 +32,7 @@ import { type TransportLimits, transportLimits } from "../../transport/limits.js
 import { canonicalAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../http/console-files.js";
+import { plainAccessOptions } from "../security/access.js";
 import { originPolicy } from "../security/allowed-origins.js";
 
 /** An id, as a bigint or safe integer. Node ids start at 1, and group ids at 0. */
@@ -265,7 +265,8 @@ export function memberList(members: ReadonlyMap<NodeId, string>): MemberList {
 /** Resolves the options whose names end with `File`, also those of `tls.peer`. */
 function withAbsoluteFiles(options: object): object {
   const absolute = (name: string, value: unknown): unknown => {
-    if (name === "peer" && typeof value === "object" && value !== null) return withAbsoluteFiles(plainOptions(value));
+    if (name === "peer" && typeof value === "object" && value !== null)
+      return withAbsoluteFiles(plainOptions(value));
     return name.endsWith("File") && typeof value === "string" && value !== "" ? resolve(value) : value;
   };
   return Object.fromEntries(Object.entries(options).map(([name, value]) => [name, absolute(name, value)]));

@@ -1,10 +1,10 @@
 // Access control for a node. Applies its token file, its own peer token and the rules for callers without a token to the
 // listeners, the operator pages and the connections to other nodes.
 
-import { plainOptions } from "../../core/plain-options.js";
 import { stat } from "node:fs/promises";
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
+import { plainOptions } from "../../core/plain-options.js";
 import type { Clock, Logger } from "../../node/ports.js";
 import type { ServiceError } from "../../routing/errors.js";
 import { connectionOfRequest, type NodeRequest } from "../../rpc/adapters/pages.js";
@@ -358,7 +358,10 @@ function warnOfOpenAccess(
     return;
   }
   if (access.anonymous === true) {
-    logger.warn({ needsAction: true }, "callers without a token have full access: restrict them once every client has a token");
+    logger.warn(
+      { needsAction: true },
+      "callers without a token have full access: restrict them once every client has a token",
+    );
   }
   if (tls?.caFile !== undefined && tls.peerNames === undefined && tls.peer === undefined) {
     logger.warn(

@@ -88,5 +88,8 @@ function checkSharedCa({ peer, peerNames, certificateUsers }: TlsOptions, logger
     throw new TlsConfigInvalid(`${USERS_SETTING} need a way to distinguish nodes from clients: ${remedy}`);
   }
   if (peer !== undefined)
-    logger.warn({ needsAction: true }, `one CA signs clients and nodes, so every client may act as a node: ${remedy}`);
+    logger.warn(
+      { needsAction: true },
+      `one CA signs clients and nodes, so every client may act as a node: ${remedy}`,
+    );
 }

@@ -2,13 +2,13 @@
 // (`disk/kv-write-behind.ts`). A write is acknowledged when the log has it, and the log keeps every command until
 // `durableIndex` has passed it, so after a crash the commands are applied again.
 
-import { plainOptions } from "../../core/plain-options.js";
 import { randomBytes } from "node:crypto";
 import { statSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { ConnectError } from "@connectrpc/connect";
 import { InvariantViolation } from "../../core/errors.js";
+import { plainOptions } from "../../core/plain-options.js";
 import { type LogIndex, minOf } from "../../core/types.js";
 import type { TxnRequest, TxnResponse } from "../../gen/etcd/rpc_pb.js";
 import type { KvRecord, KvRevisionTime } from "../../gen/records_pb.js";

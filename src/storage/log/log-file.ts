@@ -1,7 +1,7 @@
 // The open file that the logs of all groups share. Coordinates writes, free space checks and file compaction.
 
-import { plainOptions } from "../../core/plain-options.js";
 import { resolve } from "node:path";
+import { plainOptions } from "../../core/plain-options.js";
 import type { NodeId } from "../../core/types.js";
 import type { Cancel, Clock, Logger, SpaceState } from "../../node/ports.js";
 import { endsWithin } from "../../util/delay.js";

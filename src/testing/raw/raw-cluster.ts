@@ -1,8 +1,8 @@
 // A seeded group of bare RawNodes, for tests that control every tick and message.
 
-import { plainOptions } from "../../core/plain-options.js";
 import type { Config } from "../../core/config.js";
 import { MemoryStorage } from "../../core/log/memory-storage.js";
+import { plainOptions } from "../../core/plain-options.js";
 import { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
 import { nodeIds, requireInteger } from "../arguments.js";
@@ -55,7 +55,10 @@ export class RawCluster extends RawNetwork {
 
   #start(id: NodeId, storage: MemoryStorage, applied: LogIndex): RawTestNode {
     const randomInt = (min: number, max: number): number => this.#random.int(min, max);
-    const node = new RawTestNode(new RawNode({ ...plainOptions(this.#config), id, applied, randomInt }, storage), storage);
+    const node = new RawTestNode(
+      new RawNode({ ...plainOptions(this.#config), id, applied, randomInt }, storage),
+      storage,
+    );
     this.add(node);
     return node;
   }

@@ -50,9 +50,7 @@ export class FailureLog {
     this.#isLoggedLost = true;
     const fields = { peer: peer.toString(), address, failure, error: this.#lastError, suppressed: more };
     const needsAction = nowMs - this.#failingSinceMs >= NEEDS_ACTION_AFTER_MS;
-    logger.warn(needsAction ? { ...fields, needsAction } : fields,
-      "could not reach a peer",
-    );
+    logger.warn(needsAction ? { ...fields, needsAction } : fields, "could not reach a peer");
   }
 
   /** Records a successful call. */

@@ -1,13 +1,12 @@
 // A node does not own its process or its machine: the working directory changes, files belong to others, and Windows has rules.
 
-import { SELF } from "../host.js";
-import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
-import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import { chmodSync, chownSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { restoreBackup, saveBackup, verifyBackup } from "../../../src/backup/backups.js";
+import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
+import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { defineDurableMachine, table } from "../../../src/machine/index.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
@@ -18,7 +17,7 @@ import { MEMBERS, openLog } from "../../storage/support.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { inFolder, temporaryFolder } from "../../support/temporary-folder.js";
 import { imposeWindowsRules } from "../../support/windows-rules.js";
-import { embed } from "../host.js";
+import { embed, SELF } from "../host.js";
 
 const counter = defineDurableMachine({
   tables: { rows: table<string, number>() },
@@ -141,11 +140,20 @@ describe("options that are inherited getters", () => {
   /** Gives every plain object the shape of an instance of a settings class, which has a helper too. */
   function asGetters<T>(value: T): T {
     if (Object.getPrototypeOf(value) !== Object.prototype) return value;
-    const getters = Object.entries(Object(value)).map(([name, item]) => [name, { get: () => asGetters(item) }]);
+    const getters = Object.entries(Object(value)).map(([name, item]) => [
+      name,
+      { get: () => asGetters(item) },
+    ]);
     return Object.create(Object.create({ describe: () => "settings" }, Object.fromEntries(getters)));
   }
 
-  const base = () => ({ id: 1, clusterId: "c", dataDir: temporaryFolder(), listen: "127.0.0.1:0", members: [SELF] });
+  const base = () => ({
+    id: 1,
+    clusterId: "c",
+    dataDir: temporaryFolder(),
+    listen: "127.0.0.1:0",
+    members: [SELF],
+  });
   const STARTS: Record<string, (options: object) => Promise<{ close(): Promise<void> }>> = {
     embedRaftNode: (options) => embedRaftNode(asGetters({ ...base(), machine: counter, ...options })),
     startRaftHost: async (options) => {
@@ -173,7 +181,12 @@ describe("options that are inherited getters", () => {
     });
 
     test("which ignores their helpers", async () => {
-      const options = { access: { reloadIntervalMs: 500 }, nodeLimits: {}, transportLimits: {}, callBudget: {} };
+      const options = {
+        access: { reloadIntervalMs: 500 },
+        nodeLimits: {},
+        transportLimits: {},
+        callBudget: {},
+      };
       await expect(start(options).then((node) => node.close())).resolves.toBeUndefined();
     });
   });
@@ -182,7 +195,8 @@ describe("options that are inherited getters", () => {
 describe("a node without a logger", () => {
   function recordWarnings(): string[] {
     const warnings: string[] = [];
-    const record = (warning: Error & { detail?: string }) => warnings.push(`${warning.message}\n${warning.detail}`);
+    const record = (warning: Error & { detail?: string }) =>
+      warnings.push(`${warning.message}\n${warning.detail}`);
     process.on("warning", record);
     onTestFinished(() => void process.off("warning", record));
     return warnings;
