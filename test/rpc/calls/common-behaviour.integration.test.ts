@@ -94,7 +94,11 @@ describe.each(PROTOCOLS)("a call by %s", (_, protocol) => {
     const text = textOf(await open(protocol).finish(protocol.body(0)));
     expect(text).toContain("internal error");
     expect(text).not.toContain("secret");
-    const fields = { path: `/raftnode.v1.KvService/${protocol.isStream ? "Watch" : "Get"}`, error: "secret" };
+    const fields = {
+      path: `/raftnode.v1.KvService/${protocol.isStream ? "Watch" : "Get"}`,
+      error: "secret",
+      needsAction: true,
+    };
     expect(logger.lines).toEqual([{ level: "warn", fields, message: "a handler failed unexpectedly" }]);
   });
 

@@ -68,7 +68,7 @@ test("is skipped with a warning when one byte of the required space is missing",
   );
   expect(await compaction.run()).toBe(false);
   expect(logger.warn.mock.calls).toEqual([
-    [{ neededBytes }, expect.stringContaining("not enough disk space")],
+    [{ neededBytes, needsAction: true }, expect.stringContaining("not enough disk space")],
   ]);
 });
 
