@@ -139,7 +139,7 @@ export interface GroupView {
   readonly applied: LogIndex;
   /** The members to which this process, as leader, is sending a snapshot. */
   readonly snapshotReceivers: readonly NodeId[];
-  /** Whether the group has no ticks and heartbeats. It still serves writes and reads, or wakes for them. */
+  /** Whether the group is idle and sends no messages until there is work. See `RaftNode.isIdle`. */
   readonly isAsleep: boolean;
   /** The voters known to this process. Empty if the group could not be opened. */
   readonly voters: readonly NodeId[];

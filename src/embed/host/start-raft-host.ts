@@ -277,7 +277,7 @@ function viewOf<M extends StateMachine>({ id, state, error, open }: HostedGroup<
     commit: node?.commit ?? 0n,
     applied: node?.applied ?? 0n,
     snapshotReceivers: node?.snapshotReceivers ?? [],
-    isAsleep: node?.isAsleep === true,
+    isAsleep: node?.isIdle === true,
     voters: node?.membership.voters ?? [],
     learners: node?.membership.learners ?? [],
     addresses: node?.membership.addresses ?? NO_MEMBERSHIP.addresses,
