@@ -289,7 +289,8 @@ test("a node can be restored from a snapshot file in a data folder", async () =>
   });
   onTestFinished(() => center.stop());
   expect(center.store.recordCount).toBe(BigInt(KEYS));
-  expect(center.node.status()).toMatchObject({ term: TERM, applied: INDEX });
+  // A sole voter campaigns at once.
+  expect(center.node.status()).toMatchObject({ term: TERM + 1n, firstIndex: INDEX + 1n });
   const client = clientOf(formatAddress(center.address));
   // Other nodes use the origin to check that they were restored the same way.
   const { stateOrigin } = await client.metrics(formatAddress(center.address));

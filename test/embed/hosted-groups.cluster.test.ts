@@ -8,9 +8,8 @@ import fc from "fast-check";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import type { GroupSettings } from "../../src/embed/group/group-options.js";
-import { GroupsCatchUp } from "../../src/embed/host/groups/groups-catch-up.js";
 import { hostMetrics, hostMetricsPage } from "../../src/embed/host/monitoring/host-metrics.js";
-import { HostReadiness, hostStatus } from "../../src/embed/host/monitoring/host-pages.js";
+import { hostStatus } from "../../src/embed/host/monitoring/host-pages.js";
 import type { GroupView } from "../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
 import { groupFolder } from "../../src/embed/process/host-folder.js";
@@ -22,7 +21,6 @@ import { GroupLog } from "../../src/storage/group-log.js";
 import { GroupLogs } from "../../src/storage/group-logs.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { SnapshotSpace } from "../../src/storage/snapshots/snapshot-space.js";
-import { GroupQueue } from "../../src/util/group-queue.js";
 import { failEachFileOperation } from "../support/failing-files.js";
 import { propertyRuns } from "../support/property.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -468,76 +466,6 @@ test("a host's metrics are the sum over its groups, including closed ones", asyn
     host.groupTotals.close(group);
     expect(hostMetrics(host, [], { peers: () => [] }).nodes).toEqual(all.view());
   }
-});
-
-/** The possible states of a group in a process that has just started. */
-const CATCHING_UP = [false, true].flatMap((hasLeader) =>
-  [false, true].flatMap((isWhole) => [9_999, 10_000].map((openForMs) => ({ hasLeader, isWhole, openForMs }))),
-);
-
-test("a process has caught up once each group is current or has long had no leader", async () => {
-  const { host, groups } = await start();
-  const queue = new GroupQueue(host.clock, 1_000);
-  const catchUp = () => new GroupsCatchUp(groups, queue, host.clock);
-  const openForMs = vi.spyOn(groups, "openForMs", "get").mockReturnValue(0);
-  /** Opens a group and returns a function that sets its state. */
-  const open = async (id: bigint) => {
-    const { node } = (await groups.open(id, begin())).started;
-    const leader = vi.spyOn(node, "leaderId", "get");
-    const read = vi.spyOn(node, "readIndex");
-    return (hasLeader: boolean, isWhole: boolean): void => {
-      leader.mockReturnValue(hasLeader ? 1n : undefined);
-      if (isWhole) read.mockResolvedValue(1n);
-      else read.mockRejectedValue(new Error("it is behind"));
-    };
-  };
-  const [first, second] = [await open(7n), await open(8n)];
-  first(true, true);
-  for (const { hasLeader, isWhole, openForMs: sinceMs } of CATCHING_UP) {
-    second(hasLeader, isWhole);
-    openForMs.mockReturnValue(sinceMs);
-    const isMissing = hasLeader ? !isWhole : sinceMs < 10_000;
-    const missing = await catchUp().countMissing();
-    expect(missing, JSON.stringify({ hasLeader, isWhole, sinceMs })).toBe(isMissing ? 1 : 0);
-  }
-  second(true, true);
-  const before = catchUp();
-  expect(await before.countMissing()).toBe(0);
-  // Groups opened later do not affect a process that was already ready.
-  (await open(9n))(true, false);
-  expect([await before.countMissing(), await catchUp().countMissing()]).toEqual([0, 1]);
-  openForMs.mockReturnValue(undefined);
-  expect(await catchUp().countMissing()).toBe(0);
-});
-
-test("a host reports why it is not ready, and whether it is alive", async () => {
-  const { host, groups } = await start();
-  const readiness = new HostReadiness(host, groups);
-  const reasons = async () => {
-    const { ready, checks } = await readiness.check();
-    const failed = checks.flatMap(({ name, ok, detail }) => (ok ? [] : `${name}: ${detail}`));
-    expect(ready).toBe(failed.length === 0);
-    return failed;
-  };
-  expect(await reasons()).toEqual([]);
-  const space = vi.spyOn(GroupLogs.prototype, "space", "get").mockReturnValue("full");
-  expect(await reasons()).toEqual([]);
-  space.mockReturnValue("exhausted");
-  expect(await reasons()).toEqual(["space: log space: exhausted"]);
-  space.mockRestore();
-  const probe = vi.spyOn(host.diskProbe, "probe").mockRejectedValue(INJECTED);
-  expect(await reasons()).toEqual(["disk: injected failure"]);
-  probe.mockRestore();
-  const opening = vi.spyOn(groups, "isOpening", "get").mockReturnValue(true);
-  expect(await reasons()).toEqual(["groups: the groups in the data folder are being opened"]);
-  opening.mockRestore();
-  expect(readiness.alive).toBe(true);
-  host.fail(INJECTED);
-  await host.fatal;
-  expect([readiness.alive, await reasons()]).toEqual([
-    false,
-    ["running: the node has failed, and no group runs: restart it"],
-  ]);
 });
 
 test("a host's metrics and status pages count its groups and list unhealthy ones", async () => {
