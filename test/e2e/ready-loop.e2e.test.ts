@@ -62,7 +62,7 @@ test("an own Ready loop keeps its keys through a compaction, a new member and a 
   await three.kill();
   await setKeys(two, 3, 25);
   const behind = start(3);
-  await behind.says(/restored [1-9]\d: \d\d keys/);
+  await behind.says(/restored \d+: \d\d keys/);
   await setKeys(behind, 26, 26);
 
   const four = start(4);

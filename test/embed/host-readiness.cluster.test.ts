@@ -8,6 +8,8 @@ import { ManualClock } from "../../src/testing/manual-clock.js";
 import { GroupQueue } from "../../src/util/group-queue.js";
 import { begin, start } from "./host.js";
 
+const INJECTED = new Error("injected failure");
+
 /** The possible states of a group in a process that has just started. */
 const CATCHING_UP = [false, true].flatMap((hasLeader) =>
   [false, true].flatMap((isWhole) => [9_999, 10_000].map((openForMs) => ({ hasLeader, isWhole, openForMs }))),

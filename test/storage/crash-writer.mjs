@@ -98,8 +98,9 @@ function after(model, seed, number, operation) {
   }
 }
 
-/** The operation's number is stored in the hard state's vote. */
-const hardStateOf = (model, number) => newHardState(BigInt(model.term), BigInt(number), BigInt(model.commit));
+/** The operation's number is stored in the hard state's vote, and added to its term, because a term has only one vote. */
+const hardStateOf = (model, number) =>
+  newHardState(BigInt(model.term + number), BigInt(number), BigInt(model.commit));
 
 const membershipOf = (number) => ({
   $typeName: "raftnode.records.v1.MembershipRecord",
@@ -148,7 +149,7 @@ function found(log) {
     first,
     boundaryTerm: Number(storage.term(BigInt(first - 1))),
     entries: entries.map(({ index, term, data }) => ({ index: Number(index), term: Number(term), data })),
-    term: Number(hardState.term),
+    term: Number(hardState.term - hardState.vote),
     commit: Number(hardState.commit),
     membership: Number(log.membership.confState?.voters[1] ?? 0n),
   };
