@@ -194,6 +194,7 @@ export function toLimit(field: string, value: number): number {
 function requireLimit(field: string, value: number, least: number): void {
   const isCount = Number.isSafeInteger(value) || value === NO_LIMIT;
   if (isCount && value >= least) return;
+  refuse(least === NO_LIMIT, `${field} must be NO_LIMIT if maxSizePerMsg is; got ${value}`);
   throw new ConfigInvalid(`${field} must be an integer of at least ${least}, or NO_LIMIT; got ${value}`);
 }
 

@@ -1,12 +1,11 @@
 // The durable log of one group: the view that the core reads (`storage`), and the writes that must survive a crash. All groups of
 // a process share one file.
 
-import { isUint8Array } from "node:util/types";
 import { equals, toBinary } from "@bufbuild/protobuf";
 import { requireMembership } from "../core/confchange/restore.js";
 import { InvariantViolation, StorageError } from "../core/errors.js";
 import { toConfState } from "../core/input/records.js";
-import { requireObject, toBigInt, toUint64 } from "../core/input/values.js";
+import { requireObject, toBigInt, toBytes, toUint64 } from "../core/input/values.js";
 import type { InitialState, Storage } from "../core/log/storage.js";
 import {
   canRestorePeer,
@@ -215,16 +214,12 @@ export class GroupLog implements DurableLog {
   }
 
   /** See `LmdbStorage.saveSnapshot`. */
-  async saveSnapshot(index: LogIndex, data: Uint8Array, confState?: ConfState): Promise<void> {
+  async saveSnapshot(applied: LogIndex, state: Uint8Array, confState?: ConfState): Promise<void> {
     this.#requireOpen();
     if (this.#options.snapshots !== "inline") {
       throw new InvariantViolation('saveSnapshot needs a log that was opened with snapshots: "inline"');
     }
-    if (typeof index !== "bigint" || !isUint8Array(data)) {
-      throw new TypeError(
-        "saveSnapshot takes a bigint and a Uint8Array: the applied index and the encoded state",
-      );
-    }
+    const [index, data] = [toBigInt("index", applied), toBytes("data", state)];
     const { term, vote, commit } = this.#hardState;
     // A leader's snapshot has overtaken this entry, and holds all that this one would.
     if (index <= this.#view.applied && this.#view.applied < this.#view.boundary.index && index > 0n)

@@ -16,7 +16,7 @@ import {
   newNormalEntry,
   RawNode,
 } from "../../src/core/index.js";
-import { change } from "../support/conf-changes.js";
+import { change, changeV1 } from "../support/conf-changes.js";
 import { ack } from "../support/peer-messages.js";
 import { stateImage } from "../support/state-image.js";
 import { bytes, snapshotOf, TestNode } from "../support/test-node.js";
@@ -60,6 +60,12 @@ test.each<[Method, string, unknown[], unknown[]]>([
     "numbers and an empty context from JSON",
     [{ ...HEARTBEAT, from: 2, term: "5", context: {} }],
     [HEARTBEAT],
+  ],
+  [
+    "proposeConfChange",
+    "a plain single change",
+    [NONE, { type: AddLearnerNode, nodeId: 4 }],
+    [NONE, changeV1("l4")],
   ],
   ["transferLeader", "a number", [2], [2n]],
   ["setPriority", "a number", [-2], [-2n]],

@@ -407,11 +407,11 @@ describe("an inline snapshot", () => {
   );
 
   test.each([
-    ["a number as its index", [6, state]],
-    ["a string as its data", [6n, "abc"]],
-  ])("is refused with %s", async (_, args) => {
+    ["a fraction as its index", [5.5, state], "index must be"],
+    ["a string as its data", [6n, "abc"], "data must be a Uint8Array"],
+  ])("is refused with %s", async (_, args, message) => {
     const log = await logWithEntries(temporaryFolder());
-    await expect(Reflect.apply(log.saveSnapshot, log, args)).rejects.toThrow("a bigint and a Uint8Array");
+    await expect(Reflect.apply(log.saveSnapshot, log, args)).rejects.toThrow(message);
     expect(log.installedSnapshot).toBeUndefined();
   });
 

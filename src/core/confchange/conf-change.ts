@@ -104,10 +104,15 @@ export function encodeConfChange(change: ConfChange | ConfChangeV2): EncodedConf
   try {
     return isV2(change)
       ? { entryType: EntryType.EntryConfChangeV2, data: toBinary(ConfChangeV2Schema, checked) }
-      : { entryType: EntryType.EntryConfChange, data: toBinary(ConfChangeSchema, change) };
+      : { entryType: EntryType.EntryConfChange, data: toBinary(ConfChangeSchema, asV1(change, checked)) };
   } catch (error) {
     throw new ConfChangeError("the membership change cannot be encoded", { cause: error });
   }
+}
+
+function asV1(given: ConfChange, { changes: [single], context }: ConfChangeV2): ConfChange {
+  const converted = single && { changeType: single.type, nodeId: single.nodeId };
+  return create(ConfChangeSchema, { ...given, ...converted, context });
 }
 
 /** Returns a change as a message to step. A leader that cannot append the change then appends an empty entry, as in raft-rs. */

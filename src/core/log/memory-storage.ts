@@ -201,6 +201,11 @@ export class MemoryStorage implements Storage {
   compact(upTo: LogIndex): void {
     const index = toBigInt("index", upTo);
     if (index <= this.#boundary.index) return;
+    if (index > this.#lastIndex)
+      throw new StorageError(
+        "unavailable",
+        `cannot compact up to ${index}: that drops the entry itself, and the log ends at ${this.#lastIndex}`,
+      );
     const term = this.term(index);
     const committed = maxOf(maxOf(this.#handedOut, this.#applied ?? 0n), this.#hardState.commit);
     invariant(
