@@ -58,8 +58,12 @@ export function verdictOn(
     .sort((one, other) => Number(other.index - one.index));
   const responding = clusters.find((other) => isSame(own, other));
   if (responding !== undefined) return { kind: "own", cluster: responding };
-  const holdMost = (nodes: readonly (KnownCluster | undefined)[]): boolean =>
-    2 * configured.filter((endpoint) => nodes.includes(found.get(endpoint))).length > configured.length;
+  const holdMost = (nodes: readonly (KnownCluster | undefined)[]): boolean => {
+    const held = configured.filter((endpoint) => nodes.includes(found.get(endpoint)));
+    if (2 * held.length !== configured.length) return 2 * held.length > configured.length;
+    // For a move, a client lists the old and the new members, so the new ones are exactly half.
+    return nodes.length === clusters.length && clusters[0]?.addresses.length === held.length;
+  };
   const areRestored = (nodes: readonly KnownCluster[]): boolean =>
     nodes.some((node) => wasRestoredFrom(own, node));
   // One node speaks for its cluster, because those that were added after a restore have no record of it.
