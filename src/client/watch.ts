@@ -158,6 +158,8 @@ export async function* watchKeys(
 class WatchPosition {
   /** 0n until a node has named it. */
   storeId = 0n;
+  /** Empty until a node has named it. A recovery keeps the folders and the store id, and changes only this. */
+  #clusterId = "";
   /** The client's history to which `next` belongs, and that in which the current stream was opened. */
   readonly #history: { ofNext: number; ofStream: number };
   #respondedMs = performance.now();
@@ -176,13 +178,15 @@ class WatchPosition {
   }
 
   /** @throws PlacementError if the client has switched clusters, and no store id proves that the revisions are the same */
-  responded({ storeId }: WatchResponse, endpoint: string): void {
+  responded({ storeId, clusterId }: WatchResponse, endpoint: string): void {
     const history = this.#history;
     const isSameStore = history.ofNext === history.ofStream || (storeId !== 0n && storeId === this.storeId);
-    if (!isSameStore && this.next > 1n)
+    const isRenamed = clusterId !== "" && this.#clusterId !== "" && clusterId !== this.#clusterId;
+    if ((!isSameStore || isRenamed) && this.next > 1n)
       throw new PlacementError(OTHER_HISTORY, "compacted", "notApplied", endpoint, undefined);
     history.ofNext = history.ofStream;
     this.storeId ||= storeId;
+    this.#clusterId = clusterId || this.#clusterId;
     this.#respondedMs = performance.now();
   }
 

@@ -46,6 +46,8 @@ test.each<[string, string, Record<string, KnownCluster>, Verdict["kind"]]>([
   ["a rehearsal at its only endpoint", "a", { a: REHEARSAL }, "displaced"],
   ["a rehearsal with new members", "a", { a: ADDED_TO_REHEARSAL, b: REHEARSAL }, "displaced"],
   ["a different stranger at each endpoint", "ab", { a: TWIN, b: STRANGER }, "displaced"],
+  ["all members of a cluster at half of its endpoints", "abcxyz", { x: TWIN, y: TWIN, z: TWIN }, "other"],
+  ["such a cluster beside a stranger", "abcxyz", { x: TWIN, y: TWIN, z: TWIN, a: STRANGER }, "displaced"],
   ["new nodes behind its load balancer", "l", { l: TWIN }, "other"],
   ["a stranger at most endpoints", "abc", { a: STRANGER, b: STRANGER, c: RESTORED }, "other"],
   ["a restored cluster at one endpoint", "abc", { a: RESTORED, b: TWIN }, "restored"],
@@ -91,4 +93,15 @@ test("a client still names its cluster's folders after a node of an earlier vers
   }
   expect(callsOf("Members")).toHaveLength(3);
   expect(callsOf("Get").at(-1)?.headers.get(EXPECTED_CLUSTER_HEADER)).toBe(`${folders} shop`);
+});
+
+test("a watch ends if its cluster was recovered under a new id", async () => {
+  let clusterId = "shop";
+  const { client } = scriptedClient(({ method }) =>
+    method === "Members" ? {} : { revision: "5", storeId: "7", clusterId },
+  );
+  const watch = client.watch({ prefix: "" });
+  await endOf(watch.next());
+  clusterId = "shop-2";
+  expect(await endOf(watch.next())).toMatchObject({ reason: "compacted" });
 });

@@ -281,7 +281,7 @@ class Watches {
       });
       for await (const response of changes) {
         if (response.events.length === 0) {
-          yield { ...response, storeId: machine.storeId ?? 0n };
+          yield { ...response, storeId: machine.storeId ?? 0n, clusterId: this.options.node.clusterId ?? "" };
           continue;
         }
         const parts = [...splitResponse(response)].map(withSharedEncoding);

@@ -39,6 +39,7 @@ const MAX_REPROPOSALS = 8;
 
 /** The part of RaftNode that the writer needs. */
 export interface ProposingNode extends LessorNode {
+  readonly clusterId?: string;
   /** Resolves when the node has stopped. */
   readonly stopped: Promise<void>;
   on(event: "transfer", listener: () => void): Cancel;
