@@ -54,6 +54,8 @@ type State =
 
 /** How long the first envelope to a peer waits for the probe. It is a small part of an election timeout. */
 const FIRST_CONTACT_MS = 100;
+/** With fewer concurrent streams, the unanswered probes of all channels could leave none for calls. */
+const ENOUGH_STREAMS = 16;
 
 export class ProbedStream implements Carrier {
   #state: State = { kind: "opening" };
@@ -144,9 +146,11 @@ export class ProbedStream implements Carrier {
       return;
     }
     const framing = new kind(stream, this.link);
+    const { maxConcurrentStreams = ENOUGH_STREAMS } = request.session?.remoteSettings ?? {};
+    const deadlineMs = maxConcurrentStreams < ENOUGH_STREAMS ? FIRST_CONTACT_MS : limits.envelopeDeadlineMs;
     const timers = [
       clock.after(FIRST_CONTACT_MS, () => this.#releaseCalls()),
-      clock.after(limits.envelopeDeadlineMs, () => this.#refused(connection, false)),
+      clock.after(deadlineMs, () => this.#refused(connection, false)),
     ];
     this.#enter({ kind: "probing", stream, framing, timers });
     framing.probe();

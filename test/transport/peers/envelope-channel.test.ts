@@ -267,6 +267,16 @@ describe("a peer without the stream", () => {
     expect(frames()).toHaveLength(hasOutlived ? 2 : 1);
   });
 
+  test("that allows only one stream gets it back from an unanswered probe", async () => {
+    const { source, clock, send, last } = open();
+    const request = source.request.bind(source);
+    const session = { remoteSettings: { maxConcurrentStreams: 1 } };
+    source.request = async (...args) => Object.assign(await request(...args), { session });
+    await send(1);
+    await clock.advance(100);
+    expect(last("StreamRaftMessages").destroyed).toBe(true);
+  });
+
   test("is probed again as soon as it recovers, if its calls have failed too", async () => {
     const { source, clock, send, acceptCall, frames } = await refused();
     source.stream.close(2);
