@@ -3,11 +3,14 @@
 
 import { inspect } from "node:util";
 
-const MAX_WARNINGS = 1_000;
+const MAX_MESSAGES = 1_000;
+/** Callers can vary an error, which must not use up the warnings about other problems. */
+const MAX_SOURCES_PER_MESSAGE = 50;
 const MAX_FIELD_LENGTH = 4_096;
 const HINT = "This is reported once. Pass the option `logger` to receive every message.";
 
-const reported = new Set<string>();
+/** The sources for which each message has been reported. */
+const reported = new Map<string, Set<string>>();
 
 export const DEFAULT_LOGGER: Readonly<Record<"debug" | "info" | "warn" | "error", typeof report>> = {
   debug: () => {},
@@ -19,15 +22,26 @@ export const DEFAULT_LOGGER: Readonly<Record<"debug" | "info" | "warn" | "error"
 };
 
 function report(fields: object, message: string): void {
-  // Another index or size is the same problem, but another command is not.
-  const problem = `${message.replace(/\d+/g, "")} ${"command" in fields ? fields.command : ""}`;
-  if (reported.has(problem) || reported.size >= MAX_WARNINGS) return;
-  reported.add(problem);
+  if (!isNew(fields, message)) return;
   const lines = Object.entries(fields)
     .filter(([name]) => name !== "needsAction")
     .map(([name, value]) => `${name}: ${textOf(value).slice(0, MAX_FIELD_LENGTH)}`);
   const detail = [...lines, HINT].map((line) => `  ${escaped(line)}`).join("\n");
   process.emitWarning(escaped(message), { type: "RaftNodeWarning", detail });
+}
+
+/** Another index or size is the same problem. Another command, peer or throwing line is not. */
+function isNew(
+  { command, peer, error }: Partial<Record<"command" | "peer" | "error", unknown>>,
+  message: string,
+): boolean {
+  const kind = message.replace(/\d+/g, "");
+  const sources = reported.get(kind) ?? new Set();
+  if (sources.size >= MAX_SOURCES_PER_MESSAGE || reported.size >= MAX_MESSAGES) return false;
+  const source = [command, peer, /^ {4}at .{0,200}/m.exec(textOf(error))].join();
+  if (sources.has(source)) return false;
+  reported.set(kind, sources.add(source));
+  return true;
 }
 
 /** A handler can throw anything, even an object whose getters throw. */

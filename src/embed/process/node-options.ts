@@ -34,6 +34,7 @@ import { shown } from "../../util/shown.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../http/console-files.js";
 import { plainAccessOptions } from "../security/access.js";
 import { originPolicy } from "../security/allowed-origins.js";
+import { TLS_OPTION_NAMES } from "../security/tls.js";
 
 /** An id, as a bigint or safe integer. Node ids start at 1, and group ids at 0. */
 export type IdOption = NodeId | number;
@@ -217,7 +218,7 @@ export function checkHostOptions<O extends GivenHostOptions>(options: O): Checke
     ...options,
     // The program may change its working directory while the node runs.
     dataDir: resolve(options.dataDir),
-    ...(options.tls && { tls: withAbsoluteFiles(plainOptions(options.tls)) }),
+    ...(options.tls && { tls: withAbsoluteFiles(plainOptions(options.tls, TLS_OPTION_NAMES)) }),
     ...(options.access && { access: withAbsoluteFiles(plainAccessOptions(options.access)) }),
     id,
     listen: options.listen === false ? undefined : readAddress(options.listen, "listen", invalid),
@@ -266,7 +267,7 @@ export function memberList(members: ReadonlyMap<NodeId, string>): MemberList {
 function withAbsoluteFiles(options: object): object {
   const absolute = (name: string, value: unknown): unknown => {
     if (name === "peer" && typeof value === "object" && value !== null)
-      return withAbsoluteFiles(plainOptions(value));
+      return withAbsoluteFiles(plainOptions(value, TLS_OPTION_NAMES));
     return name.endsWith("File") && typeof value === "string" && value !== "" ? resolve(value) : value;
   };
   return Object.fromEntries(Object.entries(options).map(([name, value]) => [name, absolute(name, value)]));

@@ -379,7 +379,12 @@ function warnOfOpenAccess(
 
 /** A class may have helpers beside its options. If it has no option at all, its getters are kept, and reported as misspelt. */
 export function plainAccessOptions(access: AccessOptions): AccessOptions {
-  return plainOptions(access, OPTION_NAMES.some((name) => name in Object(access)) ? OPTION_NAMES : undefined);
+  if (typeof access !== "object")
+    throw new AccessConfigInvalid(
+      `access must be an object, as in { tokensFile }, but is a ${typeof access}`,
+    );
+  const hasOption = OPTION_NAMES.some((name) => name in access || Reflect.get(access, name) !== undefined);
+  return plainOptions(access, hasOption ? OPTION_NAMES : undefined);
 }
 
 /** A misspelt option would leave the node without the authentication that its owner expects. */

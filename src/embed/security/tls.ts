@@ -57,6 +57,17 @@ export interface TlsOptions {
   readonly reloadIntervalMs?: number | undefined;
 }
 
+export const TLS_OPTION_NAMES: readonly string[] = Object.keys({
+  certFile: true,
+  keyFile: true,
+  caFile: true,
+  optionalClientCertificates: true,
+  peerNames: true,
+  peer: true,
+  certificateUsers: true,
+  reloadIntervalMs: true,
+} satisfies Record<keyof TlsOptions, true>);
+
 /** The options of a TLS listener. */
 export interface ServerTls extends TlsMaterial {
   readonly requestCert?: boolean;

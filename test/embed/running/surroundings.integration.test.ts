@@ -12,6 +12,7 @@ import { defineDurableMachine, table } from "../../../src/machine/index.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { DEFAULT_LOGGER } from "../../../src/util/default-logger.js";
 import { copyState, standalone } from "../../machine/support.js";
 import { MEMBERS, openLog } from "../../storage/support.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
@@ -221,6 +222,14 @@ describe("a node without a logger", () => {
     ]);
   });
 
+  test("warns again for another peer or another throwing line", async () => {
+    const warnings = recordWarnings();
+    const problems = [{ peer: "2" }, { peer: "3" }, { error: new Error() }, { error: new Error() }];
+    for (const fields of [...problems, ...problems]) DEFAULT_LOGGER.error(fields, "a repeated problem");
+    await new Promise(setImmediate);
+    expect(warnings.filter((warning) => warning.startsWith("a repeated"))).toHaveLength(problems.length);
+  });
+
   test("warns of listed members that its folder's cluster lacks", async () => {
     const warnings = recordWarnings();
     const dataDir = temporaryFolder();
@@ -231,4 +240,19 @@ describe("a node without a logger", () => {
     expect([await warningsWith([SELF]), await warningsWith([SELF])]).toEqual([[], []]);
     expect(await warningsWith([SELF, { id: 2n, address: "127.0.0.1:7002" }])).toHaveLength(1);
   });
+});
+
+const behindProxy = (options: object): object =>
+  new Proxy({}, { get: (_, name) => Reflect.get(options, name) });
+
+test.each<[string, object, string]>([
+  ["access as a proxy", { access: behindProxy({ tokensFile: "missing.toml" }) }, "missing.toml"],
+  [
+    "tls as a proxy",
+    { tls: behindProxy({ certFile: "missing.pem", keyFile: "missing.pem" }) },
+    "missing.pem",
+  ],
+  ["access as a function", { access: () => ({ tokensFile: "missing.toml" }) }, "access must be an object"],
+])("a node does not ignore %s", async (_, options, message) => {
+  await expect(embed(options)).rejects.toThrow(message);
 });
