@@ -17,6 +17,8 @@ export interface AppliedCommand {
 /** Chunks start small, because a process can have thousands of groups that are rarely written. */
 const FIRST_CHUNK_BYTES = 1024;
 const MAX_CHUNK_BYTES = 256 * 1024;
+/** While a feed waits for its turn, the lag is not its fault, so the history may grow to this multiple of its limits. */
+const WAITING_FACTOR = 8;
 
 /** A stored change is its index, its time and the length of its data, followed by its data and its outcome. */
 const NOW_AT = 8;
@@ -85,6 +87,8 @@ class Chunk {
 }
 
 export class ChangeHistory {
+  /** The number of feeds that wait for their turn. */
+  waitingFeeds = 0;
   #chunks: Chunk[] = [];
   /** The number of changes in the first chunk that have been dropped. */
   #dropped = 0;
@@ -120,7 +124,9 @@ export class ChangeHistory {
     chunk.append(change);
     this.#count += 1;
     this.#bytes += size;
-    while (this.#count > this.limits.maxChanges || this.#bytes > this.limits.maxBytes) this.#dropOldest();
+    const { maxChanges, maxBytes } = this.limits;
+    const factor = this.waitingFeeds > 0 ? WAITING_FACTOR : 1;
+    while (this.#count > factor * maxChanges || this.#bytes > factor * maxBytes) this.#dropOldest();
   }
 
   /** Empties the history, because the state has been replaced. */

@@ -72,3 +72,17 @@ test("a batch ends after a costly command, and the next one continues there", as
   expect(stateMachine.appliedIndex).toBe(3n);
   expect(await stateMachine.apply(batch.slice(3), 5n, 1_000)).toHaveLength(2);
 });
+
+test("feeds that wait for their turn get a burst that exceeds the history, which then shrinks again", async () => {
+  const { commands, changes } = await start(5);
+  const follow = async () => {
+    let count = 0;
+    for await (const _ of changes({ until: 20n })) count += 1;
+    return count;
+  };
+  const feeds = Array.from({ length: 50 }, follow);
+  for (let count = 0; count < 20; count += 1) await commands.work(0);
+  expect(await Promise.all(feeds)).toEqual(feeds.map(() => 20));
+  await commands.work(0);
+  await expect(changes({ after: 10n }).next()).rejects.toThrow("cannot resume");
+});

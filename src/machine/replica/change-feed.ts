@@ -6,6 +6,7 @@ import type { Cancel } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
 import { quarantined } from "../../node/requests/request-errors.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
+import { shown } from "../../util/shown.js";
 import { Turns } from "../../util/turns.js";
 import type { AppliedCommand } from "../change-history.js";
 import { outcomeText } from "../entry-format.js";
@@ -80,7 +81,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
       );
     }
     if (until !== undefined && (typeof until !== "bigint" || until < 0n))
-      throw invalid(`until must be a log index such as 12n, but is ${String(until)}`);
+      throw invalid(`until must be a log index (a bigint such as 12n), but is ${shown(until)}`);
     this.#after = index;
     this.#until = until;
     this.#turns = Turns.of(stateMachine.clock, "feeds");
@@ -181,7 +182,10 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   #awaitTurn(): void {
     if (this.#turn === "awaited") return;
     this.#turn = "awaited";
+    const { history } = this.stateMachine;
+    history.waitingFeeds += 1;
     void this.#turns.runLater(() => {
+      history.waitingFeeds -= 1;
       this.#turn = "granted";
       this.#wake();
     });
