@@ -305,7 +305,7 @@ export class Snapshotting {
     this.#requested = undefined;
     const startedMs = clock.nowMs();
     this.#begin().catch((error: unknown) => {
-      if (this.#halted) return;
+      if (this.#halted || wasOvertaken(error)) return;
       const nowMs = clock.nowMs();
       const pauseMs = Math.min((nowMs - startedMs) * PAUSE_PER_WORK, MAX_RETRY_MS);
       this.#notBeforeMs = nowMs + Math.max(pauseMs, RETRY_MS);
@@ -340,7 +340,7 @@ export class Snapshotting {
       },
       (error: unknown) => {
         this.#making = undefined;
-        if (this.#halted) return;
+        if (this.#halted || wasOvertaken(error)) return;
         this.#failure = { message: summaryOf(error), applied };
         this.context.metrics.count("snapshotFailures");
       },
@@ -501,4 +501,9 @@ export class Snapshotting {
 
 function halted(): Error {
   return new Error("the node stopped");
+}
+
+/** The leader's snapshot has replaced the log before the state was pinned. That is no failure, because it is the newer one. */
+function wasOvertaken(error: unknown): boolean {
+  return error instanceof StorageError && error.code === "compacted";
 }

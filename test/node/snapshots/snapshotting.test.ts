@@ -396,6 +396,14 @@ describe("a state in memory", () => {
     expect(scene.snapshots.latest()?.metadata?.index).toBe(index);
   });
 
+  test("reports no failure if its log is replaced while a snapshot is due", async () => {
+    const { snapshotting, metrics, log, lines, applyTo } = await unsaved();
+    void log.compact(10n);
+    metrics.applyDuration.record(2_000);
+    await applyTo(6n);
+    expect([lines, snapshotting.failure]).toEqual([[], undefined]);
+  });
+
   test("is given up with a warning at one deadline, however many groups wait for the disk", async () => {
     const clock = new ManualClock();
     const scenes = await Promise.all(Array.from({ length: 40 }, unsaved));
