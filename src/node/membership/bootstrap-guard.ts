@@ -208,7 +208,7 @@ export class BootstrapGuard {
     if (!isKnown) {
       logger.warn(
         { from: from.toString(), needsAction: true },
-        "a peer was bootstrapped with other members or another initial state: give every initial member the same",
+        "a peer was bootstrapped with other members or another initial state: give every initial member the same, on an empty folder. A folder keeps the members of its first start",
       );
     }
     // A learner never campaigns, so it would not hear from the other voters.

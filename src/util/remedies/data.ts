@@ -83,6 +83,7 @@ export const DATA_REMEDIES = {
     see: "embedding.md#stack-overflows",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`start every node of the group, which then skips the command by itself if none can apply it`,
+      option`if a member is lost for good, recover the group without it (docs/recovery.md), because a group that waits cannot remove a member`,
       option`if a node has an earlier version of raft-node, give up the write with ${run("skip-entry", index, "--group", group)}`,
     ],
   },
