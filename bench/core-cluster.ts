@@ -1,7 +1,7 @@
 // RawNodes on memory storage in one process, which pass messages by reference. This measures the core without disk or network,
 // like etcd/raft's BenchmarkProposal3Nodes.
 
-import { MemoryStorage, type Message, RawNode } from "../src/core/index.js";
+import { MemoryStorage, type Message, RawNode } from "../src/raft/core/index.js";
 
 interface Member {
   readonly node: RawNode;

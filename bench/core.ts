@@ -1,7 +1,7 @@
 // Measures the consensus core alone: proposals on three nodes, heartbeat rounds and long logs. Also runs etcd/raft's own
 // benchmark if Go is installed.
 
-import { MemoryStorage, newHardState, newNormalEntry, RawNode } from "../src/core/index.js";
+import { MemoryStorage, newHardState, newNormalEntry, RawNode } from "../src/raft/core/index.js";
 import { CoreCluster } from "./core-cluster.js";
 import { benchmarkEtcdRaft } from "./etcd-raft.js";
 import { type Benchmark, median, type Params, type Report } from "./report.js";

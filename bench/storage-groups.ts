@@ -2,11 +2,11 @@
 
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { newConfState, newHardState, newNormalEntry } from "../src/core/messages.js";
 import { MembershipRecordSchema } from "../src/gen/records_pb.js";
-import type { GroupLog } from "../src/storage/group-log.js";
-import { GroupLogs } from "../src/storage/group-logs.js";
-import { SnapshotFiles } from "../src/storage/snapshots/snapshot-files.js";
+import { newConfState, newHardState, newNormalEntry } from "../src/raft/core/messages.js";
+import type { GroupLog } from "../src/raft/storage/group-log.js";
+import { GroupLogs } from "../src/raft/storage/group-logs.js";
+import { SnapshotFiles } from "../src/raft/storage/snapshots/snapshot-files.js";
 import { median, type Report } from "./report.js";
 
 const BYTES = 256;

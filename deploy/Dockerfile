@@ -10,7 +10,7 @@ COPY tsconfig.json tsconfig.build.json tsconfig.pages.json ./
 COPY scripts scripts
 COPY types types
 # The playground includes the scenarios.
-COPY test/scenarios test/scenarios
+COPY test/raft/scenarios test/raft/scenarios
 COPY src src
 RUN npm run build && npm prune --omit=dev
 

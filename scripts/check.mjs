@@ -133,7 +133,7 @@ async function coreBundlesForBrowsers() {
   const { build } = await import("esbuild");
   const { metafile, outputFiles } = await build({
     absWorkingDir: root,
-    entryPoints: ["src/core/index.ts"],
+    entryPoints: ["src/raft/core/index.ts"],
     bundle: true,
     minify: true,
     write: false,
@@ -146,7 +146,7 @@ async function coreBundlesForBrowsers() {
   }).catch(() => ({ metafile: undefined, outputFiles: [] }));
   if (metafile === undefined) return false;
   const unexpected = Object.keys(metafile.inputs).filter(
-    (path) => !path.startsWith("src/core/") && !path.startsWith("src/gen/"),
+    (path) => !path.startsWith("src/raft/core/") && !path.startsWith("src/gen/"),
   );
   for (const path of unexpected) console.error(`the core must not import ${path}`);
   const bytes = outputFiles[0]?.contents ?? new Uint8Array();

@@ -7,7 +7,7 @@ import { parseSync } from "oxc-parser";
 export const ENTRY_POINTS = {
   "raft-node": "index",
   "raft-node/client": "client",
-  "raft-node/core": "core/index",
+  "raft-node/core": "raft/core/index",
   "raft-node/advanced": "advanced",
   "raft-node/testing": "testing",
 };

@@ -13,6 +13,14 @@ export function entryPoints(root) {
   return Object.values(exports).flatMap((entry) => [entry.default ?? [], entry.browser?.import ?? []].flat());
 }
 
+/** Writes dist/core/index.js, because programs and bundlers know `raft-node/core` by that path. */
+export function forwardCore(root) {
+  const folder = join(root, "dist", "core");
+  mkdirSync(folder, { recursive: true });
+  for (const name of ["index.js", "index.d.ts"])
+    writeFileSync(join(folder, name), 'export * from "../raft/core/index.js";\n');
+}
+
 /** @param {string} root the project root, with the compiler's output in dist/ */
 export async function bundleLibrary(root) {
   const { build } = await import("esbuild");

@@ -46,9 +46,9 @@ export async function buildPage(root, name, to) {
   writeFileSync(join(to, "licenses.txt"), licenses(root, Object.keys(metafile.inputs)));
 }
 
-/** Returns the scripts in test/scenarios by name, without their expected output, because the page runs them itself. */
+/** Returns the scripts in test/raft/scenarios by name, without their expected output, because the page runs them itself. */
 function stories(root) {
-  const folder = join(root, "test", "scenarios");
+  const folder = join(root, "test", "raft", "scenarios");
   const names = readdirSync(folder).filter((name) => name.endsWith(".txt"));
   return Object.fromEntries(
     names.map((name) => [

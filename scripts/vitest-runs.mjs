@@ -19,9 +19,9 @@ const MAX_FACTOR = 20;
 const SHRINKING_TIMEOUT_MS = 10 * 60_000;
 /** A shim injects the faults of these tests. It needs Linux and a C compiler. */
 const DISK_FAULTS = [
-  "test/storage/disk-fault.long.test.ts",
-  "test/storage/lmdb/lmdb-durability.cluster.test.ts",
-  "test/storage/power-cut.long.test.ts",
+  "test/raft/storage/disk-fault.long.test.ts",
+  "test/raft/storage/lmdb/lmdb-durability.cluster.test.ts",
+  "test/raft/storage/power-cut.long.test.ts",
   "test/placement/kv/disk/kv-disk-fault.cluster.test.ts",
 ];
 
@@ -35,7 +35,7 @@ async function crash(args) {
   const seed = integer(values, "seed", 0);
   console.log(`${kills} kills, seed ${seed}`);
   const env = { CRASH_KILLS: kills, CRASH_SEED: seed, CRASH_PROGRESS: 1 };
-  const status = await vitest(["test/storage/crash.long.test.ts", "--disable-console-intercept"], env);
+  const status = await vitest(["test/raft/storage/crash.long.test.ts", "--disable-console-intercept"], env);
   if (status !== 0) console.error(`FAILED: reproduce with --kills ${kills} --seed ${seed}`);
   return status;
 }
@@ -47,7 +47,7 @@ async function faults(args) {
     POWER_CUTS: integer(values, "cuts", 0),
     CORRUPTION_MUTATIONS: integer(values, "mutations", 0),
   };
-  const files = ["test/storage/corruption.long.test.ts"];
+  const files = ["test/raft/storage/corruption.long.test.ts"];
   if (process.platform === "linux" && spawnSync("cc", ["--version"]).status === 0) files.push(...DISK_FAULTS);
   else console.error("\n!!! SKIPPED: the disk fault tests need Linux and a C compiler (cc) !!!\n");
   return vitest(["--reporter=verbose", ...files], env);
@@ -56,7 +56,7 @@ async function faults(args) {
 /** Plays the transcripts, or rewrites their expected output. */
 async function scenarios(args) {
   const { values } = parseArgs({ args, options: { rewrite: { type: "boolean" } } });
-  return vitest(["test/scenarios"], { REWRITE: values.rewrite ? "1" : "" });
+  return vitest(["test/raft/scenarios"], { REWRITE: values.rewrite ? "1" : "" });
 }
 
 /** Runs the property tests in rounds with random seeds, until one fails. Positional arguments filter the files by path. */

@@ -84,12 +84,6 @@ export type { WebFiles } from "./embed/http/web-files.js";
 export type { OpenFilesView } from "./embed/monitoring/open-files.js";
 export type { AdapterOptions, MountOptions } from "./embed/mount/adapter-options.js";
 export type { ServerRequest } from "./embed/mount/context-values.js";
-export {
-  type ConnectPeerTransport,
-  type ConnectTransportOptions,
-  createConnectTransport,
-} from "./embed/parts/connect-transport.js";
-export { type RaftServiceOptions, raftRoutes } from "./embed/parts/raft-service.js";
 export type { HostOptions } from "./embed/process/host-options.js";
 export type { AddressOption, IdOption, MembersOption } from "./embed/process/node-options.js";
 export type { StoreRules } from "./embed/security/access.js";
@@ -144,32 +138,49 @@ export {
   type TableRangeOptions,
   type TypedStateMachine,
 } from "./machine/index.js";
-export type { ComparisonOptions, Divergence, DivergenceStore } from "./node/comparison/options.js";
-export type { StateAgreement } from "./node/comparison/standing.js";
-export type { StateComparison } from "./node/comparison/verdict.js";
+export type { PlacementConfig, PlacementLimits } from "./placement/config.js";
+export type { AutoCompaction } from "./placement/kv/history/kv-auto-compaction.js";
+export type { KvHistoryLimits } from "./placement/kv/history/kv-history.js";
+export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
+export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-state-machine.js";
+export type { IdentifiedStore } from "./placement/kv/kv-store-id.js";
+export type { KvWriter, ProposingNode } from "./placement/kv/kv-writer.js";
+export {
+  type ConnectPeerTransport,
+  type ConnectTransportOptions,
+  createConnectTransport,
+} from "./raft/connect-transport.js";
+export { type RaftServiceOptions, raftRoutes } from "./raft/raft-service.js";
+export { ServiceError } from "./raft/routing/errors.js";
+export type { Forwarding, RoutedNode } from "./raft/routing/leader-router.js";
+export type { GroupWriteOptions, StateCallOptions, StateReadOptions } from "./raft/routing/local-client.js";
+export type { CallBudgetLimits } from "./raft/routing/request.js";
+export type { ComparisonOptions, Divergence, DivergenceStore } from "./raft/runtime/comparison/options.js";
+export type { StateAgreement } from "./raft/runtime/comparison/standing.js";
+export type { StateComparison } from "./raft/runtime/comparison/verdict.js";
 export {
   BootstrapMismatch,
   DataLossDetected,
   NodeRemoved,
   type RaftNodeErrorCode,
   type RaftNodeErrorDetail,
-} from "./node/errors.js";
-export type { EventStream, EventStreamOptions } from "./node/event-stream.js";
-export type { NodeEvents } from "./node/events.js";
-export type { Impairment, ImpairmentKind } from "./node/health/impairment.js";
-export { systemClock } from "./node/loop/system-clock.js";
-export type { InitialMember } from "./node/membership/initialize.js";
-export type { Membership } from "./node/membership/membership.js";
+} from "./raft/runtime/errors.js";
+export type { EventStream, EventStreamOptions } from "./raft/runtime/event-stream.js";
+export type { NodeEvents } from "./raft/runtime/events.js";
+export type { Impairment, ImpairmentKind } from "./raft/runtime/health/impairment.js";
+export { systemClock } from "./raft/runtime/loop/system-clock.js";
+export type { InitialMember } from "./raft/runtime/membership/initialize.js";
+export type { Membership } from "./raft/runtime/membership/membership.js";
 export type {
   MembershipChange,
   MembershipOptions,
   MembershipStep,
   WithGivenId,
-} from "./node/membership/membership-change.js";
-export type { TargetMember } from "./node/membership/membership-target.js";
-export type { CounterName, NodeMetricsView } from "./node/metrics.js";
-export type { NodeLimits, RaftNodeOptions, RaftOptions } from "./node/options.js";
-export type { ErrorReason, ServiceReason } from "./node/outcomes.js";
+} from "./raft/runtime/membership/membership-change.js";
+export type { TargetMember } from "./raft/runtime/membership/membership-target.js";
+export type { CounterName, NodeMetricsView } from "./raft/runtime/metrics.js";
+export type { NodeLimits, RaftNodeOptions, RaftOptions } from "./raft/runtime/options.js";
+export type { ErrorReason, ServiceReason } from "./raft/runtime/outcomes.js";
 export type {
   CallEnding,
   Cancel,
@@ -190,31 +201,46 @@ export type {
   SpaceWatch,
   StateContents,
   StateMachineSnapshot,
-} from "./node/ports.js";
-export type { CallOptions } from "./node/requests/calls.js";
+} from "./raft/runtime/ports.js";
+export type { CallOptions } from "./raft/runtime/requests/calls.js";
 export type {
   CompactedLog,
   CompactLogOptions,
   OpenSnapshot,
   OpenSnapshotOptions,
-} from "./node/requests/maintenance.js";
-export type { ProposeOptions, ProposeResult } from "./node/requests/proposals.js";
-export type { ReadIndexOptions } from "./node/requests/reads.js";
-export type { CompactionOptions } from "./node/snapshots/snapshotting.js";
-export type { NodeRole, NodeState } from "./node/status.js";
-export type { StopOptions } from "./node/stopping.js";
-export type { ProposalTrace, TracePropagation, TraceProposal } from "./node/tracing.js";
-export type { PlacementConfig, PlacementLimits } from "./placement/config.js";
-export type { AutoCompaction } from "./placement/kv/history/kv-auto-compaction.js";
-export type { KvHistoryLimits } from "./placement/kv/history/kv-history.js";
-export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
-export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-state-machine.js";
-export type { IdentifiedStore } from "./placement/kv/kv-store-id.js";
-export type { KvWriter, ProposingNode } from "./placement/kv/kv-writer.js";
-export { ServiceError } from "./routing/errors.js";
-export type { Forwarding, RoutedNode } from "./routing/leader-router.js";
-export type { GroupWriteOptions, StateCallOptions, StateReadOptions } from "./routing/local-client.js";
-export type { CallBudgetLimits } from "./routing/request.js";
+} from "./raft/runtime/requests/maintenance.js";
+export type { ProposeOptions, ProposeResult } from "./raft/runtime/requests/proposals.js";
+export type { ReadIndexOptions } from "./raft/runtime/requests/reads.js";
+export type { CompactionOptions } from "./raft/runtime/snapshots/snapshotting.js";
+export type { NodeRole, NodeState } from "./raft/runtime/status.js";
+export type { StopOptions } from "./raft/runtime/stopping.js";
+export type { ProposalTrace, TracePropagation, TraceProposal } from "./raft/runtime/tracing.js";
+export type { GroupLogStats } from "./raft/storage/group-log.js";
+export type { GroupLogsStats } from "./raft/storage/group-logs.js";
+export { LmdbStorage, type LmdbStorageOptions } from "./raft/storage/lmdb-storage.js";
+export type { LogClock } from "./raft/storage/log/log-file.js";
+export { SnapshotFiles, type SnapshotFilesOptions } from "./raft/storage/snapshots/snapshot-files.js";
+export { SnapshotSpace, type SnapshotSpaceOptions } from "./raft/storage/snapshots/snapshot-space.js";
+export type { SpaceLimits } from "./raft/storage/space-guard.js";
+export { StorageFault, type StorageFaultCode } from "./raft/storage/storage-fault.js";
+export type { RoutesOfGroup } from "./raft/transport/group-routing.js";
+export type { TransportLimits } from "./raft/transport/limits.js";
+export {
+  type Http1ServerOptions,
+  type Http2ServerOptions,
+  listenHttp1,
+  listenHttp2,
+} from "./raft/transport/listeners.js";
+export type { InboundConnection } from "./raft/transport/liveness/crash-detector.js";
+export {
+  type DurationHistogramView,
+  type PeerMetricsView,
+  ReceivedMetrics,
+  type ReceivedMetricsView,
+  type ReceivedRpcView,
+  type RpcMetricsView,
+  type TransportMetricsView,
+} from "./raft/transport/transport-metrics.js";
 export type { NodeHandler } from "./rpc/adapters/pages.js";
 export type { CallGuard } from "./rpc/calls/call-guard.js";
 export type { Routes } from "./rpc/calls/routing.js";
@@ -267,30 +293,4 @@ export {
 } from "./services/monitoring/readiness.js";
 export { type ReflectionRoutesOptions, reflectionRoutes } from "./services/reflection-service.js";
 export { type ErrorContext, translateErrors } from "./services/route-errors.js";
-export type { GroupLogStats } from "./storage/group-log.js";
-export type { GroupLogsStats } from "./storage/group-logs.js";
-export { LmdbStorage, type LmdbStorageOptions } from "./storage/lmdb-storage.js";
-export type { LogClock } from "./storage/log/log-file.js";
-export { SnapshotFiles, type SnapshotFilesOptions } from "./storage/snapshots/snapshot-files.js";
-export { SnapshotSpace, type SnapshotSpaceOptions } from "./storage/snapshots/snapshot-space.js";
-export type { SpaceLimits } from "./storage/space-guard.js";
-export { StorageFault, type StorageFaultCode } from "./storage/storage-fault.js";
-export type { RoutesOfGroup } from "./transport/group-routing.js";
-export type { TransportLimits } from "./transport/limits.js";
-export {
-  type Http1ServerOptions,
-  type Http2ServerOptions,
-  listenHttp1,
-  listenHttp2,
-} from "./transport/listeners.js";
-export type { InboundConnection } from "./transport/liveness/crash-detector.js";
-export {
-  type DurationHistogramView,
-  type PeerMetricsView,
-  ReceivedMetrics,
-  type ReceivedMetricsView,
-  type ReceivedRpcView,
-  type RpcMetricsView,
-  type TransportMetricsView,
-} from "./transport/transport-metrics.js";
 export type { HistogramView } from "./util/histogram.js";

@@ -45,13 +45,13 @@ export { Lock, type LockOptions } from "./client/lock.js";
 export type { SnapshotPart } from "./client/snapshot.js";
 export type { ValueInput } from "./client/values.js";
 export type { WatchClientOptions, WatchedChange, WatchUpdate } from "./client/watch.js";
-export type { NodeId } from "./core/types.js";
 export {
   ErrorDetail_Outcome,
   type MetricsResponse,
   type SnapshotInfo,
   SnapshotInfoSchema,
 } from "./gen/service_pb.js";
-export type { WriteOutcome } from "./node/outcomes.js";
+export type { NodeId } from "./raft/core/types.js";
+export type { WriteOutcome } from "./raft/runtime/outcomes.js";
 export { errorDetail } from "./services/connect-errors.js";
 export { rejectionOf } from "./services/rejections.js";

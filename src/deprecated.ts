@@ -1,9 +1,9 @@
 // The names that `raft-node` keeps for existing programs: renamed exports, and those that belong to another entry point. Each
 // name has its own tag, because TypeScript ignores a tag on a whole export statement.
 
-import { DataLossDetected } from "./node/errors.js";
+import { DataLossDetected } from "./raft/runtime/errors.js";
+import { SnapshotSpace, type SnapshotSpaceOptions } from "./raft/storage/snapshots/snapshot-space.js";
 import type { CommandFormatMonitor } from "./services/command-formats.js";
-import { SnapshotSpace, type SnapshotSpaceOptions } from "./storage/snapshots/snapshot-space.js";
 
 /** @deprecated Use `CommandFormatMonitor` from `raft-node/advanced`. */
 export type FormatKeeper = CommandFormatMonitor;
@@ -418,4 +418,4 @@ export {
   /** @deprecated Import it from `raft-node/core`. */ type TraceEvent,
   /** @deprecated Import it from `raft-node/core`. */ toJson,
   /** @deprecated Import it from `raft-node/core`. */ validateConfig,
-} from "./core/index.js";
+} from "./raft/core/index.js";

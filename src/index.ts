@@ -11,7 +11,6 @@ export {
 } from "./backup/cluster/cluster-backup.js";
 export { restoreIntoCluster } from "./backup/cluster/restore-into-cluster.js";
 export { Lease, Lock, PlacementClient, PlacementError } from "./client.js";
-export { type Entry, MemoryStorage, type Message, RawNode, type Ready } from "./core/index.js";
 export * from "./deprecated.js";
 export { commandOptions } from "./embed/command-options.js";
 export type { EmbedMachineOptions, EmbedOptions } from "./embed/embed-options.js";
@@ -42,13 +41,14 @@ export {
   table,
   trackHeartbeats,
 } from "./machine/index.js";
-export { RaftNodeError } from "./node/errors.js";
-export { type MemoryState, MemoryStateMachine } from "./node/memory-state-machine.js";
-export type { Logger, StateMachine } from "./node/ports.js";
-export { RaftNode } from "./node/raft-node.js";
-export type { NodeStatus } from "./node/status.js";
 export { parsePeers } from "./placement/config.js";
 export { type PlacementCenter, startPlacementCenter } from "./placement/server.js";
+export { type Entry, MemoryStorage, type Message, RawNode, type Ready } from "./raft/core/index.js";
+export { RaftNodeError } from "./raft/runtime/errors.js";
+export { type MemoryState, MemoryStateMachine } from "./raft/runtime/memory-state-machine.js";
+export type { Logger, StateMachine } from "./raft/runtime/ports.js";
+export { RaftNode } from "./raft/runtime/raft-node.js";
+export type { NodeStatus } from "./raft/runtime/status.js";
 export { clientRoutes } from "./services/client-service.js";
 export { forwardToLeader } from "./services/leader/forward-to-leader.js";
 export { leaderOnly } from "./services/leader/leader-only.js";

@@ -123,7 +123,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
 const EMBED_LAYERS = ["process", "group", "host"];
 
 /** The only runtime files that storage, rpc and transport may import, so that a simulator can supply its own ports. */
-const PORTS = new Set(["src/node/ports.ts", "src/node/errors.ts"]);
+const PORTS = new Set(["src/raft/runtime/ports.ts", "src/raft/runtime/errors.ts"]);
 
 /** Packages that only some parts may import. Unlisted packages are allowed everywhere above the core. */
 const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
@@ -151,7 +151,7 @@ const PAGES: readonly string[] = ["console", "playground"];
 /** The files that package.json exports or runs. */
 const ENTRY_POINTS = [
   "src/index.ts",
-  "src/core/index.ts",
+  "src/raft/core/index.ts",
   "src/client.ts",
   "src/client/cluster/browser.ts",
   "src/advanced.ts",
@@ -196,7 +196,7 @@ describe("imports", () => {
       .filter((file) => ["storage", "rpc", "transport"].includes(partOf(file.path)))
       .flatMap((file) =>
         file.imports
-          .filter((imported) => imported.file?.startsWith("src/node/"))
+          .filter((imported) => imported.file?.startsWith("src/raft/runtime/"))
           .filter((imported) => imported.kind !== "type" || !PORTS.has(imported.file ?? ""))
           .map(
             (imported) =>
@@ -265,7 +265,7 @@ describe("imports", () => {
   });
 });
 
-describe("src/core", () => {
+describe("src/raft/core", () => {
   const BANNED: readonly (readonly [RegExp, string])[] = [
     [/\b(async|await|Promise)\b/g, "is asynchronous: the core must be synchronous"],
     [/\b(setTimeout|setInterval|setImmediate|queueMicrotask)\b/g, "uses a timer: time is tick()"],
@@ -276,7 +276,7 @@ describe("src/core", () => {
 
   test("uses no clock, randomness, I/O or async code", () => {
     const wrong = src
-      .filter((file) => file.path.startsWith("src/core/"))
+      .filter((file) => file.path.startsWith("src/raft/core/"))
       .flatMap((file) => [
         ...BANNED.flatMap(([pattern, why]) => hits(file, file.code, pattern).map((hit) => `${hit}: ${why}`)),
         ...packagesOf(file)

@@ -3,7 +3,7 @@
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createAuthority, type Identity } from "../../test/transport/support/certificates.js";
+import { createAuthority, type Identity } from "../../test/raft/transport/support/certificates.js";
 
 export interface BenchTls {
   readonly pem: Identity;

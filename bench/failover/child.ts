@@ -3,7 +3,7 @@
 import { embedRaftNode } from "../../src/embed/embed-raft-node.js";
 import type { RaftGroup } from "../../src/embed/embedded-node.js";
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
-import { RaftNodeError } from "../../src/node/errors.js";
+import { RaftNodeError } from "../../src/raft/runtime/errors.js";
 import { ownSettings, type ProcessSettings, serveCalls } from "../bench-process.js";
 import { BenchMachine } from "../node/machine.js";
 

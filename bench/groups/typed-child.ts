@@ -2,7 +2,7 @@
 
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
 import { defineMachine } from "../../src/index.js";
-import { BOOTSTRAP_TERM } from "../../src/node/membership/membership.js";
+import { BOOTSTRAP_TERM } from "../../src/raft/runtime/membership/membership.js";
 import { forEachConcurrently } from "../../src/util/for-each-concurrently.js";
 import { ownSettings, serveCalls } from "../bench-process.js";
 import { sleep } from "../node/cluster.js";

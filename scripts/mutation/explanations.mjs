@@ -8,7 +8,7 @@ const ITEM = /^- `([^`]+)`: (.*)$/;
 const PAIR = /`([^`]+)` → ((?:`[^`]+`(?! →)(?:, )?)+)/g;
 
 /**
- * The page has a heading for each file of src/core, and under it one item for each reason, with one or more mutants of
+ * The page has a heading for each file of src/raft/core, and under it one item for each reason, with one or more mutants of
  * one function: "- `function`: `original` → `replacement`, `another`: the reason". `…` stands for any text.
  * @returns `{ file, within, original, replacement, matches(mutant) }` for each mutant.
  */
@@ -21,7 +21,7 @@ export function readExplanations(path) {
     if (file === undefined || within === undefined) continue;
     for (const [, original, replacements] of rest.matchAll(PAIR)) {
       for (const [, replacement] of replacements.matchAll(/`([^`]+)`/g)) {
-        explanations.push(explanation({ file: `src/core/${file}`, within, original, replacement }));
+        explanations.push(explanation({ file: `src/raft/core/${file}`, within, original, replacement }));
       }
     }
   }

@@ -8,20 +8,20 @@
  */
 export const PARTS = [
   {
-    sources: "src/core",
+    sources: "src/raft/core",
     // This file checks the core from outside in every test, so its bugs are not bugs of the core.
-    notMutated: ["src/core/raft/invariants.ts"],
-    tests: ["test/core", "test/scenarios"],
+    notMutated: ["src/raft/core/raft/invariants.ts"],
+    tests: ["test/raft/core", "test/raft/scenarios"],
     // Starts processes, and does not test the core.
-    notRun: ["test/core/datadriven.test.ts"],
+    notRun: ["test/raft/core/datadriven.test.ts"],
     env: { STORM_SEEDS: "5", PROPERTY_RUNS: "200" },
   },
   {
-    sources: "src/node",
-    notMutated: ["src/node/loop/system-clock.ts"],
-    tests: ["test/node"],
+    sources: "src/raft/runtime",
+    notMutated: ["src/raft/runtime/loop/system-clock.ts"],
+    tests: ["test/raft/runtime"],
     // The first needs Vitest's timers. The second covers all code, so it would slow down every survivor.
-    notRun: ["test/node/loop/system-clock.test.ts", "test/node/storm.cluster.test.ts"],
+    notRun: ["test/raft/runtime/loop/system-clock.test.ts", "test/raft/runtime/storm.cluster.test.ts"],
     minScore: 0.87,
   },
   {

@@ -2,7 +2,6 @@
 // one lists the records of those, so that only a small part of a large state is transferred.
 
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
-import type { LogIndex, NodeId } from "../core/types.js";
 import {
   type CompareStatesResponse,
   type InspectedRecord,
@@ -10,7 +9,8 @@ import {
   RaftAdminService,
   RaftMetricsService,
 } from "../gen/service_pb.js";
-import type { StateComparison } from "../node/comparison/verdict.js";
+import type { LogIndex, NodeId } from "../raft/core/types.js";
+import type { StateComparison } from "../raft/runtime/comparison/verdict.js";
 
 export interface DiffedMember {
   readonly id: NodeId;

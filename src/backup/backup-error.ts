@@ -1,7 +1,7 @@
 // Defines the error that saving, verifying and restoring a backup throw.
 
-import type { StorageFaultCode } from "../storage/storage-fault.js";
-import { adviceOf, type Remedy, withRemedy } from "../util/remedies/remedy.js";
+import { adviceOf, type Remedy, withRemedy } from "../raft/remedies/remedy.js";
+import type { StorageFaultCode } from "../raft/storage/storage-fault.js";
 
 /**
  * The reason for a {@link BackupError}.

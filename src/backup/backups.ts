@@ -3,9 +3,6 @@
 import { resolve } from "node:path";
 import type { PlacementClient } from "../client/client.js";
 import { PlacementError } from "../client/error.js";
-import { withJson } from "../core/json-view.js";
-import { plainOptions } from "../core/plain-options.js";
-import type { GroupId, LogIndex, NodeId, Term } from "../core/types.js";
 import {
   checkMembers,
   type IdOption,
@@ -14,9 +11,12 @@ import {
   readId,
   readMembers,
 } from "../embed/process/node-options.js";
-import { systemClock } from "../node/loop/system-clock.js";
-import type { RaftNode } from "../node/raft-node.js";
-import type { StateCallOptions } from "../routing/local-client.js";
+import { withJson } from "../raft/core/json-view.js";
+import { plainOptions } from "../raft/core/plain-options.js";
+import type { GroupId, LogIndex, NodeId, Term } from "../raft/core/types.js";
+import type { StateCallOptions } from "../raft/routing/local-client.js";
+import { systemClock } from "../raft/runtime/loop/system-clock.js";
+import type { RaftNode } from "../raft/runtime/raft-node.js";
 import { SnapshotDownloads } from "../services/snapshot-download.js";
 import { delay } from "../util/delay.js";
 import { checkedSignal } from "../util/shared-signal.js";

@@ -1,8 +1,8 @@
 // Chooses the log index at which a restored group continues. The positions of a typed machine's change feed are log indexes, so
 // those of the lost history must not be used again. Other state machines may have stored the backup's index in their state.
 
-import { type LogIndex, maxOf } from "../core/types.js";
 import { startsAsRecords } from "../machine/snapshot-body.js";
+import { type LogIndex, maxOf } from "../raft/core/types.js";
 import type { BackupBody } from "./state-format.js";
 
 /** Three years at 10,000 writes a second. An index still fits into a `number` after 9,000 restores. */

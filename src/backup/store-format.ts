@@ -8,7 +8,7 @@ import {
   readSnapshot,
 } from "../placement/kv/disk/kv-snapshot-format.js";
 import { KvStateMachine } from "../placement/kv/kv-state-machine.js";
-import { StorageFault } from "../storage/storage-fault.js";
+import { StorageFault } from "../raft/storage/storage-fault.js";
 import { crc32 } from "../util/checksum.js";
 import { BackupError, damagedBackup, unreadableBackup } from "./backup-error.js";
 import { type BackupBody, MAX_RESTORED_BEFORE, type StateFormat } from "./state-format.js";

@@ -1,6 +1,6 @@
 // Defines the exit statuses and the error that carries one. Scripts rely on these numbers.
 
-import type { Remedy } from "../util/remedies/remedy.js";
+import type { Remedy } from "../raft/remedies/remedy.js";
 
 export const ExitStatus = {
   ok: 0,

@@ -2,7 +2,7 @@
 
 import { Command, CommanderError } from "commander";
 import { packageVersion } from "../embed/package-files.js";
-import type { Remedy } from "../util/remedies/remedy.js";
+import type { Remedy } from "../raft/remedies/remedy.js";
 import { benchCommand } from "./commands/bench.js";
 import { clusterCommand } from "./commands/cluster.js";
 import { compactCommand } from "./commands/compact.js";

@@ -9,8 +9,8 @@ import type {
 } from "@bufbuild/protobuf";
 import type { GenMessage } from "@bufbuild/protobuf/codegenv2";
 import type { Transport, UnaryResponse } from "@connectrpc/connect";
-import { plainOptions } from "../core/plain-options.js";
 import { KvService, ReadConsistency } from "../gen/service_pb.js";
+import { plainOptions } from "../raft/core/plain-options.js";
 import { clientDialer } from "./connections/client-dialer.js";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "./endpoints.js";
 import { clientError, failureOf, PlacementError } from "./error.js";

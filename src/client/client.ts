@@ -1,10 +1,10 @@
 // The client of the placement center.
 
-import { withJson, withShallowJson } from "../core/json-view.js";
-import { plainOptions } from "../core/plain-options.js";
-import type { NodeId } from "../core/types.js";
 import { Auth } from "../gen/etcd/rpc_pb.js";
 import { KvService, type MetricsResponse, type SnapshotInfo } from "../gen/service_pb.js";
+import { withJson, withShallowJson } from "../raft/core/json-view.js";
+import { plainOptions } from "../raft/core/plain-options.js";
+import type { NodeId } from "../raft/core/types.js";
 import { cancellable } from "./abort.js";
 import { ClientChannel } from "./channel.js";
 import { ClusterAdministration } from "./cluster-administration.js";

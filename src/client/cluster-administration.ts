@@ -3,8 +3,6 @@
 
 import type { DescMessage, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
-import { withJson } from "../core/json-view.js";
-import type { NodeId } from "../core/types.js";
 import {
   type MembershipResponse,
   type MembershipResponseSchema,
@@ -13,6 +11,8 @@ import {
   RaftMetricsService,
   type SnapshotInfo,
 } from "../gen/service_pb.js";
+import { withJson } from "../raft/core/json-view.js";
+import type { NodeId } from "../raft/core/types.js";
 import { cancellable } from "./abort.js";
 import type { ClientChannel } from "./channel.js";
 import type {

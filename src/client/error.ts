@@ -7,7 +7,7 @@ import {
   outcomeOfAttempt,
   REASONS,
   type WriteOutcome,
-} from "../node/outcomes.js";
+} from "../raft/runtime/outcomes.js";
 import { isTlsMismatch, TransportError } from "../rpc/transport-errors.js";
 import { errorDetail, statedOutcome } from "../services/connect-errors.js";
 

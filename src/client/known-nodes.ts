@@ -2,11 +2,11 @@
 
 import { create, type DescMessage, type DescMethodUnary, type MessageShape } from "@bufbuild/protobuf";
 import type { Transport } from "@connectrpc/connect";
-import type { GroupId } from "../core/types.js";
 import { RaftMetricsService } from "../gen/service_pb.js";
+import type { GroupId } from "../raft/core/types.js";
+import { GROUP_HEADER } from "../raft/transport/headers.js";
 import { errorDetail } from "../services/connect-errors.js";
 import { callUnary } from "../services/unary.js";
-import { GROUP_HEADER } from "../transport/headers.js";
 import { EXPECTED_CLUSTER_HEADER } from "../util/folder-records.js";
 import { expectationOf, type KnownCluster, knownCluster, verdictOn } from "./known-cluster.js";
 import type { ClientDialer } from "./options.js";

@@ -1,8 +1,6 @@
 // Requests and results of the key-value store as plain objects, and their conversion to messages.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import { assertNever } from "../core/errors.js";
-import { type JsonValue, toJson } from "../core/json-view.js";
 import {
   Compare_Relation,
   type CompareSchema,
@@ -14,6 +12,8 @@ import {
   type TxnResponse,
   type TxnResult,
 } from "../gen/service_pb.js";
+import { assertNever } from "../raft/core/errors.js";
+import { type JsonValue, toJson } from "../raft/core/json-view.js";
 import { invalidArgument } from "./error.js";
 import { type KeySpace, WHOLE_STORE } from "./key-space.js";
 import type { DeleteRangeOptions, ReadOptions } from "./options.js";

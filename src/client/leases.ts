@@ -1,9 +1,9 @@
 // Implements the PlacementClient calls for leases, and tracks the leases that the client renews until it is closed. The calls are
 // documented on PlacementClient.
 
-import { withJson } from "../core/json-view.js";
-import { plainOptions } from "../core/plain-options.js";
 import { KvService } from "../gen/service_pb.js";
+import { withJson } from "../raft/core/json-view.js";
+import { plainOptions } from "../raft/core/plain-options.js";
 import { callUnary } from "../services/unary.js";
 import { durationMs, longMs, shortMs } from "../util/long-duration.js";
 import type { ClientChannel } from "./channel.js";

@@ -2,7 +2,7 @@
 // lock. Every other candidate waits for the key before its own, so a release wakes only one waiter.
 
 import { randomBytes } from "node:crypto";
-import { systemClock } from "../node/loop/system-clock.js";
+import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import { delay } from "../util/delay.js";
 import { checkedSignal } from "../util/shared-signal.js";
 import { abortedWith } from "./abort.js";

@@ -1,6 +1,6 @@
 // Options of PlacementClient, and what it returns about leases and members.
 
-import type { GroupId, NodeId } from "../core/types.js";
+import type { GroupId, NodeId } from "../raft/core/types.js";
 import type { PeerDialer } from "../services/leader/forwarding.js";
 import type { ClientTls } from "./connections/tls.js";
 

@@ -2,7 +2,6 @@
 
 import { type CallOptions, createClient } from "@connectrpc/connect";
 import PQueue from "p-queue";
-import { withShallowJson } from "../core/json-view.js";
 import {
   KvService,
   type WatchEvent,
@@ -10,7 +9,8 @@ import {
   WatchRequestSchema,
   type WatchResponse,
 } from "../gen/service_pb.js";
-import { systemClock } from "../node/loop/system-clock.js";
+import { withShallowJson } from "../raft/core/json-view.js";
+import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import { isTlsMismatch } from "../rpc/transport-errors.js";
 import { encodeInput } from "../rpc/wire/encode-input.js";
 import { type Backoff, backoffMs } from "../util/backoff.js";

@@ -2,7 +2,7 @@
 
 import type { Machine } from "../machine/machine.js";
 import type { TypedStateMachine } from "../machine/typed-state-machine.js";
-import type { StateMachine } from "../node/ports.js";
+import type { StateMachine } from "../raft/runtime/ports.js";
 import type { GatewayPaths } from "../rpc/protocols/json-gateway.js";
 import type { GroupOptions, SoleGroupOptions } from "./group/group-options.js";
 import type { MachineGroupOptions } from "./group/machine-group.js";

@@ -1,9 +1,9 @@
 // Starts a node from a state machine and a data folder. The process runs a single group, group 0.
 
-import { plainOptions } from "../core/plain-options.js";
 import type { Machine } from "../machine/machine.js";
-import { isMember, type Membership, wasRemoved } from "../node/membership/membership.js";
-import type { Logger, StateMachine } from "../node/ports.js";
+import { plainOptions } from "../raft/core/plain-options.js";
+import { isMember, type Membership, wasRemoved } from "../raft/runtime/membership/membership.js";
+import type { Logger, StateMachine } from "../raft/runtime/ports.js";
 import { statusPage } from "../services/monitoring/operator-pages.js";
 import type { EmbedMachineOptions, EmbedOptions } from "./embed-options.js";
 import type { EmbeddedNode, RunningProcess } from "./embedded-node.js";

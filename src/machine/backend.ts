@@ -1,7 +1,7 @@
 // The interface between a typed state machine and the place where its state lives: memory or an ordered store.
 
-import type { LogIndex } from "../core/types.js";
-import type { StateContents, StateOwner } from "../node/ports.js";
+import type { LogIndex } from "../raft/core/types.js";
+import type { StateContents, StateOwner } from "../raft/runtime/ports.js";
 import type { Work, WorkClock } from "../util/work.js";
 import type { Budget } from "./budget.js";
 import type { ChangeHistory } from "./change-history.js";

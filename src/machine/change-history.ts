@@ -1,8 +1,8 @@
 // The most recent commands that changed the state on this node. Change feeds read from it at their own pace. Changes are copied into
 // large buffers, because thousands of small objects that outlive a garbage collection would slow down every command.
 
-import type { LogIndex } from "../core/types.js";
-import type { Cancel } from "../node/ports.js";
+import type { LogIndex } from "../raft/core/types.js";
+import type { Cancel } from "../raft/runtime/ports.js";
 import type { ChangeHistoryLimits } from "./definition.js";
 import { ChangesCompacted } from "./errors.js";
 

@@ -1,7 +1,7 @@
 // Lists the state of a typed machine for the comparison between replicas. The ledger is left out: it holds the messages of
 // exceptions, which may differ between versions of a program or of Node.js.
 
-import type { ContentRecord, StateContents } from "../node/ports.js";
+import type { ContentRecord, StateContents } from "../raft/runtime/ports.js";
 import { hash32 } from "../util/hash32.js";
 import type { PinnedRecords } from "./backend.js";
 import { decodeKey } from "./durable/table-keys.js";

@@ -1,6 +1,6 @@
 // The types with which users describe a state machine, and the types that are inferred from that description.
 
-import type { LogIndex } from "../core/types.js";
+import type { LogIndex } from "../raft/core/types.js";
 import type { Rejection } from "./errors.js";
 import type { InputOf, InputSchema, ParsedInputOf } from "./input.js";
 

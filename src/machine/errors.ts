@@ -1,7 +1,7 @@
 // Errors of typed commands and of the change feed. Failures of the cluster itself are RaftNodeErrors.
 
-import type { LogIndex } from "../core/types.js";
-import { adviceOf, remedy } from "../util/remedies/remedy.js";
+import type { LogIndex } from "../raft/core/types.js";
+import { adviceOf, remedy } from "../raft/remedies/remedy.js";
 
 /** The value that `context.reject` creates. It is not an Error, because every node would pay for a stack trace. */
 export class Rejection<Code extends string = string, Details = unknown> {

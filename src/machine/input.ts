@@ -2,7 +2,7 @@
 // later change to a schema does not affect entries that are replayed.
 
 import type { DescMessage, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
-import { RaftNodeError } from "../node/errors.js";
+import { RaftNodeError } from "../raft/runtime/errors.js";
 import { messageOf } from "../util/thrown.js";
 import { decodeValue, encodeValue } from "./plain-data.js";
 import { decodeMessageInput, encodeMessageInput } from "./protobuf-input.js";

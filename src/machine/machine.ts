@@ -1,6 +1,6 @@
 // A checked machine definition. It holds no state, so any number of nodes and groups can share it.
 
-import { plainOptions } from "../core/plain-options.js";
+import { plainOptions } from "../raft/core/plain-options.js";
 import type { StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";

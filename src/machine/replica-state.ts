@@ -3,8 +3,8 @@
 import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { LogIndex } from "../core/types.js";
-import type { Logger } from "../node/ports.js";
+import type { LogIndex } from "../raft/core/types.js";
+import type { Logger } from "../raft/runtime/ports.js";
 import type { WorkClock } from "../util/work.js";
 import type { PinnedRecords, StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";

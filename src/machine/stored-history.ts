@@ -1,6 +1,6 @@
 // Stores the retained changes with the state, so that a change feed can resume after a restart or a snapshot.
 
-import type { LogIndex } from "../core/types.js";
+import type { LogIndex } from "../raft/core/types.js";
 import type { Work } from "../util/work.js";
 import type { AppliedCommand, ChangeHistory } from "./change-history.js";
 import { RecordKind, type StateRecord } from "./records.js";

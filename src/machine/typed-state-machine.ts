@@ -1,9 +1,9 @@
 // Runs a machine definition as the runtime's StateMachine: decodes entries, skips repetitions, and calls each handler atomically.
 
 import { resolve } from "node:path";
-import type { LogIndex } from "../core/types.js";
-import { invalid, RaftNodeError } from "../node/errors.js";
-import { systemClock } from "../node/loop/system-clock.js";
+import type { LogIndex } from "../raft/core/types.js";
+import { invalid, RaftNodeError } from "../raft/runtime/errors.js";
+import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import type {
   Command,
   CommandFormats,
@@ -12,8 +12,8 @@ import type {
   StateMachine,
   StateMachineSnapshot,
   StateOwner,
-} from "../node/ports.js";
-import { safeLogger } from "../node/safe-logger.js";
+} from "../raft/runtime/ports.js";
+import { safeLogger } from "../raft/runtime/safe-logger.js";
 import { DEFAULT_LOGGER } from "../util/default-logger.js";
 import { messageOf } from "../util/thrown.js";
 import { Turns } from "../util/turns.js";

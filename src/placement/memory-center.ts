@@ -4,8 +4,8 @@ import { createRouterTransport, type Interceptor, type Transport } from "@connec
 import { abortedWith } from "../client/abort.js";
 import { PlacementClient } from "../client/client.js";
 import type { ClientDialer, PlacementClientOptions } from "../client/options.js";
-import { RaftNodeError } from "../node/errors.js";
-import { systemClock } from "../node/loop/system-clock.js";
+import { RaftNodeError } from "../raft/runtime/errors.js";
+import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import { TransportError } from "../rpc/transport-errors.js";
 import { encodeInput } from "../rpc/wire/encode-input.js";
 import { LeaderCalls } from "../services/leader/leader-calls.js";

@@ -6,7 +6,7 @@ import type { EmbeddedNode, RaftGroup } from "../embed/embedded-node.js";
 import { consoleFiles } from "../embed/http/console-files.js";
 import { clientsAddressAt } from "../embed/process/addresses.js";
 import { findStartProblems } from "../embed/process/host-process.js";
-import { systemClock } from "../node/loop/system-clock.js";
+import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import type { HostAndPort } from "../services/address.js";
 import { memoryShare } from "../util/memory-limit.js";
 import { type CheckedPlacementConfig, checkPlacementConfig, type PlacementConfig } from "./config.js";

@@ -2,7 +2,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
-import type { NodeId } from "../core/types.js";
 import {
   CompactResponseSchema,
   RaftAdminService,
@@ -10,12 +9,13 @@ import {
   TransferLeaderResponseSchema,
 } from "../gen/service_pb.js";
 import { type InspectedMachine, readState } from "../machine/inspection/read-state.js";
-import { RaftNodeError } from "../node/errors.js";
-import type { InitialMember } from "../node/membership/initialize.js";
-import type { Membership } from "../node/membership/membership.js";
-import type { CallOptions } from "../node/requests/calls.js";
-import type { CompactedLog, CompactLogOptions } from "../node/requests/maintenance.js";
-import { ServiceError } from "../routing/errors.js";
+import type { NodeId } from "../raft/core/types.js";
+import { ServiceError } from "../raft/routing/errors.js";
+import { RaftNodeError } from "../raft/runtime/errors.js";
+import type { InitialMember } from "../raft/runtime/membership/initialize.js";
+import type { Membership } from "../raft/runtime/membership/membership.js";
+import type { CallOptions } from "../raft/runtime/requests/calls.js";
+import type { CompactedLog, CompactLogOptions } from "../raft/runtime/requests/maintenance.js";
 import {
   type ChangedNode,
   type MembershipCallsOptions,

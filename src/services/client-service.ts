@@ -3,11 +3,11 @@
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
-import type { LogIndex } from "../core/types.js";
 import { RaftClientService, ReadResponseSchema, WriteResponseSchema } from "../gen/service_pb.js";
-import type { StateMachine } from "../node/ports.js";
-import type { CallOptions } from "../node/requests/calls.js";
-import { ServiceError } from "../routing/errors.js";
+import type { LogIndex } from "../raft/core/types.js";
+import { ServiceError } from "../raft/routing/errors.js";
+import type { StateMachine } from "../raft/runtime/ports.js";
+import type { CallOptions } from "../raft/runtime/requests/calls.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { callUnary } from "./unary.js";
 

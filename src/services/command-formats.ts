@@ -1,14 +1,14 @@
 // Enables a new command format once every member can read it. A group is upgraded node by node, and a node that skipped an
 // unknown command would diverge from the others.
 
-import type { NodeId } from "../core/types.js";
 import type { MetricsResponse } from "../gen/service_pb.js";
-import { RaftNodeError } from "../node/errors.js";
-import type { NodeEvents } from "../node/events.js";
-import { type Membership, memberIds } from "../node/membership/membership.js";
-import type { Cancel, Clock, CommandFormats, FormatProposer, Logger } from "../node/ports.js";
-import type { ProposeOptions } from "../node/requests/proposals.js";
-import { ServiceError } from "../routing/errors.js";
+import type { NodeId } from "../raft/core/types.js";
+import { ServiceError } from "../raft/routing/errors.js";
+import { RaftNodeError } from "../raft/runtime/errors.js";
+import type { NodeEvents } from "../raft/runtime/events.js";
+import { type Membership, memberIds } from "../raft/runtime/membership/membership.js";
+import type { Cancel, Clock, CommandFormats, FormatProposer, Logger } from "../raft/runtime/ports.js";
+import type { ProposeOptions } from "../raft/runtime/requests/proposals.js";
 import type { GroupQueue } from "../util/group-queue.js";
 import type { PeerDialer } from "./leader/forwarding.js";
 import { memberMetrics } from "./query-peer.js";

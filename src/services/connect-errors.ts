@@ -2,16 +2,16 @@
 
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { NodeId } from "../core/types.js";
 import {
   CommandRejectionSchema,
   type ErrorDetail,
   ErrorDetail_Outcome,
   ErrorDetailSchema,
 } from "../gen/service_pb.js";
-import { RaftNodeError } from "../node/errors.js";
-import { type ErrorReason, REASONS, type ReasonRow, type WriteOutcome } from "../node/outcomes.js";
-import { LeaderError, ServiceError } from "../routing/errors.js";
+import type { NodeId } from "../raft/core/types.js";
+import { LeaderError, ServiceError } from "../raft/routing/errors.js";
+import { RaftNodeError } from "../raft/runtime/errors.js";
+import { type ErrorReason, REASONS, type ReasonRow, type WriteOutcome } from "../raft/runtime/outcomes.js";
 import { messageOf } from "../util/thrown.js";
 import { endToEndHeaders } from "./end-to-end-headers.js";
 

@@ -1,8 +1,8 @@
 // Queries other nodes. The failure of a node is part of the result.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
-import type { NodeId } from "../core/types.js";
 import { type MetricsResponse, RaftMetricsService } from "../gen/service_pb.js";
+import type { NodeId } from "../raft/core/types.js";
 import { clientHeadersOf, type ForwardOptions, type PeerDialer } from "./leader/forwarding.js";
 import { callUnary } from "./unary.js";
 

@@ -11,7 +11,7 @@ import {
 import { Code, type ConnectRouter } from "@connectrpc/connect";
 import { ServerReflection, type ServerReflectionRequest } from "../gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as ServerReflectionAlpha } from "../gen/grpc/reflection/v1alpha/reflection_pb.js";
-import { RaftNodeError } from "../node/errors.js";
+import { RaftNodeError } from "../raft/runtime/errors.js";
 import { untilAborted } from "../util/until-aborted.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { StreamLimit } from "./stream-limit.js";

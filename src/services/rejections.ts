@@ -1,9 +1,9 @@
 // Carries the rejection of a typed command to a client, as a Connect error with the detail `raftnode.v1.CommandRejection`.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { toJson } from "../core/json-view.js";
 import { CommandRejectionSchema } from "../gen/service_pb.js";
 import { CommandRejected } from "../machine/errors.js";
+import { toJson } from "../raft/core/json-view.js";
 
 /** gRPC sends details in a trailer, in base64, and many clients accept only 8 KiB of trailers. */
 const MAX_DETAILS_BYTES = 4 * 1024;

@@ -10,9 +10,9 @@ import {
   type MethodImplSpec,
 } from "@connectrpc/connect";
 import { ChangesCompacted, CommandRejected } from "../machine/errors.js";
-import { RaftNodeError } from "../node/errors.js";
-import type { Logger } from "../node/ports.js";
-import { ServiceError } from "../routing/errors.js";
+import { ServiceError } from "../raft/routing/errors.js";
+import { RaftNodeError } from "../raft/runtime/errors.js";
+import type { Logger } from "../raft/runtime/ports.js";
 import { mapStreamErrors } from "../util/stream-errors.js";
 import { tryAsync } from "../util/try-async.js";
 import { errorDetail, type LeaderView, toConnectError } from "./connect-errors.js";

@@ -3,7 +3,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import type { HandlerContext, ServiceImpl } from "@connectrpc/connect";
-import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../core/types.js";
 import {
   EntryStanding,
   RaftAdminService,
@@ -15,10 +14,11 @@ import {
   SkipEntryStepResponseSchema,
   SkipEntryStepRequest_Step as Step,
 } from "../gen/service_pb.js";
-import { invalid, RaftNodeError } from "../node/errors.js";
-import { type Membership, memberIds } from "../node/membership/membership.js";
-import { ServiceError } from "../routing/errors.js";
-import { adviceOf, remedy } from "../util/remedies/remedy.js";
+import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../raft/core/types.js";
+import { adviceOf, remedy } from "../raft/remedies/remedy.js";
+import { ServiceError } from "../raft/routing/errors.js";
+import { invalid, RaftNodeError } from "../raft/runtime/errors.js";
+import { type Membership, memberIds } from "../raft/runtime/membership/membership.js";
 import { clientHeadersOf, type PeerDialer } from "./leader/forwarding.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { memberMetrics, queryPeer } from "./query-peer.js";

@@ -8,13 +8,13 @@ import {
   type SnapshotInfo,
   SnapshotInfoSchema,
 } from "../gen/service_pb.js";
-import { RaftNodeError } from "../node/errors.js";
-import { systemClock } from "../node/loop/system-clock.js";
-import { fromRecord, type Membership } from "../node/membership/membership.js";
-import type { Clock, Snapshot } from "../node/ports.js";
-import type { CallOptions } from "../node/requests/calls.js";
-import type { OpenSnapshot, OpenSnapshotOptions } from "../node/requests/maintenance.js";
-import { ServiceError } from "../routing/errors.js";
+import { ServiceError } from "../raft/routing/errors.js";
+import { RaftNodeError } from "../raft/runtime/errors.js";
+import { systemClock } from "../raft/runtime/loop/system-clock.js";
+import { fromRecord, type Membership } from "../raft/runtime/membership/membership.js";
+import type { Clock, Snapshot } from "../raft/runtime/ports.js";
+import type { CallOptions } from "../raft/runtime/requests/calls.js";
+import type { OpenSnapshot, OpenSnapshotOptions } from "../raft/runtime/requests/maintenance.js";
 import { membershipMessage } from "./membership/membership-message.js";
 import { StreamLimit } from "./stream-limit.js";
 

@@ -12,12 +12,12 @@ import {
   type StateAgreement as StateAgreementMessage,
   StateAgreementSchema,
 } from "../gen/service_pb.js";
-import { BUCKETS } from "../node/comparison/inspection.js";
-import type { StateAgreement } from "../node/comparison/standing.js";
-import type { StateComparison } from "../node/comparison/verdict.js";
-import { invalid, RaftNodeError } from "../node/errors.js";
-import type { RaftNode } from "../node/raft-node.js";
-import { ServiceError } from "../routing/errors.js";
+import { ServiceError } from "../raft/routing/errors.js";
+import { BUCKETS } from "../raft/runtime/comparison/inspection.js";
+import type { StateAgreement } from "../raft/runtime/comparison/standing.js";
+import type { StateComparison } from "../raft/runtime/comparison/verdict.js";
+import { invalid, RaftNodeError } from "../raft/runtime/errors.js";
+import type { RaftNode } from "../raft/runtime/raft-node.js";
 import { Wakeup } from "../util/wakeup.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { LONG_WORK_BUDGET } from "./snapshot-download.js";

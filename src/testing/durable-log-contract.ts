@@ -3,9 +3,9 @@
 
 import assert from "node:assert/strict";
 import { create, equals } from "@bufbuild/protobuf";
-import { newConfState, newHardState, newNormalEntry, newSnapshot } from "../core/messages.js";
 import { MembershipRecordSchema } from "../gen/records_pb.js";
-import type { DurableLog, Entry, LogWrite } from "../node/ports.js";
+import { newConfState, newHardState, newNormalEntry, newSnapshot } from "../raft/core/messages.js";
+import type { DurableLog, Entry, LogWrite } from "../raft/runtime/ports.js";
 import type { ContractCase } from "./contract-case.js";
 import { type StorageUnderTest, storageContract } from "./storage-contract.js";
 

@@ -1,15 +1,15 @@
 // An in-memory DurableLog. It keeps written and durable data apart, so a test can delay writes, fail them, or crash between the two.
 
-import { StorageError } from "../core/errors.js";
-import { MemoryStorage } from "../core/log/memory-storage.js";
-import type { Storage } from "../core/log/storage.js";
-import { newSnapshot } from "../core/messages.js";
-import type { LogIndex } from "../core/types.js";
-import { systemClock } from "../node/loop/system-clock.js";
-import { bootstrapRecord, type InitialMember } from "../node/membership/initialize.js";
-import { NO_MEMBERSHIP, toRecord } from "../node/membership/membership.js";
-import type { Clock, DurableLog, LogWrite, MembershipRecord, Snapshot } from "../node/ports.js";
-import { descriptorOf } from "../node/snapshots/snapshot-bodies.js";
+import { StorageError } from "../raft/core/errors.js";
+import { MemoryStorage } from "../raft/core/log/memory-storage.js";
+import type { Storage } from "../raft/core/log/storage.js";
+import { newSnapshot } from "../raft/core/messages.js";
+import type { LogIndex } from "../raft/core/types.js";
+import { systemClock } from "../raft/runtime/loop/system-clock.js";
+import { bootstrapRecord, type InitialMember } from "../raft/runtime/membership/initialize.js";
+import { NO_MEMBERSHIP, toRecord } from "../raft/runtime/membership/membership.js";
+import type { Clock, DurableLog, LogWrite, MembershipRecord, Snapshot } from "../raft/runtime/ports.js";
+import { descriptorOf } from "../raft/runtime/snapshots/snapshot-bodies.js";
 
 /** The options of `MemoryLog`. */
 export interface MemoryLogOptions {

@@ -2,10 +2,10 @@
 // Nodes are found by id; their addresses are ignored.
 
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
-import type { NodeId } from "../core/types.js";
 import { type Message, MessageSchema, MessageType } from "../gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../gen/records_pb.js";
-import type { Clock, PeerInbox, PeerTransport, SnapshotStore } from "../node/ports.js";
+import type { NodeId } from "../raft/core/types.js";
+import type { Clock, PeerInbox, PeerTransport, SnapshotStore } from "../raft/runtime/ports.js";
 import { Partitions } from "./partitions.js";
 
 interface Station {

@@ -1,10 +1,10 @@
 // An in-memory SnapshotStore. Its contents are public, so tests of a transport can prepare and inspect transfers.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import { snapshotPosition } from "../core/messages.js";
-import type { LogIndex } from "../core/types.js";
 import { SnapshotSchema } from "../gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../gen/records_pb.js";
+import { snapshotPosition } from "../raft/core/messages.js";
+import type { LogIndex } from "../raft/core/types.js";
 import type {
   MembershipRecord,
   Snapshot,
@@ -14,8 +14,8 @@ import type {
   SnapshotReceiver,
   SnapshotSink,
   SnapshotStore,
-} from "../node/ports.js";
-import { descriptorOf } from "../node/snapshots/snapshot-bodies.js";
+} from "../raft/runtime/ports.js";
+import { descriptorOf } from "../raft/runtime/snapshots/snapshot-bodies.js";
 import { crc32 } from "../util/checksum.js";
 
 /** A snapshot store in memory, for tests. It passes `snapshotStoreContract`. Reuse it to restart a node. */

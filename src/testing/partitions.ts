@@ -1,6 +1,6 @@
 // Tracks which nodes of a test network can reach each other.
 
-import type { NodeId } from "../core/types.js";
+import type { NodeId } from "../raft/core/types.js";
 
 export class Partitions {
   readonly #isolated = new Set<NodeId>();

@@ -1,7 +1,7 @@
 // A PeerInbox that records what a transport delivers and reports.
 
-import type { NodeId } from "../core/types.js";
-import type { Message, PeerInbox } from "../node/ports.js";
+import type { NodeId } from "../raft/core/types.js";
+import type { Message, PeerInbox } from "../raft/runtime/ports.js";
 
 const DEFAULT_TIMEOUT_MS = 20_000;
 

@@ -3,11 +3,11 @@
 
 import assert from "node:assert/strict";
 import { create } from "@bufbuild/protobuf";
-import { newConfState } from "../core/messages.js";
 import { type Snapshot, SnapshotMetadataSchema } from "../gen/eraftpb_pb.js";
 import { type MembershipRecord, MembershipRecordSchema } from "../gen/records_pb.js";
-import type { SnapshotReader, SnapshotStore } from "../node/ports.js";
-import { descriptorOf } from "../node/snapshots/snapshot-bodies.js";
+import { newConfState } from "../raft/core/messages.js";
+import type { SnapshotReader, SnapshotStore } from "../raft/runtime/ports.js";
+import { descriptorOf } from "../raft/runtime/snapshots/snapshot-bodies.js";
 import type { ContractCase } from "./contract-case.js";
 
 export interface SnapshotStoreUnderTest {

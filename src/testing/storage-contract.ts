@@ -1,10 +1,10 @@
 // Tests that every Storage must pass, whether it is built in or custom.
 
 import assert from "node:assert/strict";
-import { StorageError, type StorageErrorCode } from "../core/errors.js";
-import type { GetEntriesContext, Storage } from "../core/log/storage.js";
-import { entrySize, newConfState, newEntry, newNormalEntry } from "../core/messages.js";
 import { type ConfState, type Entry, EntryType } from "../gen/eraftpb_pb.js";
+import { StorageError, type StorageErrorCode } from "../raft/core/errors.js";
+import type { GetEntriesContext, Storage } from "../raft/core/log/storage.js";
+import { entrySize, newConfState, newEntry, newNormalEntry } from "../raft/core/messages.js";
 import type { ContractCase } from "./contract-case.js";
 
 /** A storage, and the writes that an embedder makes for a `Ready`. Each write resolves once its data is readable. */

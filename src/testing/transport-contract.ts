@@ -3,8 +3,6 @@
 import assert from "node:assert/strict";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { create, equals, toBinary } from "@bufbuild/protobuf";
-import { newConfState, newMessage, newNormalEntry } from "../core/messages.js";
-import type { NodeId } from "../core/types.js";
 import {
   type Message,
   MessageSchema,
@@ -13,7 +11,9 @@ import {
   SnapshotSchema,
 } from "../gen/eraftpb_pb.js";
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../gen/records_pb.js";
-import type { PeerInbox, PeerTransport, SnapshotStore } from "../node/ports.js";
+import { newConfState, newMessage, newNormalEntry } from "../raft/core/messages.js";
+import type { NodeId } from "../raft/core/types.js";
+import type { PeerInbox, PeerTransport, SnapshotStore } from "../raft/runtime/ports.js";
 import type { ContractCase } from "./contract-case.js";
 import { MemorySnapshots } from "./memory-snapshots.js";
 import { RecordingInbox } from "./recording-inbox.js";

@@ -25,9 +25,9 @@ import {
 import type { BackupProgress } from "../../src/backup/state-format.js";
 import { SnapshotDescriptorSchema } from "../../src/gen/records_pb.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { FolderLock } from "../../src/storage/folder-lock.js";
-import { LmdbStorage } from "../../src/storage/lmdb-storage.js";
-import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
+import { FolderLock } from "../../src/raft/storage/folder-lock.js";
+import { LmdbStorage } from "../../src/raft/storage/lmdb-storage.js";
+import { SnapshotFiles } from "../../src/raft/storage/snapshots/snapshot-files.js";
 import { replace, systemError } from "../cli/surroundings.js";
 import { snapshotBytes } from "../placement/kv/support.js";
 import { beforeFileOperations } from "../support/failing-files.js";

@@ -19,9 +19,9 @@ import { MembershipSchema, RaftAdminService, RaftMetricsService } from "../../sr
 import { NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-formats.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
+import { READ_BYTES } from "../../src/raft/storage/snapshots/snapshot-file.js";
+import { SnapshotFiles } from "../../src/raft/storage/snapshots/snapshot-files.js";
 import { formatAddress } from "../../src/services/address.js";
-import { READ_BYTES } from "../../src/storage/snapshots/snapshot-file.js";
-import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { crc32 } from "../../src/util/checksum.js";
 import { callInMemory } from "../cli/called-nodes.js";
 import { runInProcess } from "../cli/recorded-output.js";

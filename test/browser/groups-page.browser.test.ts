@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test } from "vitest";
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
-import type { Command } from "../../src/node/ports.js";
+import type { Command } from "../../src/raft/runtime/ports.js";
 import { addressesFor } from "../services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";

@@ -8,8 +8,8 @@ import { PlacementClient } from "../../src/client/client.js";
 import { Permission_Type } from "../../src/gen/etcd/auth_pb.js";
 import { Auth } from "../../src/gen/etcd/rpc_pb.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
+import { createAuthority } from "../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { createAuthority } from "../transport/support/certificates.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { startConsoles } from "./support/console-cluster.js";
 

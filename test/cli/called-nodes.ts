@@ -4,7 +4,7 @@ import { clone, create, type JsonValue, toJson } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { vi } from "vitest";
 import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
-import { GROUP_HEADER } from "../../src/transport/headers.js";
+import { GROUP_HEADER } from "../../src/raft/transport/headers.js";
 
 export interface Question {
   readonly endpoint: string;

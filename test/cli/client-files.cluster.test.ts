@@ -5,8 +5,8 @@ import { join } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
 import { certificateProblem, readAgain, readClientTls, readToken } from "../../src/cli/client-files.js";
 import { createToken } from "../../src/services/access/access-tokens.js";
+import { createAuthority } from "../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { createAuthority } from "../transport/support/certificates.js";
 
 afterEach(() => {
   vi.useRealTimers();

@@ -8,11 +8,11 @@ import { describeFailure, partlyDone, withClient, withDialer } from "../../src/c
 import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
 import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { PlacementError } from "../../src/client/error.js";
-import type { WriteOutcome } from "../../src/node/outcomes.js";
-import { ServiceError } from "../../src/routing/errors.js";
+import { ServiceError } from "../../src/raft/routing/errors.js";
+import type { WriteOutcome } from "../../src/raft/runtime/outcomes.js";
 import { toConnectError } from "../../src/services/connect-errors.js";
+import { createAuthority } from "../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { createAuthority } from "../transport/support/certificates.js";
 
 const REACH = { endpoints: ["h:1"], deadlineMs: 1_000 };
 

@@ -5,9 +5,9 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { writeLoadKeys } from "../../src/cli/load/load-keys.js";
 import { PlacementClient } from "../../src/client/client.js";
 import { KvService } from "../../src/gen/service_pb.js";
-import { SILENT } from "../../src/node/options.js";
-import { transportLimits } from "../../src/transport/limits.js";
-import { listenHttp2 } from "../../src/transport/listeners.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import { transportLimits } from "../../src/raft/transport/limits.js";
+import { listenHttp2 } from "../../src/raft/transport/listeners.js";
 import { soon } from "../placement/memory-node.js";
 import { runInProcess } from "./recorded-output.js";
 

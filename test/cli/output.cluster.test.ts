@@ -6,7 +6,7 @@ import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "../../src/cli/exit-s
 import { formatTable, toJsonLine } from "../../src/cli/output.js";
 import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
 import { PlacementError } from "../../src/client/error.js";
-import type { WriteOutcome } from "../../src/node/outcomes.js";
+import type { WriteOutcome } from "../../src/raft/runtime/outcomes.js";
 import { ERROR_TABLE, toConnectError } from "../../src/services/connect-errors.js";
 import { words } from "../support/words.js";
 

@@ -7,8 +7,8 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { openDirectoryFile } from "../../src/embed/host/directory/directory.js";
 import { ProcessState } from "../../src/gen/service_pb.js";
-import { DataLossDetected } from "../../src/node/errors.js";
-import { SILENT } from "../../src/node/options.js";
+import { DataLossDetected } from "../../src/raft/runtime/errors.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import {
   byId,
   createEverywhere,

@@ -2,7 +2,7 @@
 
 import { execFileSync } from "node:child_process";
 import { expect, test } from "vitest";
-import { adviceOf, REMEDIES, remedy } from "../../src/util/remedies/remedy.js";
+import { adviceOf, REMEDIES, remedy } from "../../src/raft/remedies/remedy.js";
 import { freePorts } from "../support/ports.js";
 import { expectKnownCommands } from "./advice.js";
 import { runInProcess } from "./recorded-output.js";

@@ -21,13 +21,13 @@ import {
   WatchEvent_Kind,
 } from "../../src/gen/service_pb.js";
 import { MAX_VALUE_BYTES } from "../../src/placement/kv/kv-limits.js";
-import { ServiceError } from "../../src/routing/errors.js";
+import { ServiceError } from "../../src/raft/routing/errors.js";
 import { createToken } from "../../src/services/access/access-tokens.js";
 import { toConnectError } from "../../src/services/connect-errors.js";
 import { turnsUntil } from "../placement/memory-node.js";
+import { createAuthority } from "../raft/transport/support/certificates.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { createAuthority } from "../transport/support/certificates.js";
 import { callInMemory, type Question } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
 

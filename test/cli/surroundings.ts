@@ -4,7 +4,7 @@ import dns from "node:dns";
 import { syncBuiltinESMExports } from "node:module";
 import timers from "node:timers/promises";
 import { afterEach, beforeEach, onTestFinished, vi } from "vitest";
-import { systemClock } from "../../src/node/loop/system-clock.js";
+import { systemClock } from "../../src/raft/runtime/loop/system-clock.js";
 import { delay } from "../../src/util/delay.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
 

@@ -5,7 +5,7 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest"
 import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
 import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
 import { ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
-import { ServiceError } from "../../src/routing/errors.js";
+import { ServiceError } from "../../src/raft/routing/errors.js";
 import { ERROR_TABLE, toConnectError } from "../../src/services/connect-errors.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";

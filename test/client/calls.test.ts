@@ -9,7 +9,7 @@ import {
   RaftMetricsService,
   ReadConsistency,
 } from "../../src/gen/service_pb.js";
-import { ServiceError } from "../../src/routing/errors.js";
+import { ServiceError } from "../../src/raft/routing/errors.js";
 import { toConnectError } from "../../src/services/connect-errors.js";
 import { turnsUntil } from "../placement/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";

@@ -4,7 +4,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test, vi } from "vitest";
 import { failureOf, PlacementError } from "../../src/client/error.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../src/gen/service_pb.js";
-import { type ErrorReason, isKnownReason } from "../../src/node/outcomes.js";
+import { type ErrorReason, isKnownReason } from "../../src/raft/runtime/outcomes.js";
 import { DeadlineBeforeSending, TransportError } from "../../src/rpc/transport-errors.js";
 import { ERROR_TABLE } from "../../src/services/connect-errors.js";
 import {

@@ -7,8 +7,8 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest"
 import { PlacementClient } from "../../src/client/client.js";
 import type { Lease } from "../../src/client/lease.js";
 import { KvService, RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../src/node/errors.js";
-import { ServiceError } from "../../src/routing/errors.js";
+import { ServiceError } from "../../src/raft/routing/errors.js";
+import { RaftNodeError } from "../../src/raft/runtime/errors.js";
 import { toConnectError } from "../../src/services/connect-errors.js";
 import { NOTHING, soon, startMemoryNode, turnsUntil } from "../placement/memory-node.js";
 import { kept } from "../support/garbage.js";

@@ -4,8 +4,8 @@ import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { clientDialer } from "../../src/client/connections/client-dialer.js";
 import { KvService } from "../../src/gen/service_pb.js";
-import { systemClock } from "../../src/node/loop/system-clock.js";
-import type { Clock } from "../../src/node/ports.js";
+import { systemClock } from "../../src/raft/runtime/loop/system-clock.js";
+import type { Clock } from "../../src/raft/runtime/ports.js";
 import { serve } from "../services/nodes.js";
 
 const CHECK_INTERVAL_MS = 300_000;

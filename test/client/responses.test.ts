@@ -5,7 +5,6 @@ import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/client/client.js";
 import { Lease } from "../../src/client/lease.js";
-import { toJson } from "../../src/core/json-view.js";
 import { Auth } from "../../src/gen/etcd/rpc_pb.js";
 import {
   KvService,
@@ -14,6 +13,7 @@ import {
   TxnResponseSchema,
   WatchEvent_Kind,
 } from "../../src/gen/service_pb.js";
+import { toJson } from "../../src/raft/core/json-view.js";
 import { words } from "../support/words.js";
 import { FaultyNetwork } from "./faulty-network.js";
 import { inOrder, scriptedClient } from "./scripted-nodes.js";

@@ -13,7 +13,7 @@ import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { onTestFinished, vi } from "vitest";
 import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
 import { ErrorDetailSchema } from "../../src/gen/service_pb.js";
-import type { ErrorReason } from "../../src/node/outcomes.js";
+import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
 import { ERROR_TABLE } from "../../src/services/connect-errors.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
 

@@ -14,7 +14,7 @@ import {
   type WatchResponse,
   WatchResponseSchema,
 } from "../../src/gen/service_pb.js";
-import type { ErrorReason } from "../../src/node/outcomes.js";
+import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
 import { ERROR_TABLE } from "../../src/services/connect-errors.js";
 import { turnsUntil } from "../placement/memory-node.js";
 import { propertyRuns } from "../support/property.js";

@@ -3,8 +3,8 @@
 import { readFileSync } from "node:fs";
 import { create, createFileRegistry, fromBinary, type Message, toBinary } from "@bufbuild/protobuf";
 import { FileDescriptorSetSchema } from "@bufbuild/protobuf/wkt";
-import { SILENT } from "../../src/node/options.js";
-import { listenHttp1, listenHttp2 } from "../../src/transport/listeners.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import { listenHttp1, listenHttp2 } from "../../src/raft/transport/listeners.js";
 import { conformanceRoutes, schemaOf } from "./service.js";
 
 const HOST = "127.0.0.1";

@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { AccessService, KvService } from "../../src/gen/service_pb.js";
-import { ServiceError } from "../../src/routing/errors.js";
+import { ServiceError } from "../../src/raft/routing/errors.js";
 import { toConnectError } from "../../src/services/connect-errors.js";
 import { type ConsolePage, openConsole, outOfReach } from "./support/console-page.js";
 import { type ConsoleStore, startStore } from "./support/console-store.js";

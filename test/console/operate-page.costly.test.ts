@@ -6,7 +6,7 @@ import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@conne
 import { expect, test, vi } from "vitest";
 import { BackupFile } from "../../src/backup/file/backup-file.js";
 import { AccessService, RaftAdminService, RaftMetricsService, Role } from "../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../src/node/errors.js";
+import { RaftNodeError } from "../../src/raft/runtime/errors.js";
 import { toConnectError } from "../../src/services/connect-errors.js";
 import { newBackup } from "../backup/backup-files.js";
 import { openConsole, openPage } from "./support/console-page.js";

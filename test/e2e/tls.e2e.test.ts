@@ -4,10 +4,10 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { freePorts } from "../support/ports.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { words } from "../support/words.js";
-import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { run, runAlone, start } from "./support.js";
 
 const authority = createAuthority("authority");

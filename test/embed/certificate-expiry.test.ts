@@ -2,8 +2,8 @@
 
 import { expect, test } from "vitest";
 import { ExpiryWarnings, expiryOf } from "../../src/embed/security/expiry.js";
-import { createAuthority } from "../transport/support/certificates.js";
-import { RecordingLogger } from "../transport/support/doubles.js";
+import { createAuthority } from "../raft/transport/support/certificates.js";
+import { RecordingLogger } from "../raft/transport/support/doubles.js";
 
 const DAY_MS = 86_400_000;
 const authority = createAuthority("authority");

@@ -3,7 +3,7 @@
 import { setImmediate } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { Cleanup } from "../../src/embed/process/cleanup.js";
-import { RecordingLogger } from "../transport/support/doubles.js";
+import { RecordingLogger } from "../raft/transport/support/doubles.js";
 
 test("runs each step once in reverse order, except those that were taken over", async () => {
   const logger = new RecordingLogger();

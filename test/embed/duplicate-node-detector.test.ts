@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { DuplicateNodeDetector } from "../../src/embed/process/peers/duplicate-node-detector.js";
-import { SILENT } from "../../src/node/options.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 
 function watch() {

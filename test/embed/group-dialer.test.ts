@@ -4,7 +4,7 @@ import { createClient, createRouterTransport, type HandlerContext } from "@conne
 import { expect, test } from "vitest";
 import { groupDialer } from "../../src/client/connections/group-dialer.js";
 import { KvService } from "../../src/gen/service_pb.js";
-import { GROUP_HEADER } from "../../src/transport/headers.js";
+import { GROUP_HEADER } from "../../src/raft/transport/headers.js";
 
 test.each([
   [0n, null],

@@ -2,8 +2,8 @@
 
 import { expect, test } from "vitest";
 import { GroupLoggers } from "../../src/embed/monitoring/group-logger.js";
-import { SILENT } from "../../src/node/options.js";
-import type { Logger } from "../../src/node/ports.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import type { Logger } from "../../src/raft/runtime/ports.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { collectGarbage } from "../support/garbage.js";
 

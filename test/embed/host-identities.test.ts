@@ -2,10 +2,10 @@
 
 import { cpSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
-import { newConfState } from "../../src/core/messages.js";
 import { HostIdentities } from "../../src/embed/process/peers/host-identities.js";
-import { membershipOf } from "../../src/node/membership/membership.js";
-import { SILENT } from "../../src/node/options.js";
+import { newConfState } from "../../src/raft/core/messages.js";
+import { membershipOf } from "../../src/raft/runtime/membership/membership.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 

@@ -3,7 +3,7 @@
 import { expect, test, vi } from "vitest";
 import { GroupsCatchUp } from "../../src/embed/host/groups/groups-catch-up.js";
 import { HostReadiness } from "../../src/embed/host/monitoring/host-pages.js";
-import { GroupLogs } from "../../src/storage/group-logs.js";
+import { GroupLogs } from "../../src/raft/storage/group-logs.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { GroupQueue } from "../../src/util/group-queue.js";
 import { begin, start } from "./host.js";

@@ -14,18 +14,18 @@ import type { GroupView } from "../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
 import { groupFolder } from "../../src/embed/process/host-folder.js";
 import { HostIdentities } from "../../src/embed/process/peers/host-identities.js";
-import { systemClock } from "../../src/node/loop/system-clock.js";
-import { NodeMetrics } from "../../src/node/metrics.js";
-import { RaftNode } from "../../src/node/raft-node.js";
-import { GroupLog } from "../../src/storage/group-log.js";
-import { GroupLogs } from "../../src/storage/group-logs.js";
-import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
-import { SnapshotSpace } from "../../src/storage/snapshots/snapshot-space.js";
+import { systemClock } from "../../src/raft/runtime/loop/system-clock.js";
+import { NodeMetrics } from "../../src/raft/runtime/metrics.js";
+import { RaftNode } from "../../src/raft/runtime/raft-node.js";
+import { GroupLog } from "../../src/raft/storage/group-log.js";
+import { GroupLogs } from "../../src/raft/storage/group-logs.js";
+import { SnapshotFiles } from "../../src/raft/storage/snapshots/snapshot-files.js";
+import { SnapshotSpace } from "../../src/raft/storage/snapshots/snapshot-space.js";
+import { RecordingLogger } from "../raft/transport/support/doubles.js";
 import { failEachFileOperation } from "../support/failing-files.js";
 import { propertyRuns } from "../support/property.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
-import { RecordingLogger } from "../transport/support/doubles.js";
 import { begin, SELF, start, TEXT } from "./host.js";
 
 /** This node is never dialled, because nothing is sent before an election. */

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { electionTicks, preferredLeader } from "../../src/embed/group/preferred-leader.js";
 import { type BalancedGroup, LeaderBalance } from "../../src/embed/host/groups/leader-balance.js";
-import { SILENT } from "../../src/node/options.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { GroupQueue } from "../../src/util/group-queue.js";
 import { seenBy, TestLiveness } from "../support/node-liveness.js";

@@ -4,10 +4,10 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { newConfState } from "../../src/core/messages.js";
 import { MemberIdentities } from "../../src/embed/process/peers/member-identities.js";
-import { type Membership, membershipOf } from "../../src/node/membership/membership.js";
-import { SILENT } from "../../src/node/options.js";
+import { newConfState } from "../../src/raft/core/messages.js";
+import { type Membership, membershipOf } from "../../src/raft/runtime/membership/membership.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 

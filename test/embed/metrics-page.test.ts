@@ -7,13 +7,13 @@ import { type PrometheusInput, prometheusText } from "../../src/embed/http/prome
 import { usageOf } from "../../src/embed/monitoring/node-usage.js";
 import type { CertificateExpiry } from "../../src/embed/security/expiry.js";
 import { RaftMetricsService, Role } from "../../src/gen/service_pb.js";
-import { NodeMetrics } from "../../src/node/metrics.js";
-import type { NodeRole, NodeStatus } from "../../src/node/status.js";
+import { NodeMetrics } from "../../src/raft/runtime/metrics.js";
+import type { NodeRole, NodeStatus } from "../../src/raft/runtime/status.js";
+import { ReceivedMetrics, RpcMetrics } from "../../src/raft/transport/transport-metrics.js";
 import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
 import { metricsRoutes } from "../../src/services/monitoring/metrics-service.js";
 import { statusPage } from "../../src/services/monitoring/operator-pages.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
-import { ReceivedMetrics, RpcMetrics } from "../../src/transport/transport-metrics.js";
 import { nodeStatus } from "../support/node-status.js";
 
 const rpc = () => ({ ...new RpcMetrics(new ManualClock()).view(), failures: { refused: 0 } });

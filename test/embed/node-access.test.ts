@@ -9,10 +9,10 @@ import { ConnectError } from "@connectrpc/connect";
 import { afterAll, expect, onTestFinished, test } from "vitest";
 import { NodeAccess, type NodeAccessOptions, type StoreRules } from "../../src/embed/security/access.js";
 import { KvService, PlacementCenterService } from "../../src/gen/service_pb.js";
-import { SILENT } from "../../src/node/options.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { AccessConfigInvalid, createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
-import { RecordingLogger } from "../transport/support/doubles.js";
+import { RecordingLogger } from "../raft/transport/support/doubles.js";
 
 const dir = mkdtempSync(join(tmpdir(), "raft-node-node-access-"));
 const tokensFile = join(dir, "tokens.toml");

@@ -12,7 +12,7 @@ import {
   readId,
   readMembers,
 } from "../../src/embed/process/node-options.js";
-import { invalid } from "../../src/node/errors.js";
+import { invalid } from "../../src/raft/runtime/errors.js";
 
 const HOST = { id: 1, clusterId: "c", dataDir: "d", listen: "127.0.0.1:7001" };
 const GROUP = { stateMachine: () => undefined };

@@ -1,9 +1,9 @@
 // A node's history of its load, with a manual clock.
 
 import { expect, test } from "vitest";
-import type { ProgressStatus } from "../../src/core/status.js";
 import { RecentLoad } from "../../src/embed/monitoring/recent-load.js";
-import { NodeMetrics } from "../../src/node/metrics.js";
+import type { ProgressStatus } from "../../src/raft/core/status.js";
+import { NodeMetrics } from "../../src/raft/runtime/metrics.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 
 function progressOf(matched: bigint, at: number): ProgressStatus {

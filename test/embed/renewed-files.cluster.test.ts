@@ -13,9 +13,9 @@ import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { PrometheusText } from "../../src/services/monitoring/prometheus-text.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { createAuthority } from "../raft/transport/support/certificates.js";
+import { RecordingLogger } from "../raft/transport/support/doubles.js";
 import { propertyRuns } from "../support/property.js";
-import { createAuthority } from "../transport/support/certificates.js";
-import { RecordingLogger } from "../transport/support/doubles.js";
 
 const OFTEN = { reloadIntervalMs: 500 };
 const VERSIONS = [0, 1, 2] as const;

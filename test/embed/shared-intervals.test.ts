@@ -3,7 +3,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { withSharedIntervals } from "../../src/embed/process/shared-intervals.js";
-import { Ticker } from "../../src/node/loop/ticker.js";
+import { Ticker } from "../../src/raft/runtime/loop/ticker.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";
 

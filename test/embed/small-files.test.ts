@@ -10,12 +10,12 @@ import { DurableTextFile } from "../../src/embed/files/durable-text-file.js";
 import { DiskProbe } from "../../src/embed/monitoring/disk-probe.js";
 import { FolderEpoch } from "../../src/embed/process/peers/folder-epoch.js";
 import { MemberIdentities } from "../../src/embed/process/peers/member-identities.js";
-import { SILENT } from "../../src/node/options.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { RecordingLogger } from "../raft/transport/support/doubles.js";
 import { beforeFileOperations, failEachFileOperation } from "../support/failing-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { testUnlessWindows } from "../support/windows-rules.js";
-import { RecordingLogger } from "../transport/support/doubles.js";
 
 const CHECK_MS = 10_000;
 

@@ -6,10 +6,10 @@ import type { AddressInfo } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
 import { operatorHandler } from "../../src/embed/http/operator-http.js";
 import { type WebFile, webFileHandler } from "../../src/embed/http/web-files.js";
-import { SILENT } from "../../src/node/options.js";
-import { ServiceError } from "../../src/routing/errors.js";
+import { ServiceError } from "../../src/raft/routing/errors.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import type { NodeHandler } from "../../src/rpc/adapters/pages.js";
-import { RecordingLogger } from "../transport/support/doubles.js";
+import { RecordingLogger } from "../raft/transport/support/doubles.js";
 
 /** Serves the handler, and returns a function that sends a request and returns its status, body and headers. */
 async function serve(handler: NodeHandler) {

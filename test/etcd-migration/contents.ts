@@ -3,9 +3,9 @@
 import { createHash } from "node:crypto";
 import { createClient, type Interceptor } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { type JsonValue, toJson } from "../../src/core/json-view.js";
 import { Permission_Type } from "../../src/gen/etcd/auth_pb.js";
 import { Auth, KV, Lease, Watch, type WatchResponse } from "../../src/gen/etcd/rpc_pb.js";
+import { type JsonValue, toJson } from "../../src/raft/core/json-view.js";
 
 export const PASSWORDS = { root: "root-secret", shop: "päss wörd" } as const;
 export const LEASES = [7n, 0x694d_8f3a_1c2b_0001n, -5n] as const;

@@ -14,7 +14,7 @@ import {
   RaftClientService,
 } from "../../src/gen/service_pb.js";
 import type { Random } from "../../src/testing/time/random.js";
-import type { Identity } from "../transport/support/certificates.js";
+import type { Identity } from "../raft/transport/support/certificates.js";
 import { type Fuzzer, type FuzzInput, shown } from "./fuzzer.js";
 import { CLIENT } from "./handshakes.js";
 import { anyMessage, anyString, anyUint64, type Grammar, randomBytes } from "./hostile.js";

@@ -6,7 +6,7 @@ import { connect as connectTcp, createServer } from "node:net";
 import { type ConnectionOptions, connect as connectTls } from "node:tls";
 import { PREFACE } from "../../src/rpc/http2/protocol.js";
 import type { Random } from "../../src/testing/time/random.js";
-import { createAuthority, type Identity } from "../transport/support/certificates.js";
+import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { hostileFrames } from "./frames.js";
 import { type Fuzzer, QUIET_MS, sendBytes, shown } from "./fuzzer.js";
 import { damaged, randomBytes } from "./hostile.js";

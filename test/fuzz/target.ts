@@ -9,10 +9,10 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { PlacementClient } from "../../src/client/client.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
+import type { Authority, Identity } from "../raft/transport/support/certificates.js";
 import { freePorts } from "../support/ports.js";
 import { TestProcess } from "../support/test-process.js";
 import { words } from "../support/words.js";
-import type { Authority, Identity } from "../transport/support/certificates.js";
 
 export interface TargetOptions {
   readonly name: string;

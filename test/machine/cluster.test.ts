@@ -7,7 +7,7 @@ import {
   type LeaderContext,
   trackHeartbeats,
 } from "../../src/machine/index.js";
-import { SILENT } from "../../src/node/options.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { testCluster } from "../../src/testing.js";
 
 const machine = defineMachine({

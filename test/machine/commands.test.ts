@@ -10,8 +10,8 @@ import {
   type Machine,
   table,
 } from "../../src/machine/index.js";
-import { RaftNodeError } from "../../src/node/errors.js";
-import { SILENT } from "../../src/node/options.js";
+import { RaftNodeError } from "../../src/raft/runtime/errors.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { applyEntry, copyState, snapshotOf, standalone } from "./support.js";
 

@@ -5,7 +5,7 @@ import { stateRecords } from "../../src/machine/contents.js";
 import { defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
 import { copyValue } from "../../src/machine/plain-data.js";
 import { openMachine } from "../../src/machine/typed-state-machine.js";
-import type { StateContents } from "../../src/node/ports.js";
+import type { StateContents } from "../../src/raft/runtime/ports.js";
 import { testCluster } from "../../src/testing.js";
 import { standalone } from "./support.js";
 

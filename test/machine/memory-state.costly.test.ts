@@ -6,7 +6,7 @@ import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { defineMachine } from "../../src/machine/index.js";
 import { encodeValue } from "../../src/machine/plain-data.js";
-import type { StateMachine } from "../../src/node/ports.js";
+import type { StateMachine } from "../../src/raft/runtime/ports.js";
 import { propertyRuns } from "../support/property.js";
 import { EDITS, edit, editor, initial } from "./edits.js";
 import { copyState, inChunks, snapshotOf, standalone } from "./support.js";

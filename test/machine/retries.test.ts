@@ -9,7 +9,7 @@ import { commandOptions } from "../../src/embed/command-options.js";
 import { encodeCommand } from "../../src/machine/entry-format.js";
 import { fingerprintOfInput } from "../../src/machine/fingerprint.js";
 import { defineMachine } from "../../src/machine/index.js";
-import { RaftNodeError, type RaftNodeErrorCode } from "../../src/node/errors.js";
+import { RaftNodeError, type RaftNodeErrorCode } from "../../src/raft/runtime/errors.js";
 import { propertyRuns } from "../support/property.js";
 import { copyState, standalone } from "./support.js";
 

@@ -5,8 +5,8 @@ import type { MachineTypes } from "../../src/machine/definition.js";
 import { decodeEntry } from "../../src/machine/entry-format.js";
 import { NEWEST_FORMAT } from "../../src/machine/formats.js";
 import { createReplica, type Machine, openMachine, type ReplicaPort } from "../../src/machine/index.js";
-import { SILENT } from "../../src/node/options.js";
-import type { Clock, Logger, StateMachine } from "../../src/node/ports.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import type { Clock, Logger, StateMachine } from "../../src/raft/runtime/ports.js";
 import type { WorkClock } from "../../src/util/work.js";
 
 /** Time jumps to each timer as soon as nothing else is left to do. */

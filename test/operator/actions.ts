@@ -1,7 +1,7 @@
 // Draws what happens next: an operator's command, a program's call, or a fault.
 
 import { join } from "node:path";
-import type { GroupId } from "../../src/core/types.js";
+import type { GroupId } from "../../src/raft/core/types.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { Backups } from "./backups.js";
 import { type Cluster, Violation } from "./cluster.js";

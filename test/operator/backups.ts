@@ -1,6 +1,6 @@
 // Saves backups, remembers what each must contain, and restores them.
 
-import type { GroupId } from "../../src/core/types.js";
+import type { GroupId } from "../../src/raft/core/types.js";
 import { Violation } from "./cluster.js";
 import type { Disturbance, Operator } from "./operator.js";
 

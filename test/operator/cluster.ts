@@ -1,10 +1,10 @@
 // The machines of one run, and the truth about their groups, which the search reads from their memory.
 
 import { join } from "node:path";
-import type { GroupId, NodeId } from "../../src/core/types.js";
-import { NodeRemoved } from "../../src/node/errors.js";
-import { isMember, type Membership } from "../../src/node/membership/membership.js";
-import type { Logger } from "../../src/node/ports.js";
+import type { GroupId, NodeId } from "../../src/raft/core/types.js";
+import { NodeRemoved } from "../../src/raft/runtime/errors.js";
+import { isMember, type Membership } from "../../src/raft/runtime/membership/membership.js";
+import type { Logger } from "../../src/raft/runtime/ports.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { Machine, type Replica, type Surroundings } from "./machine.js";
 

@@ -2,8 +2,8 @@
 
 import { writeFileSync } from "node:fs";
 import type { Finding } from "../../src/admin/diagnosis/finding.js";
-import type { Remedy } from "../../src/util/remedies/remedy.js";
-import type { RemedyOption, Step } from "../../src/util/remedies/steps.js";
+import type { Remedy } from "../../src/raft/remedies/remedy.js";
+import type { RemedyOption, Step } from "../../src/raft/remedies/steps.js";
 import { Violation } from "./cluster.js";
 import { flagOf } from "./goals.js";
 import { sleep } from "./idle-time.js";

@@ -1,7 +1,7 @@
 // What must hold after a `member` command has ended with status 0.
 
-import type { GroupId } from "../../src/core/types.js";
-import { isMember, type Membership, memberIds } from "../../src/node/membership/membership.js";
+import type { GroupId } from "../../src/raft/core/types.js";
+import { isMember, type Membership, memberIds } from "../../src/raft/runtime/membership/membership.js";
 
 export interface Outcome {
   readonly args: readonly string[];

@@ -1,6 +1,6 @@
 // Writes words, and checks that no acknowledged one is lost unless the operator has accepted that.
 
-import type { GroupId } from "../../src/core/types.js";
+import type { GroupId } from "../../src/raft/core/types.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { type Cluster, Violation } from "./cluster.js";
 import { sleep } from "./idle-time.js";

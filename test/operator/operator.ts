@@ -1,8 +1,8 @@
 // Runs the real commands in this process, disturbs them, and checks their goals.
 
-import type { GroupId } from "../../src/core/types.js";
+import type { GroupId } from "../../src/raft/core/types.js";
+import type { Remedy } from "../../src/raft/remedies/remedy.js";
 import type { Random } from "../../src/testing/time/random.js";
-import type { Remedy } from "../../src/util/remedies/remedy.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { type Cluster, Violation } from "./cluster.js";
 import { missedGoal } from "./goals.js";

@@ -3,8 +3,8 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { NodeId } from "../../src/core/types.js";
-import type { Logger } from "../../src/node/ports.js";
+import type { NodeId } from "../../src/raft/core/types.js";
+import type { Logger } from "../../src/raft/runtime/ports.js";
 import { Random } from "../../src/testing/time/random.js";
 import { Actions } from "./actions.js";
 import { Cluster, Violation } from "./cluster.js";

@@ -1,6 +1,6 @@
 // The state machine of the search: a set of words, which can split.
 
-import type { MemoryState } from "../../src/node/memory-state-machine.js";
+import type { MemoryState } from "../../src/raft/runtime/memory-state-machine.js";
 
 export class Shard implements MemoryState {
   words: string[] = [];

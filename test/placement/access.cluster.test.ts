@@ -30,10 +30,10 @@ import { startPlacementCenter } from "../../src/placement/server.js";
 import { ACCESS_ROLES, type AccessRole } from "../../src/services/access/access-policy.js";
 import { createToken, type TokenEntry, tokenLines } from "../../src/services/access/access-tokens.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { createAuthority } from "../raft/transport/support/certificates.js";
+import { RecordingLogger } from "../raft/transport/support/doubles.js";
 import { clientOf } from "../support/client.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { createAuthority } from "../transport/support/certificates.js";
-import { RecordingLogger } from "../transport/support/doubles.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
 type Role = AccessRole | "none" | "unknown";

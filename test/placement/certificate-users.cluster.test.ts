@@ -10,8 +10,8 @@ import { Permission_Type } from "../../src/gen/etcd/auth_pb.js";
 import { Auth, KV, Watch } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { findPlacementProblems, type PlacementCenter } from "../../src/placement/server.js";
+import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { TestCluster } from "./cluster.js";
 
 const clientCa = createAuthority("clients");

@@ -6,15 +6,15 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
 import { ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
-import { SILENT } from "../../src/node/options.js";
-import type { ErrorReason } from "../../src/node/outcomes.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
+import { transportLimits } from "../../src/raft/transport/limits.js";
+import { listenHttp2 } from "../../src/raft/transport/listeners.js";
 import { ERROR_TABLE } from "../../src/services/connect-errors.js";
-import { transportLimits } from "../../src/transport/limits.js";
-import { listenHttp2 } from "../../src/transport/listeners.js";
+import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { clientOf } from "../support/client.js";
 import { failureOf } from "../support/failure.js";
 import { inSimulatedTime } from "../support/simulated-time.js";
-import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { TestCluster } from "./cluster.js";
 
 /** Starts a server whose `set` and `get` follow a script, and succeed after it ends. */

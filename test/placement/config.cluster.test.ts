@@ -8,7 +8,6 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "../../src/client/endpoints.js";
 import { NodeAccess } from "../../src/embed/security/access.js";
 import { KvService, RaftAdminService } from "../../src/gen/service_pb.js";
-import { RaftNode } from "../../src/node/raft-node.js";
 import {
   checkPlacementConfig,
   type PlacementConfig,
@@ -17,11 +16,12 @@ import {
 } from "../../src/placement/config.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { findPlacementProblems, startPlacementCenter } from "../../src/placement/server.js";
+import { RaftNode } from "../../src/raft/runtime/raft-node.js";
+import { GroupLogs } from "../../src/raft/storage/group-logs.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
-import { GroupLogs } from "../../src/storage/group-logs.js";
+import { RecordingLogger } from "../raft/transport/support/doubles.js";
 import { addressesFor, refusalOf, transportTo } from "../services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { RecordingLogger } from "../transport/support/doubles.js";
 
 describe("addresses", () => {
   test.each([

@@ -3,8 +3,8 @@
 
 import { connect } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
+import { rawServer } from "../raft/transport/support/sockets.js";
 import { clientOf } from "../support/client.js";
-import { rawServer } from "../transport/support/sockets.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
 const VALUE_BYTES = 20_000;

@@ -17,13 +17,13 @@ import {
   RaftHostService,
   StreamRaftMessagesResponseSchema,
 } from "../../src/gen/service_pb.js";
+import { CLUSTER_HEADER, FROM_HEADER } from "../../src/raft/transport/headers.js";
 import { connectErrorOf } from "../../src/rpc/wire/call-error.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../src/services/access/access-policy.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
-import { CLUSTER_HEADER, FROM_HEADER } from "../../src/transport/headers.js";
+import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { onceAllRespond } from "../services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { TestCluster } from "./cluster.js";
 
 const GENERATED = new URL("../../src/gen/", import.meta.url);

@@ -15,7 +15,7 @@ import {
 import type { PlacementConfig } from "../../src/placement/config.js";
 import { type PlacementCenter, startPlacementCenter } from "../../src/placement/server.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
-import { createAuthority } from "../transport/support/certificates.js";
+import { createAuthority } from "../raft/transport/support/certificates.js";
 import { freePorts } from "./cluster.js";
 import { connectClient, grpcClient } from "./foreign/connect-clients.js";
 import { curlClient, HAS_CURL, httpClient } from "./foreign/curl-client.js";

@@ -5,9 +5,9 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { KvService } from "../../src/gen/service_pb.js";
-import { SILENT } from "../../src/node/options.js";
-import { DEFAULT_TRANSPORT_LIMITS, transportLimits } from "../../src/transport/limits.js";
-import { listenHttp2 } from "../../src/transport/listeners.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import { DEFAULT_TRANSPORT_LIMITS, transportLimits } from "../../src/raft/transport/limits.js";
+import { listenHttp2 } from "../../src/raft/transport/listeners.js";
 import { clientOf } from "../support/client.js";
 
 /** Starts a server that responds to a watch once `admit` resolves, and holds it open until the server is closed. */

@@ -2,8 +2,6 @@
 // only when a test moves it.
 
 import { createRouterTransport, type Transport } from "@connectrpc/connect";
-import type { Cancel, Clock } from "../../src/node/ports.js";
-import { RaftNode } from "../../src/node/raft-node.js";
 import type { EtcdParts } from "../../src/placement/etcd/etcd-parts.js";
 import { etcdRoutes } from "../../src/placement/etcd/etcd-routes.js";
 import { encodeAllowFormat } from "../../src/placement/kv/commands/kv-command.js";
@@ -12,6 +10,8 @@ import type { KvHistoryLimits } from "../../src/placement/kv/history/kv-history.
 import { kvRoutes } from "../../src/placement/kv/kv-service.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { KvWriter } from "../../src/placement/kv/kv-writer.js";
+import type { Cancel, Clock } from "../../src/raft/runtime/ports.js";
+import { RaftNode } from "../../src/raft/runtime/raft-node.js";
 import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
 import { membershipCalls } from "../../src/services/membership/membership-calls.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";

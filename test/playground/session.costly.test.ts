@@ -12,7 +12,7 @@ import { randomIntOf } from "../../src/playground/story/random.js";
 import { transcribe } from "../../src/playground/story/transcript.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 
-const FOLDER = join(PROJECT_ROOT, "test", "scenarios");
+const FOLDER = join(PROJECT_ROOT, "test", "raft", "scenarios");
 const BY_HAND = [
   "# A night in the life of a cluster.\ncluster 1 2 3 4 5 seed=3",
   "automatic",

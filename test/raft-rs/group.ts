@@ -10,7 +10,7 @@ import {
   encodeMessage,
   type Message,
   MessageType,
-} from "../../src/core/index.js";
+} from "../../src/raft/core/index.js";
 import { Random } from "../../src/testing/time/random.js";
 import {
   type Command,

@@ -15,7 +15,7 @@ import {
   RawNode,
   type ReadState,
   type StateRole,
-} from "../../src/core/index.js";
+} from "../../src/raft/core/index.js";
 
 export type Command =
   | { readonly kind: "tick" | "compact" }

@@ -13,11 +13,11 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { TxnRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../src/gen/service_pb.js";
+import { listenHttp2 } from "../../src/raft/transport/listeners.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../src/rpc/exchange/exchange-codec.js";
 import { encodeTrailers } from "../../src/rpc/http2/header-encoder.js";
 import { framed } from "../../src/rpc/wire/message-frames.js";
-import { listenHttp2 } from "../../src/transport/listeners.js";
-import { RecordingLogger } from "../transport/support/doubles.js";
+import { RecordingLogger } from "../raft/transport/support/doubles.js";
 import { END_HEADERS, END_STREAM, frame, PREFACE, SETTINGS, Type } from "./http2/raw-client.js";
 
 const KiB = 1024;

@@ -3,6 +3,7 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ErrorDetailSchema } from "../../src/gen/service_pb.js";
+import { toPeerError } from "../../src/raft/transport/peers/peer-errors.js";
 import {
   classifyFailure,
   classifyReset,
@@ -14,7 +15,6 @@ import {
   isTlsMismatch,
   TransportError,
 } from "../../src/rpc/transport-errors.js";
-import { toPeerError } from "../../src/transport/peers/peer-errors.js";
 
 const errorOf = (code: string, message = "") => Object.assign(new Error(message), { code });
 

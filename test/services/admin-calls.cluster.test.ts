@@ -4,7 +4,6 @@
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { type Client, createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { newConfState, newSnapshot } from "../../src/core/messages.js";
 import { SnapshotDescriptorSchema } from "../../src/gen/records_pb.js";
 import {
   type ChangeMembershipRequestSchema,
@@ -12,9 +11,10 @@ import {
   RaftClientService,
   RaftMetricsService,
 } from "../../src/gen/service_pb.js";
-import { membershipOf } from "../../src/node/membership/membership.js";
-import type { SnapshotReader } from "../../src/node/ports.js";
-import type { RoutedNode } from "../../src/routing/leader-router.js";
+import { newConfState, newSnapshot } from "../../src/raft/core/messages.js";
+import type { RoutedNode } from "../../src/raft/routing/leader-router.js";
+import { membershipOf } from "../../src/raft/runtime/membership/membership.js";
+import type { SnapshotReader } from "../../src/raft/runtime/ports.js";
 import { type AdministeredNode, adminRoutes } from "../../src/services/admin-service.js";
 import { clientRoutes, type WritableNode } from "../../src/services/client-service.js";
 import type { PeerDialer } from "../../src/services/leader/forwarding.js";

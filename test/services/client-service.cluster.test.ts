@@ -3,7 +3,7 @@
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftClientService, ReadConsistency } from "../../src/gen/service_pb.js";
-import { MemoryStateMachine } from "../../src/node/memory-state-machine.js";
+import { MemoryStateMachine } from "../../src/raft/runtime/memory-state-machine.js";
 import { clientRoutes } from "../../src/services/client-service.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
 import { Tally } from "../support/tally.js";

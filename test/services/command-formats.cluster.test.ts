@@ -3,9 +3,9 @@
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
-import type { Membership } from "../../src/node/membership/membership.js";
-import { SILENT } from "../../src/node/options.js";
-import type { CommandFormats } from "../../src/node/ports.js";
+import type { Membership } from "../../src/raft/runtime/membership/membership.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import type { CommandFormats } from "../../src/raft/runtime/ports.js";
 import { CommandFormatMonitor } from "../../src/services/command-formats.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { FakeNode } from "./fakes.js";

@@ -3,9 +3,9 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../src/gen/service_pb.js";
-import { RaftNodeError, type RaftNodeErrorCode } from "../../src/node/errors.js";
-import { type ErrorReason, isKnownReason, SERVICE_REASONS } from "../../src/node/outcomes.js";
-import { ServiceError } from "../../src/routing/errors.js";
+import { ServiceError } from "../../src/raft/routing/errors.js";
+import { RaftNodeError, type RaftNodeErrorCode } from "../../src/raft/runtime/errors.js";
+import { type ErrorReason, isKnownReason, SERVICE_REASONS } from "../../src/raft/runtime/outcomes.js";
 import {
   ERROR_TABLE,
   errorDetail,

@@ -1,14 +1,14 @@
 // Groups whose initial members are not all given the same members or the same state.
 
 import { create } from "@bufbuild/protobuf";
-import { newConfState, newHardState } from "../../src/core/messages.js";
-import type { NodeId } from "../../src/core/types.js";
 import { SnapshotMetadataSchema } from "../../src/gen/eraftpb_pb.js";
-import { bootstrapIdOf } from "../../src/node/membership/bootstrap-id.js";
-import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../src/node/membership/membership.js";
 import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { LmdbStorage } from "../../src/storage/lmdb-storage.js";
+import { newConfState, newHardState } from "../../src/raft/core/messages.js";
+import type { NodeId } from "../../src/raft/core/types.js";
+import { bootstrapIdOf } from "../../src/raft/runtime/membership/bootstrap-id.js";
+import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../src/raft/runtime/membership/membership.js";
+import { LmdbStorage } from "../../src/raft/storage/lmdb-storage.js";
 import { SimulatedSnapshots } from "./disk/snapshots.js";
 import { bootstrapMembership, CLUSTER_ID, type Host } from "./host.js";
 import type { Observation } from "./observation.js";

@@ -1,7 +1,7 @@
 // Simulates client calls to node processes. Calls have latency, do not reach a frozen process, and may never get a response.
 
-import { RaftNodeError, type RaftNodeErrorCode } from "../../src/node/errors.js";
-import { ServiceError } from "../../src/routing/errors.js";
+import { ServiceError } from "../../src/raft/routing/errors.js";
+import { RaftNodeError, type RaftNodeErrorCode } from "../../src/raft/runtime/errors.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Host, Up } from "./host.js";

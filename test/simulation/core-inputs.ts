@@ -14,7 +14,7 @@ import {
   RawNode,
   type StateRole,
   type Term,
-} from "../../src/core/index.js";
+} from "../../src/raft/core/index.js";
 
 type What =
   /** Carries the last index on the node's disk. */

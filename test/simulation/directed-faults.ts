@@ -1,6 +1,6 @@
 // Faults that need several precisely timed events, which random faults produce too rarely.
 
-import { isJoint } from "../../src/node/membership/membership.js";
+import { isJoint } from "../../src/raft/runtime/membership/membership.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Host } from "./host.js";
 import type { NemesisWorld } from "./nemesis.js";

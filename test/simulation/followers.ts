@@ -2,7 +2,7 @@
 
 import { detectIsolation, watchChanges } from "../../src/placement/kv/history/kv-watch.js";
 import { keySpan } from "../../src/placement/kv/kv-key-range.js";
-import { ServiceError } from "../../src/routing/errors.js";
+import { ServiceError } from "../../src/raft/routing/errors.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { readRange } from "../placement/kv/read-at-once.js";
 import { type CallWorld, callHost } from "./calls.js";

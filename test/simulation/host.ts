@@ -1,22 +1,22 @@
 // One member of a group on one machine: a persistent disk, and a restartable process that runs the production node.
 
-import type { TraceEvent } from "../../src/core/trace.js";
-import { type LogIndex, maxOf, minOf, type NodeId, type Term } from "../../src/core/types.js";
 import { bootstrapIfNew } from "../../src/embed/group/bootstrap-log.js";
 import type { GroupBootstrap } from "../../src/embed/group/group-startup.js";
 import { MemberIdentities } from "../../src/embed/process/peers/member-identities.js";
 import { type ConfState, type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../src/gen/records_pb.js";
-import { DataLossDetected, NodeRemoved } from "../../src/node/errors.js";
-import { bootstrapRecord } from "../../src/node/membership/initialize.js";
-import { fromRecord } from "../../src/node/membership/membership.js";
-import { completeLimits, type NodeLimits } from "../../src/node/options.js";
-import type { DurableLog, Logger, LogWrite, PeerTransport } from "../../src/node/ports.js";
-import { RaftNode } from "../../src/node/raft-node.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { KvWriter } from "../../src/placement/kv/kv-writer.js";
-import { LmdbStorage } from "../../src/storage/lmdb-storage.js";
-import { StorageFault } from "../../src/storage/storage-fault.js";
+import type { TraceEvent } from "../../src/raft/core/trace.js";
+import { type LogIndex, maxOf, minOf, type NodeId, type Term } from "../../src/raft/core/types.js";
+import { DataLossDetected, NodeRemoved } from "../../src/raft/runtime/errors.js";
+import { bootstrapRecord } from "../../src/raft/runtime/membership/initialize.js";
+import { fromRecord } from "../../src/raft/runtime/membership/membership.js";
+import { completeLimits, type NodeLimits } from "../../src/raft/runtime/options.js";
+import type { DurableLog, Logger, LogWrite, PeerTransport } from "../../src/raft/runtime/ports.js";
+import { RaftNode } from "../../src/raft/runtime/raft-node.js";
+import { LmdbStorage } from "../../src/raft/storage/lmdb-storage.js";
+import { StorageFault } from "../../src/raft/storage/storage-fault.js";
 import { ProcessClock } from "../../src/testing/time/process-clock.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../src/testing/time/scheduler.js";

@@ -1,6 +1,6 @@
 // Finds the writes that slow disks or power cuts affected. Only those appear in a playground story.
 
-import type { NodeId, RawNode } from "../../src/core/index.js";
+import type { NodeId, RawNode } from "../../src/raft/core/index.js";
 import type { CoreInput } from "./core-inputs.js";
 
 /** Writes that take at least this many ticks count as late. All others count as instant. */

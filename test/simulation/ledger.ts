@@ -1,6 +1,6 @@
 // The committed log of the whole group, as observed on any node. All nodes must agree with it.
 
-import type { LogIndex, Term } from "../../src/core/types.js";
+import type { LogIndex, Term } from "../../src/raft/core/types.js";
 
 interface Decision {
   readonly term: Term;

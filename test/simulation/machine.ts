@@ -1,8 +1,8 @@
 // A machine whose process holds one node of each group. The nodes start and crash together, and share the liveness information
 // about other processes.
 
-import type { NodeId } from "../../src/core/types.js";
-import type { PeerLiveness } from "../../src/node/ports.js";
+import type { NodeId } from "../../src/raft/core/types.js";
+import type { PeerLiveness } from "../../src/raft/runtime/ports.js";
 import { ProcessClock } from "../../src/testing/time/process-clock.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../src/testing/time/scheduler.js";

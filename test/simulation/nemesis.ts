@@ -1,6 +1,6 @@
 // Injects random faults from the seed's set, one after another, and heals them all at the end.
 
-import { isMember, isVoter } from "../../src/node/membership/membership.js";
+import { isMember, isVoter } from "../../src/raft/runtime/membership/membership.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";

@@ -1,6 +1,12 @@
 // Converts the recorded inputs of a simulation's cores into a playground story. The playground has different disks, snapshots and
 // runtime, so a message is sometimes missing, and the story may diverge from there.
 
+import { MAX_STEPS } from "../../src/playground/session/session.js";
+import { parseCommand } from "../../src/playground/story/cases.js";
+import { type Line, writeShort } from "../../src/playground/story/lines.js";
+import { Stage } from "../../src/playground/story/stage.js";
+import { runVerb } from "../../src/playground/story/verbs.js";
+import { type Flight, selectorOf } from "../../src/playground/story/wire.js";
 import {
   asV2,
   ConfChangeType,
@@ -8,13 +14,7 @@ import {
   MessageType,
   type NodeId,
   type RawNode,
-} from "../../src/core/index.js";
-import { MAX_STEPS } from "../../src/playground/session/session.js";
-import { parseCommand } from "../../src/playground/story/cases.js";
-import { type Line, writeShort } from "../../src/playground/story/lines.js";
-import { Stage } from "../../src/playground/story/stage.js";
-import { runVerb } from "../../src/playground/story/verbs.js";
-import { type Flight, selectorOf } from "../../src/playground/story/wire.js";
+} from "../../src/raft/core/index.js";
 import { messageOf } from "../../src/util/thrown.js";
 import type { CoreInput } from "./core-inputs.js";
 import { withLateWrites } from "./late-writes.js";

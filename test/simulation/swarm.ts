@@ -1,8 +1,8 @@
 // Chooses a seed's faults and node settings. Every seed draws its own mix, so that each fault is tested with every other fault,
 // and sometimes alone.
 
-import type { NodeLimits, RaftOptions } from "../../src/node/options.js";
-import type { CompactionOptions } from "../../src/node/snapshots/snapshotting.js";
+import type { NodeLimits, RaftOptions } from "../../src/raft/runtime/options.js";
+import type { CompactionOptions } from "../../src/raft/runtime/snapshots/snapshotting.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { DirectedFault } from "./directed-faults.js";
 

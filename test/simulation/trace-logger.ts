@@ -1,6 +1,6 @@
 // Writes the warnings and errors of a simulated node into the trace. No fault may make the members' digests differ.
 
-import type { Logger } from "../../src/node/ports.js";
+import type { Logger } from "../../src/raft/runtime/ports.js";
 import type { Trace } from "../../src/testing/time/trace.js";
 import { messageOf } from "../../src/util/thrown.js";
 

@@ -1,7 +1,7 @@
 // A RawNode that checks its invariants after every input.
 
-import { RawNode } from "../../src/core/index.js";
-import { checkInvariants } from "../../src/core/raft/invariants.js";
+import { RawNode } from "../../src/raft/core/index.js";
+import { checkInvariants } from "../../src/raft/core/raft/invariants.js";
 
 export class CheckedNode extends RawNode {}
 

@@ -2,9 +2,9 @@
 // removes node 3.
 
 import { create } from "@bufbuild/protobuf";
-import { type ConfChange, ConfChangeTransition, type ConfChangeV2 } from "../../src/core/index.js";
 import { ConfChangeSchema, ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
-import { parseChanges } from "../core/confchange/confchange-commands.js";
+import { type ConfChange, ConfChangeTransition, type ConfChangeV2 } from "../../src/raft/core/index.js";
+import { parseChanges } from "../raft/core/confchange/confchange-commands.js";
 
 /** Returns a ConfChangeV2, which holds any number of changes. */
 export function change(text: string, transition = ConfChangeTransition.Auto): ConfChangeV2 {

@@ -1,6 +1,6 @@
 // Builds log entries from their terms, and compares them as `index/term`.
 
-import { type Entry, newNormalEntry } from "../../src/core/index.js";
+import { type Entry, newNormalEntry } from "../../src/raft/core/index.js";
 
 /** Returns consecutive entries from `firstIndex` on, one for each term. */
 export function entriesAt(firstIndex: bigint, ...terms: readonly bigint[]): Entry[] {

@@ -3,6 +3,8 @@
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Client, credentials, Metadata, Server, ServerCredentials } from "@grpc/grpc-js";
+import { MessageSchema } from "../../src/gen/eraftpb_pb.js";
+import { SendRaftMessageRequestSchema, SendRaftMessageResponseSchema } from "../../src/gen/service_pb.js";
 import {
   decodeConfChange,
   type Entry,
@@ -11,9 +13,7 @@ import {
   type Message,
   MessageType,
   RawNode,
-} from "../../src/core/index.js";
-import { MessageSchema } from "../../src/gen/eraftpb_pb.js";
-import { SendRaftMessageRequestSchema, SendRaftMessageResponseSchema } from "../../src/gen/service_pb.js";
+} from "../../src/raft/core/index.js";
 
 const PATH = "/raftnode.v1.PlacementCenterService/SendRaftMessage";
 const TICK_MS = 20;

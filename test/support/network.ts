@@ -1,6 +1,6 @@
 // The RawNode network of `raft-node/testing`, with the shortcuts that raft-rs's scenarios use.
 
-import { type Message, MessageType, type NodeId, newMessage } from "../../src/core/index.js";
+import { type Message, MessageType, type NodeId, newMessage } from "../../src/raft/core/index.js";
 import { nodeIds } from "../../src/testing/arguments.js";
 import { RawNetwork } from "../../src/testing/raw/raw-network.js";
 import { TestNode, type TestNodeOptions } from "./test-node.js";

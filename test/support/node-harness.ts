@@ -1,14 +1,14 @@
 // A group of real RaftNodes on in-memory ports, with a manual clock.
 
 import { create } from "@bufbuild/protobuf";
-import { newConfState } from "../../src/core/messages.js";
-import type { NodeId } from "../../src/core/types.js";
 import { type MembershipRecord, MembershipRecordSchema } from "../../src/gen/records_pb.js";
-import { RaftNodeError, type RaftNodeErrorCode } from "../../src/node/errors.js";
-import { isMember } from "../../src/node/membership/membership.js";
-import type { RaftNodeOptions } from "../../src/node/options.js";
-import type { Logger, StateContents } from "../../src/node/ports.js";
-import { RaftNode } from "../../src/node/raft-node.js";
+import { newConfState } from "../../src/raft/core/messages.js";
+import type { NodeId } from "../../src/raft/core/types.js";
+import { RaftNodeError, type RaftNodeErrorCode } from "../../src/raft/runtime/errors.js";
+import { isMember } from "../../src/raft/runtime/membership/membership.js";
+import type { RaftNodeOptions } from "../../src/raft/runtime/options.js";
+import type { Logger, StateContents } from "../../src/raft/runtime/ports.js";
+import { RaftNode } from "../../src/raft/runtime/raft-node.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { MemoryNetwork } from "../../src/testing/memory-network.js";
 import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";

@@ -1,7 +1,7 @@
 // A fake of process liveness that all nodes of a test share.
 
-import type { NodeId } from "../../src/core/types.js";
-import type { Cancel, PeerLiveness } from "../../src/node/ports.js";
+import type { NodeId } from "../../src/raft/core/types.js";
+import type { Cancel, PeerLiveness } from "../../src/raft/runtime/ports.js";
 
 /** Returns the view of one node. A process gets no liveness information about itself. */
 export function seenBy(self: NodeId, liveness: PeerLiveness): PeerLiveness {

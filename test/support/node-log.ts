@@ -1,6 +1,12 @@
 // The in-memory log of `raft-node/testing`, with free space that a test controls.
 
-import type { Cancel, Clock, MembershipRecord, SpaceState, SpaceWatch } from "../../src/node/ports.js";
+import type {
+  Cancel,
+  Clock,
+  MembershipRecord,
+  SpaceState,
+  SpaceWatch,
+} from "../../src/raft/runtime/ports.js";
 import { type MemoryLogOptions, MemoryLog as PlainLog } from "../../src/testing/memory-log.js";
 
 /** Free space as the test reports it. */

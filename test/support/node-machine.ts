@@ -1,7 +1,12 @@
 // A state machine that records its commands as text. Tests can block it, make it throw, and crash it.
 
-import type { LogIndex } from "../../src/core/types.js";
-import type { Command, StateContents, StateMachine, StateMachineSnapshot } from "../../src/node/ports.js";
+import type { LogIndex } from "../../src/raft/core/types.js";
+import type {
+  Command,
+  StateContents,
+  StateMachine,
+  StateMachineSnapshot,
+} from "../../src/raft/runtime/ports.js";
 
 export const bytesOf = (text: string): Uint8Array => new TextEncoder().encode(text);
 export const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);

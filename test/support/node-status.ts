@@ -1,8 +1,8 @@
 // Builds the status of a healthy leader of a new three-node group.
 
-import { newConfState } from "../../src/core/messages.js";
-import { membershipOf } from "../../src/node/membership/membership.js";
-import type { NodeStatus } from "../../src/node/status.js";
+import { newConfState } from "../../src/raft/core/messages.js";
+import { membershipOf } from "../../src/raft/runtime/membership/membership.js";
+import type { NodeStatus } from "../../src/raft/runtime/status.js";
 
 export function nodeStatus(change: Partial<NodeStatus> = {}): NodeStatus {
   const addresses = new Map([1n, 2n, 3n].map((id) => [id, `h${id}:1`]));

@@ -1,6 +1,6 @@
 // Builds and inspects messages for scenarios that simulate the peers of a node under test.
 
-import { type Message, MessageType, type NodeId, newMessage } from "../../src/core/index.js";
+import { type Message, MessageType, type NodeId, newMessage } from "../../src/raft/core/index.js";
 import { TestNode, type TestNodeOptions } from "./test-node.js";
 
 type Fields = Parameters<typeof newMessage>[2];

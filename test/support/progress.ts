@@ -1,6 +1,6 @@
 // Builds a peer's progress with defaults for the fields that a test does not care about.
 
-import type { ProgressStatus } from "../../src/core/status.js";
+import type { ProgressStatus } from "../../src/raft/core/status.js";
 
 const DEFAULTS: ProgressStatus = {
   id: 2n,

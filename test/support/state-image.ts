@@ -2,7 +2,7 @@
 // through the inspector. Fields added to the core later are included automatically.
 
 import { Session } from "node:inspector";
-import type { RawNode } from "../../src/core/index.js";
+import type { RawNode } from "../../src/raft/core/index.js";
 
 /**
  * Fields that are not state. `#scratch` has no meaning between calls, and `#sortedIds` is computed lazily. `heldPreVote` is an

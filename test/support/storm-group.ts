@@ -1,5 +1,5 @@
 // Five RawNodes with their disks and messages. After every input, it checks the node's invariants and those of the group: one
-// leader per term, one history and no stale reads. It is driven by storm.ts or by the tests in test/core/pairs.
+// leader per term, one history and no stale reads. It is driven by storm.ts or by the tests in test/raft/core/pairs.
 
 import {
   type ConfChangeV2,
@@ -15,8 +15,8 @@ import {
   newConfState,
   RawNode,
   type Ready,
-} from "../../src/core/index.js";
-import { checkInvariants } from "../../src/core/raft/invariants.js";
+} from "../../src/raft/core/index.js";
+import { checkInvariants } from "../../src/raft/core/raft/invariants.js";
 import { bytes, text } from "./test-node.js";
 
 /** One write of a node. Replaying a prefix of the writes gives the disk after a crash. */

@@ -8,7 +8,7 @@ import {
   type ConfigInput,
   type Message,
   MessageType,
-} from "../../src/core/index.js";
+} from "../../src/raft/core/index.js";
 import { Random } from "../../src/testing/time/random.js";
 import { type NodeFactory, StormGroup, type StormNode } from "./storm-group.js";
 import { bytes } from "./test-node.js";

@@ -1,6 +1,6 @@
 // A minimal in-memory state that adds up numbers given as text.
 
-import type { MemoryState } from "../../src/node/memory-state-machine.js";
+import type { MemoryState } from "../../src/raft/runtime/memory-state-machine.js";
 
 export class Tally implements MemoryState {
   total = 0;

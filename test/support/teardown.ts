@@ -1,7 +1,7 @@
 // Closes real nodes when their test ends. A leader whose peers are closing too would wait a whole election timeout for a successor.
 
 import { onTestFinished } from "vitest";
-import type { RaftNode } from "../../src/node/raft-node.js";
+import type { RaftNode } from "../../src/raft/runtime/raft-node.js";
 
 interface Replica {
   readonly node: RaftNode;

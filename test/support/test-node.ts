@@ -17,11 +17,11 @@ import {
   type RawNode,
   type StepOutcome,
   type TraceEvent,
-} from "../../src/core/index.js";
-import { checkInvariants } from "../../src/core/raft/invariants.js";
-import type { RaftState } from "../../src/core/raft/state.js";
-import { step } from "../../src/core/raft/step.js";
-import type { Progress } from "../../src/core/tracker/progress.js";
+} from "../../src/raft/core/index.js";
+import { checkInvariants } from "../../src/raft/core/raft/invariants.js";
+import type { RaftState } from "../../src/raft/core/raft/state.js";
+import { step } from "../../src/raft/core/raft/step.js";
+import type { Progress } from "../../src/raft/core/tracker/progress.js";
 import { RawTestNode } from "../../src/testing/raw/raw-test-node.js";
 import { CheckedNode } from "./checked-node.js";
 

@@ -1,7 +1,7 @@
 // A minimal state machine that stands in for an embedder's.
 
-import { BOOTSTRAP_INDEX } from "../../src/node/membership/membership.js";
-import type { Command, StateMachine, StateMachineSnapshot } from "../../src/node/ports.js";
+import { BOOTSTRAP_INDEX } from "../../src/raft/runtime/membership/membership.js";
+import type { Command, StateMachine, StateMachineSnapshot } from "../../src/raft/runtime/ports.js";
 
 /** Concatenates all commands. Nothing is persisted, so the text is rebuilt from the log after a restart. */
 export class TextStateMachine implements StateMachine {

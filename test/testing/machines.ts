@@ -1,6 +1,6 @@
 // Small state machines for the tests of the test cluster and the simulator.
 
-import { type MemoryState, MemoryStateMachine } from "../../src/node/memory-state-machine.js";
+import { type MemoryState, MemoryStateMachine } from "../../src/raft/runtime/memory-state-machine.js";
 
 /** Appends each command, and returns the new length. */
 export class List implements MemoryState {

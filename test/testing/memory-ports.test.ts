@@ -1,7 +1,7 @@
 // The in-memory log and snapshot store pass the same contracts as the ones on disk.
 
 import { describe, expect, test } from "vitest";
-import { newNormalEntry } from "../../src/core/messages.js";
+import { newNormalEntry } from "../../src/raft/core/messages.js";
 import {
   type DurableLogUnderTest,
   durableLogContract,

@@ -2,8 +2,8 @@
 
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { ConfChangeType, type Message, MessageType } from "../../src/core/index.js";
 import { ConfChangeSchema } from "../../src/gen/eraftpb_pb.js";
+import { ConfChangeType, type Message, MessageType } from "../../src/raft/core/index.js";
 import { type RawCluster, rawCluster } from "../../src/testing.js";
 
 const summary = (messages: readonly Message[]): string[] =>

@@ -7,8 +7,8 @@ import { deserialize, serialize } from "node:v8";
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import { defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
-import { type MemoryState, MemoryStateMachine } from "../../src/node/memory-state-machine.js";
-import type { Command, StateMachine, StateMachineSnapshot } from "../../src/node/ports.js";
+import { type MemoryState, MemoryStateMachine } from "../../src/raft/runtime/memory-state-machine.js";
+import type { Command, StateMachine, StateMachineSnapshot } from "../../src/raft/runtime/ports.js";
 import { intercept } from "../../src/testing/cluster/intercept.js";
 import {
   type MachineContext,

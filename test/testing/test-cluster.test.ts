@@ -3,9 +3,9 @@
 import { setTimeout } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { encodeMessage } from "../../src/core/index.js";
 import { defineMachine } from "../../src/machine/index.js";
-import type { MemoryStateMachine } from "../../src/node/memory-state-machine.js";
+import { encodeMessage } from "../../src/raft/core/index.js";
+import type { MemoryStateMachine } from "../../src/raft/runtime/memory-state-machine.js";
 import { intercept } from "../../src/testing/cluster/intercept.js";
 import { type MachineFactory, testCluster } from "../../src/testing.js";
 import { type List, list } from "./machines.js";

@@ -1,8 +1,8 @@
 // Reports what the comparisons of states have shown about the replicas of a cluster.
 
-import { type GroupId, maxOf, type NodeId } from "../../core/types.js";
 import type { StateAgreement } from "../../gen/service_pb.js";
-import { remedy } from "../../util/remedies/remedy.js";
+import { type GroupId, maxOf, type NodeId } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import { countOf, type Finding, ok, problem } from "./finding.js";
 import { groupBy } from "./group-by.js";
 

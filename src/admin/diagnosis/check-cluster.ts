@@ -1,8 +1,8 @@
 // Diagnoses a cluster from the metrics of its nodes, and gives advice for each problem.
 
-import { maxOf } from "../../core/types.js";
 import type { Member } from "../../gen/service_pb.js";
-import { type Remedy, remedy } from "../../util/remedies/remedy.js";
+import { maxOf } from "../../raft/core/types.js";
+import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { checkAgreement } from "./check-agreement.js";
 import {

@@ -1,14 +1,14 @@
 // Diagnoses the groups of multi-group processes from their reports, and gives advice for each problem. A problem that many groups
 // share is reported once.
 
-import { maxOf } from "../../core/types.js";
 import {
   type GroupReport,
   GroupState,
   type ProcessDirectory,
   type ProcessReport,
 } from "../../gen/service_pb.js";
-import { remedy } from "../../util/remedies/remedy.js";
+import { maxOf } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import { checkAgreement } from "./check-agreement.js";
 import {
   checkClocks,

@@ -1,7 +1,7 @@
 // Checks that all nodes belong to one cluster, and that each member is a single process at its registered address.
 
 import type { Member } from "../../gen/service_pb.js";
-import { remedy } from "../../util/remedies/remedy.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import { byCluster } from "./clusters.js";
 import { type Finding, problem } from "./finding.js";
 import { groupBy } from "./group-by.js";

@@ -1,7 +1,7 @@
 // Finds multi-group processes that do not respond, or that run at another address than their groups name.
 
 import type { ProcessReport } from "../../gen/service_pb.js";
-import { type Remedy, remedy } from "../../util/remedies/remedy.js";
+import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { allRespond, countOf, type Finding, ok, problem, warning } from "./finding.js";
 import { type GroupView, hasMajority, named } from "./group-view.js";

@@ -1,10 +1,10 @@
 // Diagnoses groups that have failed replicas or lack voters, and says how to get them back. The right remedy depends on whether
 // the group still has a majority.
 
-import { sortedIds } from "../../core/types.js";
 import { type GroupReport, GroupState, ProcessState } from "../../gen/service_pb.js";
+import { sortedIds } from "../../raft/core/types.js";
+import { adviceOf, type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { nodesNamed } from "../../util/nodes-named.js";
-import { adviceOf, type Remedy, remedy } from "../../util/remedies/remedy.js";
 import type { HostFacts } from "./check-groups.js";
 import { presenceOf } from "./check-processes.js";
 import { type Finding, ok, problem, warning } from "./finding.js";

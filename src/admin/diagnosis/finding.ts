@@ -1,6 +1,6 @@
 // The results of diagnostic checks, one sentence each.
 
-import { adviceOf, type Remedy } from "../../util/remedies/remedy.js";
+import { adviceOf, type Remedy } from "../../raft/remedies/remedy.js";
 
 /**
  * How serious a finding is.

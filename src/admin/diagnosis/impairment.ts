@@ -1,8 +1,8 @@
 // Reports a replica that runs but cannot serve.
 
-import type { GroupId } from "../../core/types.js";
 import type { MetricsResponse } from "../../gen/service_pb.js";
-import { adviceOf, remedy } from "../../util/remedies/remedy.js";
+import type { GroupId } from "../../raft/core/types.js";
+import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { type Finding, problem } from "./finding.js";
 
 /** @param who the replica's node, as the subject of the sentence */

@@ -1,7 +1,7 @@
 // Chooses the remedy for groups in which too few voters can reach each other, because nodes are silent or have moved.
 
-import { sortedIds } from "../../core/types.js";
-import { type Remedy, remedy } from "../../util/remedies/remedy.js";
+import { sortedIds } from "../../raft/core/types.js";
+import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 
 export interface Presence {
   /** All nodes that do not respond. `recover` must be told about each, even if the affected groups do not name it. */

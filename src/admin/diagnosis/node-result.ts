@@ -1,7 +1,7 @@
 // The result of querying a node for its metrics.
 
-import { maxOf } from "../../core/types.js";
 import { type MetricsResponse, Role } from "../../gen/service_pb.js";
+import { maxOf } from "../../raft/core/types.js";
 
 export interface NodeResponse {
   readonly endpoint: string;

@@ -4,8 +4,8 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
 import { groupDialer } from "../../client/connections/group-dialer.js";
-import type { GroupId, NodeId } from "../../core/types.js";
 import { type MembershipResponse, RaftAdminService, RaftMetricsService, Role } from "../../gen/service_pb.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { type GroupMembers, type MemberAdmin, promoteWhenReady, replaceMember } from "../replace-member.js";

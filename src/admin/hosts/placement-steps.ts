@@ -1,10 +1,10 @@
 // Chooses the moves of the operations that place replicas. It adds to the planner what a real cluster needs: the rules of group 0,
 // learners that become voters, and refusals.
 
-import type { GroupId, NodeId } from "../../core/types.js";
 import { ProcessState } from "../../gen/service_pb.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import { nodesNamed } from "../../util/nodes-named.js";
-import { remedy } from "../../util/remedies/remedy.js";
 import { groupBy } from "../diagnosis/group-by.js";
 import { groupsNamed } from "../diagnosis/group-view.js";
 import {

@@ -1,6 +1,6 @@
 // Decides which replicas move where. It is a pure function of the processes and the groups' members.
 
-import type { GroupId, NodeId } from "../../core/types.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
 
 /** A process, as the planner sees it. */
 export interface PlannedProcess {

@@ -2,7 +2,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Client, Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
-import type { GroupId } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
 import {
   type GroupReport,
@@ -13,6 +12,7 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../gen/service_pb.js";
+import type { GroupId } from "../../raft/core/types.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";

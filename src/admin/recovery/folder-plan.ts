@@ -1,10 +1,11 @@
 // Turns a recovery request into the new memberships for one data folder: for a single group, or for all groups of a process.
 
 import { create, equals } from "@bufbuild/protobuf";
-import { newConfState } from "../../core/messages.js";
-import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../../core/types.js";
 import { ConfStateSchema } from "../../gen/eraftpb_pb.js";
 import { type MembershipRecord, MembershipRecordSchema, type SurvivorReport } from "../../gen/records_pb.js";
+import { newConfState } from "../../raft/core/messages.js";
+import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import {
   addressList,
   addressMap,
@@ -13,9 +14,8 @@ import {
   isMember,
   type Membership,
   memberIds,
-} from "../../node/membership/membership.js";
-import type { MembershipRewrite, RewriteTarget } from "../../storage/tools/membership-rewrite.js";
-import { remedy } from "../../util/remedies/remedy.js";
+} from "../../raft/runtime/membership/membership.js";
+import type { MembershipRewrite, RewriteTarget } from "../../raft/storage/tools/membership-rewrite.js";
 import { namedNodes, planRecovery, recordOf } from "./plan-recovery.js";
 import { RecoveryError, refusal, usage } from "./recovery-error.js";
 import { parseReports, reportOf, requireAllNodes } from "./survivor-report.js";

@@ -2,22 +2,22 @@
 // every survivor computes the same one. See docs/decisions/0030.
 
 import { create } from "@bufbuild/protobuf";
-import { newConfState } from "../../core/messages.js";
-import { type GroupId, type NodeId, sortedIds } from "../../core/types.js";
 import {
   type MembershipRecord,
   MembershipRecordSchema,
   type SurvivingReplica,
   type SurvivorReport,
 } from "../../gen/records_pb.js";
-import { hasInitialState } from "../../node/membership/bootstrap-id.js";
+import { newConfState } from "../../raft/core/messages.js";
+import { type GroupId, type NodeId, sortedIds } from "../../raft/core/types.js";
+import { hasInitialState } from "../../raft/runtime/membership/bootstrap-id.js";
 import {
   fromRecord,
   isMember,
   isVoter,
   type Membership,
   memberIds,
-} from "../../node/membership/membership.js";
+} from "../../raft/runtime/membership/membership.js";
 
 /** The new membership of a group that has lost its majority. */
 export interface RecoveredGroup {

@@ -1,10 +1,10 @@
 // Rewrites the process directory of a survivor, so that it agrees with the recovered groups.
 
 import { create, equals, toJsonString } from "@bufbuild/protobuf";
-import type { NodeId } from "../../core/types.js";
 import { openDirectoryFile } from "../../embed/host/directory/directory.js";
 import { type DirectoryEntry, ProcessDirectorySchema, ProcessState } from "../../gen/service_pb.js";
-import { SILENT } from "../../node/options.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { SILENT } from "../../raft/runtime/options.js";
 import type { FolderPlan } from "./folder-plan.js";
 
 export interface DirectoryRecovery {

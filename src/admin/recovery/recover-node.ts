@@ -2,8 +2,6 @@
 
 import { dirname, resolve } from "node:path";
 import { toJsonString } from "@bufbuild/protobuf";
-import { withJson } from "../../core/json-view.js";
-import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../core/types.js";
 import { isMarkedDiverged } from "../../embed/group/divergence-file.js";
 import { doubtAppliedMark } from "../../embed/group/poison/applied-mark.js";
 import { forgetDataLoss, mayHaveLostData } from "../../embed/process/data-loss.js";
@@ -17,14 +15,16 @@ import {
   requireDistinct,
 } from "../../embed/process/node-options.js";
 import { SurvivorReportSchema } from "../../gen/records_pb.js";
-import { fromRecord, type Membership } from "../../node/membership/membership.js";
+import { withJson } from "../../raft/core/json-view.js";
+import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
+import { fromRecord, type Membership } from "../../raft/runtime/membership/membership.js";
+import { FolderLock } from "../../raft/storage/folder-lock.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
+import { findLogFile } from "../../raft/storage/tools/inspect-log.js";
+import { MembershipRewrite } from "../../raft/storage/tools/membership-rewrite.js";
 import { requireDialable } from "../../services/address.js";
-import { FolderLock } from "../../storage/folder-lock.js";
-import { StorageFault } from "../../storage/storage-fault.js";
-import { findLogFile } from "../../storage/tools/inspect-log.js";
-import { MembershipRewrite } from "../../storage/tools/membership-rewrite.js";
 import { nodesNamed } from "../../util/nodes-named.js";
-import { remedy } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import { someOf } from "../diagnosis/group-view.js";
 import { auditFileFor } from "./audit-file.js";

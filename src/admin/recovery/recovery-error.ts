@@ -1,6 +1,6 @@
 // Defines the error that the recovery of a node throws.
 
-import { adviceOf, type Remedy, withRemedy } from "../../util/remedies/remedy.js";
+import { adviceOf, type Remedy, withRemedy } from "../../raft/remedies/remedy.js";
 
 /**
  * The reason for a {@link RecoveryError}.

@@ -4,9 +4,9 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import { ConnectDialer } from "../../client/connections/peer-dialer.js";
-import type { GroupId, NodeId } from "../../core/types.js";
 import { GroupState, RaftHostService, RaftMetricsService } from "../../gen/service_pb.js";
-import type { Membership } from "../../node/membership/membership.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import type { Membership } from "../../raft/runtime/membership/membership.js";
 import { splitAddress } from "../../services/address.js";
 import { hasMajority } from "./plan-recovery.js";
 

@@ -1,10 +1,10 @@
 // Creates and validates the reports in which the survivors of a lost quorum describe their replicas to each other.
 
 import { create, fromJsonString } from "@bufbuild/protobuf";
-import type { NodeId } from "../../core/types.js";
 import { SurvivingReplicaSchema, type SurvivorReport, SurvivorReportSchema } from "../../gen/records_pb.js";
-import { StorageFault } from "../../storage/storage-fault.js";
-import type { MembershipRewrite } from "../../storage/tools/membership-rewrite.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
+import type { MembershipRewrite } from "../../raft/storage/tools/membership-rewrite.js";
 import { messageOf } from "../../util/thrown.js";
 import { currentMembers } from "./plan-recovery.js";
 import { usage } from "./recovery-error.js";

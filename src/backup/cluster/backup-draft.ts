@@ -4,8 +4,8 @@
 import { existsSync, statSync } from "node:fs";
 import { mkdir, readdir, rename, rm, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
-import { type GroupId, sortedIds } from "../../core/types.js";
-import { syncFolder } from "../../storage/storage-files.js";
+import { type GroupId, sortedIds } from "../../raft/core/types.js";
+import { syncFolder } from "../../raft/storage/storage-files.js";
 import { BackupError } from "../backup-error.js";
 import { BackupFile } from "../file/backup-file.js";
 import { requireNoFile } from "../file/save-backup.js";

@@ -1,7 +1,7 @@
 // Finds and verifies the backup of one group, and reads the state that the group is restored with.
 
 import { statSync } from "node:fs";
-import type { GroupId } from "../../core/types.js";
+import type { GroupId } from "../../raft/core/types.js";
 import { crc32 } from "../../util/checksum.js";
 import { BackupError } from "../backup-error.js";
 import type { RestoreOptions } from "../backups.js";

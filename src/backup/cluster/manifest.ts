@@ -2,10 +2,10 @@
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { toJson } from "../../core/json-view.js";
-import type { GroupId } from "../../core/types.js";
 import { DurableTextFile } from "../../embed/files/durable-text-file.js";
-import { SILENT } from "../../node/options.js";
+import { toJson } from "../../raft/core/json-view.js";
+import type { GroupId } from "../../raft/core/types.js";
+import { SILENT } from "../../raft/runtime/options.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError, damagedBackup, unreadableBackup } from "../backup-error.js";
 

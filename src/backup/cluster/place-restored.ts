@@ -1,6 +1,6 @@
 // Chooses the processes of a new cluster that each restored group gets. Every process computes the same result.
 
-import { type GroupId, type NodeId, sortedIds } from "../../core/types.js";
+import { type GroupId, type NodeId, sortedIds } from "../../raft/core/types.js";
 
 /**
  * Groups keep their voters if the new cluster has all those ids. Otherwise they are spread evenly, and each keeps the number of its

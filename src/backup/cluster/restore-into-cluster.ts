@@ -8,9 +8,6 @@ import { DEFAULT_WAIT_MS } from "../../admin/hosts/executor.js";
 import { runTask } from "../../admin/hosts/group-task.js";
 import { ProcessClient } from "../../admin/hosts/process-client.js";
 import { parseEndpoints } from "../../client/endpoints.js";
-import { withJson } from "../../core/json-view.js";
-import type { EntryId } from "../../core/log/raft-log.js";
-import { type GroupId, maxOf, type NodeId } from "../../core/types.js";
 import { deletedGroups } from "../../embed/host/directory/entries.js";
 import { type IdOption, readGroupId } from "../../embed/process/node-options.js";
 import {
@@ -21,10 +18,13 @@ import {
   type RestoreReplicaRequestSchema,
   type UpdateDirectoryResponse,
 } from "../../gen/service_pb.js";
-import { systemClock } from "../../node/loop/system-clock.js";
+import { withJson } from "../../raft/core/json-view.js";
+import type { EntryId } from "../../raft/core/log/raft-log.js";
+import { type GroupId, maxOf, type NodeId } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { delay } from "../../util/delay.js";
-import { remedy } from "../../util/remedies/remedy.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError, refusal } from "../backup-error.js";

@@ -1,12 +1,12 @@
 // Decides whether a group can be restored into a running cluster, and which processes get its replicas.
 
 import type { ClusterState } from "../../admin/hosts/cluster-state.js";
-import { type GroupId, type NodeId, sortedIds } from "../../core/types.js";
 import { initialMembers } from "../../embed/host/directory/entries.js";
 import { type GroupReport, GroupState, ProcessState, type SnapshotInfo } from "../../gen/service_pb.js";
-import { bootstrapIdOf, restoredStateId } from "../../node/membership/bootstrap-id.js";
+import { type GroupId, type NodeId, sortedIds } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
+import { bootstrapIdOf, restoredStateId } from "../../raft/runtime/membership/bootstrap-id.js";
 import { nodesNamed } from "../../util/nodes-named.js";
-import { remedy } from "../../util/remedies/remedy.js";
 import { refusal } from "../backup-error.js";
 
 /** What `restoreIntoCluster` does. */

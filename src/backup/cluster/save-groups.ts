@@ -3,16 +3,16 @@
 
 import { resolve } from "node:path";
 import { someOf } from "../../admin/diagnosis/group-view.js";
-import { type GroupId, type NodeId, sortedIds } from "../../core/types.js";
 import { type GroupReport, GroupState } from "../../gen/service_pb.js";
+import { type GroupId, type NodeId, sortedIds } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import {
   bootstrapIdOf,
   hasInitialState,
   NO_BOOTSTRAP_ID,
   splitStateId,
-} from "../../node/membership/bootstrap-id.js";
+} from "../../raft/runtime/membership/bootstrap-id.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";
-import { remedy } from "../../util/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import { asUnwritable, BackupError, refusal } from "../backup-error.js";
 import { BackupFile } from "../file/backup-file.js";

@@ -4,7 +4,7 @@ import { createHash } from "node:crypto";
 import { readSync, type Stats } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 import { type DescMessage, fromBinary, type MessageShape } from "@bufbuild/protobuf";
-import { PageSet } from "../../storage/lmdb/page-set.js";
+import { PageSet } from "../../raft/storage/lmdb/page-set.js";
 import { messageOf } from "../../util/thrown.js";
 import { type BackupError, damagedBackup, unreadableBackup } from "../backup-error.js";
 

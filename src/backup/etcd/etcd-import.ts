@@ -4,7 +4,7 @@ import { open, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { writeSnapshot } from "../../placement/kv/disk/kv-snapshot-format.js";
-import { StorageFault } from "../../storage/storage-fault.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { crc32 } from "../../util/checksum.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError } from "../backup-error.js";

@@ -1,11 +1,11 @@
 // Reads etcd's bucket "key", which holds every change since the last compaction, and the versions of keys that survived it.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { maxOf } from "../../core/types.js";
 import { type KeyValue, KeyValueSchema } from "../../gen/etcd/kv_pb.js";
 import { keyText } from "../../placement/kv/kv-key.js";
 import { MAX_KEY_BYTES, MAX_VALUE_BYTES } from "../../placement/kv/kv-limits.js";
 import { storedKey } from "../../placement/kv/tables/stored-keys.js";
+import { maxOf } from "../../raft/core/types.js";
 import { bytesOf } from "../../util/rows.js";
 import type { BoltEntry, BoltFile } from "./bolt-file.js";
 import type { KeyIndex, VersionRef } from "./key-index.js";

@@ -2,7 +2,6 @@
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
-import { maxOf } from "../../core/types.js";
 import { type StoredLease, StoredLeaseSchema } from "../../gen/etcd/backend_pb.js";
 import { AlarmMemberSchema, AlarmType } from "../../gen/etcd/rpc_pb.js";
 import type { KvAuth } from "../../gen/records_pb.js";
@@ -15,6 +14,7 @@ import {
   MAX_VALUE_BYTES,
 } from "../../placement/kv/kv-limits.js";
 import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../../placement/kv/leases/kv-lease-limits.js";
+import { maxOf } from "../../raft/core/types.js";
 import { unreadableBackup } from "../backup-error.js";
 import type { BackupProgress } from "../state-format.js";
 import type { BoltFile } from "./bolt-file.js";

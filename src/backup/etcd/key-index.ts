@@ -4,8 +4,8 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { type Database, open, type RootDatabase } from "lmdb";
-import { environmentOptions } from "../../storage/lmdb/environment-options.js";
-import { requireSpaceFor } from "../../storage/storage-files.js";
+import { environmentOptions } from "../../raft/storage/lmdb/environment-options.js";
+import { requireSpaceFor } from "../../raft/storage/storage-files.js";
 
 /** Locates one version of a key in etcd's file. */
 export interface VersionRef {

@@ -4,8 +4,7 @@ import { type FileHandle, open } from "node:fs/promises";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { BACKUP_FOOTER_BYTES, decodeBackupFooter, encodeBackupTrailer } from "../../admin/backup-format.js";
 import { type SnapshotInfo, SnapshotInfoSchema } from "../../gen/service_pb.js";
-import { fromRecord } from "../../node/membership/membership.js";
-import { membershipMessage } from "../../services/membership/membership-message.js";
+import { fromRecord } from "../../raft/runtime/membership/membership.js";
 import {
   descriptorOf,
   MAX_DESCRIPTION_BYTES,
@@ -13,8 +12,9 @@ import {
   readExactly,
   readTrailer,
   writeFully,
-} from "../../storage/snapshots/snapshot-file.js";
-import { StorageFault } from "../../storage/storage-fault.js";
+} from "../../raft/storage/snapshots/snapshot-file.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
+import { membershipMessage } from "../../services/membership/membership-message.js";
 import { crc32 } from "../../util/checksum.js";
 import { messageOf } from "../../util/thrown.js";
 import { damagedBackup, unreadableBackup } from "../backup-error.js";

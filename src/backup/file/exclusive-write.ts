@@ -1,8 +1,8 @@
 // Two processes that write the same file or folder would destroy each other's work, so the second one is refused.
 
 import { mkdir, rm, rmdir } from "node:fs/promises";
-import { FolderLock } from "../../storage/folder-lock.js";
-import { StorageFault } from "../../storage/storage-fault.js";
+import { FolderLock } from "../../raft/storage/folder-lock.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { BackupError } from "../backup-error.js";
 
 /**

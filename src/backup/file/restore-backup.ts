@@ -3,17 +3,17 @@
 
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { newConfState, newHardState } from "../../core/messages.js";
-import type { GroupId, NodeId } from "../../core/types.js";
 import { DurableTextFile } from "../../embed/files/durable-text-file.js";
 import { groupFolder, logFolder, rehearsalFile, restoredFromFile } from "../../embed/process/host-folder.js";
 import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
-import { bootstrapIdOf } from "../../node/membership/bootstrap-id.js";
-import { SILENT } from "../../node/options.js";
-import { GroupLogs } from "../../storage/group-logs.js";
-import { SnapshotFiles } from "../../storage/snapshots/snapshot-files.js";
-import { freeSpaceIn } from "../../storage/space-guard.js";
+import { newConfState, newHardState } from "../../raft/core/messages.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { bootstrapIdOf } from "../../raft/runtime/membership/bootstrap-id.js";
+import { SILENT } from "../../raft/runtime/options.js";
+import { GroupLogs } from "../../raft/storage/group-logs.js";
+import { SnapshotFiles } from "../../raft/storage/snapshots/snapshot-files.js";
+import { freeSpaceIn } from "../../raft/storage/space-guard.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";
 import { BackupError } from "../backup-error.js";
 import { restoredIndex } from "../restored-index.js";

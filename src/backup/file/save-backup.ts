@@ -3,7 +3,7 @@
 import { access, open, rename } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import type { SnapshotInfo } from "../../gen/service_pb.js";
-import { syncFolder } from "../../storage/storage-files.js";
+import { syncFolder } from "../../raft/storage/storage-files.js";
 import { asUnwritable, BackupError } from "../backup-error.js";
 import { type OnProgress, progressOf, type StateFormat } from "../state-format.js";
 import { BackupWriter } from "./backup-file.js";

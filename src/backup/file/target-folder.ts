@@ -2,7 +2,7 @@
 
 import { mkdir, readdir, realpath, rename, rmdir, stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
-import { makeFolderDurable, syncFolder } from "../../storage/storage-files.js";
+import { makeFolderDurable, syncFolder } from "../../raft/storage/storage-files.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError } from "../backup-error.js";
 import { writeExclusively } from "./exclusive-write.js";

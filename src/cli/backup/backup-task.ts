@@ -3,8 +3,8 @@
 import { BackupError, type BackupErrorReason } from "../../backup/backup-error.js";
 import type { ClusterAccess } from "../../backup/cluster/cluster-access.js";
 import type { OnProgress } from "../../backup/state-format.js";
-import { StorageFault } from "../../storage/storage-fault.js";
-import { remedyOf } from "../../util/remedies/remedy.js";
+import { remedyOf } from "../../raft/remedies/remedy.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
 import type { ClientOptions } from "../arguments.js";
 import { readAgain, readClientTls, readToken } from "../client-files.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

@@ -3,7 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { makeFolder } from "../../storage/storage-files.js";
+import { makeFolder } from "../../raft/storage/storage-files.js";
 import { messageOf } from "../../util/thrown.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 

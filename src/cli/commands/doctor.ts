@@ -3,8 +3,8 @@
 import { Command, Option } from "commander";
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
 import { authorizationHeader } from "../../client/connections/client-dialer.js";
-import { systemClock } from "../../node/loop/system-clock.js";
-import { remedy } from "../../util/remedies/remedy.js";
+import { remedy } from "../../raft/remedies/remedy.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import {
   addClientOptions,
   type ClientOptions,

@@ -3,7 +3,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { Argument, Command } from "commander";
-import { findHolder } from "../../storage/folder-lock.js";
+import { findHolder } from "../../raft/storage/folder-lock.js";
 import { messageOf } from "../../util/thrown.js";
 import { jsonOption } from "../arguments.js";
 import { LOG_LEVELS, type LogLevel } from "../config/settings.js";

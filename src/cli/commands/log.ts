@@ -2,9 +2,9 @@
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Command } from "commander";
-import { StorageFault } from "../../storage/storage-fault.js";
-import type { IndexRange, InspectOptions, LogInspector } from "../../storage/tools/inspect-log.js";
-import type { LogItem } from "../../storage/tools/log-items.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
+import type { IndexRange, InspectOptions, LogInspector } from "../../raft/storage/tools/inspect-log.js";
+import type { LogItem } from "../../raft/storage/tools/log-items.js";
 import { groupOption, jsonOption, parseCount, parseIndex } from "../arguments.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import {
@@ -109,7 +109,7 @@ async function report(
   options: LogOptions,
   output: Output,
 ): Promise<boolean> {
-  const { verifyLog } = await import("../../storage/tools/verify-log.js");
+  const { verifyLog } = await import("../../raft/storage/tools/verify-log.js");
   const progress = progressOn();
   const found = await verifyLog(inspector, (items) => progress.show(`${items} entries read`)).finally(() =>
     progress.clear(),
@@ -126,7 +126,7 @@ async function withLog<Result>(
   use: (inspector: LogInspector) => Promise<Result>,
 ): Promise<Result> {
   // LMDB is slow to load, so it is imported on demand.
-  const { LogInspector } = await import("../../storage/tools/inspect-log.js");
+  const { LogInspector } = await import("../../raft/storage/tools/inspect-log.js");
   try {
     const inspector = await LogInspector.open(folder, { group });
     try {

@@ -6,8 +6,8 @@ import { createInterface } from "node:readline/promises";
 import { Command, Option } from "commander";
 import type { RecoveryPlan } from "../../admin/recovery/recover-node.js";
 import { RecoveryError } from "../../admin/recovery/recovery-error.js";
-import { StorageFault } from "../../storage/storage-fault.js";
-import { remedyOf } from "../../util/remedies/remedy.js";
+import { remedyOf } from "../../raft/remedies/remedy.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { messageOf } from "../../util/thrown.js";
 import {
   groupOption,

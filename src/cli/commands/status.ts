@@ -2,7 +2,7 @@
 
 import { Command, Option } from "commander";
 import type { PlacementClient } from "../../client/client.js";
-import { systemClock } from "../../node/loop/system-clock.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { delay } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
 import { addClientOptions, type ClientOptions, groupOption, parseCount } from "../arguments.js";

@@ -1,10 +1,10 @@
 // Checks a node's `/metrics`: free space, and how long disk writes and the event loop take.
 
 import { type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
-import { systemClock } from "../../node/loop/system-clock.js";
+import { remedy } from "../../raft/remedies/remedy.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { describeError } from "../../rpc/transport-errors.js";
 import { delay } from "../../util/delay.js";
-import { remedy } from "../../util/remedies/remedy.js";
 import { getPage, type PageOptions } from "./get-page.js";
 
 const TIMEOUT_MS = 2_000;

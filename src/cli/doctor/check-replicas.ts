@@ -3,24 +3,24 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { countOf, type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
-import type { GroupId, LogIndex } from "../../core/types.js";
 import { openDivergenceFile } from "../../embed/group/divergence-file.js";
 import { requireOwnState } from "../../embed/group/state-owner.js";
 import { groupFolder, logFolder } from "../../embed/process/host-folder.js";
 import { verifyMachineFile } from "../../machine/durable/lmdb-record-store.js";
 import { MACHINE_FILE } from "../../machine/durable/record-store.js";
 import { PROGRAM_FILE } from "../../machine/required-program.js";
-import { fromRecord, wasRemoved } from "../../node/membership/membership.js";
-import { SILENT } from "../../node/options.js";
-import type { StateOwner } from "../../node/ports.js";
-import { type StatePosition, statePosition } from "../../node/snapshots/state-position.js";
 import { checkStoreFile } from "../../placement/kv/disk/kv-store-check.js";
-import { loadLogFile } from "../../storage/log/loading/load-log.js";
-import type { LoadedLog } from "../../storage/log/loading/loaded-log.js";
-import type { LogIdentity } from "../../storage/log/records/record-values.js";
-import { StorageFault } from "../../storage/storage-fault.js";
-import { LOG_FILE } from "../../storage/storage-files.js";
-import { remedy } from "../../util/remedies/remedy.js";
+import type { GroupId, LogIndex } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
+import { fromRecord, wasRemoved } from "../../raft/runtime/membership/membership.js";
+import { SILENT } from "../../raft/runtime/options.js";
+import type { StateOwner } from "../../raft/runtime/ports.js";
+import { type StatePosition, statePosition } from "../../raft/runtime/snapshots/state-position.js";
+import { loadLogFile } from "../../raft/storage/log/loading/load-log.js";
+import type { LoadedLog } from "../../raft/storage/log/loading/loaded-log.js";
+import type { LogIdentity } from "../../raft/storage/log/records/record-values.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
+import { LOG_FILE } from "../../raft/storage/storage-files.js";
 import { faultFinding } from "./fault-finding.js";
 
 export interface CheckedFolder {

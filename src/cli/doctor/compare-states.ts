@@ -7,10 +7,10 @@ import { type Finding, warning } from "../../admin/diagnosis/finding.js";
 import { hasResponded, leadersAmong, type NodeResult } from "../../admin/diagnosis/node-result.js";
 import { groupDialer } from "../../client/connections/group-dialer.js";
 import { failureOf } from "../../client/error.js";
-import type { GroupId } from "../../core/types.js";
 import { type CompareStatesResponse, RaftMetricsService } from "../../gen/service_pb.js";
+import type { GroupId } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";
-import { remedy } from "../../util/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 

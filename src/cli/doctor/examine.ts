@@ -1,9 +1,9 @@
 // Repeats the checks for `doctor --wait-ms` until they pass or the time is up.
 
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
-import type { Clock } from "../../node/ports.js";
+import { remedy } from "../../raft/remedies/remedy.js";
+import type { Clock } from "../../raft/runtime/ports.js";
 import { delay } from "../../util/delay.js";
-import { remedy } from "../../util/remedies/remedy.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 export interface Examined {

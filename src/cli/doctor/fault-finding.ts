@@ -1,8 +1,8 @@
 // Turns an error that occurred while a file was checked into a finding.
 
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
-import { StorageFault } from "../../storage/storage-fault.js";
-import { adviceOf, remedy, remedyOf } from "../../util/remedies/remedy.js";
+import { adviceOf, remedy, remedyOf } from "../../raft/remedies/remedy.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { messageOf } from "../../util/thrown.js";
 
 /** @param file the file to name in the finding, because system errors do not always include it */

@@ -1,7 +1,7 @@
 // Builds the error for a command that no node has served, because the nodes deny access or are down.
 
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
-import { remedy } from "../../util/remedies/remedy.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { REFUSALS } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

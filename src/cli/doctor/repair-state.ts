@@ -5,10 +5,10 @@ import { hasResponded, leadersAmong, type NodeResponse } from "../../admin/diagn
 import { diffStates, type StateDiff } from "../../admin/diff-states.js";
 import { groupDialer } from "../../client/connections/group-dialer.js";
 import { failureOf, PlacementError } from "../../client/error.js";
-import type { NodeId } from "../../core/types.js";
 import { RaftAdminService } from "../../gen/service_pb.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import { nodesNamed } from "../../util/nodes-named.js";
-import { remedy } from "../../util/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { describeFailure, withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

@@ -14,10 +14,10 @@ import {
   type HostOperationPlan,
 } from "../../admin/hosts/operation.js";
 import { problemOf } from "../../admin/hosts/survey.js";
-import type { GroupId, NodeId } from "../../core/types.js";
 import { RaftHostService } from "../../gen/service_pb.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { adviceOf, type Remedy, remedy, remedyOf } from "../../raft/remedies/remedy.js";
 import { nodesNamed } from "../../util/nodes-named.js";
-import { adviceOf, type Remedy, remedy, remedyOf } from "../../util/remedies/remedy.js";
 import { type ClientOptions, parseCount } from "../arguments.js";
 import { readClientTls, readToken } from "../client-files.js";
 import { withDialer } from "../client-session.js";

@@ -2,8 +2,8 @@
 
 import { hasResponded, type NodeFailure } from "../../admin/diagnosis/node-result.js";
 import type { NoHost } from "../../admin/hosts/survey.js";
-import type { GroupId } from "../../core/types.js";
 import { GroupState } from "../../gen/service_pb.js";
+import type { GroupId } from "../../raft/core/types.js";
 import type { ClientOptions } from "../arguments.js";
 import type { NodeResponse } from "../doctor/node-table.js";
 import { queryNodes } from "../doctor/query-nodes.js";

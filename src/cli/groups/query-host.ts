@@ -5,7 +5,7 @@ import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
 import { HostOperationError } from "../../admin/hosts/operation.js";
 import { type GroupSelection, type NoHost, surveyHosts } from "../../admin/hosts/survey.js";
 import { failureOf } from "../../client/error.js";
-import type { GroupId } from "../../core/types.js";
+import type { GroupId } from "../../raft/core/types.js";
 import type { ClientOptions } from "../arguments.js";
 import { REFUSALS, withDialer } from "../client-session.js";
 import { noResponse } from "../doctor/no-response.js";

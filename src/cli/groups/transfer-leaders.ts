@@ -8,10 +8,10 @@ import { type ClusterGroup, type ClusterState, clusterStateOf } from "../../admi
 import { DEFAULT_PARALLEL } from "../../admin/hosts/executor.js";
 import type { GroupProblem } from "../../admin/hosts/operation.js";
 import { groupDialer } from "../../client/connections/group-dialer.js";
-import type { GroupId, NodeId } from "../../core/types.js";
 import { RaftAdminService } from "../../gen/service_pb.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";
-import { remedy } from "../../util/remedies/remedy.js";
 import { withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Output, toJsonLine } from "../output.js";

@@ -3,7 +3,7 @@
 
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import { PlacementError } from "../../client/error.js";
-import { systemClock } from "../../node/loop/system-clock.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { delay } from "../../util/delay.js";
 import { type OperationKind, type OperationTarget, runOperation } from "./operations.js";
 

@@ -1,7 +1,7 @@
 // The operations of a load test. Each one uses a random key under the test's own prefix.
 
 import type { PlacementClient } from "../../client/client.js";
-import { assertNever } from "../../core/errors.js";
+import { assertNever } from "../../raft/core/errors.js";
 
 export const OPERATION_KINDS = ["set", "get", "get-serializable", "txn", "range"] as const;
 export type OperationKind = (typeof OPERATION_KINDS)[number];

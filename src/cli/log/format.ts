@@ -3,11 +3,11 @@
 import { countOf } from "../../admin/diagnosis/finding.js";
 import type { HardState } from "../../gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../gen/records_pb.js";
-import type { LogInspector } from "../../storage/tools/inspect-log.js";
-import type { LogItem } from "../../storage/tools/log-items.js";
-import { membersOf } from "../../storage/tools/member-roles.js";
-import type { LogReport } from "../../storage/tools/verify-log.js";
-import { adviceOf, remedy } from "../../util/remedies/remedy.js";
+import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
+import type { LogInspector } from "../../raft/storage/tools/inspect-log.js";
+import type { LogItem } from "../../raft/storage/tools/log-items.js";
+import { membersOf } from "../../raft/storage/tools/member-roles.js";
+import type { LogReport } from "../../raft/storage/tools/verify-log.js";
 import { toJsonLine } from "../output.js";
 import { entryTypeName, summarizePayload } from "./payload.js";
 import { typedCommandFields } from "./typed-entry.js";

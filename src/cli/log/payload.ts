@@ -1,11 +1,11 @@
 // Describes a log entry in words, by decoding commands and membership changes.
 
 import { fromBinary } from "@bufbuild/protobuf";
-import { decodeConfChange } from "../../core/confchange/conf-change.js";
 import { ConfChangeType, type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { KvCommandSchema, MembershipContextSchema } from "../../gen/records_pb.js";
 import type { KeyRange } from "../../gen/service_pb.js";
 import { decodeEntry } from "../../machine/entry-format.js";
+import { decodeConfChange } from "../../raft/core/confchange/conf-change.js";
 import { summarizeTypedEntry } from "./typed-entry.js";
 
 /** The maximum number of bytes shown of a value. */

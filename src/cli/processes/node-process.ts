@@ -4,7 +4,7 @@ import { type ChildProcess, fork } from "node:child_process";
 import { closeSync, openSync, renameSync, rmSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
-import { makeFolder } from "../../storage/storage-files.js";
+import { makeFolder } from "../../raft/storage/storage-files.js";
 import { withoutSettings } from "../config/configuration.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { isNodeReport, type StopRequest } from "./supervision.js";

@@ -3,11 +3,11 @@
 
 import { TlsConfigInvalid } from "../../client/connections/tls.js";
 import { PlacementConfigInvalid } from "../../client/endpoints.js";
-import { DataLossDetected, NodeRemoved } from "../../node/errors.js";
+import { remedy, remedyOf } from "../../raft/remedies/remedy.js";
+import { DataLossDetected, NodeRemoved } from "../../raft/runtime/errors.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { ListenError } from "../../rpc/listeners/listen.js";
 import { AccessConfigInvalid } from "../../services/access/access-tokens.js";
-import { StorageFault } from "../../storage/storage-fault.js";
-import { remedy, remedyOf } from "../../util/remedies/remedy.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 export function describeStartFailure(error: unknown): unknown {

@@ -4,8 +4,8 @@ import { countOf } from "../../admin/diagnosis/finding.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { someOf } from "../../admin/diagnosis/group-view.js";
 import type { RecoveryPlan } from "../../admin/recovery/recover-node.js";
-import { type Membership, toRecord } from "../../node/membership/membership.js";
-import { membersOf } from "../../storage/tools/member-roles.js";
+import { type Membership, toRecord } from "../../raft/runtime/membership/membership.js";
+import { membersOf } from "../../raft/storage/tools/member-roles.js";
 
 export function planLines(plan: RecoveryPlan): readonly string[] {
   const { nodeId, clusterId, newClusterId, group, changes, lost } = plan;

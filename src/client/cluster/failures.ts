@@ -3,7 +3,7 @@
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
-import { ServiceError } from "../../routing/errors.js";
+import { ServiceError } from "../../raft/routing/errors.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
 import { errorDetail, NO_LEADER, toConnectError } from "../../services/connect-errors.js";
 import { hasSideEffects, isIdempotent, wasNotStarted } from "../../services/leader/retry-safety.js";

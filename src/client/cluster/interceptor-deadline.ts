@@ -2,7 +2,7 @@
 // because it knows why the attempts have failed.
 
 import type { Interceptor } from "@connectrpc/connect";
-import { systemClock } from "../../node/loop/system-clock.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { untilAborted } from "../../util/until-aborted.js";
 import { interceptorTimeout } from "./failures.js";

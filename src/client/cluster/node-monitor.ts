@@ -2,8 +2,8 @@
 // Nodes are compared with each other, not with a timeout, so that a slow handler or a slow network is not taken for a failure.
 
 import type { LeaderResponse } from "../../gen/service_pb.js";
-import { systemClock } from "../../node/loop/system-clock.js";
-import type { Cancel } from "../../node/ports.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import type { Cancel } from "../../raft/runtime/ports.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import { endsWithin } from "../../util/delay.js";
 import { isResponse, NotSent } from "./failures.js";

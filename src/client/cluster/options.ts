@@ -1,7 +1,7 @@
 // The options and the result of `clusterTransport`, which are the same in Node.js and in browsers.
 
 import type { Interceptor, Transport } from "@connectrpc/connect";
-import type { GroupId } from "../../core/types.js";
+import type { GroupId } from "../../raft/core/types.js";
 import type { PlacementClientOptions } from "../options.js";
 
 /** Options of `clusterTransport`. In a browser, `endpoints` lists the URLs of all nodes, and the browser handles TLS. */

@@ -1,8 +1,8 @@
 // Continues a server stream on another node. Only the application knows which request continues after a given response.
 
 import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
-import { plainOptions } from "../../core/plain-options.js";
-import { systemClock } from "../../node/loop/system-clock.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { checkedSignal } from "../../util/shared-signal.js";

@@ -1,9 +1,9 @@
 // Dials a group's members in other processes, adding a header that names the group.
 
 import type { Transport } from "@connectrpc/connect";
-import type { GroupId } from "../../core/types.js";
+import type { GroupId } from "../../raft/core/types.js";
+import { GROUP_HEADER } from "../../raft/transport/headers.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
-import { GROUP_HEADER } from "../../transport/headers.js";
 
 /** Group 0 needs no header. */
 export function groupDialer(dialer: PeerDialer, groupId: GroupId): PeerDialer {

@@ -5,8 +5,10 @@ import type { OutgoingHttpHeaders, SecureClientSessionOptions } from "node:http2
 import type { Transport } from "@connectrpc/connect";
 import { ConnectError } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { backgroundClock, systemClock } from "../../node/loop/system-clock.js";
-import type { Cancel, Clock } from "../../node/ports.js";
+import { backgroundClock, systemClock } from "../../raft/runtime/loop/system-clock.js";
+import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import { maxRequestBytes, type TransportLimits, transportLimits } from "../../raft/transport/limits.js";
+import { RpcMetrics, type RpcMetricsView } from "../../raft/transport/transport-metrics.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
 import { ExchangeBySize } from "../../rpc/exchange/exchange-by-size.js";
 import { ExchangeClient } from "../../rpc/exchange/exchange-client.js";
@@ -25,8 +27,6 @@ import {
 import { encodeInput } from "../../rpc/wire/encode-input.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../../services/leader/forwarding.js";
-import { maxRequestBytes, type TransportLimits, transportLimits } from "../../transport/limits.js";
-import { RpcMetrics, type RpcMetricsView } from "../../transport/transport-metrics.js";
 import { EXPECTED_CLUSTER_HEADER } from "../../util/folder-records.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 

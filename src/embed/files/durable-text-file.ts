@@ -2,8 +2,8 @@
 
 import { open, readFile, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
-import type { Logger } from "../../node/ports.js";
-import { syncFolder } from "../../storage/storage-files.js";
+import type { Logger } from "../../raft/runtime/ports.js";
+import { syncFolder } from "../../raft/storage/storage-files.js";
 
 export class DurableTextFile {
   #pending: (() => string) | undefined;

@@ -1,7 +1,7 @@
 // A small file that is reloaded when it changes while the node runs. It compares contents, because modification times are
 // unreliable when a symbolic link is switched to another folder. Invalid contents are logged once and ignored.
 
-import type { Clock, Logger } from "../../node/ports.js";
+import type { Clock, Logger } from "../../raft/runtime/ports.js";
 import { messageOf } from "../../util/thrown.js";
 import { Reloader } from "./reloader.js";
 import { readTextFile } from "./text-file.js";

@@ -2,15 +2,15 @@
 
 import { createHash } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
-import type { EntryId } from "../../core/log/raft-log.js";
-import { newConfState, newHardState } from "../../core/messages.js";
-import { type GroupId, maxOf } from "../../core/types.js";
 import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../gen/records_pb.js";
-import { awaitsInitialState, bootstrapIdOf } from "../../node/membership/bootstrap-id.js";
-import { bootstrapRecord, bootstrapSnapshot } from "../../node/membership/initialize.js";
-import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../node/membership/membership.js";
-import type { DurableLog, Snapshot, SnapshotSink, SnapshotStore } from "../../node/ports.js";
+import type { EntryId } from "../../raft/core/log/raft-log.js";
+import { newConfState, newHardState } from "../../raft/core/messages.js";
+import { type GroupId, maxOf } from "../../raft/core/types.js";
+import { awaitsInitialState, bootstrapIdOf } from "../../raft/runtime/membership/bootstrap-id.js";
+import { bootstrapRecord, bootstrapSnapshot } from "../../raft/runtime/membership/initialize.js";
+import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../raft/runtime/membership/membership.js";
+import type { DurableLog, Snapshot, SnapshotSink, SnapshotStore } from "../../raft/runtime/ports.js";
 import type { GroupBootstrap, SnapshotBody } from "./group-startup.js";
 
 const BEGINNING = { index: BOOTSTRAP_INDEX, term: BOOTSTRAP_TERM, currentTerm: BOOTSTRAP_TERM };

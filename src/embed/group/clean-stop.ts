@@ -1,9 +1,9 @@
 // Stops the node of a group so that its next start has no acknowledged command to apply. That start may have edited handlers.
 
-import type { ProgressStatus } from "../../core/status.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { Clock, StateMachine } from "../../node/ports.js";
-import type { RaftNode } from "../../node/raft-node.js";
+import type { ProgressStatus } from "../../raft/core/status.js";
+import type { Clock, StateMachine } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { delay } from "../../util/delay.js";
 import type { PoisonGuard } from "./poison/poison-guard.js";
 

@@ -8,11 +8,12 @@ import {
   type WriteResponse,
   WriteResponseSchema,
 } from "../../gen/service_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { RaftNode } from "../../node/raft-node.js";
-import type { ProposeResult } from "../../node/requests/proposals.js";
-import type { TracePropagation } from "../../node/tracing.js";
-import type { LocalClientOptions, Proposal } from "../../routing/local-client.js";
+import type { LocalClientOptions, Proposal } from "../../raft/routing/local-client.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
+import type { TracePropagation } from "../../raft/runtime/tracing.js";
+import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../raft/transport/headers.js";
 import { fromConnectError } from "../../services/connect-errors.js";
 import {
   FORWARDED_HEADER,
@@ -22,7 +23,6 @@ import {
 } from "../../services/leader/forwarding.js";
 import type { LeaderCalls } from "../../services/leader/leader-calls.js";
 import { callUnary } from "../../services/unary.js";
-import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../transport/headers.js";
 import { tryAsync } from "../../util/try-async.js";
 
 type Sender = Pick<RaftNode, "id" | "clusterId">;

@@ -3,9 +3,9 @@
 import { existsSync } from "node:fs";
 import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { Divergence, DivergenceStore } from "../../node/comparison/options.js";
-import type { Logger } from "../../node/ports.js";
-import { isMissing } from "../../storage/storage-files.js";
+import type { Divergence, DivergenceStore } from "../../raft/runtime/comparison/options.js";
+import type { Logger } from "../../raft/runtime/ports.js";
+import { isMissing } from "../../raft/storage/storage-files.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 
 const FILE_NAME = "diverged";

@@ -1,8 +1,8 @@
 // Builds the context that a group passes to the application and its services.
 
-import type { GroupId } from "../../core/types.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { StateMachine } from "../../node/ports.js";
+import type { GroupId } from "../../raft/core/types.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
 import { CommandFormatMonitor } from "../../services/command-formats.js";
 import { ClientsAddresses } from "../../services/membership/clients-addresses.js";
 import { type MembershipCallsOptions, membershipCalls } from "../../services/membership/membership-calls.js";

@@ -1,10 +1,10 @@
 // The metrics of a group and its process, as an object and as the `/metrics` page.
 
-import { withJson } from "../../core/json-view.js";
-import type { StateMachine } from "../../node/ports.js";
-import type { RaftNode } from "../../node/raft-node.js";
+import { withJson } from "../../raft/core/json-view.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import { DEFAULT_SPACE_LIMITS } from "../../raft/storage/space-guard.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
-import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
 import type { EmbedContext, EmbedMetricsView } from "../embedded-node.js";
 import { prometheusText, writeEvictions } from "../http/prometheus.js";
 import { networkMetrics } from "../monitoring/network-metrics.js";

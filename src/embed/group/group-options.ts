@@ -1,13 +1,13 @@
 // The options of one group in a process.
 
 import type { ConnectRouter } from "@connectrpc/connect";
-import type { ComparisonOptions } from "../../node/comparison/options.js";
-import type { NodeLimits, RaftOptions } from "../../node/options.js";
-import type { StateMachine } from "../../node/ports.js";
-import type { CompactionOptions } from "../../node/snapshots/snapshotting.js";
-import type { Forwarding } from "../../routing/leader-router.js";
-import type { LocalClient } from "../../routing/local-client.js";
-import type { CallBudgetLimits } from "../../routing/request.js";
+import type { Forwarding } from "../../raft/routing/leader-router.js";
+import type { LocalClient } from "../../raft/routing/local-client.js";
+import type { CallBudgetLimits } from "../../raft/routing/request.js";
+import type { ComparisonOptions } from "../../raft/runtime/comparison/options.js";
+import type { NodeLimits, RaftOptions } from "../../raft/runtime/options.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { CompactionOptions } from "../../raft/runtime/snapshots/snapshotting.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { EmbedContext, RaftGroup } from "../embedded-node.js";
 import type { PeerReports } from "../process/peers/peer-reports.js";

@@ -1,8 +1,8 @@
 // The state shared by the steps that open a group.
 
-import type { GroupId, LogIndex, Term } from "../../core/types.js";
-import type { InitialMember } from "../../node/membership/initialize.js";
-import type { Logger, StateMachine } from "../../node/ports.js";
+import type { GroupId, LogIndex, Term } from "../../raft/core/types.js";
+import type { InitialMember } from "../../raft/runtime/membership/initialize.js";
+import type { Logger, StateMachine } from "../../raft/runtime/ports.js";
 import type { Cleanup } from "../process/cleanup.js";
 import type { HostProcess } from "../process/host-process.js";
 import type { GroupSettings } from "./group-options.js";

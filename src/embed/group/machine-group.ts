@@ -2,19 +2,19 @@
 
 import { randomInt } from "node:crypto";
 import type { ConnectRouter } from "@connectrpc/connect";
-import { plainOptions } from "../../core/plain-options.js";
 import { NEWEST_FORMAT } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
 import { type Replica, routedReplica } from "../../machine/replica/replica.js";
 import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
-import { invalid } from "../../node/errors.js";
-import { systemClock } from "../../node/loop/system-clock.js";
-import { memberIds } from "../../node/membership/membership.js";
-import type { Logger } from "../../node/ports.js";
-import type { RaftNode } from "../../node/raft-node.js";
-import { LeaderError } from "../../routing/errors.js";
-import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import { LeaderError } from "../../raft/routing/errors.js";
+import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import { memberIds } from "../../raft/runtime/membership/membership.js";
+import type { Logger } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { shown } from "../../util/shown.js";
 import type { RaftGroup } from "../embedded-node.js";
 import { memberReport, type PeerReports } from "../process/peers/peer-reports.js";

@@ -5,7 +5,7 @@ import type { ConnectRouter } from "@connectrpc/connect";
 import { Health } from "../../gen/grpc/health/v1/health_pb.js";
 import { NEWEST_FORMAT } from "../../machine/formats.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { StateMachine } from "../../node/ports.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
 import { routeTable } from "../../rpc/calls/route-table.js";
 import { accessRoutes } from "../../services/access/access-service.js";
 import { adminRoutes } from "../../services/admin-service.js";

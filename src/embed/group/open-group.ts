@@ -1,10 +1,10 @@
 // Opens one group of a process: its storage, its node and, on first use, its services.
 
-import { withShallowJson } from "../../core/json-view.js";
-import type { GroupId } from "../../core/types.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { StateMachine } from "../../node/ports.js";
-import type { ProposeResult } from "../../node/requests/proposals.js";
+import { withShallowJson } from "../../raft/core/json-view.js";
+import type { GroupId } from "../../raft/core/types.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { tryAsync } from "../../util/try-async.js";
 import type { RaftGroup, WriteResult } from "../embedded-node.js";

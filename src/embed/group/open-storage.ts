@@ -2,11 +2,11 @@
 
 import { join } from "node:path";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import { invalid } from "../../node/errors.js";
-import { completeCompaction } from "../../node/options.js";
-import type { StateMachine } from "../../node/ports.js";
-import type { GroupLog } from "../../storage/group-log.js";
-import { SnapshotFiles } from "../../storage/snapshots/snapshot-files.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import { completeCompaction } from "../../raft/runtime/options.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { GroupLog } from "../../raft/storage/group-log.js";
+import { SnapshotFiles } from "../../raft/storage/snapshots/snapshot-files.js";
 import { groupFolder } from "../process/host-folder.js";
 import type { StoreRules } from "../security/access.js";
 import { bootstrapIfNew, emptyBootstrap } from "./bootstrap-log.js";

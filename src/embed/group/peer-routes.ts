@@ -1,14 +1,14 @@
 // The routes that a process serves to its peers: Raft messages for all groups, and each group's forwarded calls.
 
-import type { GroupId } from "../../core/types.js";
-import { DataLossDetected } from "../../node/errors.js";
+import type { GroupId } from "../../raft/core/types.js";
+import { DataLossDetected } from "../../raft/runtime/errors.js";
+import { groupRoutes } from "../../raft/transport/group-calls.js";
+import { hostRoutes } from "../../raft/transport/host-service.js";
+import { removedSender } from "../../raft/transport/peers/admission.js";
+import type { SenderChecksOptions } from "../../raft/transport/peers/sender-checks.js";
+import type { OpenUnknownGroup } from "../../raft/transport/peers/unknown-groups.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { toConnectError } from "../../services/connect-errors.js";
-import { groupRoutes } from "../../transport/group-calls.js";
-import { hostRoutes } from "../../transport/host-service.js";
-import { removedSender } from "../../transport/peers/admission.js";
-import type { SenderChecksOptions } from "../../transport/peers/sender-checks.js";
-import type { OpenUnknownGroup } from "../../transport/peers/unknown-groups.js";
 import type { HostProcess } from "../process/host-process.js";
 import { takeCommand } from "./command-forwarding.js";
 import type { StartedNode } from "./start-node.js";

@@ -1,11 +1,11 @@
 // Chooses a group's preferred leader, and gives it a head start in elections. This spreads leaders evenly from the first election
 // on, and reduces split votes.
 
-import { DEFAULT_CONFIG } from "../../core/config.js";
-import { defined } from "../../core/defined.js";
-import { plainOptions } from "../../core/plain-options.js";
-import type { GroupId, NodeId } from "../../core/types.js";
-import type { RaftOptions } from "../../node/options.js";
+import { DEFAULT_CONFIG } from "../../raft/core/config.js";
+import { defined } from "../../raft/core/defined.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import type { RaftOptions } from "../../raft/runtime/options.js";
 
 /**
  * Multipliers for the first, second and third choice, as fractions of 2^64 (the R3 sequence of M. Roberts). Their multiples are

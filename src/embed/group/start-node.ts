@@ -1,12 +1,12 @@
 // The second step of opening a group: starts its node and sets up forwarding to the leader.
 
 import { groupDialer } from "../../client/connections/group-dialer.js";
-import type { LogIndex } from "../../core/types.js";
-import { DataLossDetected } from "../../node/errors.js";
-import { fromRecord } from "../../node/membership/membership.js";
-import type { PeerInbox, StateMachine } from "../../node/ports.js";
-import { RaftNode } from "../../node/raft-node.js";
-import { LocalClient } from "../../routing/local-client.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { LocalClient } from "../../raft/routing/local-client.js";
+import { DataLossDetected } from "../../raft/runtime/errors.js";
+import { fromRecord } from "../../raft/runtime/membership/membership.js";
+import type { PeerInbox, StateMachine } from "../../raft/runtime/ports.js";
+import { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { LeaderCalls } from "../../services/leader/leader-calls.js";
 import { groupFolder } from "../process/host-folder.js";

@@ -3,9 +3,9 @@
 
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import type { StateOwner } from "../../node/ports.js";
-import { StorageFault } from "../../storage/storage-fault.js";
-import { adviceOf, remedy } from "../../util/remedies/remedy.js";
+import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
+import type { StateOwner } from "../../raft/runtime/ports.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
 
 /** Lists the audit files that `recover` has left in a data folder. */
 export async function recoveryAudits(dataDir: string): Promise<string[]> {

@@ -16,8 +16,8 @@ import {
   type Recipient,
   type UpdateDirectoryRequest,
 } from "../../gen/service_pb.js";
-import { invalid } from "../../node/errors.js";
-import { ServiceError } from "../../routing/errors.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import { invalid } from "../../raft/runtime/errors.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { callerView } from "../../services/access/access-service.js";
 import { changeLogLevel } from "../../services/admin-service.js";

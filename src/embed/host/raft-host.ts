@@ -1,11 +1,11 @@
 // The interface and options of a process that runs many groups.
 
-import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.js";
 import type { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { StateAgreement } from "../../node/comparison/standing.js";
-import type { Impairment } from "../../node/health/impairment.js";
-import type { StateMachine } from "../../node/ports.js";
+import type { GroupId, LogIndex, NodeId, Term } from "../../raft/core/types.js";
+import type { StateAgreement } from "../../raft/runtime/comparison/standing.js";
+import type { Impairment } from "../../raft/runtime/health/impairment.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
 import type { RaftGroup, RunningProcess } from "../embedded-node.js";
 import type { GroupOptions } from "../group/group-options.js";
 import type { SnapshotBody } from "../group/group-startup.js";

@@ -1,15 +1,15 @@
 // Starts a process for many groups, with one listener, one log and one connection to each peer.
 
-import { plainOptions } from "../../core/plain-options.js";
-import type { GroupId, NodeId } from "../../core/types.js";
 import type { Machine } from "../../machine/machine.js";
-import { invalid, NodeRemoved } from "../../node/errors.js";
-import { NO_MEMBERSHIP } from "../../node/membership/membership.js";
-import { readInvitation } from "../../node/membership/readmission.js";
-import type { StateMachine } from "../../node/ports.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { invalid, NodeRemoved } from "../../raft/runtime/errors.js";
+import { NO_MEMBERSHIP } from "../../raft/runtime/membership/membership.js";
+import { readInvitation } from "../../raft/runtime/membership/readmission.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import { isMemberCall } from "../../raft/transport/group-calls.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { requireDialable } from "../../services/address.js";
-import { isMemberCall } from "../../transport/group-calls.js";
 import { isRunningAt } from "../../util/operation-lease.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";

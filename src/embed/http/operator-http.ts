@@ -1,7 +1,7 @@
 // Serves the operator pages and probes on both listeners, next to the Connect routes.
 
-import type { Logger } from "../../node/ports.js";
-import type { ServiceError } from "../../routing/errors.js";
+import type { ServiceError } from "../../raft/routing/errors.js";
+import type { Logger } from "../../raft/runtime/ports.js";
 import type { NodeHandler, NodeRequest, NodeResponse } from "../../rpc/adapters/pages.js";
 import {
   OPERATOR_PATHS,

@@ -2,14 +2,14 @@
 // docs/metrics.md lists them all.
 
 import type { DialledRpcView } from "../../client/connections/peer-dialer.js";
-import { differs } from "../../node/comparison/standing.js";
-import type { NodeMetricsView } from "../../node/metrics.js";
-import type { SpaceState } from "../../node/ports.js";
-import type { NodeStatus } from "../../node/status.js";
+import { differs } from "../../raft/runtime/comparison/standing.js";
+import type { NodeMetricsView } from "../../raft/runtime/metrics.js";
+import type { SpaceState } from "../../raft/runtime/ports.js";
+import type { NodeStatus } from "../../raft/runtime/status.js";
+import type { LogFileStats } from "../../raft/storage/log/log-file.js";
+import type { PeerMetricsView, ReceivedMetricsView } from "../../raft/transport/transport-metrics.js";
 import type { MemoryBudget } from "../../rpc/memory/memory-budget.js";
 import { PrometheusText } from "../../services/monitoring/prometheus-text.js";
-import type { LogFileStats } from "../../storage/log/log-file.js";
-import type { PeerMetricsView, ReceivedMetricsView } from "../../transport/transport-metrics.js";
 import type { EmbedMetricsView } from "../embedded-node.js";
 import type { OpenFilesView } from "../monitoring/open-files.js";
 import type { CertificateExpiry } from "../security/expiry.js";

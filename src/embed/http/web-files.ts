@@ -3,7 +3,7 @@
 import { createHash } from "node:crypto";
 import { promisify } from "node:util";
 import { gzip } from "node:zlib";
-import type { Logger } from "../../node/ports.js";
+import type { Logger } from "../../raft/runtime/ports.js";
 import type { NodeHandler, NodeRequest, NodeResponse } from "../../rpc/adapters/pages.js";
 import { describeError } from "../../rpc/transport-errors.js";
 

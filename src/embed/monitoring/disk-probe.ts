@@ -3,8 +3,8 @@
 
 import { open } from "node:fs/promises";
 import { join } from "node:path";
-import type { Clock } from "../../node/ports.js";
-import { isPoolBusy } from "../../storage/lmdb/written-file.js";
+import type { Clock } from "../../raft/runtime/ports.js";
+import { isPoolBusy } from "../../raft/storage/lmdb/written-file.js";
 
 const FILE_NAME = "disk-probe";
 const CACHE_MS = 5_000;

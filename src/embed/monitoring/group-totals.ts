@@ -1,7 +1,7 @@
 // Sums the metrics of all groups since the process started. Closed groups stay in the sums, because Prometheus treats a falling
 // counter as a reset.
 
-import { type CounterName, NodeMetrics, type NodeMetricsView } from "../../node/metrics.js";
+import { type CounterName, NodeMetrics, type NodeMetricsView } from "../../raft/runtime/metrics.js";
 import type { HistogramView } from "../../util/histogram.js";
 
 export interface CountingNode {

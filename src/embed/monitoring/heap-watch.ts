@@ -2,7 +2,7 @@
 
 import { constants, type NodeGCPerformanceDetail, PerformanceObserver } from "node:perf_hooks";
 import { getHeapSpaceStatistics, getHeapStatistics } from "node:v8";
-import type { Cancel, Logger } from "../../node/ports.js";
+import type { Cancel, Logger } from "../../raft/runtime/ports.js";
 
 const MIB = 1024 * 1024;
 /** A replica that installs a snapshot holds two states for a while. */

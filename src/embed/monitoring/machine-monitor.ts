@@ -2,7 +2,7 @@
 
 import { CommandMetrics } from "../../machine/inspection/command-metrics.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import type { Cancel, Logger } from "../../node/ports.js";
+import type { Cancel, Logger } from "../../raft/runtime/ports.js";
 import type { MachineVersions } from "../../services/monitoring/metrics-service.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import { summaryOf } from "../../util/visible-text.js";

@@ -1,6 +1,6 @@
 // The metrics of the traffic with other nodes. Those of a removed node or a former address end, so that no series outlives it.
 
-import type { NodeId } from "../../core/types.js";
+import type { NodeId } from "../../raft/core/types.js";
 import type { ProcessMetricsView } from "../embedded-node.js";
 import type { HostProcess } from "../process/host-process.js";
 

@@ -2,7 +2,7 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { LoadIntervalSchema, NodeUsageSchema } from "../../gen/service_pb.js";
-import type { LogFileStats } from "../../storage/log/log-file.js";
+import type { LogFileStats } from "../../raft/storage/log/log-file.js";
 import type { CertificateExpiry } from "../security/expiry.js";
 import type { RecentLoad } from "./recent-load.js";
 

@@ -3,7 +3,7 @@
 
 import { readFileSync } from "node:fs";
 import { readdir } from "node:fs/promises";
-import type { Cancel, Clock, Logger } from "../../node/ports.js";
+import type { Cancel, Clock, Logger } from "../../raft/runtime/ports.js";
 
 /** The number of file descriptors that the process has open, including connections, and their limit. */
 export interface OpenFilesView {

@@ -2,9 +2,9 @@
 
 import { createRequire } from "node:module";
 import type * as OpenTelemetry from "@opentelemetry/api";
-import type { GroupId, NodeId } from "../../core/types.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { ProposalTrace, TracePropagation, TraceProposal } from "../../node/tracing.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { ProposalTrace, TracePropagation, TraceProposal } from "../../raft/runtime/tracing.js";
 import { messageOf } from "../../util/thrown.js";
 import { packageVersion } from "../package-files.js";
 

@@ -1,9 +1,9 @@
 // Records a node's load over the last few minutes, so that graphs can show the time before their page was opened.
 
-import { maxOf } from "../../core/types.js";
-import type { NodeMetricsView } from "../../node/metrics.js";
-import type { Cancel, Clock } from "../../node/ports.js";
-import type { NodeStatus } from "../../node/status.js";
+import { maxOf } from "../../raft/core/types.js";
+import type { NodeMetricsView } from "../../raft/runtime/metrics.js";
+import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { NodeStatus } from "../../raft/runtime/status.js";
 
 const INTERVAL_MS = 5_000;
 const KEPT_INTERVALS = 60;

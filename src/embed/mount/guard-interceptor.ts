@@ -7,6 +7,7 @@ import {
   createContextValues,
   type Interceptor,
 } from "@connectrpc/connect";
+import { FORWARDED_USER_HEADER } from "../../raft/transport/headers.js";
 import {
   type Admission,
   type CallGuard,
@@ -15,7 +16,6 @@ import {
   type GuardInput,
 } from "../../rpc/calls/call-guard.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
-import { FORWARDED_USER_HEADER } from "../../transport/headers.js";
 import { EXPECTED_CLUSTER_HEADER } from "../../util/folder-records.js";
 
 /** Converts a request of connect-es to the form that the guard takes. */

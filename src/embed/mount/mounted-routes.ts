@@ -20,16 +20,16 @@ import {
 } from "@connectrpc/connect/protocol";
 import { compressionBrotli, compressionGzip } from "@connectrpc/connect-node";
 import { CallService } from "../../gen/service_pb.js";
-import { ShuttingDown } from "../../routing/errors.js";
+import { ShuttingDown } from "../../raft/routing/errors.js";
+import type { RoutesOfGroup } from "../../raft/transport/group-routing.js";
+import { unknownGroup } from "../../raft/transport/group-routing.js";
+import { GROUP_HEADER, parseGroupId } from "../../raft/transport/headers.js";
 import type { CallGuard } from "../../rpc/calls/call-guard.js";
 import { type Connection, connectionKey } from "../../rpc/calls/connection.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { NO_LEADER, toConnectError } from "../../services/connect-errors.js";
 import { eachRoute, type RouteOptions } from "../../services/each-route.js";
 import { markAsNotStarted } from "../../services/leader/retry-safety.js";
-import type { RoutesOfGroup } from "../../transport/group-routing.js";
-import { unknownGroup } from "../../transport/group-routing.js";
-import { GROUP_HEADER, parseGroupId } from "../../transport/headers.js";
 import type { TlsOptions } from "../security/tls.js";
 import { guardedCall, guardInterceptor } from "./guard-interceptor.js";
 

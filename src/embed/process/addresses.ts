@@ -1,7 +1,7 @@
 // The addresses at which a process is reached.
 
 import { hostname } from "node:os";
-import { invalid } from "../../node/errors.js";
+import { invalid } from "../../raft/runtime/errors.js";
 import { formatAddress, type HostAndPort, splitAddress } from "../../services/address.js";
 import { isLoopbackHost } from "../security/tls.js";
 import type { CheckedHostOptions } from "./host-options.js";

@@ -3,7 +3,7 @@
 import { readdirSync, statSync } from "node:fs";
 import { constants } from "node:os";
 import { dirname, join, relative } from "node:path";
-import { StorageFault } from "../../storage/storage-fault.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
 
 /** Names the owner and the remedy if access to the data folder was denied because of another user's file. The code stays. */
 export function explainDeniedAccess(error: unknown, dataDir: string): unknown {

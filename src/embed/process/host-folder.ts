@@ -3,9 +3,9 @@
 import { existsSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
-import type { GroupId } from "../../core/types.js";
-import { findForeignData } from "../../storage/foreign-data.js";
-import { LOG_FILE } from "../../storage/storage-files.js";
+import type { GroupId } from "../../raft/core/types.js";
+import { findForeignData } from "../../raft/storage/foreign-data.js";
+import { LOG_FILE } from "../../raft/storage/storage-files.js";
 
 const GROUPS_FOLDER = "groups";
 

@@ -1,12 +1,12 @@
 // The options of a process, however many groups it runs.
 
-import type { NodeId } from "../../core/types.js";
-import type { Logger } from "../../node/ports.js";
+import type { NodeId } from "../../raft/core/types.js";
+import type { Logger } from "../../raft/runtime/ports.js";
+import type { LmdbStorageOptions } from "../../raft/storage/lmdb-storage.js";
+import type { TransportLimits } from "../../raft/transport/limits.js";
 import type { ListenTarget } from "../../rpc/listeners/listen.js";
 import type { HostAndPort } from "../../services/address.js";
 import type { LogLevelControl } from "../../services/admin-service.js";
-import type { LmdbStorageOptions } from "../../storage/lmdb-storage.js";
-import type { TransportLimits } from "../../transport/limits.js";
 import type { ConsoleMode } from "../http/console-files.js";
 import type { AccessOptions } from "../security/access.js";
 import type { TlsOptions } from "../security/tls.js";

@@ -1,7 +1,15 @@
 // Opens the listeners of a process, which makes it reachable.
 
-import { invalid } from "../../node/errors.js";
-import { MAX_DELAY_MS } from "../../node/loop/system-clock.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import { MAX_DELAY_MS } from "../../raft/runtime/loop/system-clock.js";
+import type { RoutesOfGroup } from "../../raft/transport/group-routing.js";
+import { maxRequestBytes, transportLimits } from "../../raft/transport/limits.js";
+import {
+  DEFAULT_SHUTDOWN_GRACE_MS,
+  http1OnSharedPort,
+  listenHttp1,
+  listenHttp2,
+} from "../../raft/transport/listeners.js";
 import type { NodeHandler } from "../../rpc/adapters/pages.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import type { Http1Listener } from "../../rpc/listeners/http1-server.js";
@@ -9,14 +17,6 @@ import type { Http2Listener } from "../../rpc/listeners/http2-server.js";
 import type { GatewayPaths } from "../../rpc/protocols/json-gateway.js";
 import type { HostAndPort } from "../../services/address.js";
 import { readAddress } from "../../services/address.js";
-import type { RoutesOfGroup } from "../../transport/group-routing.js";
-import { maxRequestBytes, transportLimits } from "../../transport/limits.js";
-import {
-  DEFAULT_SHUTDOWN_GRACE_MS,
-  http1OnSharedPort,
-  listenHttp1,
-  listenHttp2,
-} from "../../transport/listeners.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { probesOnly } from "../http/operator-http.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";

@@ -3,12 +3,14 @@
 
 import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
-import { plainOptions } from "../../core/plain-options.js";
-import type { GroupId, NodeId } from "../../core/types.js";
-import { type ComparisonOptions, completeComparison } from "../../node/comparison/options.js";
-import { invalid } from "../../node/errors.js";
-import { MAX_MEMBERS } from "../../node/membership/initialize.js";
-import { MAX_ID } from "../../node/membership/membership-change.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { FORWARDING } from "../../raft/routing/leader-router.js";
+import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
+import { type ComparisonOptions, completeComparison } from "../../raft/runtime/comparison/options.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import { MAX_MEMBERS } from "../../raft/runtime/membership/initialize.js";
+import { MAX_ID } from "../../raft/runtime/membership/membership-change.js";
 import {
   completeCompaction,
   completeLimits,
@@ -16,10 +18,10 @@ import {
   type NodeLimits,
   type RaftOptions,
   raftConfig,
-} from "../../node/options.js";
-import type { CompactionOptions } from "../../node/snapshots/snapshotting.js";
-import { FORWARDING } from "../../routing/leader-router.js";
-import { DEFAULT_CALL_BUDGET } from "../../routing/request.js";
+} from "../../raft/runtime/options.js";
+import type { CompactionOptions } from "../../raft/runtime/snapshots/snapshotting.js";
+import { completeSpaceLimits, type SpaceLimits } from "../../raft/storage/space-guard.js";
+import { type TransportLimits, transportLimits } from "../../raft/transport/limits.js";
 import {
   type CreateError,
   formatAddress,
@@ -27,8 +29,6 @@ import {
   readAddress,
   requireDialable,
 } from "../../services/address.js";
-import { completeSpaceLimits, type SpaceLimits } from "../../storage/space-guard.js";
-import { type TransportLimits, transportLimits } from "../../transport/limits.js";
 import { canonicalAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../http/console-files.js";

@@ -1,9 +1,9 @@
 // Records what each split has moved, and which splits were refused, so that a restart refuses them again.
 
 import { join } from "node:path";
-import type { GroupId } from "../../core/types.js";
-import type { Logger } from "../../node/ports.js";
-import { isMissing, makeFolderDurable } from "../../storage/storage-files.js";
+import type { GroupId } from "../../raft/core/types.js";
+import type { Logger } from "../../raft/runtime/ports.js";
+import { isMissing, makeFolderDurable } from "../../raft/storage/storage-files.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 import { groupFolder } from "./host-folder.js";
 

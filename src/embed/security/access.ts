@@ -4,9 +4,10 @@
 import { stat } from "node:fs/promises";
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import { plainOptions } from "../../core/plain-options.js";
-import type { Clock, Logger } from "../../node/ports.js";
-import type { ServiceError } from "../../routing/errors.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import type { ServiceError } from "../../raft/routing/errors.js";
+import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import { FORWARDED_USER_HEADER } from "../../raft/transport/headers.js";
 import { connectionOfRequest, type NodeRequest } from "../../rpc/adapters/pages.js";
 import {
   type CallGuard,
@@ -32,7 +33,6 @@ import type { Caller, Identity, StoreUsers } from "../../services/access/authent
 import type { KeyUses } from "../../services/access/key-limits.js";
 import { formatAddress, type HostAndPort } from "../../services/address.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
-import { FORWARDED_USER_HEADER } from "../../transport/headers.js";
 import { messageOf } from "../../util/thrown.js";
 import { WatchedFile } from "../files/watched-file.js";
 import { guardedCall } from "../mount/guard-interceptor.js";

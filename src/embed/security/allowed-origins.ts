@@ -2,7 +2,7 @@
 
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { RaftMetricsService } from "../../gen/service_pb.js";
-import { invalid } from "../../node/errors.js";
+import { invalid } from "../../raft/runtime/errors.js";
 import type { OriginPolicy } from "../../rpc/calls/cors.js";
 
 /** A node without tokens trusts every local caller, so a page must not reach the built-in services or etcd's gateway. */

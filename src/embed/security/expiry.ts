@@ -1,6 +1,6 @@
 // Determines when certificates expire, and logs warnings during the last 14 days.
 
-import type { Logger } from "../../node/ports.js";
+import type { Logger } from "../../raft/runtime/ports.js";
 import { parseCertificates } from "../../util/pem.js";
 
 /** When a node's certificates expire, in milliseconds since the epoch. */

@@ -2,7 +2,7 @@
 
 import type { X509Certificate } from "node:crypto";
 import { TlsConfigInvalid } from "../../client/connections/tls.js";
-import type { Logger } from "../../node/ports.js";
+import type { Logger } from "../../raft/runtime/ports.js";
 import { parseCertificates } from "../../util/pem.js";
 import type { CertificateExpiry } from "./expiry.js";
 import { Certificates, type CertificatesOptions, type TlsOptions } from "./tls.js";

@@ -11,7 +11,7 @@ import {
   type TlsMaterial,
   trustOf,
 } from "../../client/connections/tls.js";
-import type { Cancel, Clock, Logger } from "../../node/ports.js";
+import type { Cancel, Clock, Logger } from "../../raft/runtime/ports.js";
 import { formatAddress, type HostAndPort } from "../../services/address.js";
 import { rootlessAuthorities, withTrustAnchors } from "../../util/pem.js";
 import { messageOf } from "../../util/thrown.js";

@@ -1,6 +1,6 @@
 // The current records of a durable machine: its store, overlaid with the changes that have not been written yet.
 
-import type { LogIndex } from "../../core/types.js";
+import type { LogIndex } from "../../raft/core/types.js";
 import type { Bounds, Chunk, Row } from "../../util/rows.js";
 import { WriteBuffers } from "../../util/write-buffer.js";
 import type { StateRecord } from "../records.js";

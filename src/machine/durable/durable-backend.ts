@@ -1,9 +1,9 @@
 // Keeps the state of a typed machine in an ordered store. Commands change a buffer in memory, which is written a little later
 // together with the ledger and the applied index. After a crash, the log supplies the commands that the store lacks.
 
-import type { LogIndex } from "../../core/types.js";
-import { systemClock } from "../../node/loop/system-clock.js";
-import type { Cancel, StateContents, StateOwner } from "../../node/ports.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import type { Cancel, StateContents, StateOwner } from "../../raft/runtime/ports.js";
 import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/rows.js";
 import { toError } from "../../util/thrown.js";

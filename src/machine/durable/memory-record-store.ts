@@ -1,6 +1,6 @@
 // A record store without a disk, on which tests and simulations run durable machines.
 
-import type { LogIndex } from "../../core/types.js";
+import type { LogIndex } from "../../raft/core/types.js";
 import type { Bounds } from "../../util/rows.js";
 import { SortedRows } from "../../util/sorted-rows.js";
 import type { PinnedRecords } from "../backend.js";

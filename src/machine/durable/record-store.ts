@@ -1,7 +1,7 @@
 // The ordered store under a durable machine. It is an LMDB file in production, and memory in the test cluster and the simulator.
 
-import type { LogIndex } from "../../core/types.js";
-import type { StateOwner } from "../../node/ports.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import type { StateOwner } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
 import type { PinnedRecords } from "../backend.js";
 import type { StateRecord } from "../records.js";

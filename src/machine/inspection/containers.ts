@@ -1,6 +1,6 @@
 // Gives tables, objects, maps, arrays and sets one interface, through which a state is browsed as a tree.
 
-import { invalid } from "../../node/errors.js";
+import { invalid } from "../../raft/runtime/errors.js";
 import { messageOf } from "../../util/thrown.js";
 import { RecordTable } from "../durable/table.js";
 import { encodeKey, MAX_KEY_BYTES } from "../durable/table-keys.js";

@@ -1,7 +1,7 @@
 // The outcomes of recent commands that had an idempotency key. They are replicated state, so the limits are the same on every node
 // and age is measured with the commands' own timestamps.
 
-import type { LogIndex } from "../../core/types.js";
+import type { LogIndex } from "../../raft/core/types.js";
 import { sortInSlices } from "../../util/sliced-sort.js";
 import { mapInSlices, type Work } from "../../util/work.js";
 

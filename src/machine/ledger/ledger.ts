@@ -1,6 +1,6 @@
 // The state that the library replicates next to the user's: sessions, idempotency keys, the time, and the enabled version and format.
 
-import { type LogIndex, maxOf } from "../../core/types.js";
+import { type LogIndex, maxOf } from "../../raft/core/types.js";
 import { finish, type Work } from "../../util/work.js";
 import { type CommandEntry, MAX_VERSION, Outcome } from "../entry-format.js";
 import { fingerprintOfBytes } from "../fingerprint.js";

@@ -1,7 +1,7 @@
 // Keeps the state of a typed machine in memory. After a restart, it is rebuilt from a snapshot and the log.
 
-import type { LogIndex } from "../../core/types.js";
-import type { ContentRecord, StateContents } from "../../node/ports.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import type { ContentRecord, StateContents } from "../../raft/runtime/ports.js";
 import { runInBackground, type Work, type WorkClock } from "../../util/work.js";
 import type { InitialRecorder, PinnedRecords, StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";

@@ -6,9 +6,9 @@
 // snapshots, digests and queries see either the old state or the new one.
 
 import { isDeepStrictEqual } from "node:util";
-import type { LogIndex } from "../../core/types.js";
-import { invalid, RaftNodeError } from "../../node/errors.js";
-import type { Clock, CommandFormats, FormatProposer, Logger } from "../../node/ports.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Clock, CommandFormats, FormatProposer, Logger } from "../../raft/runtime/ports.js";
 import { messageOf } from "../../util/thrown.js";
 import { Turns } from "../../util/turns.js";
 import { runInSlices, type Work } from "../../util/work.js";

@@ -1,10 +1,10 @@
 // An async iterator over the commands that changed the state. It reads from the node's history, so a slow consumer buffers nothing.
 
-import type { LogIndex } from "../../core/types.js";
-import { invalid, RaftNodeError } from "../../node/errors.js";
-import type { Cancel } from "../../node/ports.js";
-import type { RaftNode } from "../../node/raft-node.js";
-import { quarantined } from "../../node/requests/request-errors.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Cancel } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import { quarantined } from "../../raft/runtime/requests/request-errors.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
 import { Turns } from "../../util/turns.js";

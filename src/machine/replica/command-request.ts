@@ -1,11 +1,11 @@
 // The retries of typed commands and setup entries. Applying one of them twice has no effect, so an unknown outcome is retried too.
 
-import { RaftNodeError } from "../../node/errors.js";
-import type { Cancel } from "../../node/ports.js";
-import type { ProposeResult } from "../../node/requests/proposals.js";
-import { LocalRequest, type StateCallOptions } from "../../routing/local-client.js";
-import type { RoutedRequest } from "../../routing/request.js";
-import { Retrier } from "../../routing/retrier.js";
+import { LocalRequest, type StateCallOptions } from "../../raft/routing/local-client.js";
+import type { RoutedRequest } from "../../raft/routing/request.js";
+import { Retrier } from "../../raft/routing/retrier.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Cancel } from "../../raft/runtime/ports.js";
+import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
 
 /** The way to the leader. A `LocalClient` is one. */

@@ -1,10 +1,10 @@
 // Sends typed commands from one node. All attempts of a command carry the same ID, so it can be retried when its outcome is unknown.
 
-import { maxOf } from "../../core/types.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { WriteOutcome } from "../../node/outcomes.js";
-import type { ProposeResult } from "../../node/requests/proposals.js";
-import type { StateCallOptions } from "../../routing/local-client.js";
+import { maxOf } from "../../raft/core/types.js";
+import type { StateCallOptions } from "../../raft/routing/local-client.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { WriteOutcome } from "../../raft/runtime/outcomes.js";
+import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import { tryAsync } from "../../util/try-async.js";
 import { WriteSequence } from "../../util/write-sequence.js";
 import {

@@ -1,8 +1,8 @@
 // What a node does before it sends commands: it compares its clock with those of the other members, enables the newest format if
 // they all support it, and records `initial` in the log. It is repeated only while there are commands, so idle groups can sleep.
 
-import { RaftNodeError } from "../../node/errors.js";
-import type { RoutedRequest } from "../../routing/request.js";
+import type { RoutedRequest } from "../../raft/routing/request.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { NEWEST_FORMAT } from "../formats.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";

@@ -1,7 +1,7 @@
 // Detects clients that have stopped sending heartbeats. Heartbeats stay in the leader's memory; only an expiry reaches the log.
 
-import type { Term } from "../../core/types.js";
-import { RaftNodeError } from "../../node/errors.js";
+import type { Term } from "../../raft/core/types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";
 import type { Replica } from "./replica.js";
 import type { LeaderContext, LeaderTask } from "./while-leader.js";

@@ -1,8 +1,8 @@
 // Sends commands that have an idempotency key. Such a call may be a retry, so its own failure says nothing about the key: this
 // release may refuse an input that an earlier one has applied. Only the ledger knows.
 
-import { plainOptions } from "../../core/plain-options.js";
-import { RaftNodeError } from "../../node/errors.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { fingerprintOfBytes, fingerprintOfInput } from "../fingerprint.js";
 import { formatWith } from "../formats.js";
 import type { Payload } from "../input.js";

@@ -1,11 +1,11 @@
 // The dependencies of the typed API. It uses no socket, timer or random source of its own, so it runs unchanged in
 // the test cluster and the simulator.
 
-import type { LogIndex } from "../../core/types.js";
-import type { RaftNodeError } from "../../node/errors.js";
-import type { Clock, Logger } from "../../node/ports.js";
-import type { RaftNode } from "../../node/raft-node.js";
-import type { StateCallOptions, StateReadOptions } from "../../routing/local-client.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
+import type { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
 
 /** What another member of the group reports about itself. */
 export interface MemberReport {

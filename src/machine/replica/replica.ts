@@ -1,7 +1,7 @@
 // The typed API of a machine on one node: commands, queries, the change feed and leader-only work.
 
-import { RaftNodeError } from "../../node/errors.js";
-import type { StateReadOptions } from "../../routing/local-client.js";
+import type { StateReadOptions } from "../../raft/routing/local-client.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { CommandTypes, Copied, MachineTypes } from "../definition.js";
 import { CommandRejected, type Rejection } from "../errors.js";
 import type { CompiledCommand, Machine } from "../machine.js";

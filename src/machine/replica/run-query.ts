@@ -1,8 +1,8 @@
 // Runs a typed query with the definition that fits the state. A query that only a later definition has waits for the migration.
 
-import { plainOptions } from "../../core/plain-options.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { StateReadOptions } from "../../routing/local-client.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import type { StateReadOptions } from "../../raft/routing/local-client.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { delay } from "../../util/delay.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { notEnabled } from "./command-sender.js";

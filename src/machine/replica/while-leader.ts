@@ -1,7 +1,7 @@
 // Runs a task only while this node is the leader.
 
-import type { Term } from "../../core/types.js";
-import { RaftNodeError } from "../../node/errors.js";
+import type { Term } from "../../raft/core/types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import type { ReplicaPort } from "./replica-port.js";

@@ -1,7 +1,7 @@
 // etcd's alarms. The leader records in the store which members are short of disk space, so every member lists the same alarms.
 
-import type { NodeId } from "../../core/types.js";
-import { isMember } from "../../node/membership/membership.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { isMember } from "../../raft/runtime/membership/membership.js";
 import type { EtcdParts } from "./etcd-parts.js";
 
 /** Returns the members that have the alarm NOSPACE. This node knows its own state even if there is no leader. */

@@ -5,7 +5,7 @@ import type { DescMessage, DescMethodUnary, MessageShape } from "@bufbuild/proto
 import { Code, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import { Auth, type AuthenticateRequest, type AuthenticateResponse } from "../../gen/etcd/rpc_pb.js";
 import type { AuthCommand } from "../../gen/records_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
 import type { AuthorizedOptions } from "../../services/leader/current-rules.js";
 import { FORWARDED_HEADER } from "../../services/leader/forwarding.js";

@@ -4,7 +4,6 @@
 import { randomInt } from "node:crypto";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { Code, ConnectError, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
-import type { NodeId } from "../../core/types.js";
 import type { Cluster, MemberSchema, ResponseHeader } from "../../gen/etcd/rpc_pb.js";
 import {
   AddLearnerRequestSchema,
@@ -13,7 +12,8 @@ import {
   RemoveNodeRequestSchema,
   UpdateAddressRequestSchema,
 } from "../../gen/service_pb.js";
-import { isMember, isVoter } from "../../node/membership/membership.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { isMember, isVoter } from "../../raft/runtime/membership/membership.js";
 import { addressProblem } from "../../services/address.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import { membershipMessage } from "../../services/membership/membership-message.js";

@@ -3,14 +3,14 @@
 import { create } from "@bufbuild/protobuf";
 import { Code, type ServiceImpl } from "@connectrpc/connect";
 import { encodeBackupTrailerForEtcd } from "../../admin/backup-format.js";
-import { NO_BYTES } from "../../core/messages.js";
 import {
   AlarmType,
   Maintenance,
   MoveLeaderResponseSchema,
   SnapshotResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
-import { isVoter } from "../../node/membership/membership.js";
+import { NO_BYTES } from "../../raft/core/messages.js";
+import { isVoter } from "../../raft/runtime/membership/membership.js";
 import { LONG_WORK_BUDGET, requireState, SnapshotDownloads } from "../../services/snapshot-download.js";
 import { callUnary } from "../../services/unary.js";
 import { membersWithoutSpace } from "./etcd-alarms.js";

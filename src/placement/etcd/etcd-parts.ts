@@ -3,8 +3,8 @@
 import { createHash } from "node:crypto";
 import type { EmbedContext, RaftGroup } from "../../embed/embedded-node.js";
 import type { ResponseHeader } from "../../gen/etcd/rpc_pb.js";
-import type { Clock } from "../../node/ports.js";
-import type { RaftNode } from "../../node/raft-node.js";
+import type { Clock } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { LeaderCalls } from "../../services/leader/leader-calls.js";
 import type { MembershipCalls } from "../../services/membership/membership-calls.js";
 import type { KvStateMachine } from "../kv/kv-state-machine.js";

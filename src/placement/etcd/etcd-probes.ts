@@ -1,7 +1,7 @@
 // etcd's probes, with the parameters that Kubernetes manifests and load balancers pass to them.
 
 import type { ProbePages } from "../../embed/http/operator-http.js";
-import type { NodeStatus } from "../../node/status.js";
+import type { NodeStatus } from "../../raft/runtime/status.js";
 import { type Page, readinessPage, textPage } from "../../services/monitoring/operator-pages.js";
 import type { Readiness, ReadinessCheck } from "../../services/monitoring/readiness.js";
 import { ETCD_API_VERSION, ETCD_STORAGE_VERSION } from "./etcd-maintenance.js";

@@ -23,7 +23,7 @@ import {
   type TxnResponse,
 } from "../../gen/etcd/rpc_pb.js";
 import { type WatchEvent, WatchEvent_Kind } from "../../gen/service_pb.js";
-import { ServiceError } from "../../routing/errors.js";
+import { ServiceError } from "../../raft/routing/errors.js";
 import { type ResponseMemory, responseMemoryOf } from "../../rpc/memory/reservation.js";
 import { COMPARED } from "../kv/commands/kv-etcd-check.js";
 import { etcdSpan } from "../kv/commands/kv-etcd-range.js";

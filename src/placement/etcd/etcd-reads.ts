@@ -12,7 +12,7 @@ import {
   type TxnRequest,
   type TxnResponse,
 } from "../../gen/etcd/rpc_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { ByteChain } from "../../rpc/wire/byte-chain.js";
 import { crc32 } from "../../util/checksum.js";
 import { encodeMessage } from "../../util/protobuf/codec.js";

@@ -3,7 +3,6 @@
 import { isUtf8 } from "node:buffer";
 import { create } from "@bufbuild/protobuf";
 import { Code, type ConnectError, type HandlerContext } from "@connectrpc/connect";
-import { NO_BYTES } from "../../core/messages.js";
 import {
   type CompactionRequest,
   type CompactionResponse,
@@ -28,9 +27,10 @@ import {
   TxnResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
 import { ReadConsistency } from "../../gen/service_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { ProposeOptions } from "../../node/requests/proposals.js";
-import { ServiceError } from "../../routing/errors.js";
+import { NO_BYTES } from "../../raft/core/messages.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { ProposeOptions } from "../../raft/runtime/requests/proposals.js";
 import { CallContext } from "../../rpc/calls/call-context.js";
 import { type ResponseMemory, UNLIMITED_MEMORY } from "../../rpc/memory/reservation.js";
 import { withEncoder } from "../../rpc/protocols/shared-encoding.js";

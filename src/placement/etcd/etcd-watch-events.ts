@@ -2,7 +2,6 @@
 // watches receive it.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import { NO_BYTES } from "../../core/messages.js";
 import { type Event, Event_EventType, EventSchema } from "../../gen/etcd/kv_pb.js";
 import {
   type ResponseHeader,
@@ -13,6 +12,7 @@ import {
   WatchResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
 import { type WatchEvent, WatchEvent_Kind } from "../../gen/service_pb.js";
+import { NO_BYTES } from "../../raft/core/messages.js";
 import { sharedFieldEncoder, withEncoder } from "../../rpc/protocols/shared-encoding.js";
 import { ByteChain, coalesced } from "../../rpc/wire/byte-chain.js";
 import { encodeMessage } from "../../util/protobuf/codec.js";

@@ -3,7 +3,6 @@
 
 import { create, isMessage, type Message, type MessageInitShape } from "@bufbuild/protobuf";
 import { Code, type ConnectError, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
-import { maxOf } from "../../core/types.js";
 import {
   type ResponseHeader,
   type Watch,
@@ -14,9 +13,10 @@ import {
   WatchResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
 import type { WatchResponse as Changes, WatchEvent } from "../../gen/service_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { Cancel } from "../../node/ports.js";
-import { ServiceError } from "../../routing/errors.js";
+import { maxOf } from "../../raft/core/types.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Cancel } from "../../raft/runtime/ports.js";
 import { type ResponseMemory, responseMemoryOf } from "../../rpc/memory/reservation.js";
 import { Wakeup } from "../../util/wakeup.js";
 import { runInTurns } from "../../util/work.js";

@@ -16,10 +16,10 @@ import {
   type WatchRequest,
   type WatchResponse,
 } from "../../gen/service_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import { systemClock } from "../../node/loop/system-clock.js";
-import type { Clock } from "../../node/ports.js";
-import { ServiceError } from "../../routing/errors.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import type { Clock } from "../../raft/runtime/ports.js";
 import { responseMemoryOf } from "../../rpc/memory/reservation.js";
 import type { CommandFormatMonitor } from "../../services/command-formats.js";
 import { reasonOf } from "../../services/connect-errors.js";

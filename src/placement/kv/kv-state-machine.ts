@@ -7,13 +7,14 @@ import { statSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { ConnectError } from "@connectrpc/connect";
-import { InvariantViolation } from "../../core/errors.js";
-import { plainOptions } from "../../core/plain-options.js";
-import { type LogIndex, minOf } from "../../core/types.js";
 import type { TxnRequest, TxnResponse } from "../../gen/etcd/rpc_pb.js";
 import type { KvRecord, KvRevisionTime } from "../../gen/records_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import { systemClock } from "../../node/loop/system-clock.js";
+import { InvariantViolation } from "../../raft/core/errors.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import { type LogIndex, minOf } from "../../raft/core/types.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import type {
   Command,
   CommandFormats,
@@ -23,10 +24,9 @@ import type {
   StateMachine,
   StateMachineSnapshot,
   StateOwner,
-} from "../../node/ports.js";
-import { ServiceError } from "../../routing/errors.js";
-import { removeCopies } from "../../storage/lmdb/copy-and-swap.js";
-import { isMissing, makeFolderDurable } from "../../storage/storage-files.js";
+} from "../../raft/runtime/ports.js";
+import { removeCopies } from "../../raft/storage/lmdb/copy-and-swap.js";
+import { isMissing, makeFolderDurable } from "../../raft/storage/storage-files.js";
 import { delay } from "../../util/delay.js";
 import type { HistogramView } from "../../util/histogram.js";
 import { toError } from "../../util/thrown.js";

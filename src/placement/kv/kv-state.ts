@@ -1,13 +1,13 @@
 // The replicated state: the versions of all keys, leases, users and sessions. It applies commands, and serves reads. The state
 // machine gives it a file; without one, everything stays in memory.
 
-import type { LogIndex } from "../../core/types.js";
 import type { KvRecord } from "../../gen/records_pb.js";
 import type { KeyValue } from "../../gen/service_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import { systemClock } from "../../node/loop/system-clock.js";
-import type { Command } from "../../node/ports.js";
-import { StorageFault } from "../../storage/storage-fault.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import type { Command } from "../../raft/runtime/ports.js";
+import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { finish, type Work } from "../../util/work.js";
 import { KvAuth } from "../users/auth.js";
 import { applyEncodedCommand } from "./commands/kv-apply.js";

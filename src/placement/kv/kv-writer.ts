@@ -1,7 +1,6 @@
 // Proposes the store's commands for all services that write to it, so that they share one lease clock and one set of errors.
 
 import type { HandlerContext } from "@connectrpc/connect";
-import type { LogIndex } from "../../core/types.js";
 import {
   Denial,
   type KvCaller,
@@ -9,12 +8,13 @@ import {
   KvResultSchema,
   SessionProblem,
 } from "../../gen/records_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { NodeEvents } from "../../node/events.js";
-import { systemClock } from "../../node/loop/system-clock.js";
-import type { Cancel, Clock } from "../../node/ports.js";
-import type { ProposeOptions } from "../../node/requests/proposals.js";
-import { ServiceError } from "../../routing/errors.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { NodeEvents } from "../../raft/runtime/events.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { ProposeOptions } from "../../raft/runtime/requests/proposals.js";
 import type { Identity } from "../../services/access/authenticator.js";
 import type { CommandFormatMonitor } from "../../services/command-formats.js";
 import type { AuthorizedOptions } from "../../services/leader/current-rules.js";

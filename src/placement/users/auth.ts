@@ -2,8 +2,6 @@
 // through commands. They are stored as one small record in the store's description, and so are part of every snapshot and backup.
 
 import { clone, create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import { assertNever } from "../../core/errors.js";
-import { NO_BYTES } from "../../core/messages.js";
 import type { Permission } from "../../gen/etcd/auth_pb.js";
 import {
   type AuthCommand,
@@ -14,7 +12,9 @@ import {
   type KvUser,
   KvUserSchema,
 } from "../../gen/records_pb.js";
-import type { Cancel } from "../../node/ports.js";
+import { assertNever } from "../../raft/core/errors.js";
+import { NO_BYTES } from "../../raft/core/messages.js";
+import type { Cancel } from "../../raft/runtime/ports.js";
 import { LOGIN_KEYS_BYTES, MAX_AUTH_BYTES, MAX_AUTH_NAME_BYTES, MAX_LOGIN_KEYS } from "../kv/kv-limits.js";
 
 export const ROOT = "root";

@@ -2,7 +2,6 @@
 // lease. So a command names its caller, and every node repeats these two checks when it applies the command.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import { assertNever } from "../../core/errors.js";
 import type { TxnRequest } from "../../gen/etcd/rpc_pb.js";
 import {
   Denial,
@@ -11,7 +10,8 @@ import {
   type KvCommand,
   KvCommandSchema,
 } from "../../gen/records_pb.js";
-import { ServiceError } from "../../routing/errors.js";
+import { assertNever } from "../../raft/core/errors.js";
+import { ServiceError } from "../../raft/routing/errors.js";
 import type { Identity } from "../../services/access/authenticator.js";
 import { RulesChanged } from "../../services/connect-errors.js";
 import { prefixSpan } from "../kv/kv-key-range.js";

@@ -3,7 +3,7 @@
 
 import { createHmac, randomBytes, type ScryptOptions, scrypt, timingSafeEqual } from "node:crypto";
 import { promisify } from "node:util";
-import { RaftNodeError } from "../../node/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { bcryptCost, matchesBcrypt } from "./bcrypt.js";
 import { RoundRobin } from "./round-robin.js";
 

@@ -10,7 +10,7 @@ import {
   type RawNode,
   type Term,
   type TraceEvent,
-} from "../../core/index.js";
+} from "../../raft/core/index.js";
 import { explainIgnored } from "./messages.js";
 import { nodes, type Remark } from "./remark.js";
 

@@ -8,7 +8,7 @@ import {
   type Message,
   MessageType,
   type RawNode,
-} from "../../core/index.js";
+} from "../../raft/core/index.js";
 import { entriesOf } from "../story/entries.js";
 import { text } from "../story/render.js";
 import { quoted, type Remark } from "./remark.js";

@@ -1,6 +1,6 @@
 // Observes a stage and describes its events in plain words.
 
-import type { LogIndex, Message, RawNode, StepOutcome, Term, TraceEvent } from "../../core/index.js";
+import type { LogIndex, Message, RawNode, StepOutcome, Term, TraceEvent } from "../../raft/core/index.js";
 import { Arguments } from "../story/arguments.js";
 import type { DatadrivenCase } from "../story/cases.js";
 import { text } from "../story/render.js";

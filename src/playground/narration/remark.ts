@@ -1,7 +1,7 @@
 // A remark is one sentence about an event. Nodes that do the same thing share a remark.
 
 import { visible } from "../../console/keys/key-names.js";
-import type { NodeId } from "../../core/index.js";
+import type { NodeId } from "../../raft/core/index.js";
 
 export interface Remark {
   /** The nodes that act. Empty if the remark is about the whole cluster. */

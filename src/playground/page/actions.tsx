@@ -1,7 +1,7 @@
 // The manual actions for the selected message or node, or for the whole cluster if nothing is selected.
 
 import { useState } from "preact/hooks";
-import type { NodeId } from "../../core/index.js";
+import type { NodeId } from "../../raft/core/index.js";
 import { nameOf } from "../narration/messages.js";
 import { renderMessage } from "../story/render.js";
 import type { Flight } from "../story/wire.js";

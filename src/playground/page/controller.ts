@@ -1,6 +1,6 @@
 // The state and actions of the page: the session, playback and the selection. Components only render this state.
 
-import type { NodeId } from "../../core/index.js";
+import type { NodeId } from "../../raft/core/index.js";
 import { messageOf } from "../../util/thrown.js";
 import { type FinishedFlight, finishedBy } from "../session/finished-flights.js";
 import { Session, type Step } from "../session/session.js";

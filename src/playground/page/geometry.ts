@@ -1,6 +1,6 @@
 // Computes positions in the drawing, in pixels.
 
-import type { NodeId } from "../../core/index.js";
+import type { NodeId } from "../../raft/core/index.js";
 
 export interface Point {
   readonly x: number;

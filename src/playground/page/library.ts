@@ -1,4 +1,4 @@
-// The library of stories. The build embeds them from test/scenarios.
+// The library of stories. The build embeds them from test/raft/scenarios.
 
 /** The text of each story, by name. */
 declare const STORIES: Readonly<Record<string, string>>;

@@ -1,7 +1,7 @@
 // Shows each node's log as a row. An entry's colour shows its term, and it is filled once the node knows that it is committed.
 
 import { useLayoutEffect, useRef } from "preact/hooks";
-import type { LogIndex } from "../../core/index.js";
+import type { LogIndex } from "../../raft/core/index.js";
 import type { EntryView, NodeView, WorldView } from "../session/view.js";
 
 /** Only this many of the latest entries are drawn. */

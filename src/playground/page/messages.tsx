@@ -2,7 +2,7 @@
 // partway, and completes its flight when the user delivers it.
 
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { MessageType, type NodeId, type Message as RaftMessage } from "../../core/index.js";
+import { MessageType, type NodeId, type Message as RaftMessage } from "../../raft/core/index.js";
 import { nameOf } from "../narration/messages.js";
 import type { FinishedFlight } from "../session/finished-flights.js";
 import type { Flight } from "../story/wire.js";

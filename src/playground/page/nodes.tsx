@@ -1,6 +1,6 @@
 // The nodes of the drawing, and the network between them.
 
-import type { NodeId } from "../../core/index.js";
+import type { NodeId } from "../../raft/core/index.js";
 import type { NodeView, WorldView } from "../session/view.js";
 import type { Choice } from "./controller.js";
 import { NODE_RADIUS, type Point } from "./geometry.js";

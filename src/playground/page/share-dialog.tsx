@@ -60,7 +60,7 @@ export function ShareDialog({ playground, close }: { playground: Playground; clo
       {link.length > LONG_LINK && <p class="hint">Some programs truncate long links. A file is safer.</p>}
       <h3>A test</h3>
       <p>
-        The file contains every step and its output. Put it into <code>test/scenarios</code>, and{" "}
+        The file contains every step and its output. Put it into <code>test/raft/scenarios</code>, and{" "}
         <code>npm run scenarios</code> replays it and fails if the core behaves differently.
       </p>
       <button

@@ -1,7 +1,7 @@
 // Checks Raft's safety properties (figure 3 of the paper) for the whole group after every command. The stage checks the
 // invariants of single nodes.
 
-import type { LogIndex, NodeId, Term } from "../../core/index.js";
+import type { LogIndex, NodeId, Term } from "../../raft/core/index.js";
 import { entriesOf } from "../story/entries.js";
 import type { Stage } from "../story/stage.js";
 

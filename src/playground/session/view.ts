@@ -7,7 +7,7 @@ import {
   type NodeId,
   type StateRole,
   type Term,
-} from "../../core/index.js";
+} from "../../raft/core/index.js";
 import { entriesOf } from "../story/entries.js";
 import type { Machine } from "../story/machine.js";
 import { renderPayload } from "../story/render.js";

@@ -6,7 +6,7 @@ import {
   type ConfChangeV2,
   type ConfigInput,
   type NodeId,
-} from "../../core/index.js";
+} from "../../raft/core/index.js";
 import type { DatadrivenArg } from "./cases.js";
 import { randomIntOf } from "./random.js";
 

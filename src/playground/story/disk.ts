@@ -8,7 +8,7 @@ import {
   NO_LIMIT,
   newSnapshot,
   type Ready,
-} from "../../core/index.js";
+} from "../../raft/core/index.js";
 
 export class Disk {
   private constructor(

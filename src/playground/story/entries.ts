@@ -1,6 +1,6 @@
 // The log of a node as a list.
 
-import { type Entry, NO_LIMIT, type RawNode } from "../../core/index.js";
+import { type Entry, NO_LIMIT, type RawNode } from "../../raft/core/index.js";
 
 /** Returns all entries that are not compacted, whether or not they are persisted. */
 export function entriesOf({ log }: RawNode["raft"]): readonly Entry[] {

@@ -75,7 +75,7 @@ export function writeShort(lines: readonly Line[]): string {
     .join("");
 }
 
-/** Writes a transcript with each command's output, in the format of test/scenarios. */
+/** Writes a transcript with each command's output, in the format of test/raft/scenarios. */
 export function writeTranscript(lines: readonly Line[]): string {
   const text = joinedRuns(lines).map(({ command, comment }) => `${commented(comment)}${command}\n----\n`);
   return transcribe(text.join("\n"), "story");

@@ -13,9 +13,9 @@ import {
   RawNode,
   type Ready,
   type TraceEvent,
-} from "../../core/index.js";
-import { checkInvariants } from "../../core/raft/invariants.js";
-import { minOf } from "../../core/types.js";
+} from "../../raft/core/index.js";
+import { checkInvariants } from "../../raft/core/raft/invariants.js";
+import { minOf } from "../../raft/core/types.js";
 import { Disk } from "./disk.js";
 
 /** Receives a node's decision after the input that caused it. `cause` is set if that input was a message. */

@@ -13,7 +13,7 @@ import {
   type Ready,
   type Snapshot,
   type TraceEvent,
-} from "../../core/index.js";
+} from "../../raft/core/index.js";
 
 export function bytes(value: string): Uint8Array {
   return new TextEncoder().encode(value);

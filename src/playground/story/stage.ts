@@ -11,7 +11,7 @@ import {
   type Ready,
   type StepOutcome,
   type TraceEvent,
-} from "../../core/index.js";
+} from "../../raft/core/index.js";
 import { Machine } from "./machine.js";
 import { renderConfState, renderMessage, renderReady, renderTrace } from "./render.js";
 import { type Flight, Wire } from "./wire.js";

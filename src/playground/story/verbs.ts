@@ -1,7 +1,7 @@
 // The commands of the stories. Each takes node numbers first, then words, then `key=value` options.
 
-import { confChangeProposal } from "../../core/confchange/conf-change.js";
-import { MessageType, type NodeId, type RawNode, type StepOutcome } from "../../core/index.js";
+import { confChangeProposal } from "../../raft/core/confchange/conf-change.js";
+import { MessageType, type NodeId, type RawNode, type StepOutcome } from "../../raft/core/index.js";
 import { Arguments, changeOf, configOf } from "./arguments.js";
 import type { DatadrivenCase } from "./cases.js";
 import { entriesOf } from "./entries.js";

@@ -1,6 +1,6 @@
 // Holds the messages in flight. They move only when a command moves them.
 
-import { type Message, MessageType } from "../../core/index.js";
+import { type Message, MessageType } from "../../raft/core/index.js";
 
 export interface Flight {
   /** Counts up from 1 in the order of sending. */

@@ -4,7 +4,7 @@ import type { DescMethod } from "@bufbuild/protobuf";
 import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
-import type { Logger } from "../../node/ports.js";
+import type { Logger } from "../../raft/runtime/ports.js";
 import { NOT_STARTED_HEADER } from "../../util/not-started.js";
 import { HeaderList, type HttpStream } from "../adapters/http-stream.js";
 import type { NodeHandler } from "../adapters/pages.js";

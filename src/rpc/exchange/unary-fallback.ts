@@ -7,7 +7,7 @@ import { EmptySchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { CallService } from "../../gen/service_pb.js";
-import type { Clock } from "../../node/ports.js";
+import type { Clock } from "../../raft/runtime/ports.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import { noResponse, type StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";

@@ -4,7 +4,7 @@ import { setMaxListeners } from "node:events";
 import type { Server } from "node:net";
 import type { SecureContextOptions, Server as TlsServer } from "node:tls";
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { Logger } from "../../node/ports.js";
+import type { Logger } from "../../raft/runtime/ports.js";
 import type { NodeHandler } from "../adapters/pages.js";
 import type { CallGuard } from "../calls/call-guard.js";
 import type { Pipeline } from "../calls/pipeline.js";

@@ -2,9 +2,9 @@
 // it runs, and after this node has caught up, this checks that the permissions are unchanged.
 
 import type { HandlerContext } from "@connectrpc/connect";
-import { RaftNodeError } from "../../node/errors.js";
-import type { CallOptions } from "../../node/requests/calls.js";
-import type { RoutedNode } from "../../routing/leader-router.js";
+import type { RoutedNode } from "../../raft/routing/leader-router.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import { RulesChanged } from "../connect-errors.js";
 
 /** Added to the options of a write, so that the state machine can check the permission again when it applies the command. */

@@ -18,8 +18,8 @@ import {
 } from "@connectrpc/connect";
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
 import { ErrorDetail_Outcome } from "../../gen/service_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { RoutedNode } from "../../routing/leader-router.js";
+import type { RoutedNode } from "../../raft/routing/leader-router.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { errorDetail } from "../connect-errors.js";
 import { endToEndHeaders } from "../end-to-end-headers.js";
 import { withClientError } from "../route-errors.js";

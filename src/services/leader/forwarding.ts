@@ -7,10 +7,10 @@ import {
   type HandlerContext,
   type Transport,
 } from "@connectrpc/connect";
-import { RaftNodeError } from "../../node/errors.js";
-import type { CallOptions } from "../../node/requests/calls.js";
-import { ServiceError } from "../../routing/errors.js";
-import type { RoutedRequest } from "../../routing/request.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import type { RoutedRequest } from "../../raft/routing/request.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import { bearer } from "../access/access-tokens.js";
 import { lazyContextOf } from "./lazy-call-context.js";
 import { givenRequestId, REQUEST_ID_HEADER } from "./request-id.js";

@@ -2,18 +2,18 @@
 
 import type { HandlerContext } from "@connectrpc/connect";
 import { ReadConsistency } from "../../gen/service_pb.js";
-import type { Clock, Logger } from "../../node/ports.js";
-import type { CallOptions } from "../../node/requests/calls.js";
-import { quarantined } from "../../node/requests/request-errors.js";
-import type { TracePropagation } from "../../node/tracing.js";
-import { ShuttingDown } from "../../routing/errors.js";
+import { ShuttingDown } from "../../raft/routing/errors.js";
 import {
   type Forwarding,
   type Freshness,
   LeaderRouter,
   type RoutedNode,
-} from "../../routing/leader-router.js";
-import type { CallBudgetLimits } from "../../routing/request.js";
+} from "../../raft/routing/leader-router.js";
+import type { CallBudgetLimits } from "../../raft/routing/request.js";
+import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import type { CallOptions } from "../../raft/runtime/requests/calls.js";
+import { quarantined } from "../../raft/runtime/requests/request-errors.js";
+import type { TracePropagation } from "../../raft/runtime/tracing.js";
 import { mapPipelined } from "../../util/map-pipelined.js";
 import { PooledSignal } from "../../util/pooled-signal.js";
 import { Bag } from "../../util/ring-map.js";

@@ -1,8 +1,8 @@
 // Restricts a service to the leader. The other nodes respond with the leader's address.
 
 import type { Interceptor } from "@connectrpc/connect";
-import type { NodeId } from "../../core/types.js";
-import { requireLeader } from "../../routing/leader-router.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { requireLeader } from "../../raft/routing/leader-router.js";
 import { toConnectError } from "../connect-errors.js";
 import { markAsNotStarted } from "./retry-safety.js";
 

@@ -1,12 +1,12 @@
 // An RPC as the router sees it: its deadline and cancellation come from its context, and its errors are ConnectErrors.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
-import { RaftNodeError } from "../../node/errors.js";
-import { type Failure, isKnownReason, outcomeOfAttempt, REASONS } from "../../node/outcomes.js";
-import type { Clock, Logger } from "../../node/ports.js";
-import type { CallOptions } from "../../node/requests/calls.js";
-import { ServiceError } from "../../routing/errors.js";
-import { type CallBudgetLimits, RoutedRequest } from "../../routing/request.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import { type CallBudgetLimits, RoutedRequest } from "../../raft/routing/request.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { type Failure, isKnownReason, outcomeOfAttempt, REASONS } from "../../raft/runtime/outcomes.js";
+import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import {
   type CallPurpose,
   errorDetail,

@@ -2,9 +2,9 @@
 // message, and a signal costs more than such a call.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
-import { RaftNodeError } from "../../node/errors.js";
-import type { CallEnding, Cancel, Clock } from "../../node/ports.js";
-import { ShuttingDown } from "../../routing/errors.js";
+import { ShuttingDown } from "../../raft/routing/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { CallEnding, Cancel, Clock } from "../../raft/runtime/ports.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { lazyContextOf } from "./lazy-call-context.js";

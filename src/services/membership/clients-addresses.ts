@@ -1,8 +1,8 @@
 // Finds the client address of each member. Nodes with a separate listener for clients report it in their metrics.
 
-import type { NodeId } from "../../core/types.js";
-import type { Membership } from "../../node/membership/membership.js";
-import type { Clock } from "../../node/ports.js";
+import type { NodeId } from "../../raft/core/types.js";
+import type { Membership } from "../../raft/runtime/membership/membership.js";
+import type { Clock } from "../../raft/runtime/ports.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 import { memberMetrics } from "../query-peer.js";
 

@@ -3,7 +3,6 @@
 
 import { create, type DescMessage, type DescMethodUnary, type MessageShape } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import type { NodeId } from "../../core/types.js";
 import {
   type AddLearnerRequest,
   type ChangeMembershipRequest,
@@ -15,10 +14,11 @@ import {
   type RemoveNodeRequest,
   type UpdateAddressRequest,
 } from "../../gen/service_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { Membership } from "../../node/membership/membership.js";
-import type { TargetMember } from "../../node/membership/membership-target.js";
-import type { CallOptions } from "../../node/requests/calls.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Membership } from "../../raft/runtime/membership/membership.js";
+import type { TargetMember } from "../../raft/runtime/membership/membership-target.js";
+import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { addressProblem } from "../address.js";
 import type { AuthorizedOptions } from "../leader/current-rules.js";

@@ -2,7 +2,7 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { type Membership as MembershipMessage, MembershipSchema } from "../../gen/service_pb.js";
-import { isJoint, isVoter, type Membership, memberIds } from "../../node/membership/membership.js";
+import { isJoint, isVoter, type Membership, memberIds } from "../../raft/runtime/membership/membership.js";
 
 /** Lists the members by id. An unknown address is empty. */
 export function membershipMessage(membership: Membership): MembershipMessage {

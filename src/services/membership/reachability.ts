@@ -2,10 +2,10 @@
 // fixed by another change.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
-import type { NodeId } from "../../core/types.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { CallOptions } from "../../node/requests/calls.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import { errorDetail } from "../connect-errors.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 

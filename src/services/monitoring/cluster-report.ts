@@ -10,9 +10,9 @@ import {
   NodeReportSchema,
   RaftMetricsService,
 } from "../../gen/service_pb.js";
-import { memberIds } from "../../node/membership/membership.js";
-import type { CallOptions } from "../../node/requests/calls.js";
-import type { NodeStatus } from "../../node/status.js";
+import { memberIds } from "../../raft/runtime/membership/membership.js";
+import type { CallOptions } from "../../raft/runtime/requests/calls.js";
+import type { NodeStatus } from "../../raft/runtime/status.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../query-peer.js";
 

@@ -6,7 +6,7 @@ import {
   type HealthCheckResponse,
   HealthCheckResponse_ServingStatus,
 } from "../../gen/grpc/health/v1/health_pb.js";
-import type { Clock } from "../../node/ports.js";
+import type { Clock } from "../../raft/runtime/ports.js";
 import { delay } from "../../util/delay.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { StreamLimit } from "../stream-limit.js";

@@ -3,7 +3,6 @@
 
 import { create, equals, type MessageInitShape } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
-import type { NodeId } from "../../core/types.js";
 import {
   LoadIntervalSchema,
   type MetricsResponse,
@@ -13,10 +12,11 @@ import {
   RaftMetricsService,
   Role,
 } from "../../gen/service_pb.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { Clock } from "../../node/ports.js";
-import type { NodeRole, NodeStatus } from "../../node/status.js";
-import { ServiceError } from "../../routing/errors.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Clock } from "../../raft/runtime/ports.js";
+import type { NodeRole, NodeStatus } from "../../raft/runtime/status.js";
 import { delay } from "../../util/delay.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";

@@ -1,7 +1,7 @@
 // The plain HTTP pages for operators and probes: /livez, /readyz, /status and /metrics.
 
-import { isVoter, memberIds } from "../../node/membership/membership.js";
-import type { NodeStatus } from "../../node/status.js";
+import { isVoter, memberIds } from "../../raft/runtime/membership/membership.js";
+import type { NodeStatus } from "../../raft/runtime/status.js";
 import { PROMETHEUS_CONTENT_TYPE } from "./prometheus-text.js";
 import type { ReadinessReport, ReadinessReports } from "./readiness.js";
 

@@ -1,8 +1,8 @@
 // Determines whether this node should receive client traffic, for probes, load balancers and the health service. The checks run
 // on demand, and contact the leader only until this node has caught up after startup.
 
-import type { RaftNode } from "../../node/raft-node.js";
-import type { NodeStatus } from "../../node/status.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { NodeStatus } from "../../raft/runtime/status.js";
 import { messageOf } from "../../util/thrown.js";
 
 /** The result of one readiness check. */

@@ -1,9 +1,9 @@
 // How the test cluster and the simulator create and inspect a user's state machine.
 
-import type { NodeId } from "../../core/types.js";
-import { MemoryStateMachine } from "../../node/memory-state-machine.js";
-import type { StateMachine } from "../../node/ports.js";
-import type { RaftNode } from "../../node/raft-node.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { MemoryStateMachine } from "../../raft/runtime/memory-state-machine.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { NodeProcess } from "./node-process.js";
 import { TestNode } from "./test-node.js";
 

@@ -1,9 +1,9 @@
 // Carries a command from one node of a test cluster to another, in place of the RPC that does this in production.
 
-import { RaftNodeError } from "../../node/errors.js";
-import type { RaftNode } from "../../node/raft-node.js";
-import { LeaderError } from "../../routing/errors.js";
-import type { LocalClientOptions } from "../../routing/local-client.js";
+import { LeaderError } from "../../raft/routing/errors.js";
+import type { LocalClientOptions } from "../../raft/routing/local-client.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { addressOf, type World } from "./world.js";
 
 export function memoryForwarder({ running, network }: World, from: RaftNode): LocalClientOptions["forward"] {

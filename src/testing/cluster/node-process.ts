@@ -1,13 +1,13 @@
 // One run of one node of a test cluster, from its start to its crash.
 
-import type { NodeId } from "../../core/types.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { InitialMember } from "../../node/membership/initialize.js";
-import { type RaftNodeOptions, SILENT } from "../../node/options.js";
-import type { Clock, StateMachine } from "../../node/ports.js";
-import { RaftNode } from "../../node/raft-node.js";
-import { LeaderRouter } from "../../routing/leader-router.js";
-import { LocalClient } from "../../routing/local-client.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { LeaderRouter } from "../../raft/routing/leader-router.js";
+import { LocalClient } from "../../raft/routing/local-client.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { InitialMember } from "../../raft/runtime/membership/initialize.js";
+import { type RaftNodeOptions, SILENT } from "../../raft/runtime/options.js";
+import type { Clock, StateMachine } from "../../raft/runtime/ports.js";
+import { RaftNode } from "../../raft/runtime/raft-node.js";
 import { MemoryLog } from "../memory-log.js";
 import { MemorySnapshots } from "../memory-snapshots.js";
 import { ProcessClock } from "../time/process-clock.js";

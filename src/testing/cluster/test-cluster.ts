@@ -1,11 +1,11 @@
 // A cluster of production nodes in one process, on a simulated clock, network and disk.
 
-import type { NodeId } from "../../core/types.js";
-import { RaftNodeError } from "../../node/errors.js";
-import type { InitialMember } from "../../node/membership/initialize.js";
-import { isMember } from "../../node/membership/membership.js";
-import { completeTickInterval } from "../../node/options.js";
-import type { RaftNode } from "../../node/raft-node.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { InitialMember } from "../../raft/runtime/membership/initialize.js";
+import { isMember } from "../../raft/runtime/membership/membership.js";
+import { completeTickInterval } from "../../raft/runtime/options.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { nodeIds, requireInteger } from "../arguments.js";
 import type { MemoryNetwork } from "../memory-network.js";
 import type { Releases } from "./machine-driver.js";

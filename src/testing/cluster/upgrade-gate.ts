@@ -1,9 +1,9 @@
 // Enables a newer command format once every member of a test cluster can read it. In production, members announce it by RPC.
 
-import { RaftNodeError } from "../../node/errors.js";
-import { memberIds } from "../../node/membership/membership.js";
-import type { Clock, CommandFormats, FormatProposer } from "../../node/ports.js";
-import type { RaftNode } from "../../node/raft-node.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { memberIds } from "../../raft/runtime/membership/membership.js";
+import type { Clock, CommandFormats, FormatProposer } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { delay } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
 import type { World } from "./world.js";

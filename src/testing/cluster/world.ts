@@ -1,8 +1,8 @@
 // The environment that the nodes of a test cluster share: simulated time, a network and a source of randomness.
 
-import type { NodeId } from "../../core/types.js";
 import type { CommandOptions } from "../../machine/replica/command-sender.js";
-import type { RaftNode } from "../../node/raft-node.js";
+import type { NodeId } from "../../raft/core/types.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { MemoryNetwork } from "../memory-network.js";
 import { ProcessClock } from "../time/process-clock.js";
 import { Random } from "../time/random.js";

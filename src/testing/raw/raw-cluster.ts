@@ -1,10 +1,10 @@
 // A seeded group of bare RawNodes, for tests that control every tick and message.
 
-import type { Config } from "../../core/config.js";
-import { MemoryStorage } from "../../core/log/memory-storage.js";
-import { plainOptions } from "../../core/plain-options.js";
-import { RawNode } from "../../core/raw-node.js";
-import type { LogIndex, NodeId } from "../../core/types.js";
+import type { Config } from "../../raft/core/config.js";
+import { MemoryStorage } from "../../raft/core/log/memory-storage.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import { RawNode } from "../../raft/core/raw-node.js";
+import type { LogIndex, NodeId } from "../../raft/core/types.js";
 import { nodeIds, requireInteger } from "../arguments.js";
 import { Random } from "../time/random.js";
 import { RawNetwork } from "./raw-network.js";

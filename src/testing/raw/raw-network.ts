@@ -1,7 +1,7 @@
 // Carries messages between RawNodes, synchronously and only when the test says so.
 
-import type { NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
+import type { NodeId } from "../../raft/core/types.js";
 import { requireInteger } from "../arguments.js";
 import { Partitions } from "../partitions.js";
 import type { MessageFilter, RawTestNode } from "./raw-test-node.js";

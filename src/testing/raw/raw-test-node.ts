@@ -1,11 +1,11 @@
 // Drives one RawNode the way an embedder must, with a storage that persists immediately.
 
-import { decodeConfChange } from "../../core/confchange/conf-change.js";
-import type { MemoryStorage } from "../../core/log/memory-storage.js";
-import type { RawNode } from "../../core/raw-node.js";
-import type { ReadState } from "../../core/ready.js";
-import type { NodeId, StateRole, StepOutcome } from "../../core/types.js";
 import { type ConfState, type Entry, EntryType, type Message } from "../../gen/eraftpb_pb.js";
+import { decodeConfChange } from "../../raft/core/confchange/conf-change.js";
+import type { MemoryStorage } from "../../raft/core/log/memory-storage.js";
+import type { RawNode } from "../../raft/core/raw-node.js";
+import type { ReadState } from "../../raft/core/ready.js";
+import type { NodeId, StateRole, StepOutcome } from "../../raft/core/types.js";
 
 /** Selects messages. */
 export type MessageFilter = (message: Message) => boolean;

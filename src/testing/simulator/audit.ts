@@ -5,7 +5,7 @@
 // lagging one receives nothing but snapshots. Finally, the nodes of the run must match the reference.
 // In an upgrade, the previous release applies the commands too, for as long as it could be a member.
 
-import type { LogIndex } from "../../core/types.js";
+import type { LogIndex } from "../../raft/core/types.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver, OpenMachine } from "../cluster/machine-driver.js";
 import type { Random } from "../time/random.js";

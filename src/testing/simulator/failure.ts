@@ -1,6 +1,6 @@
 // The error with which a simulation reports a bug.
 
-import type { LogIndex } from "../../core/types.js";
+import type { LogIndex } from "../../raft/core/types.js";
 
 /**
  * - `nondeterminism`: two replicas that applied the same commands have different results or states.

@@ -1,8 +1,8 @@
 // The faults of a simulation. Process faults and network faults run side by side, so they overlap. Each fault repairs its damage,
 // and every run includes each of them at least once.
 
-import type { NodeId } from "../../core/types.js";
-import { NodeRemoved, RaftNodeError } from "../../node/errors.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { NodeRemoved, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { TestCluster } from "../cluster/test-cluster.js";
 import type { TestNode } from "../cluster/test-node.js";
 import { TestReplica } from "../cluster/test-replica.js";

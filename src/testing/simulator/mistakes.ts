@@ -1,10 +1,10 @@
 // The faults that operators cause on the nodes of a typed machine: they set a clock wrongly, or start a release that does not fit.
 
-import type { NodeId } from "../../core/types.js";
 import { WrongRelease } from "../../machine/errors.js";
 import { hasFeature } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import type { NodeId } from "../../raft/core/types.js";
 import type { MachineDriver, Releases } from "../cluster/machine-driver.js";
 import type { TestCluster } from "../cluster/test-cluster.js";
 import type { TestNode } from "../cluster/test-node.js";

@@ -1,11 +1,11 @@
 // Gives some typed commands an idempotency key, and sends them again much later: to other nodes, after faults, and to other releases.
 
-import { plainOptions } from "../../core/plain-options.js";
-import { maxOf } from "../../core/types.js";
 import { CommandRejected } from "../../machine/errors.js";
 import { copyValue } from "../../machine/plain-data.js";
 import type { CommandOptions } from "../../machine/replica/command-sender.js";
-import { RaftNodeError } from "../../node/errors.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import { maxOf } from "../../raft/core/types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { TestReplica } from "../cluster/test-replica.js";
 import type { SendCommand, World } from "../cluster/world.js";
 import type { Random } from "../time/random.js";

@@ -1,8 +1,8 @@
 // The entry point of the simulator for users' state machines.
 
-import { plainOptions } from "../../core/plain-options.js";
 import type { Copied } from "../../machine/definition.js";
 import type { Machine } from "../../machine/machine.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
 import { requireInteger } from "../arguments.js";
 import type { MachineFactory } from "../cluster/machine-driver.js";
 import { type NodeOf, releasesOf } from "../cluster/start.js";

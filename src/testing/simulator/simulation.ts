@@ -1,8 +1,8 @@
 // One seed of a simulation: runs the workload on a cluster under faults, then audits what the nodes did.
 
-import { RaftNodeError } from "../../node/errors.js";
-import { isMember } from "../../node/membership/membership.js";
-import { DEFAULT_TICK_INTERVAL_MS } from "../../node/options.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { isMember } from "../../raft/runtime/membership/membership.js";
+import { DEFAULT_TICK_INTERVAL_MS } from "../../raft/runtime/options.js";
 import { delay } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
 import type { Releases } from "../cluster/machine-driver.js";

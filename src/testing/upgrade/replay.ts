@@ -3,12 +3,12 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import type { GroupId } from "../../core/types.js";
 import { detached } from "../../machine/detached.js";
 import { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import { SILENT } from "../../node/options.js";
-import type { Command, Logger } from "../../node/ports.js";
+import type { GroupId } from "../../raft/core/types.js";
+import { SILENT } from "../../raft/runtime/options.js";
+import type { Command, Logger } from "../../raft/runtime/ports.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver } from "../cluster/machine-driver.js";
 import { typedDriver } from "../cluster/typed-driver.js";

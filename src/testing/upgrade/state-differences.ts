@@ -3,8 +3,8 @@
 import { Readable } from "node:stream";
 import type { Machine } from "../../machine/machine.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
-import { SILENT } from "../../node/options.js";
-import type { ContentRecord, StateContents } from "../../node/ports.js";
+import { SILENT } from "../../raft/runtime/options.js";
+import type { ContentRecord, StateContents } from "../../raft/runtime/ports.js";
 import { collectBody } from "../memory-snapshots.js";
 import { difference, MAX_DIFFERENCES } from "../simulator/state-view.js";
 import { STOPPED_CLOCK } from "../time/stopped-clock.js";

@@ -5,7 +5,6 @@ import { cp, readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { BackupFile } from "../../backup/file/backup-file.js";
 import { withUnpacked } from "../../backup/file/stored-forms.js";
-import type { GroupId, LogIndex } from "../../core/types.js";
 import { SkipRecords } from "../../embed/group/poison/skip-records.js";
 import { groupFolder } from "../../embed/process/host-folder.js";
 import { EntryType } from "../../gen/eraftpb_pb.js";
@@ -16,11 +15,12 @@ import {
   openMachine,
   type TypedStateMachine,
 } from "../../machine/typed-state-machine.js";
-import { SILENT } from "../../node/options.js";
-import type { Command } from "../../node/ports.js";
-import { statePosition } from "../../node/snapshots/state-position.js";
-import { COMPLETE } from "../../storage/snapshots/snapshot-file.js";
-import { LogInspector } from "../../storage/tools/inspect-log.js";
+import type { GroupId, LogIndex } from "../../raft/core/types.js";
+import { SILENT } from "../../raft/runtime/options.js";
+import type { Command } from "../../raft/runtime/ports.js";
+import { statePosition } from "../../raft/runtime/snapshots/state-position.js";
+import { COMPLETE } from "../../raft/storage/snapshots/snapshot-file.js";
+import { LogInspector } from "../../raft/storage/tools/inspect-log.js";
 
 export interface StoredReplica {
   /** Loads the oldest state from which the log continues, using an empty folder. */

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { requestedLogLevel } from "../../../src/cli/log-level.js";
-import { FolderLock } from "../../../src/storage/folder-lock.js";
+import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { runInProcess } from "../recorded-output.js";
 

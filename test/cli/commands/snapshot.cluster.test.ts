@@ -15,7 +15,7 @@ import {
   RaftMetricsService,
 } from "../../../src/gen/service_pb.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
-import { StorageFault } from "../../../src/storage/storage-fault.js";
+import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
 import { newBackup } from "../../backup/backup-files.js";
 import { applyAll, setCommand, snapshotBytes } from "../../placement/kv/support.js";
 import { openFiles } from "../../support/open-files.js";

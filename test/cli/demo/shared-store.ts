@@ -11,7 +11,7 @@ import {
   ReadConsistency,
   Role,
 } from "../../../src/gen/service_pb.js";
-import { systemClock } from "../../../src/node/loop/system-clock.js";
+import { systemClock } from "../../../src/raft/runtime/loop/system-clock.js";
 import { delay } from "../../../src/util/delay.js";
 import { callInMemory } from "../called-nodes.js";
 import { type StandIn, standInForNodes, standInForPorts } from "../stand-ins.js";

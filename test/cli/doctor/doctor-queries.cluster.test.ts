@@ -12,9 +12,9 @@ import { noResponse } from "../../../src/cli/doctor/no-response.js";
 import { printFindings } from "../../../src/cli/doctor/print-findings.js";
 import { queryNodes } from "../../../src/cli/doctor/query-nodes.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { createAuthority } from "../../transport/support/certificates.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
 

@@ -12,7 +12,7 @@ import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import { type MetricsResponse, MetricsResponseSchema, Role } from "../../../src/gen/service_pb.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/placement/server.js";
-import { FolderLock } from "../../../src/storage/folder-lock.js";
+import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { expectKnownCommands } from "../advice.js";

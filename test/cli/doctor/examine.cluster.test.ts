@@ -4,8 +4,8 @@ import { describe, expect, test } from "vitest";
 import { ok, passing, problem, warning } from "../../../src/admin/diagnosis/finding.js";
 import { examine } from "../../../src/cli/doctor/examine.js";
 import { CommandError, ExitStatus } from "../../../src/cli/exit-status.js";
+import { remedy } from "../../../src/raft/remedies/remedy.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { remedy } from "../../../src/util/remedies/remedy.js";
 import { freePorts } from "../../support/ports.js";
 import { runInProcess } from "../recorded-output.js";
 

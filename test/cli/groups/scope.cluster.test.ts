@@ -8,7 +8,7 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../../src/gen/service_pb.js";
-import { ServiceError } from "../../../src/routing/errors.js";
+import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { NO_LEADER, toConnectError } from "../../../src/services/connect-errors.js";
 import { inTime } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";

@@ -11,13 +11,13 @@ import {
   reportToJson,
   reportToText,
 } from "../../../src/cli/log/format.js";
-import { newHardState, newNormalEntry } from "../../../src/core/messages.js";
 import { SnapshotSchema } from "../../../src/gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
-import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
-import type { LogItem, LogProblem, LogRecords } from "../../../src/storage/tools/log-items.js";
-import { type LogReport, verifyLog } from "../../../src/storage/tools/verify-log.js";
-import { openLog } from "../../storage/support.js";
+import { newHardState, newNormalEntry } from "../../../src/raft/core/messages.js";
+import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
+import type { LogItem, LogProblem, LogRecords } from "../../../src/raft/storage/tools/log-items.js";
+import { type LogReport, verifyLog } from "../../../src/raft/storage/tools/verify-log.js";
+import { openLog } from "../../raft/storage/support.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
 /** All numbers differ, so that a mix-up shows. */

@@ -8,7 +8,6 @@ import { describe, expect, test } from "vitest";
 import { entryTypeName, summarizePayload } from "../../../src/cli/log/payload.js";
 import { OutputClosed } from "../../../src/cli/output.js";
 import { runProgram } from "../../../src/cli/program.js";
-import { newNormalEntry } from "../../../src/core/messages.js";
 import {
   ConfChangeSchema,
   ConfChangeType,
@@ -22,8 +21,9 @@ import {
   MembershipRecordSchema,
 } from "../../../src/gen/records_pb.js";
 import { encodeDelete, encodeSet } from "../../../src/placement/kv/commands/kv-command.js";
-import { membersOf } from "../../../src/storage/tools/member-roles.js";
-import { MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../storage/support.js";
+import { newNormalEntry } from "../../../src/raft/core/messages.js";
+import { membersOf } from "../../../src/raft/storage/tools/member-roles.js";
+import { MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../raft/storage/support.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { runInProcess } from "../recorded-output.js";
 

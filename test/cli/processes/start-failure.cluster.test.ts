@@ -6,11 +6,11 @@ import { describeFatalFailure, describeStartFailure } from "../../../src/cli/pro
 import { PlacementConfigInvalid } from "../../../src/client/endpoints.js";
 import { NodeAccess } from "../../../src/embed/security/access.js";
 import { Certificates } from "../../../src/embed/security/tls.js";
-import { DataLossDetected, NodeRemoved } from "../../../src/node/errors.js";
-import { SILENT } from "../../../src/node/options.js";
+import { DataLossDetected, NodeRemoved } from "../../../src/raft/runtime/errors.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
+import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
 import { ListenError } from "../../../src/rpc/listeners/listen.js";
 import { AccessConfigInvalid } from "../../../src/services/access/access-tokens.js";
-import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { systemError } from "../surroundings.js";
 

@@ -8,8 +8,8 @@ import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-no
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementService, type WatchResponse } from "../../../examples/placement-center/gen/placement_pb.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { freePorts } from "../../support/ports.js";
-import { createAuthority } from "../../transport/support/certificates.js";
 import { runOk } from "../support.js";
 import { installExample, run } from "./support.js";
 

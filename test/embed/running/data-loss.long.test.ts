@@ -8,7 +8,7 @@ import { expect, onTestFinished, test } from "vitest";
 import type { EmbedOptions } from "../../../src/embed/embed-options.js";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/embed/embedded-node.js";
-import { DataLossDetected } from "../../../src/node/errors.js";
+import { DataLossDetected } from "../../../src/raft/runtime/errors.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { freePorts } from "../../placement/cluster.js";
 import { closeAfterTest } from "../../support/teardown.js";

@@ -8,13 +8,13 @@ import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { SILENT } from "../../../src/node/options.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
+import { transportLimits } from "../../../src/raft/transport/limits.js";
+import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { callUnary } from "../../../src/services/unary.js";
 import { ManualClock } from "../../../src/testing.js";
-import { transportLimits } from "../../../src/transport/limits.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
+import { wireTo } from "../../raft/transport/support/sockets.js";
 import { freePorts } from "../../support/ports.js";
-import { wireTo } from "../../transport/support/sockets.js";
 
 test("falls back to separate calls if the server has no exchange", async () => {
   const paths: string[] = [];

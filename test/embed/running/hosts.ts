@@ -4,7 +4,7 @@ import { expect } from "vitest";
 import type { GroupOptions } from "../../../src/embed/group/group-options.js";
 import type { RaftHost, RaftHostOptions } from "../../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
-import type { Command } from "../../../src/node/ports.js";
+import type { Command } from "../../../src/raft/runtime/ports.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import type { RunningProcess } from "../../../src/embed/embedded-node.js";
 import { defineMachine, embedRaftNode, type Replica, startRaftHost } from "../../../src/index.js";
-import { SILENT } from "../../../src/node/options.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor } from "../../services/nodes.js";

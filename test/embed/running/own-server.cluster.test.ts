@@ -17,7 +17,8 @@ import {
 } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { gateOf } from "../../node/support.js";
+import { gateOf } from "../../raft/runtime/support.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
 import {
   addressesFor,
   errorOf,
@@ -34,7 +35,6 @@ import { Topics } from "../../services/own-service.js";
 import { type OwnServer, SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { createAuthority } from "../../transport/support/certificates.js";
 
 type Options = Partial<EmbedOptions<TextStateMachine>>;
 

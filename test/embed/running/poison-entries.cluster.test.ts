@@ -14,8 +14,8 @@ import {
   SkipEntryStepRequest_Step as Step,
 } from "../../../src/gen/service_pb.js";
 import { defineMachine, embedRaftNode } from "../../../src/index.js";
-import type { RaftNodeError } from "../../../src/node/errors.js";
-import type { Command } from "../../../src/node/ports.js";
+import type { RaftNodeError } from "../../../src/raft/runtime/errors.js";
+import type { Command } from "../../../src/raft/runtime/ports.js";
 import { callUnary } from "../../../src/services/unary.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";

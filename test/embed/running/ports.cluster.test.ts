@@ -10,8 +10,8 @@ import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
 import { PlacementCenterService, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
-import { GROUP_HEADER } from "../../../src/transport/headers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 

@@ -16,13 +16,13 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../../src/gen/service_pb.js";
+import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
-import { GROUP_HEADER } from "../../../src/transport/headers.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { addressesFor, PROTOCOLS, type TestAddress, transportTo } from "../../services/nodes.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
 
 const SHARD: GroupOptions<TextStateMachine> = { stateMachine: () => new TextStateMachine() };
 

@@ -5,7 +5,7 @@ import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
-import { NodeRemoved } from "../../../src/node/errors.js";
+import { NodeRemoved } from "../../../src/raft/runtime/errors.js";
 import { freePorts } from "../../placement/cluster.js";
 import { onceAllRespond, refusalOf, transportTo } from "../../services/nodes.js";
 import { closeAfterTest } from "../../support/teardown.js";

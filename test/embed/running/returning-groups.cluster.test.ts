@@ -70,7 +70,7 @@ test("a folder without bootstrap ids opens, and a group returns despite an empty
   const [first, second] = await addressesFor(2);
   if (first === undefined || second === undefined) throw new Error("expected two addresses");
   const dataDir = temporaryFolder();
-  const written = new URL("../../storage/log/folders/groups-409ad198.mdb.gz", import.meta.url);
+  const written = new URL("../../raft/storage/log/folders/groups-409ad198.mdb.gz", import.meta.url);
   mkdirSync(join(dataDir, "log"));
   writeFileSync(join(dataDir, "log", "raft.mdb"), gunzipSync(readFileSync(written)));
   const { host: old } = await start(second, dataDir, () => FAST);
@@ -88,7 +88,7 @@ test("an older host's folder opens with its states, snapshots and later writes",
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("expected an address");
   const dataDir = temporaryFolder();
-  const written = new URL("../../storage/log/folders/host-409ad198.json.gz", import.meta.url);
+  const written = new URL("../../raft/storage/log/folders/host-409ad198.json.gz", import.meta.url);
   const files: Record<string, string> = JSON.parse(gunzipSync(readFileSync(written)).toString());
   for (const [name, content] of Object.entries(files)) {
     mkdirSync(dirname(join(dataDir, name)), { recursive: true });

@@ -2,7 +2,7 @@
 
 import type { RaftHost } from "../../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
-import { type MemoryState, MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
+import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import type { TestAddress } from "../../services/nodes.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

@@ -21,9 +21,9 @@ import {
 } from "../../../src/gen/service_pb.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { freePorts, TestCluster } from "../../placement/cluster.js";
+import { type Authority, createAuthority, type Identity } from "../../raft/transport/support/certificates.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { type Authority, createAuthority, type Identity } from "../../transport/support/certificates.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
 import { embed } from "../host.js";
 
 const authority = createAuthority("the cluster's authority");

@@ -13,7 +13,7 @@ import {
   restoreBackup,
   saveBackup,
 } from "../../../src/index.js";
-import { SILENT } from "../../../src/node/options.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
 import { replay } from "../../../src/testing.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import {

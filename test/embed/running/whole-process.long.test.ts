@@ -6,8 +6,8 @@ import { inspect } from "node:util";
 import { expect, test } from "vitest";
 import { runHostOperation } from "../../../src/admin/hosts/executor.js";
 import { runInProcess } from "../../cli/recorded-output.js";
+import { damaged } from "../../raft/storage/stored-records.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";
-import { damaged } from "../../storage/stored-records.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import {
   byId,

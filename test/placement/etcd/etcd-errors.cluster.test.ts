@@ -7,11 +7,11 @@ import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Watch } from "../../../src/gen/etcd/rpc_pb.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
-import type { ErrorReason } from "../../../src/node/outcomes.js";
 import { etcdRefusal, withEtcdErrors } from "../../../src/placement/etcd/etcd-errors.js";
 import { AUTH_PROBLEMS } from "../../../src/placement/users/auth.js";
-import { ServiceError } from "../../../src/routing/errors.js";
+import { ServiceError } from "../../../src/raft/routing/errors.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
+import type { ErrorReason } from "../../../src/raft/runtime/outcomes.js";
 import {
   ERROR_TABLE,
   errorDetail,

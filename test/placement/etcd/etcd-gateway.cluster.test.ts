@@ -12,13 +12,13 @@ import { expect, onTestFinished, test } from "vitest";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { Auth, Cluster, KV, Lease, Maintenance, Watch } from "../../../src/gen/etcd/rpc_pb.js";
-import { impairmentOf } from "../../../src/node/health/impairment.js";
-import type { NodeStatus } from "../../../src/node/status.js";
 import { ETCD_GATEWAY } from "../../../src/placement/etcd/etcd-gateway.js";
+import { impairmentOf } from "../../../src/raft/runtime/health/impairment.js";
+import type { NodeStatus } from "../../../src/raft/runtime/status.js";
 import { Readiness } from "../../../src/services/monitoring/readiness.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { nodeStatus } from "../../support/node-status.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { createAuthority } from "../../transport/support/certificates.js";
 import { freePorts, TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
 

@@ -5,9 +5,9 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
 import { encodeAllowFormat } from "../../../src/placement/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { startMemoryNode, turnsUntil } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));

@@ -4,7 +4,7 @@ import { type Client, createClient, createRouterTransport, type Transport } from
 import { expect, onTestFinished, test, vi } from "vitest";
 import { KV, type ResponseHeader } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { eventsAt } from "../kv/read-at-once.js";
 import { inChunks, snapshotBytes } from "../kv/support.js";
 import { startMemoryNode, startUpgradedNode } from "../memory-node.js";

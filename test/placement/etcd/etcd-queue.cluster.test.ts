@@ -5,9 +5,9 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Lease } from "../../../src/gen/etcd/rpc_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
 import { cleanUp } from "../../../src/placement/etcd/etcd-queue.js";
 import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { type MemoryNode, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { directContext } from "./direct-call.js";
 

@@ -1,6 +1,6 @@
 import { createRouterTransport, type Transport } from "@connectrpc/connect";
-import { systemClock } from "../../../src/node/loop/system-clock.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
+import { systemClock } from "../../../src/raft/runtime/loop/system-clock.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import type { MemoryNode } from "../memory-node.js";
 

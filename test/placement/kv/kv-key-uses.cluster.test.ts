@@ -38,7 +38,7 @@ import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { kvKeyUses, type SpanUse } from "../../../src/placement/kv/kv-key-uses.js";
 import { kvRoutes } from "../../../src/placement/kv/kv-service.js";
 import { LeaseKeys } from "../../../src/placement/kv/leases/lease-keys.js";
-import type { RoutedNode } from "../../../src/routing/leader-router.js";
+import type { RoutedNode } from "../../../src/raft/routing/leader-router.js";
 import { tokenLimits } from "../../../src/services/access/key-limits.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { callUnary } from "../../../src/services/unary.js";

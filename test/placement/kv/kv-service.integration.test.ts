@@ -3,10 +3,10 @@
 import type { CallOptions } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ReadConsistency } from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
 import { encodeAllowFormat, encodeSet } from "../../../src/placement/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-formats.js";
 import { encodePageToken } from "../../../src/placement/kv/ranges/kv-page-token.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import {
   ALL,
   bytes,

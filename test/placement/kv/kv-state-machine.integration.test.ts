@@ -15,8 +15,8 @@ import { bodyForNewStore } from "../../../src/placement/kv/disk/kv-snapshot-form
 import { KvStore } from "../../../src/placement/kv/disk/kv-store.js";
 import { keySpan, prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
 import { openMachine } from "./open-machine.js";
 import {
   allowCommand,

@@ -2,7 +2,6 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { AuthCommandSchema, type KvRecord, KvRecordSchema } from "../../../src/gen/records_pb.js";
-import type { Command } from "../../../src/node/ports.js";
 import {
   decodeResult,
   encodeAllowFormat,
@@ -20,6 +19,7 @@ import { encodeRow } from "../../../src/placement/kv/tables/buffered-table.js";
 import { RECORD_CODEC } from "../../../src/placement/kv/tables/codecs.js";
 import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
 import type { StoredRow } from "../../../src/placement/kv/tables/rows.js";
+import type { Command } from "../../../src/raft/runtime/ports.js";
 import { finish } from "../../../src/util/work.js";
 import { eventsAt } from "./read-at-once.js";
 

@@ -4,10 +4,10 @@ import { connect } from "node:http2";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
+import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { GuardInput } from "../../../src/rpc/calls/call-guard.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
-import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
-import { createAuthority } from "../../transport/support/certificates.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { onLoopback } from "../support/loopback.js";
 import { GATEWAY, openOnHttp1, openOnHttp2, PROTOCOLS, type Protocol } from "../support/protocols.js";
 

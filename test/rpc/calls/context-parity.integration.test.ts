@@ -14,9 +14,9 @@ import {
   Http2SessionManager,
 } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { SILENT } from "../../../src/node/options.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
+import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { Routes } from "../../../src/rpc/calls/routing.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
 
 const HOST = "127.0.0.1";
 const options = { idempotencyLevel: MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS };

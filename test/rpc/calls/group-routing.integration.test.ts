@@ -9,14 +9,14 @@ import {
 } from "@connectrpc/connect-node";
 import fc from "fast-check";
 import { describe, expect, it, onTestFinished } from "vitest";
-import type { GroupId } from "../../../src/core/types.js";
 import { KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import type { GroupId } from "../../../src/raft/core/types.js";
+import { selectByGroup } from "../../../src/raft/transport/group-routing.js";
+import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { buildRouting, type Routes } from "../../../src/rpc/calls/routing.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
-import { selectByGroup } from "../../../src/transport/group-routing.js";
-import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { propertyRuns } from "../../support/property.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
 import { exchangeOn, sessionTo } from "../support/loopback.js";
 import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/protocols.js";
 import { inMemoryNode } from "./in-memory-node.js";

@@ -6,9 +6,9 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { GetRequestSchema, KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
 import { framed } from "../../../src/rpc/wire/message-frames.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { exchangeOn, onLoopback, sessionTo } from "../support/loopback.js";
 
 const GET = "/raftnode.v1.KvService/Get";

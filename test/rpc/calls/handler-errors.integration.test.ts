@@ -10,12 +10,12 @@ import {
 } from "@connectrpc/connect-node";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/raft/transport/limits.js";
+import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { systemClock } from "../../transport/support/doubles.js";
+import { systemClock } from "../../raft/transport/support/doubles.js";
 import { onLoopback } from "../support/loopback.js";
 import { GATEWAY, openOnHttp2 } from "../support/protocols.js";
 

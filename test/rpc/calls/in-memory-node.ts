@@ -1,13 +1,13 @@
 // Runs a listener's call pipeline without the listener. Requests arrive on streams that the test controls.
 
 import { Socket } from "node:net";
+import { selectByGroup } from "../../../src/raft/transport/group-routing.js";
 import { http1Adapter } from "../../../src/rpc/adapters/http1-adapter.js";
 import { serveHttp2 } from "../../../src/rpc/adapters/http2-adapter.js";
 import type { Pipeline } from "../../../src/rpc/calls/pipeline.js";
 import { buildRouting, type RoutingOptions } from "../../../src/rpc/calls/routing.js";
 import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
-import { selectByGroup } from "../../../src/transport/group-routing.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { inMemoryHttp1 } from "../support/in-memory-http1.js";
 import { budgetOf, connectionMemory } from "../support/memory.js";
 import { GATEWAY, type Protocol } from "../support/protocols.js";

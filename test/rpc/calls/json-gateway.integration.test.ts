@@ -7,7 +7,7 @@ import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@conne
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
+import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { onLoopback } from "../support/loopback.js";
 import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/protocols.js";
 import { type InMemoryNodeOptions, inMemoryNode, settle } from "./in-memory-node.js";

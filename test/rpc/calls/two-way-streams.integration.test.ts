@@ -4,7 +4,7 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { Watch } from "../../../src/gen/etcd/rpc_pb.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
+import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { onLoopback } from "../support/loopback.js";
 
 /** Exceeds the client's flow-control window. */

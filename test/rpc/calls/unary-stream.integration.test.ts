@@ -16,9 +16,9 @@ import {
   RaftMetricsService,
   WatchRequestSchema,
 } from "../../../src/gen/service_pb.js";
+import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { framed } from "../../../src/rpc/wire/message-frames.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { onLoopback } from "../support/loopback.js";
 
 const MAX_BYTES = 2_000;

@@ -4,12 +4,12 @@ import { getEventListeners } from "node:events";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";
 import type { CallStreamOptions } from "../../../src/rpc/exchange/call-stream.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { systemClock } from "../../transport/support/doubles.js";
-import { gate } from "../../transport/support/waiting.js";
+import { systemClock } from "../../raft/transport/support/doubles.js";
+import { gate } from "../../raft/transport/support/waiting.js";
 import { exchangeOn, onLoopback, sessionTo } from "../support/loopback.js";
 import { get as getOver } from "./exchange-pair.js";
 

@@ -14,7 +14,7 @@ import { buildRouting } from "../../../src/rpc/calls/routing.js";
 import { Exchange } from "../../../src/rpc/exchange/exchange.js";
 import { encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { FRAME_PREFIX_BYTES, FrameReader } from "../../../src/rpc/wire/message-frames.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { connectionMemory } from "../support/memory.js";
 
 const { get, set } = KvService.method;

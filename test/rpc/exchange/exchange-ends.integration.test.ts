@@ -9,11 +9,11 @@ import { expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { failureOf } from "../../../src/client/error.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import type { Clock } from "../../../src/node/ports.js";
+import type { Clock } from "../../../src/raft/runtime/ports.js";
 import { EXCHANGE_PATH, encodeResponse, readRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { FRAME_PREFIX_BYTES, FrameReader, framed } from "../../../src/rpc/wire/message-frames.js";
 import { callUnary } from "../../../src/services/unary.js";
-import { systemClock } from "../../transport/support/doubles.js";
+import { systemClock } from "../../raft/transport/support/doubles.js";
 import { exchangeOn, sessionTo } from "../support/loopback.js";
 
 /** Too large to be batched, but small enough to be buffered for a peer that does not read. */

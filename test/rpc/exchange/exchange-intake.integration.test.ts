@@ -13,7 +13,7 @@ import { ExchangeStream } from "../../../src/rpc/exchange/exchange-server.js";
 import { ReceiveWindow } from "../../../src/rpc/http2/receive-window.js";
 import { ServerStream, type StreamConnection } from "../../../src/rpc/http2/server-stream.js";
 import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { connectionMemory } from "../support/memory.js";
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }));

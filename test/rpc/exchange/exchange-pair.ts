@@ -2,12 +2,12 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
 import { onTestFinished } from "vitest";
 import { GetRequestSchema, GetResponseSchema, KvService } from "../../../src/gen/service_pb.js";
+import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
 import type { ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";
 import type { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import type { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { exchangeOn, sessionTo } from "../support/loopback.js";
 
 export const GET = "/raftnode.v1.KvService/Get";

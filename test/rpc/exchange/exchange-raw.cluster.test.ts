@@ -4,7 +4,7 @@ import { describe, expect, it } from "vitest";
 import { connectionOf } from "../../../src/rpc/calls/connection.js";
 import { buildRouting } from "../../../src/rpc/calls/routing.js";
 import { Exchange } from "../../../src/rpc/exchange/exchange.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { connectionMemory } from "../support/memory.js";
 
 describe("a message with very many parts", () => {

@@ -13,6 +13,7 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { StringValueSchema } from "@bufbuild/protobuf/wkt";
 import { Code } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/raft/transport/limits.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
 import { UnaryFallback } from "../../../src/rpc/exchange/unary-fallback.js";
@@ -21,8 +22,7 @@ import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 import { classifyFailure, TransportError } from "../../../src/rpc/transport-errors.js";
 import { framed } from "../../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
-import { systemClock } from "../../transport/support/doubles.js";
+import { systemClock } from "../../raft/transport/support/doubles.js";
 import { HeldPeer } from "../support/held-peer.js";
 
 type Responder = (stream: ServerHttp2Stream, body: Buffer) => void;

@@ -4,8 +4,8 @@ import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
-import { createAuthority } from "../../transport/support/certificates.js";
-import { rawServer } from "../../transport/support/sockets.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
+import { rawServer } from "../../raft/transport/support/sockets.js";
 import { type ListenerProtocol, listenForPages, type PageListener } from "../support/listeners.js";
 import { type OpenCall, openOnHttp1, openOnHttp2 } from "../support/protocols.js";
 

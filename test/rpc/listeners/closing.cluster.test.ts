@@ -5,10 +5,10 @@ import { connect as connectHttp2 } from "node:http2";
 import { connect } from "node:net";
 import type { Readable, Writable } from "node:stream";
 import { expect, onTestFinished, test } from "vitest";
-import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
+import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
+import { append, heartbeat, RecordingLogger, snapshotMessage } from "../../raft/transport/support/doubles.js";
+import { introduce, startTestNode, type TestNode } from "../../raft/transport/support/pair.js";
 import { freePorts } from "../../support/ports.js";
-import { append, heartbeat, RecordingLogger, snapshotMessage } from "../../transport/support/doubles.js";
-import { introduce, startTestNode, type TestNode } from "../../transport/support/pair.js";
 
 const TIMEOUT_MS = Number.POSITIVE_INFINITY;
 

@@ -9,13 +9,13 @@ import { connect, createServer, Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import fc from "fast-check";
 import { describe, expect, it, onTestFinished, test, vi } from "vitest";
+import { type TransportLimits, transportLimits } from "../../../src/raft/transport/limits.js";
 import { ConnectionLimiter } from "../../../src/rpc/listeners/connection-limiter.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";
-import { type TransportLimits, transportLimits } from "../../../src/transport/limits.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { propertyRuns } from "../../support/property.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
-import { createAuthority } from "../../transport/support/certificates.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
 import { type ListenerProtocol, listenForPages, type PageListener } from "../support/listeners.js";
 
 const authority = createAuthority("test authority");

@@ -7,8 +7,8 @@ import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { originPolicy } from "../../../src/embed/security/allowed-origins.js";
 import { ETCD_GATEWAY } from "../../../src/placement/etcd/etcd-gateway.js";
+import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
-import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { Topics } from "../../services/own-service.js";
 import { onLoopback } from "../support/loopback.js";
 

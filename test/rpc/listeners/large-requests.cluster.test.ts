@@ -6,7 +6,7 @@ import { setImmediate } from "node:timers/promises";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { KvService, SetRequestSchema } from "../../../src/gen/service_pb.js";
-import { listenHttp1 } from "../../../src/transport/listeners.js";
+import { listenHttp1 } from "../../../src/raft/transport/listeners.js";
 import { onLoopback } from "../support/loopback.js";
 
 const MIB = 1024 * 1024;

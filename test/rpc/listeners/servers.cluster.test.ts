@@ -10,13 +10,13 @@ import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrp
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
+import { listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { ListenError, listenOn, reserveAddress } from "../../../src/rpc/listeners/listen.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";
-import { listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { kept } from "../../support/garbage.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
 import { onLoopback } from "../support/loopback.js";
 import { type OpenCall, openOnHttp1, openOnHttp2 } from "../support/protocols.js";
 

@@ -8,8 +8,8 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
-import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import { onLoopback } from "../support/loopback.js";
 import { GATEWAY, openOnHttp1, openOnHttp2, PROTOCOLS } from "../support/protocols.js";
 

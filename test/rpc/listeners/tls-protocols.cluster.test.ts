@@ -1,9 +1,9 @@
 import { once } from "node:events";
 import { type ConnectionOptions, connect, type TLSSocket } from "node:tls";
 import { expect, onTestFinished, test } from "vitest";
-import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
-import { createAuthority } from "../../transport/support/certificates.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 
 const authority = createAuthority("test authority");
 const tls = authority.issue("node");

@@ -4,13 +4,13 @@ import { once } from "node:events";
 import { createServer, type Http2Server, type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
 import { type AddressInfo, connect } from "node:net";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import type { Clock } from "../../../src/node/ports.js";
+import type { Clock } from "../../../src/raft/runtime/ports.js";
 import { Http2Session, type Http2SessionLimits } from "../../../src/rpc/sessions/http2-session.js";
 import { classifyFailure, classifyReset, TransportError } from "../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { systemClock } from "../../raft/transport/support/doubles.js";
+import { rawServer, wireTo } from "../../raft/transport/support/sockets.js";
 import { freePorts } from "../../support/ports.js";
-import { systemClock } from "../../transport/support/doubles.js";
-import { rawServer, wireTo } from "../../transport/support/sockets.js";
 import { type Frame, FrameSplitter, PREFACE, SETTINGS, Type, uint32 } from "../http2/raw-client.js";
 
 // Timeouts that should never fire are far longer than any test, so that a busy machine changes nothing.

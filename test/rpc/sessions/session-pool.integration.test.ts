@@ -4,14 +4,14 @@ import { once } from "node:events";
 import type { ClientHttp2Stream } from "node:http2";
 import fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { transportLimits } from "../../../src/raft/transport/limits.js";
+import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { SessionPool } from "../../../src/rpc/sessions/session-pool.js";
-import { transportLimits } from "../../../src/transport/limits.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
+import { RecordingLogger, systemClock } from "../../raft/transport/support/doubles.js";
 import { freePorts } from "../../support/ports.js";
 import { propertyRuns } from "../../support/property.js";
-import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
 import { scriptedServer, sessionWithManualClock } from "../support/scripted-server.js";
 
 test("failed requests do not use up the session's stream slots", async () => {

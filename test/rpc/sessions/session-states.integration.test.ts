@@ -5,10 +5,10 @@ import type { Socket } from "node:net";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { SharedSession } from "../../../src/rpc/sessions/shared-session.js";
 import { EarlierFailure, TransportError } from "../../../src/rpc/transport-errors.js";
+import { rawServer, wireTo } from "../../raft/transport/support/sockets.js";
+import { expectSoon, stateOf } from "../../raft/transport/support/waiting.js";
 import { failureOf } from "../../support/failure.js";
 import { freePorts } from "../../support/ports.js";
-import { rawServer, wireTo } from "../../transport/support/sockets.js";
-import { expectSoon, stateOf } from "../../transport/support/waiting.js";
 import {
   SESSION_LIMITS as LIMITS,
   type OpenStream,

@@ -2,10 +2,10 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
+import { transportLimits } from "../../../src/raft/transport/limits.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { SharedSession } from "../../../src/rpc/sessions/shared-session.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { transportLimits } from "../../../src/transport/limits.js";
 import { propertyRuns } from "../../support/property.js";
 
 /** Creates a session that never dials. */

@@ -4,7 +4,11 @@ import { once } from "node:events";
 import { create } from "@bufbuild/protobuf";
 import { KV, Watch } from "../../../dist/gen/etcd/rpc_pb.js";
 import { PlacementCenterService } from "../../../dist/gen/service_pb.js";
-import { createMemoryBudget, http1OnSharedPort, listenHttp2 } from "../../../dist/transport/listeners.js";
+import {
+  createMemoryBudget,
+  http1OnSharedPort,
+  listenHttp2,
+} from "../../../dist/raft/transport/listeners.js";
 
 const { limits, messageBytes } = JSON.parse(process.argv[2]);
 const logger = { debug() {}, info() {}, warn() {}, error() {} };

@@ -2,12 +2,12 @@
 
 import { Server } from "node:net";
 import { vi } from "vitest";
+import type { TransportLimits } from "../../../src/raft/transport/limits.js";
+import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";
-import type { TransportLimits } from "../../../src/transport/limits.js";
-import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
-import type { Identity } from "../../transport/support/certificates.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import type { Identity } from "../../raft/transport/support/certificates.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 
 export type ListenerProtocol = "1.1" | "2" | "1.1 beside 2";
 

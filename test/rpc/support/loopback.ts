@@ -1,11 +1,11 @@
 // Options for a listener on the loopback, and the client side of a connection to it.
 
 import { onTestFinished } from "vitest";
+import { transportLimits } from "../../../src/raft/transport/limits.js";
 import type { CallStreamOptions } from "../../../src/rpc/exchange/call-stream.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
-import { transportLimits } from "../../../src/transport/limits.js";
-import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
+import { RecordingLogger, systemClock } from "../../raft/transport/support/doubles.js";
 
 /** Returns the options of a listener on a free port. */
 export function onLoopback() {

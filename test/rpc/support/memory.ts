@@ -1,7 +1,7 @@
 // A memory budget for tests that build parts of a listener themselves.
 
 import { type ConnectionMemory, MemoryBudget } from "../../../src/rpc/memory/memory-budget.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 
 export function budgetOf(maxBytes = Number.POSITIVE_INFINITY): MemoryBudget {
   return new MemoryBudget({ maxBytes, minShareBytes: 0, logger: new RecordingLogger() });

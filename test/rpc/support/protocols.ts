@@ -10,7 +10,7 @@ import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { framed } from "../../../src/rpc/wire/message-frames.js";
-import type { Identity } from "../../transport/support/certificates.js";
+import type { Identity } from "../../raft/transport/support/certificates.js";
 
 export interface Protocol {
   readonly http: "1.1" | "2";

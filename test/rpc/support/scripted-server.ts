@@ -10,10 +10,10 @@ import {
 } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { onTestFinished } from "vitest";
+import { transportLimits } from "../../../src/raft/transport/limits.js";
 import { Http2Session, type Http2SessionOptions } from "../../../src/rpc/sessions/http2-session.js";
 import { TransportError } from "../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { transportLimits } from "../../../src/transport/limits.js";
 
 export const SESSION_LIMITS = transportLimits({
   connectTimeoutMs: 500,

@@ -4,8 +4,8 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { CallErrorSchema, ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/service_pb.js";
+import { isUnknownGroup, unknownGroup } from "../../../src/raft/transport/group-routing.js";
 import { callErrorOf, connectErrorOf } from "../../../src/rpc/wire/call-error.js";
-import { isUnknownGroup, unknownGroup } from "../../../src/transport/group-routing.js";
 
 const errorOf = (code: Code, ...reasons: readonly string[]) =>
   new ConnectError(

@@ -14,9 +14,9 @@ import {
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { GetRequestSchema, KvService, WatchRequestSchema } from "../../../src/gen/service_pb.js";
+import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { FRAME_PREFIX_BYTES, framed } from "../../../src/rpc/wire/message-frames.js";
-import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { onLoopback } from "../support/loopback.js";
 
 const PLAIN = 'key "a/b" is empty: give 1 to 1,024 bytes & more (#2; ~50 + 1 = $51)?';

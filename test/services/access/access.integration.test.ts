@@ -34,7 +34,7 @@ import {
 import type { Caller, StoreUsers } from "../../../src/services/access/authenticator.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 
 const SERVICES = [
   KvService,

@@ -10,7 +10,7 @@ import {
   RaftAdminService,
   RaftMetricsService,
 } from "../../../src/gen/service_pb.js";
-import { SILENT } from "../../../src/node/options.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
 import { AccessControl } from "../../../src/services/access/access.js";
 import { ACCESS_ROLES } from "../../../src/services/access/access-policy.js";
 import {

@@ -3,7 +3,7 @@
 import { Code } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { SILENT } from "../../../src/node/options.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
 import { AccessControl } from "../../../src/services/access/access.js";
 import { SharedWork } from "../../../src/services/access/shared-work.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";

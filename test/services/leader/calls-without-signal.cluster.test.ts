@@ -4,9 +4,9 @@
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
-import { systemClock } from "../../../src/node/loop/system-clock.js";
-import { type CallOptions, Calls } from "../../../src/node/requests/calls.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
+import { systemClock } from "../../../src/raft/runtime/loop/system-clock.js";
+import { type CallOptions, Calls } from "../../../src/raft/runtime/requests/calls.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { FAKE_DIALER, FakeNode } from "../fakes.js";

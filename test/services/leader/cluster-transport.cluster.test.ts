@@ -17,9 +17,9 @@ import {
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { commandOptions, RaftNodeError, startRaftHost } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-import { createAuthority } from "../../transport/support/certificates.js";
 import { addressesFor, errorOf, PROTOCOLS, serve, startWords, transportTo } from "../nodes.js";
 import { Topics } from "../own-service.js";
 import { startWordCluster, type WordClusterOptions } from "../word-cluster.js";

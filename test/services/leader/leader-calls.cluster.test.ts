@@ -5,9 +5,9 @@ import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrp
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { RaftNodeError, type RaftNodeErrorCode } from "../../../src/node/errors.js";
-import { systemClock } from "../../../src/node/loop/system-clock.js";
-import { SERVICE_REASONS } from "../../../src/node/outcomes.js";
+import { RaftNodeError, type RaftNodeErrorCode } from "../../../src/raft/runtime/errors.js";
+import { systemClock } from "../../../src/raft/runtime/loop/system-clock.js";
+import { SERVICE_REASONS } from "../../../src/raft/runtime/outcomes.js";
 import { ERROR_TABLE, errorDetail, toConnectError } from "../../../src/services/connect-errors.js";
 import { FORWARDED_HEADER, type LeaderOperation } from "../../../src/services/leader/forwarding.js";
 import { LeaderCalls, type LeaderCallsOptions } from "../../../src/services/leader/leader-calls.js";

@@ -4,12 +4,12 @@ import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
-import { systemClock } from "../../../src/node/loop/system-clock.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
+import { systemClock } from "../../../src/raft/runtime/loop/system-clock.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { callUnary } from "../../../src/services/unary.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { serve, transportTo } from "../nodes.js";
 
 /** Starts a node whose Set accepts only the key "fine". With `leaderAddress`, it forwards all calls there. */

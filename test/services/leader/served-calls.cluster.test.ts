@@ -4,15 +4,15 @@
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ReadConsistency } from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
-import type { CallOptions } from "../../../src/node/requests/calls.js";
-import { ServiceError } from "../../../src/routing/errors.js";
-import type { RoutedNode } from "../../../src/routing/leader-router.js";
+import { ServiceError } from "../../../src/raft/routing/errors.js";
+import type { RoutedNode } from "../../../src/raft/routing/leader-router.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
+import type { CallOptions } from "../../../src/raft/runtime/requests/calls.js";
 import { errorDetail, toConnectError } from "../../../src/services/connect-errors.js";
 import type { ForwardOptions } from "../../../src/services/leader/forwarding.js";
 import { LeaderCalls, type LeaderCallsOptions } from "../../../src/services/leader/leader-calls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { RecordingLogger } from "../../transport/support/doubles.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { FAKE_DIALER, FakeNode, contextOf as newContext } from "../fakes.js";
 
 function setUp(change: Partial<RoutedNode> = {}, options: Partial<LeaderCallsOptions> = {}) {

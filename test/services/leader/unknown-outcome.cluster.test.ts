@@ -4,7 +4,7 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/service_pb.js";
-import { isKnownReason } from "../../../src/node/outcomes.js";
+import { isKnownReason } from "../../../src/raft/runtime/outcomes.js";
 import { ERROR_TABLE, errorDetail } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";

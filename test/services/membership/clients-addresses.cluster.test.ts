@@ -2,9 +2,9 @@
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { newConfState } from "../../../src/core/messages.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
-import { membershipOf } from "../../../src/node/membership/membership.js";
+import { newConfState } from "../../../src/raft/core/messages.js";
+import { membershipOf } from "../../../src/raft/runtime/membership/membership.js";
 import { ClientsAddresses } from "../../../src/services/membership/clients-addresses.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 

@@ -3,11 +3,11 @@
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { newHardState } from "../../../src/core/messages.js";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
-import { bootstrapRecord, bootstrapSnapshot } from "../../../src/node/membership/initialize.js";
-import { LmdbStorage } from "../../../src/storage/lmdb-storage.js";
-import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { newHardState } from "../../../src/raft/core/messages.js";
+import { bootstrapRecord, bootstrapSnapshot } from "../../../src/raft/runtime/membership/initialize.js";
+import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
+import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { addressesFor, leaderOf, refusalOf, startWords, transportTo, untilAllHold } from "../nodes.js";
 

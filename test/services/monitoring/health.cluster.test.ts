@@ -8,7 +8,7 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { Health, HealthCheckResponse_ServingStatus } from "../../../src/gen/grpc/health/v1/health_pb.js";
-import type { NodeStatus } from "../../../src/node/status.js";
+import type { NodeStatus } from "../../../src/raft/runtime/status.js";
 import { formatAddress } from "../../../src/services/address.js";
 import { PrometheusText } from "../../../src/services/monitoring/prometheus-text.js";
 import { Readiness } from "../../../src/services/monitoring/readiness.js";

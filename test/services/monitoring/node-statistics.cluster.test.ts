@@ -2,9 +2,9 @@
 
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import type { ProgressStatus } from "../../../src/core/status.js";
 import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
-import type { NodeRole } from "../../../src/node/status.js";
+import type { ProgressStatus } from "../../../src/raft/core/status.js";
+import type { NodeRole } from "../../../src/raft/runtime/status.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { metricsRoutes } from "../../../src/services/monitoring/metrics-service.js";
 import { operatorPage, statusPage } from "../../../src/services/monitoring/operator-pages.js";

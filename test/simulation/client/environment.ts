@@ -1,7 +1,7 @@
-// Replaces time and randomness for the product's client: its globals, src/node/loop/system-clock.ts and node:crypto. Client
+// Replaces time and randomness for the product's client: its globals, src/raft/runtime/loop/system-clock.ts and node:crypto. Client
 // programs are never frozen, and their clocks do not drift.
 
-import type { Clock } from "../../../src/node/ports.js";
+import type { Clock } from "../../../src/raft/runtime/ports.js";
 import type { Event, Scheduler } from "../../../src/testing/time/scheduler.js";
 
 let scheduler: Scheduler | undefined;

@@ -1,22 +1,22 @@
-// Replaces src/storage/lmdb/environment.ts. Stores a log's entries and records on a simulated disk, sealed as in LMDB. Supports
+// Replaces src/raft/storage/lmdb/environment.ts. Stores a log's entries and records on a simulated disk, sealed as in LMDB. Supports
 // only group 0, because every simulated node has its own log.
 
-import { entrySize } from "../../../src/core/messages.js";
-import type { GroupId, LogIndex } from "../../../src/core/types.js";
 import type { Entry } from "../../../src/gen/eraftpb_pb.js";
-import type { EntryRecords } from "../../../src/storage/lmdb/environment.js";
-import type { FileUsage } from "../../../src/storage/lmdb/file-usage.js";
-import type { GroupChange } from "../../../src/storage/lmdb/group-change.js";
-import { entryKeyName, type RecordKey } from "../../../src/storage/log/records/keys.js";
+import { entrySize } from "../../../src/raft/core/messages.js";
+import type { GroupId, LogIndex } from "../../../src/raft/core/types.js";
+import type { EntryRecords } from "../../../src/raft/storage/lmdb/environment.js";
+import type { FileUsage } from "../../../src/raft/storage/lmdb/file-usage.js";
+import type { GroupChange } from "../../../src/raft/storage/lmdb/group-change.js";
+import { entryKeyName, type RecordKey } from "../../../src/raft/storage/log/records/keys.js";
 import {
   entryRecordBytes,
   entryRecordProblem,
   readEntryRecord,
   sealRecord,
   writeEntryRecord,
-} from "../../../src/storage/log/records/record-codec.js";
-import { newRecordMemory } from "../../../src/storage/log/records/record-memory.js";
-import { damagedRecord, missingEntry } from "../../../src/storage/storage-fault.js";
+} from "../../../src/raft/storage/log/records/record-codec.js";
+import { newRecordMemory } from "../../../src/raft/storage/log/records/record-memory.js";
+import { damagedRecord, missingEntry } from "../../../src/raft/storage/storage-fault.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { type Disk, diskOf, type LogImage } from "./disk.js";
 

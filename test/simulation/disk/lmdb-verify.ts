@@ -1,8 +1,8 @@
-// Replaces src/storage/lmdb/lmdb-verify.ts and the file that it reads. Visits the records on a simulated disk, which has no pages
+// Replaces src/raft/storage/lmdb/lmdb-verify.ts and the file that it reads. Visits the records on a simulated disk, which has no pages
 // to check.
 
-import type { LmdbRecordVisitor } from "../../../src/storage/lmdb/lmdb-verify.js";
-import { ENTRIES_DATABASE, entryKey } from "../../../src/storage/log/records/keys.js";
+import type { LmdbRecordVisitor } from "../../../src/raft/storage/lmdb/lmdb-verify.js";
+import { ENTRIES_DATABASE, entryKey } from "../../../src/raft/storage/log/records/keys.js";
 import { diskOf } from "./disk.js";
 
 export const LmdbFile = { open: (file: string) => ({ file, close: () => {} }) };

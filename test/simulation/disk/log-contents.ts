@@ -1,6 +1,6 @@
 // Reads a log from a simulated disk, independently of the production code that wrote it.
 
-import { type LogIndex, maxOf, type Term } from "../../../src/core/types.js";
+import { type LogIndex, maxOf, type Term } from "../../../src/raft/core/types.js";
 import type { Disk } from "./disk.js";
 
 export type LogAndSnapshots = Pick<Disk, "log" | "snapshots">;

@@ -4,7 +4,7 @@
 import { diskOf } from "./disk.js";
 import { existsSync, LOG_FILE, rename as renameStore } from "./files.js";
 
-export { NEW_LOG_PREFIX } from "../../../src/storage/storage-files.js";
+export { NEW_LOG_PREFIX } from "../../../src/raft/storage/storage-files.js";
 export { isMissing, readdir, rm } from "./files.js";
 
 export async function open(): Promise<{ close(): Promise<void> }> {

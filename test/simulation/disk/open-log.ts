@@ -1,9 +1,13 @@
-// Replaces src/storage/log/loading/open-log.ts. The log is on a simulated disk, and is verified like a real one.
+// Replaces src/raft/storage/log/loading/open-log.ts. The log is on a simulated disk, and is verified like a real one.
 
-import { initialRecords, type LoadedFile, loadLogFile } from "../../../src/storage/log/loading/load-log.js";
-import type { LogFolder } from "../../../src/storage/log/loading/open-log.js";
-import { sealRecord } from "../../../src/storage/log/records/record-codec.js";
-import type { LogIdentity } from "../../../src/storage/log/records/record-values.js";
+import {
+  initialRecords,
+  type LoadedFile,
+  loadLogFile,
+} from "../../../src/raft/storage/log/loading/load-log.js";
+import type { LogFolder } from "../../../src/raft/storage/log/loading/open-log.js";
+import { sealRecord } from "../../../src/raft/storage/log/records/record-codec.js";
+import type { LogIdentity } from "../../../src/raft/storage/log/records/record-values.js";
 import { blankLog, diskOf } from "./disk.js";
 import { LogEnvironment } from "./environment.js";
 

@@ -1,9 +1,9 @@
 // Stores snapshot bodies on a simulated disk. A named body is complete and durable, while a crash may cut a transfer short.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import { snapshotPosition } from "../../../src/core/messages.js";
 import { type Snapshot, SnapshotSchema } from "../../../src/gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
+import { snapshotPosition } from "../../../src/raft/core/messages.js";
 import type {
   MembershipRecord,
   SnapshotMetadata,
@@ -11,7 +11,7 @@ import type {
   SnapshotReceiver,
   SnapshotSink,
   SnapshotStore,
-} from "../../../src/node/ports.js";
+} from "../../../src/raft/runtime/ports.js";
 import { crc32 } from "../../../src/util/checksum.js";
 import { type Disk, diskOf } from "./disk.js";
 
@@ -119,7 +119,7 @@ export class SimulatedSnapshots implements SnapshotStore {
   }
 }
 
-/** Replaces src/storage/snapshots/snapshot-files.ts for the code that restores a backup. */
+/** Replaces src/raft/storage/snapshots/snapshot-files.ts for the code that restores a backup. */
 export const SnapshotFiles = { open: async (dir: string) => new SimulatedSnapshots(diskOf(dir)) };
 
 function isBefore(a: Snapshot, b: Snapshot): boolean {

@@ -6,12 +6,12 @@ import { type Split, splitGroup } from "../../../src/embed/host/groups/split.js"
 import { Cleanup } from "../../../src/embed/process/cleanup.js";
 import type { HostProcess } from "../../../src/embed/process/host-process.js";
 import type { Message } from "../../../src/gen/eraftpb_pb.js";
-import { readInvitation } from "../../../src/node/membership/readmission.js";
-import type { Logger, StateMachine } from "../../../src/node/ports.js";
-import type { GroupLogs } from "../../../src/storage/group-logs.js";
+import { readInvitation } from "../../../src/raft/runtime/membership/readmission.js";
+import type { Logger, StateMachine } from "../../../src/raft/runtime/ports.js";
+import type { GroupLogs } from "../../../src/raft/storage/group-logs.js";
+import { UnknownGroups } from "../../../src/raft/transport/peers/unknown-groups.js";
 import { ProcessClock } from "../../../src/testing/time/process-clock.js";
 import { Process, type Scheduler } from "../../../src/testing/time/scheduler.js";
-import { UnknownGroups } from "../../../src/transport/peers/unknown-groups.js";
 import { GroupQueue } from "../../../src/util/group-queue.js";
 import type { Machine, Tenant } from "../machine.js";
 import type { Replica } from "./replica.js";

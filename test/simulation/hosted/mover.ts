@@ -1,7 +1,7 @@
 // Moves the replicas of a group between a fixed set of machines, one step at a time, and splits the group.
 
-import { isJoint, isMember, type Membership } from "../../../src/node/membership/membership.js";
-import type { MembershipChange } from "../../../src/node/membership/membership-change.js";
+import { isJoint, isMember, type Membership } from "../../../src/raft/runtime/membership/membership.js";
+import type { MembershipChange } from "../../../src/raft/runtime/membership/membership-change.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Trace } from "../../../src/testing/time/trace.js";
 import { type CallWorld, callHost } from "../calls.js";

@@ -4,16 +4,20 @@
 import { create } from "@bufbuild/protobuf";
 import type { GroupBootstrap } from "../../../src/embed/group/group-startup.js";
 import { type Tombstone, TombstoneSchema } from "../../../src/gen/records_pb.js";
-import { NodeRemoved } from "../../../src/node/errors.js";
-import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM, isMember } from "../../../src/node/membership/membership.js";
-import type { ReturningLog } from "../../../src/node/membership/readmission.js";
-import type { Command } from "../../../src/node/ports.js";
-import type { RaftNode } from "../../../src/node/raft-node.js";
 import { encodeSet } from "../../../src/placement/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
-import { tombstoneFor } from "../../../src/storage/group-logs.js";
-import { LmdbStorage } from "../../../src/storage/lmdb-storage.js";
-import { loadLogFile } from "../../../src/storage/log/loading/load-log.js";
+import { NodeRemoved } from "../../../src/raft/runtime/errors.js";
+import {
+  BOOTSTRAP_INDEX,
+  BOOTSTRAP_TERM,
+  isMember,
+} from "../../../src/raft/runtime/membership/membership.js";
+import type { ReturningLog } from "../../../src/raft/runtime/membership/readmission.js";
+import type { Command } from "../../../src/raft/runtime/ports.js";
+import type { RaftNode } from "../../../src/raft/runtime/raft-node.js";
+import { tombstoneFor } from "../../../src/raft/storage/group-logs.js";
+import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
+import { loadLogFile } from "../../../src/raft/storage/log/loading/load-log.js";
 import type { ProcessClock } from "../../../src/testing/time/process-clock.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Process } from "../../../src/testing/time/scheduler.js";

@@ -1,7 +1,7 @@
 // A leader commits by counting replicas only for entries of its own term. Entries of earlier terms are committed indirectly
 // (paper §5.4.2).
 
-import type { LogIndex, Term } from "../../../src/core/types.js";
+import type { LogIndex, Term } from "../../../src/raft/core/types.js";
 import type { Invariant } from "../observation.js";
 
 interface Leadership {

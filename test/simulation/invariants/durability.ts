@@ -1,6 +1,6 @@
 // An entry is on a majority of disks when it is committed or acknowledged, and it stays committed.
 
-import type { NodeId } from "../../../src/core/types.js";
+import type { NodeId } from "../../../src/raft/core/types.js";
 import type { Invariant } from "../observation.js";
 import { isMajorityOfBoth } from "./majorities.js";
 

@@ -1,7 +1,7 @@
 // At most one leader per term, elected by a majority, and at most one vote per node and term, also across crashes
 // (paper §5.2).
 
-import type { NodeId } from "../../../src/core/types.js";
+import type { NodeId } from "../../../src/raft/core/types.js";
 import type { Invariant } from "../observation.js";
 import { isMajorityOfBoth } from "./majorities.js";
 

@@ -1,6 +1,6 @@
 // Computes majorities independently of the code under test.
 
-import type { NodeId } from "../../../src/core/types.js";
+import type { NodeId } from "../../../src/raft/core/types.js";
 
 /** Any set is a majority of zero voters, such as the outgoing half of a non-joint membership. */
 function isMajority(voters: readonly NodeId[], side: ReadonlySet<NodeId>): boolean {

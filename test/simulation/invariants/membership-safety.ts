@@ -1,7 +1,7 @@
 // All nodes agree on the membership that each entry produces, and any majorities of two consecutive memberships share a voter
 // (thesis §4.1).
 
-import type { Membership } from "../../../src/node/membership/membership.js";
+import type { Membership } from "../../../src/raft/runtime/membership/membership.js";
 import type { Invariant } from "../observation.js";
 import { isMajorityOfBoth } from "./majorities.js";
 

@@ -2,13 +2,13 @@
 // client's transaction result matches the model at that revision.
 
 import { create, fromBinary, toBinary, toJsonString } from "@bufbuild/protobuf";
-import type { LogIndex } from "../../../src/core/types.js";
 import { KvCommandSchema, KvResultSchema, SessionProblem } from "../../../src/gen/records_pb.js";
 import { RangeRequestSchema } from "../../../src/gen/service_pb.js";
 import { decodeResult } from "../../../src/placement/kv/commands/kv-command.js";
 import { hasFeature } from "../../../src/placement/kv/commands/kv-formats.js";
 import { SKIPPED_REVISIONS } from "../../../src/placement/kv/commands/kv-restores.js";
 import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
+import type { LogIndex } from "../../../src/raft/core/types.js";
 import { PlainStore } from "../../placement/kv/plain-store.js";
 import { readRange } from "../../placement/kv/read-at-once.js";
 import type { Invariant, Observation } from "../observation.js";

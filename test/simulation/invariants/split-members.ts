@@ -1,8 +1,8 @@
 // On every member, a group created by a split starts with its parent's voters and learners as of the split command. A joint
 // configuration is treated as if it had been left.
 
-import { sortedIds } from "../../../src/core/types.js";
-import { BOOTSTRAP_INDEX, type Membership } from "../../../src/node/membership/membership.js";
+import { sortedIds } from "../../../src/raft/core/types.js";
+import { BOOTSTRAP_INDEX, type Membership } from "../../../src/raft/runtime/membership/membership.js";
 import type { Invariant } from "../observation.js";
 
 export const splitMembers: Invariant = () => {

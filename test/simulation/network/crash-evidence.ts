@@ -1,9 +1,12 @@
 // Runs the production crash detector on the simulated network, where nodes learn of crashes from closed or refused connections.
 
-import type { NodeId } from "../../../src/core/types.js";
-import type { Clock, PeerInbox } from "../../../src/node/ports.js";
+import type { NodeId } from "../../../src/raft/core/types.js";
+import type { Clock, PeerInbox } from "../../../src/raft/runtime/ports.js";
+import {
+  CrashDetector,
+  type InboundConnection,
+} from "../../../src/raft/transport/liveness/crash-detector.js";
 import type { Process } from "../../../src/testing/time/scheduler.js";
-import { CrashDetector, type InboundConnection } from "../../../src/transport/liveness/crash-detector.js";
 import type { Network } from "./network.js";
 
 interface Endpoint {

@@ -1,9 +1,9 @@
 // Runs the production process liveness tracker, with its heartbeats on the simulated network.
 
-import type { NodeId } from "../../../src/core/types.js";
-import type { Cancel, Clock, PeerLiveness } from "../../../src/node/ports.js";
+import type { NodeId } from "../../../src/raft/core/types.js";
+import type { Cancel, Clock, PeerLiveness } from "../../../src/raft/runtime/ports.js";
+import { ProcessLiveness } from "../../../src/raft/transport/liveness/process-liveness.js";
 import type { Process } from "../../../src/testing/time/scheduler.js";
-import { ProcessLiveness } from "../../../src/transport/liveness/process-liveness.js";
 import { GroupQueue } from "../../../src/util/group-queue.js";
 import type { Network } from "./network.js";
 

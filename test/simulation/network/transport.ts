@@ -2,18 +2,24 @@
 // that they can be reordered.
 
 import { fromBinary } from "@bufbuild/protobuf";
-import type { NodeId } from "../../../src/core/types.js";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../src/gen/service_pb.js";
-import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "../../../src/node/ports.js";
+import type { NodeId } from "../../../src/raft/core/types.js";
+import type {
+  Clock,
+  Logger,
+  PeerInbox,
+  PeerTransport,
+  SnapshotStore,
+} from "../../../src/raft/runtime/ports.js";
+import { transportLimits } from "../../../src/raft/transport/limits.js";
+import { FailureLog } from "../../../src/raft/transport/peers/failure-log.js";
+import type { SendingGroup } from "../../../src/raft/transport/peers/group-queues.js";
+import { PeerSender } from "../../../src/raft/transport/peers/peer-sender.js";
+import { decodeMessage, encodeMessages } from "../../../src/raft/transport/wire/envelope.js";
 import { TransportError } from "../../../src/rpc/transport-errors.js";
 import type { Process } from "../../../src/testing/time/scheduler.js";
-import { transportLimits } from "../../../src/transport/limits.js";
-import { FailureLog } from "../../../src/transport/peers/failure-log.js";
-import type { SendingGroup } from "../../../src/transport/peers/group-queues.js";
-import { PeerSender } from "../../../src/transport/peers/peer-sender.js";
-import { decodeMessage, encodeMessages } from "../../../src/transport/wire/envelope.js";
 import { CrashEvidence } from "./crash-evidence.js";
 import type { Network } from "./network.js";
 

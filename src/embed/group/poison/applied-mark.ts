@@ -15,8 +15,8 @@ import {
   writeSync,
 } from "node:fs";
 import { join } from "node:path";
-import type { LogIndex } from "../../../core/types.js";
-import type { Cancel, Clock, Logger } from "../../../node/ports.js";
+import type { LogIndex } from "../../../raft/core/types.js";
+import type { Cancel, Clock, Logger } from "../../../raft/runtime/ports.js";
 
 const FILE_NAME = "applied";
 /** A node may have more groups than file descriptors. */

@@ -1,9 +1,9 @@
 // Gets a replica past an entry in front of which it waits, without an operator. If the leader has applied the entry, the replica
 // fetches its state. If no member can apply it, they skip it together.
 
-import type { LogIndex } from "../../../core/types.js";
 import { EntryStanding, SkipEntryStepRequest_Step as Step } from "../../../gen/service_pb.js";
-import type { Clock, Logger } from "../../../node/ports.js";
+import type { LogIndex } from "../../../raft/core/types.js";
+import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import {
   askMembers,
   hasLeaderApplied,

@@ -2,20 +2,27 @@
 // keeps voting and the other groups of its node keep running. Entries that arrive after the start are not watched. It waits in the
 // same way, but at once, in front of a command that has exceeded a limit of this process.
 
-import { withJson } from "../../../core/json-view.js";
-import { NO_BYTES } from "../../../core/messages.js";
-import { type GroupId, type LogIndex, maxOf } from "../../../core/types.js";
 import { EntryType } from "../../../gen/eraftpb_pb.js";
 import { EntryStanding } from "../../../gen/service_pb.js";
 import { RuntimeLimitExceeded, WrongRelease } from "../../../machine/errors.js";
 import { SKIPPED_OUTCOME } from "../../../machine/runtime-limits.js";
 import { TypedStateMachine } from "../../../machine/typed-state-machine.js";
-import type { ApplyGuard } from "../../../node/loop/apply-guard.js";
-import type { Clock, DurableLog, Entry, Logger, SnapshotStore, StateMachine } from "../../../node/ports.js";
+import { withJson } from "../../../raft/core/json-view.js";
+import { NO_BYTES } from "../../../raft/core/messages.js";
+import { type GroupId, type LogIndex, maxOf } from "../../../raft/core/types.js";
+import { adviceOf, type Remedy, remedy } from "../../../raft/remedies/remedy.js";
+import type { ApplyGuard } from "../../../raft/runtime/loop/apply-guard.js";
+import type {
+  Clock,
+  DurableLog,
+  Entry,
+  Logger,
+  SnapshotStore,
+  StateMachine,
+} from "../../../raft/runtime/ports.js";
+import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import type { SkipAudit, SkippingReplica } from "../../../services/skip-entry.js";
-import { StorageFault } from "../../../storage/storage-fault.js";
 import { endsWithin } from "../../../util/delay.js";
-import { adviceOf, type Remedy, remedy } from "../../../util/remedies/remedy.js";
 import { Wakeup } from "../../../util/wakeup.js";
 import { AppliedMark } from "./applied-mark.js";
 import { Attempts, type IndexSpan, poisonOf } from "./attempts.js";

@@ -1,11 +1,11 @@
 // The entries that a replica has promised not to apply, and those that its group has skipped. The file is also the audit record.
 
 import { join } from "node:path";
-import type { LogIndex } from "../../../core/types.js";
-import type { Logger } from "../../../node/ports.js";
+import type { LogIndex } from "../../../raft/core/types.js";
+import type { Logger } from "../../../raft/runtime/ports.js";
+import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
+import { isMissing, makeFolderDurable } from "../../../raft/storage/storage-files.js";
 import type { SkipAudit } from "../../../services/skip-entry.js";
-import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
-import { isMissing, makeFolderDurable } from "../../../storage/storage-files.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 
 const SKIP_RECORDS_FILE = "skipped-entries.json";

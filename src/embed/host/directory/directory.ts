@@ -2,7 +2,6 @@
 // groups, so an idle cluster spends nothing on them. See docs/decisions/0028.
 
 import { create, equals, fromJsonString, toJsonString } from "@bufbuild/protobuf";
-import { type GroupId, type NodeId, sortedIds } from "../../../core/types.js";
 import {
   type DirectoryEntry,
   DirectoryEntrySchema,
@@ -11,8 +10,9 @@ import {
   ProcessDirectorySchema,
   ProcessState,
 } from "../../../gen/service_pb.js";
-import { invalid } from "../../../node/errors.js";
-import type { Logger } from "../../../node/ports.js";
+import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.js";
+import { invalid } from "../../../raft/runtime/errors.js";
+import type { Logger } from "../../../raft/runtime/ports.js";
 import { requireDialable } from "../../../services/address.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import { advertisedAddress } from "../../process/addresses.js";

@@ -2,13 +2,13 @@
 // order of the copies, so processes agree once they have exchanged theirs.
 
 import { createHash } from "node:crypto";
-import { type GroupId, type NodeId, sortedIds } from "../../../core/types.js";
 import {
   type DirectoryEntry,
   type GroupDeletion,
   type OperationRecord,
   ProcessState,
 } from "../../../gen/service_pb.js";
+import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.js";
 
 export const MAX_ZONE_LENGTH = 64;
 /** Older records are dropped. The processes that had these groups still have their own tombstones. */

@@ -2,8 +2,8 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type CompactRequest, type CompactResponse, CompactResponseSchema } from "../../../gen/service_pb.js";
-import { invalid } from "../../../node/errors.js";
-import type { StateMachine } from "../../../node/ports.js";
+import { invalid } from "../../../raft/runtime/errors.js";
+import type { StateMachine } from "../../../raft/runtime/ports.js";
 import type { HostProcess } from "../../process/host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
 

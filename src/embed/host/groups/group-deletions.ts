@@ -2,10 +2,10 @@
 // replica, and passes the record on until all others have confirmed it, so it also reaches those that are down now.
 
 import { create } from "@bufbuild/protobuf";
-import type { GroupId, NodeId } from "../../../core/types.js";
 import { type GroupDeletion, GroupDeletionSchema } from "../../../gen/service_pb.js";
-import { invalid } from "../../../node/errors.js";
-import type { StateMachine } from "../../../node/ports.js";
+import type { GroupId, NodeId } from "../../../raft/core/types.js";
+import { invalid } from "../../../raft/runtime/errors.js";
+import type { StateMachine } from "../../../raft/runtime/ports.js";
 import { delay } from "../../../util/delay.js";
 import type { HostProcess } from "../../process/host-process.js";
 import type { MemberList } from "../../process/node-options.js";

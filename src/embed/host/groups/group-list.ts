@@ -1,7 +1,6 @@
 // Lists the groups of one or several processes in pages, ordered by id.
 
 import { create } from "@bufbuild/protobuf";
-import { type NodeId, sortedIds } from "../../../core/types.js";
 import {
   type GroupReport,
   GroupReportSchema,
@@ -10,9 +9,10 @@ import {
   type Member,
   MemberSchema,
 } from "../../../gen/service_pb.js";
-import { differs } from "../../../node/comparison/standing.js";
+import { type NodeId, sortedIds } from "../../../raft/core/types.js";
+import { differs } from "../../../raft/runtime/comparison/standing.js";
+import { isDamage } from "../../../raft/storage/storage-fault.js";
 import { agreementMessage } from "../../../services/state-comparison.js";
-import { isDamage } from "../../../storage/storage-fault.js";
 import type { GroupView } from "../raft-host.js";
 import { isSplitFailure } from "./split.js";
 

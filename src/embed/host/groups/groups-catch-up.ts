@@ -1,8 +1,8 @@
 // Tracks whether a restarted process has caught up in all its groups. A rolling restart must not stop the next process before
 // then.
 
-import type { Clock, StateMachine } from "../../../node/ports.js";
-import type { RaftNode } from "../../../node/raft-node.js";
+import type { Clock, StateMachine } from "../../../raft/runtime/ports.js";
+import type { RaftNode } from "../../../raft/runtime/raft-node.js";
 import { CatchUp } from "../../../services/monitoring/readiness.js";
 import { endsWithin } from "../../../util/delay.js";
 import type { GroupQueue } from "../../../util/group-queue.js";

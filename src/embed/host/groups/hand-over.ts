@@ -1,7 +1,7 @@
 // Transfers the leadership of all groups before a process stops. The groups take turns, so that the others keep serving.
 
-import type { GroupId } from "../../../core/types.js";
-import type { RaftNode } from "../../../node/raft-node.js";
+import type { GroupId } from "../../../raft/core/types.js";
+import type { RaftNode } from "../../../raft/runtime/raft-node.js";
 import { preferredLeader } from "../../group/preferred-leader.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { isReady } from "./leader-balance.js";

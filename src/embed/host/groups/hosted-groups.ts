@@ -4,19 +4,19 @@ import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { newHardState } from "../../../core/messages.js";
-import { type GroupId, sortedIds } from "../../../core/types.js";
 import { MembershipRecordSchema } from "../../../gen/records_pb.js";
-import { NodeRemoved, RaftNodeError } from "../../../node/errors.js";
-import { awaitsInitialState, hasInitialState } from "../../../node/membership/bootstrap-id.js";
+import { newHardState } from "../../../raft/core/messages.js";
+import { type GroupId, sortedIds } from "../../../raft/core/types.js";
+import { NodeRemoved, RaftNodeError } from "../../../raft/runtime/errors.js";
+import { awaitsInitialState, hasInitialState } from "../../../raft/runtime/membership/bootstrap-id.js";
 import {
   acceptInvitation,
   type Invitation,
   type ReturningLog,
-} from "../../../node/membership/readmission.js";
-import type { StateMachine } from "../../../node/ports.js";
-import { isDamage } from "../../../storage/storage-fault.js";
-import { syncFolder } from "../../../storage/storage-files.js";
+} from "../../../raft/runtime/membership/readmission.js";
+import type { StateMachine } from "../../../raft/runtime/ports.js";
+import { isDamage } from "../../../raft/storage/storage-fault.js";
+import { syncFolder } from "../../../raft/storage/storage-files.js";
 import type { GroupQueue, Turn, TurnReason } from "../../../util/group-queue.js";
 import { toError } from "../../../util/thrown.js";
 import type { GroupSettings } from "../../group/group-options.js";

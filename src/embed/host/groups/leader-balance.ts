@@ -1,13 +1,13 @@
 // Spreads the leaders of many groups over the processes. A group's preferred leader is derived from its id, so all processes
 // agree without exchanging messages. Each process hands over the groups that it leads but that prefer another process.
 
-import type { ProgressStatus } from "../../../core/status.js";
-import type { GroupId, NodeId } from "../../../core/types.js";
-import type { Membership } from "../../../node/membership/membership.js";
-import type { Cancel, Clock, Logger, PeerLiveness } from "../../../node/ports.js";
-import type { CallOptions } from "../../../node/requests/calls.js";
-import { canTakeOver } from "../../../node/requests/transfer.js";
-import type { NodeStatus } from "../../../node/status.js";
+import type { ProgressStatus } from "../../../raft/core/status.js";
+import type { GroupId, NodeId } from "../../../raft/core/types.js";
+import type { Membership } from "../../../raft/runtime/membership/membership.js";
+import type { Cancel, Clock, Logger, PeerLiveness } from "../../../raft/runtime/ports.js";
+import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
+import { canTakeOver } from "../../../raft/runtime/requests/transfer.js";
+import type { NodeStatus } from "../../../raft/runtime/status.js";
 import type { GroupQueue } from "../../../util/group-queue.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { preferredLeader } from "../../group/preferred-leader.js";

@@ -3,7 +3,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Client, createClient } from "@connectrpc/connect";
-import type { GroupId, NodeId } from "../../../core/types.js";
 import {
   type DirectoryEntry,
   MemberSchema,
@@ -11,8 +10,9 @@ import {
   ProcessState,
   RaftHostService,
 } from "../../../gen/service_pb.js";
-import { invalid, RaftNodeError } from "../../../node/errors.js";
-import type { StateMachine } from "../../../node/ports.js";
+import type { GroupId, NodeId } from "../../../raft/core/types.js";
+import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { StateMachine } from "../../../raft/runtime/ports.js";
 import { queryPeer } from "../../../services/query-peer.js";
 import { delay } from "../../../util/delay.js";
 import { shown } from "../../../util/shown.js";

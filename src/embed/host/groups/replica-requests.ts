@@ -8,10 +8,10 @@ import {
   type ProbeGroupResponse,
   ProbeGroupResponseSchema,
 } from "../../../gen/service_pb.js";
-import { BootstrapMismatch, invalid } from "../../../node/errors.js";
-import { hasInitialState, NO_BOOTSTRAP_ID } from "../../../node/membership/bootstrap-id.js";
-import { refused } from "../../../node/membership/membership-change.js";
-import type { StateMachine } from "../../../node/ports.js";
+import { BootstrapMismatch, invalid } from "../../../raft/runtime/errors.js";
+import { hasInitialState, NO_BOOTSTRAP_ID } from "../../../raft/runtime/membership/bootstrap-id.js";
+import { refused } from "../../../raft/runtime/membership/membership-change.js";
+import type { StateMachine } from "../../../raft/runtime/ports.js";
 import { membershipMessage } from "../../../services/membership/membership-message.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { checkMembers, memberList, readMembers } from "../../process/node-options.js";

@@ -1,12 +1,12 @@
 // Creates the only replica of a group from a backup that an operator uploads. It never replaces a replica that has data.
 
-import { type GroupId, maxOf } from "../../../core/types.js";
 import type { RestoreReplicaRequest, RestoreReplicaStart, SnapshotInfo } from "../../../gen/service_pb.js";
-import { invalid } from "../../../node/errors.js";
-import { restoredStateId } from "../../../node/membership/bootstrap-id.js";
-import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../../node/membership/membership.js";
-import { refused } from "../../../node/membership/membership-change.js";
-import type { StateMachine } from "../../../node/ports.js";
+import { type GroupId, maxOf } from "../../../raft/core/types.js";
+import { invalid } from "../../../raft/runtime/errors.js";
+import { restoredStateId } from "../../../raft/runtime/membership/bootstrap-id.js";
+import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../../raft/runtime/membership/membership.js";
+import { refused } from "../../../raft/runtime/membership/membership-change.js";
+import type { StateMachine } from "../../../raft/runtime/ports.js";
 import { requireDialable } from "../../../services/address.js";
 import { crc32 } from "../../../util/checksum.js";
 import { messageOf } from "../../../util/thrown.js";

@@ -3,12 +3,12 @@
 import { createHash } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { GroupId, NodeId } from "../../../core/types.js";
-import { invalid, RaftNodeError } from "../../../node/errors.js";
-import { bootstrapIdOf, splitStateId } from "../../../node/membership/bootstrap-id.js";
-import type { InitialMember } from "../../../node/membership/initialize.js";
-import type { Membership } from "../../../node/membership/membership.js";
-import type { StateMachine } from "../../../node/ports.js";
+import type { GroupId, NodeId } from "../../../raft/core/types.js";
+import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
+import { bootstrapIdOf, splitStateId } from "../../../raft/runtime/membership/bootstrap-id.js";
+import type { InitialMember } from "../../../raft/runtime/membership/initialize.js";
+import type { Membership } from "../../../raft/runtime/membership/membership.js";
+import type { StateMachine } from "../../../raft/runtime/ports.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { SnapshotBody } from "../../group/group-startup.js";
 import type { StartedNode } from "../../group/start-node.js";

@@ -1,11 +1,11 @@
 // The metrics of a process with many groups. Group metrics are summed, so a scrape is no larger for thousands of groups than for
 // a few.
 
-import { withJson } from "../../../core/json-view.js";
-import { differs } from "../../../node/comparison/standing.js";
-import type { NodeMetricsView } from "../../../node/metrics.js";
+import { withJson } from "../../../raft/core/json-view.js";
+import { differs } from "../../../raft/runtime/comparison/standing.js";
+import type { NodeMetricsView } from "../../../raft/runtime/metrics.js";
+import type { GroupLogsStats } from "../../../raft/storage/group-logs.js";
 import type { PrometheusText } from "../../../services/monitoring/prometheus-text.js";
-import type { GroupLogsStats } from "../../../storage/group-logs.js";
 import type { ProcessMetricsView } from "../../embedded-node.js";
 import { prometheusText, writeEvictions, writeHealth } from "../../http/prometheus.js";
 import { networkMetrics } from "../../monitoring/network-metrics.js";

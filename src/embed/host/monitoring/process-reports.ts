@@ -2,7 +2,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Client, createClient, type HandlerContext } from "@connectrpc/connect";
-import type { NodeId } from "../../../core/types.js";
 import {
   type MetricsResponse,
   MetricsResponseSchema,
@@ -11,6 +10,7 @@ import {
   RaftHostService,
 } from "../../../gen/service_pb.js";
 import { NEWEST_FORMAT } from "../../../machine/formats.js";
+import type { NodeId } from "../../../raft/core/types.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../../services/query-peer.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { usageOf } from "../../monitoring/node-usage.js";

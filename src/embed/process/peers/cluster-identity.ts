@@ -2,7 +2,7 @@
 
 import { create, type DescMethod } from "@bufbuild/protobuf";
 import { type NodeIdentity, NodeIdentitySchema } from "../../../gen/service_pb.js";
-import { ServiceError } from "../../../routing/errors.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
 import { NO_LEADER, toConnectError } from "../../../services/connect-errors.js";
 import { markAsNotStarted } from "../../../services/leader/retry-safety.js";
 import {

@@ -1,6 +1,6 @@
 // Decides who is at fault when two nodes know different folders for one node id. See the table in docs/decisions/0016.
 
-import type { NodeId } from "../../../core/types.js";
+import type { NodeId } from "../../../raft/core/types.js";
 import {
   areDifferentClusters,
   disputedNodes,

@@ -2,8 +2,8 @@
 // node that is restarted again and again. Only the process at the member's address gets entries and vote requests, so nothing is
 // lost, but the cluster has one node less than it seems.
 
-import { type NodeId, sortedIds } from "../../../core/types.js";
-import type { Clock, Logger } from "../../../node/ports.js";
+import { type NodeId, sortedIds } from "../../../raft/core/types.js";
+import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 
 export interface DuplicateNodeDetectorOptions {
   readonly clock: Clock;

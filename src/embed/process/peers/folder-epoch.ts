@@ -3,9 +3,9 @@
 // sent to peers.
 
 import { join } from "node:path";
-import type { Term } from "../../../core/types.js";
-import type { Clock, Logger } from "../../../node/ports.js";
-import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
+import type { Term } from "../../../raft/core/types.js";
+import type { Clock, Logger } from "../../../raft/runtime/ports.js";
+import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 
 export interface FolderEpochOptions {

@@ -2,15 +2,15 @@
 // folder is the term of group 0 plus the folder's epoch, which stands for all other groups.
 
 import { create } from "@bufbuild/protobuf";
-import type { GroupId, NodeId, Term } from "../../../core/types.js";
 import { ConfStateSchema } from "../../../gen/eraftpb_pb.js";
+import type { GroupId, NodeId, Term } from "../../../raft/core/types.js";
 import {
   BOOTSTRAP_TERM,
   type Membership,
   memberIds,
   membershipOf,
-} from "../../../node/membership/membership.js";
-import type { Clock, Logger } from "../../../node/ports.js";
+} from "../../../raft/runtime/membership/membership.js";
+import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import type { Report } from "../../../util/folder-records.js";
 import { FolderEpoch } from "./folder-epoch.js";
 import { MemberIdentities, type Rejection } from "./member-identities.js";

@@ -1,10 +1,10 @@
 // The peer network of a process. All groups share one transport and one record of data folder identities.
 
 import type { SecureClientSessionOptions } from "node:http2";
-import type { NodeId } from "../../../core/types.js";
-import type { Clock, Logger } from "../../../node/ports.js";
-import { createHostTransport, type HostTransport } from "../../../transport/host-transport.js";
-import { ReceivedMetrics } from "../../../transport/transport-metrics.js";
+import type { NodeId } from "../../../raft/core/types.js";
+import type { Clock, Logger } from "../../../raft/runtime/ports.js";
+import { createHostTransport, type HostTransport } from "../../../raft/transport/host-transport.js";
+import { ReceivedMetrics } from "../../../raft/transport/transport-metrics.js";
 import { advertisedAddress } from "../addresses.js";
 import type { Cleanup } from "../cleanup.js";
 import { logFolder } from "../host-folder.js";

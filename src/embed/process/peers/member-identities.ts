@@ -4,10 +4,10 @@
 
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import type { LogIndex, NodeId, Term } from "../../../core/types.js";
-import { type Membership, memberIds } from "../../../node/membership/membership.js";
-import { SILENT } from "../../../node/options.js";
-import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
+import type { LogIndex, NodeId, Term } from "../../../raft/core/types.js";
+import { type Membership, memberIds } from "../../../raft/runtime/membership/membership.js";
+import { SILENT } from "../../../raft/runtime/options.js";
+import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
 import {
   type FolderRecord,
   type Folders,

@@ -1,10 +1,10 @@
 // The clocks and formats of the other processes. Every typed group asks for them before its first command and regularly afterwards,
 // so the groups share the responses.
 
-import type { NodeId } from "../../../core/types.js";
 import type { MetricsResponse } from "../../../gen/service_pb.js";
 import type { MemberReport } from "../../../machine/replica/replica-port.js";
-import type { Clock, PeerLiveness } from "../../../node/ports.js";
+import type { NodeId } from "../../../raft/core/types.js";
+import type { Clock, PeerLiveness } from "../../../raft/runtime/ports.js";
 import type { PeerDialer } from "../../../services/leader/forwarding.js";
 import { memberMetrics } from "../../../services/query-peer.js";
 

@@ -2,7 +2,6 @@
 // Pure.
 
 import { create } from "@bufbuild/protobuf";
-import { assertNever } from "../../../core/errors.js";
 import type { TxnRequest as EtcdTxnRequest } from "../../../gen/etcd/rpc_pb.js";
 import {
   Denial,
@@ -11,7 +10,8 @@ import {
   KvResultSchema,
   SessionProblem,
 } from "../../../gen/records_pb.js";
-import type { Command } from "../../../node/ports.js";
+import { assertNever } from "../../../raft/core/errors.js";
+import type { Command } from "../../../raft/runtime/ports.js";
 import type { Work } from "../../../util/work.js";
 import { commandDenial } from "../../users/command-caller.js";
 import type { KvSessions } from "../kv-sessions.js";

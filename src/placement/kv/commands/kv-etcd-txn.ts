@@ -1,6 +1,5 @@
 // Translates transactions of etcd's v3 API for the engine, and its results back. Pure.
 
-import { NO_BYTES } from "../../../core/messages.js";
 import {
   type Compare,
   Compare_CompareResult,
@@ -9,6 +8,7 @@ import {
   type TxnRequest,
   type TxnResponse,
 } from "../../../gen/etcd/rpc_pb.js";
+import { NO_BYTES } from "../../../raft/core/messages.js";
 import type { Work } from "../../../util/work.js";
 import { keyText } from "../kv-key.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";

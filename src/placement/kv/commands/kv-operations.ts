@@ -1,7 +1,7 @@
 // The form of transactions and their results into which both APIs translate.
 
-import { NO_BYTES } from "../../../core/messages.js";
 import type { KvRecord } from "../../../gen/records_pb.js";
+import { NO_BYTES } from "../../../raft/core/messages.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
 import type { RangeQuery, RangeResult } from "../ranges/kv-range.js";
 import type { Comparison } from "./kv-comparison.js";

@@ -1,7 +1,6 @@
 // Validates transactions of KvService, translates them for the engine, and its results back. Pure.
 
 import { create } from "@bufbuild/protobuf";
-import { assertNever } from "../../../core/errors.js";
 import {
   type Compare,
   Compare_Relation,
@@ -12,6 +11,7 @@ import {
   type TxnResult,
   TxnResultSchema,
 } from "../../../gen/service_pb.js";
+import { assertNever } from "../../../raft/core/errors.js";
 import type { Work } from "../../../util/work.js";
 import { keyRangeProblem, keySpan, singleSpan } from "../kv-key-range.js";
 import {

@@ -1,7 +1,7 @@
 // The transaction engine of both APIs. It first decides which branches are taken and whether all of them can be executed, and
 // then executes them at one revision. Pure.
 
-import { InvariantViolation } from "../../../core/errors.js";
+import { InvariantViolation } from "../../../raft/core/errors.js";
 import type { Work } from "../../../util/work.js";
 import { readRange } from "../ranges/kv-range.js";
 import type { KvReader } from "../tables/kv-reader.js";

@@ -2,8 +2,8 @@
 // and need no intermediate messages.
 
 import { BinaryReader } from "@bufbuild/protobuf/wire";
-import { NO_BYTES } from "../../../core/messages.js";
 import { KvPastPageSchema, type KvRecord, KvRecordSchema } from "../../../gen/records_pb.js";
+import { NO_BYTES } from "../../../raft/core/messages.js";
 import { decodeMessage } from "../../../util/protobuf/codec.js";
 import { binaryKey, keyLength, keyText } from "../kv-key.js";
 import type { KeyRecord } from "../tables/key-record.js";

@@ -17,7 +17,7 @@ import type { Transport } from "@connectrpc/connect";
 import type { TxnResponse } from "../../../gen/etcd/rpc_pb.js";
 import type { KvResult } from "../../../gen/records_pb.js";
 import type { TxnResponse as OwnTxnResponse } from "../../../gen/service_pb.js";
-import type { Clock } from "../../../node/ports.js";
+import type { Clock } from "../../../raft/runtime/ports.js";
 import { withEncoder } from "../../../rpc/protocols/shared-encoding.js";
 import { ByteChain } from "../../../rpc/wire/byte-chain.js";
 import type { ForwardOptions } from "../../../services/leader/forwarding.js";

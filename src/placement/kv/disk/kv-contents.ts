@@ -4,8 +4,8 @@
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { KvAuthSchema, KvLeaseSchema, type KvStoreState } from "../../../gen/records_pb.js";
-import { shortText } from "../../../node/comparison/inspection.js";
-import type { ContentRecord } from "../../../node/ports.js";
+import { shortText } from "../../../raft/runtime/comparison/inspection.js";
+import type { ContentRecord } from "../../../raft/runtime/ports.js";
 import { readRecord } from "../commands/kv-wire.js";
 import { parseMetadataKey } from "./kv-metadata.js";
 import { bodyOf } from "./kv-record-codec.js";

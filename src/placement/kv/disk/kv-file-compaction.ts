@@ -3,10 +3,10 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
-import { RaftNodeError } from "../../../node/errors.js";
-import { canReplaceOpenFiles, copyAndSwap } from "../../../storage/lmdb/copy-and-swap.js";
-import { freeSpaceIn } from "../../../storage/space-guard.js";
-import { StorageFault } from "../../../storage/storage-fault.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { canReplaceOpenFiles, copyAndSwap } from "../../../raft/storage/lmdb/copy-and-swap.js";
+import { freeSpaceIn } from "../../../raft/storage/space-guard.js";
+import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import { binaryString, bytesOf } from "../../../util/rows.js";
 import { type StoredRow, TABLE_NAMES, type TableName } from "../tables/rows.js";
 import { pagesOf } from "./kv-snapshot-format.js";

@@ -2,7 +2,7 @@
 // earlier version until all members are upgraded.
 
 import type { KvStoreState } from "../../../gen/records_pb.js";
-import { REBUILD_REMEDY, StorageFault, type StorageFaultCode } from "../../../storage/storage-fault.js";
+import { REBUILD_REMEDY, StorageFault, type StorageFaultCode } from "../../../raft/storage/storage-fault.js";
 import { hasFeature } from "../commands/kv-formats.js";
 import type { PersistentTables } from "../tables/kv-versions.js";
 import { TABLE_NAMES, type TableName } from "../tables/rows.js";

@@ -1,9 +1,9 @@
 // A snapshot whose last changes may not be on disk yet. The file is pinned when it has exactly those changes, so applying
 // commands never waits for a snapshot.
 
-import { InvariantViolation } from "../../../core/errors.js";
-import type { LogIndex } from "../../../core/types.js";
-import type { SnapshotSink, StateContents, StateMachineSnapshot } from "../../../node/ports.js";
+import { InvariantViolation } from "../../../raft/core/errors.js";
+import type { LogIndex } from "../../../raft/core/types.js";
+import type { SnapshotSink, StateContents, StateMachineSnapshot } from "../../../raft/runtime/ports.js";
 import { toError } from "../../../util/thrown.js";
 import { CONTENTS_FORMAT, describeStoreRecord, storeRecords } from "./kv-contents.js";
 import { writeSnapshot } from "./kv-snapshot-format.js";

@@ -1,7 +1,7 @@
 // The layout of the store's records in LMDB: a checksum, followed by the body.
 
-import { NO_BYTES } from "../../../core/messages.js";
-import { CHECKSUM_BYTES, rowChecksum, verifiedBody } from "../../../storage/state/row-checksum.js";
+import { NO_BYTES } from "../../../raft/core/messages.js";
+import { CHECKSUM_BYTES, rowChecksum, verifiedBody } from "../../../raft/storage/state/row-checksum.js";
 import type { RowKey } from "../../../util/rows.js";
 
 const ARENA_CHUNK_BYTES = 16 * 1024;

@@ -16,7 +16,7 @@ import {
   KvSnapshotTrailerSchema,
   type KvStoreState,
 } from "../../../gen/records_pb.js";
-import type { SnapshotSink } from "../../../node/ports.js";
+import type { SnapshotSink } from "../../../raft/runtime/ports.js";
 import { crc32 } from "../../../util/checksum.js";
 import { binaryString } from "../../../util/rows.js";
 import { withoutLogins } from "../../users/auth.js";

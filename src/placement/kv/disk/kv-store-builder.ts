@@ -2,7 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
-import { copyAndSwap } from "../../../storage/lmdb/copy-and-swap.js";
+import { copyAndSwap } from "../../../raft/storage/lmdb/copy-and-swap.js";
 import { encodeRow } from "../tables/buffered-table.js";
 import { type ChangePage, PAGE_CODEC, positionKey } from "../tables/change-pages.js";
 import { DELETION_CODEC, VERSION_CODEC, versionKey } from "../tables/codecs.js";

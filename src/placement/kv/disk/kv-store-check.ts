@@ -2,8 +2,8 @@
 
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
-import { verifyLmdbFile } from "../../../storage/lmdb/lmdb-verify.js";
-import { StorageFault } from "../../../storage/storage-fault.js";
+import { verifyLmdbFile } from "../../../raft/storage/lmdb/lmdb-verify.js";
+import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import { binaryString } from "../../../util/rows.js";
 import { commandFormatProblem } from "../commands/kv-formats.js";
 import { leaseIdOf, readRecord } from "../commands/kv-wire.js";

@@ -2,12 +2,17 @@
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { KvOwnerSchema, type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
-import type { StateOwner } from "../../../node/ports.js";
-import type { FileUsage } from "../../../storage/lmdb/file-usage.js";
-import { inTransaction } from "../../../storage/state/commit-batch.js";
-import { StateEnvironment } from "../../../storage/state/state-environment.js";
-import { type StateTable, scanKeys, scanRows, TABLE_OPTIONS } from "../../../storage/state/state-table.js";
-import { requireSpaceFor } from "../../../storage/storage-files.js";
+import type { StateOwner } from "../../../raft/runtime/ports.js";
+import type { FileUsage } from "../../../raft/storage/lmdb/file-usage.js";
+import { inTransaction } from "../../../raft/storage/state/commit-batch.js";
+import { StateEnvironment } from "../../../raft/storage/state/state-environment.js";
+import {
+  type StateTable,
+  scanKeys,
+  scanRows,
+  TABLE_OPTIONS,
+} from "../../../raft/storage/state/state-table.js";
+import { requireSpaceFor } from "../../../raft/storage/storage-files.js";
 import { type Bounds, binaryString, type Chunk, type RowKey } from "../../../util/rows.js";
 import { type StoredRow, TABLE_NAMES, type TableFile, type TableName } from "../tables/rows.js";
 import { fileFormatOf, STATE_KEY, tablesOfFormat } from "./kv-file-format.js";

@@ -2,8 +2,8 @@
 // in the log.
 
 import { create } from "@bufbuild/protobuf";
-import type { LogIndex } from "../../../core/types.js";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
+import type { LogIndex } from "../../../raft/core/types.js";
 import { Histogram } from "../../../util/histogram.js";
 import type { KvState } from "../kv-state.js";
 import type { TableBatch } from "../tables/buffered-table.js";

@@ -2,7 +2,7 @@
 // compactions. To know the age of revisions, it records the time in the store now and then.
 
 import type { KvRevisionTime } from "../../../gen/records_pb.js";
-import type { Clock, Logger } from "../../../node/ports.js";
+import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import { hasFeature } from "../commands/kv-formats.js";
 import { RevisionTimes } from "./revision-times.js";
 

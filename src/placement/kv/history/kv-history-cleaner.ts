@@ -1,6 +1,6 @@
 // Removes expired history from the tables, one page of the change log at a time.
 
-import { minOf } from "../../../core/types.js";
+import { minOf } from "../../../raft/core/types.js";
 import { type ChangePage, positionAfter, positionKey, withoutPrevious } from "../tables/change-pages.js";
 import type { KvVersions } from "../tables/kv-versions.js";
 

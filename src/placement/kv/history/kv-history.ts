@@ -1,12 +1,12 @@
 // The changes of the store by revision, from the oldest one that is kept. They are stored in the tables. While there are watches, the
 // newest are also cached here.
 
-import { defined } from "../../../core/defined.js";
-import { maxOf, minOf } from "../../../core/types.js";
 import type { KvRecord } from "../../../gen/records_pb.js";
-import { systemClock } from "../../../node/loop/system-clock.js";
-import type { Cancel, Clock } from "../../../node/ports.js";
-import { ServiceError } from "../../../routing/errors.js";
+import { defined } from "../../../raft/core/defined.js";
+import { maxOf, minOf } from "../../../raft/core/types.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import { systemClock } from "../../../raft/runtime/loop/system-clock.js";
+import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
 import { ValueArena } from "../disk/value-arena.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { type Change, positionAfter, withoutPrevious } from "../tables/change-pages.js";

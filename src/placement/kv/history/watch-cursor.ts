@@ -2,11 +2,11 @@
 // watch whose client is slow holds no events.
 
 import { create } from "@bufbuild/protobuf";
-import { maxOf } from "../../../core/types.js";
 import { type WatchResponse, WatchResponseSchema } from "../../../gen/service_pb.js";
-import { RaftNodeError } from "../../../node/errors.js";
-import type { Cancel, Clock } from "../../../node/ports.js";
-import { ServiceError } from "../../../routing/errors.js";
+import { maxOf } from "../../../raft/core/types.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
 import { MemoryShortage } from "../ranges/read-memory.js";
 import { readPart, type WatchPosition, type WatchQuery } from "./watch-reads.js";
 

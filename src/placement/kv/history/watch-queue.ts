@@ -1,6 +1,6 @@
 // The watches of one stream that have work to do. They are served in order, within the turns that all watches of the node share.
 
-import type { Clock } from "../../../node/ports.js";
+import type { Clock } from "../../../raft/runtime/ports.js";
 import { TURN_MS, type WatchTurns } from "./watch-turns.js";
 
 export class WatchQueue<T> {

@@ -1,8 +1,8 @@
 // Reads the events of a watch's next response from the history, as far as the memory that it can reserve allows.
 
-import { minOf } from "../../../core/types.js";
 import type { WatchEvent } from "../../../gen/service_pb.js";
-import { ServiceError } from "../../../routing/errors.js";
+import { minOf } from "../../../raft/core/types.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { MESSAGE_COPIES, MemoryShortage } from "../ranges/read-memory.js";

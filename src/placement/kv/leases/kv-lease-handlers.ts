@@ -21,8 +21,8 @@ import {
   type RevokeLeaseResponse,
   RevokeLeaseResponseSchema,
 } from "../../../gen/service_pb.js";
-import { RaftNodeError } from "../../../node/errors.js";
-import type { Clock } from "../../../node/ports.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { Clock } from "../../../raft/runtime/ports.js";
 import type { LeaderCalls } from "../../../services/leader/leader-calls.js";
 import { callUnary } from "../../../services/unary.js";
 import { durationMs, longMs, shortMs } from "../../../util/long-duration.js";

@@ -4,13 +4,13 @@
 // checkpoint removes that doubt: it is a replicated upper bound on the remaining time, which every node counts down from the
 // moment when it applies it. The next renewal must first remove the checkpoint, through the log.
 
-import type { LogIndex, Term } from "../../../core/types.js";
-import { RaftNodeError } from "../../../node/errors.js";
-import type { Cancel, Clock, CommandFormats } from "../../../node/ports.js";
-import type { CallOptions } from "../../../node/requests/calls.js";
-import type { ProposeOptions } from "../../../node/requests/proposals.js";
-import { ServiceError } from "../../../routing/errors.js";
-import { requireLeader } from "../../../routing/leader-router.js";
+import type { LogIndex, Term } from "../../../raft/core/types.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import { requireLeader } from "../../../raft/routing/leader-router.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { Cancel, Clock, CommandFormats } from "../../../raft/runtime/ports.js";
+import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
+import type { ProposeOptions } from "../../../raft/runtime/requests/proposals.js";
 import type { LedNode } from "../../../services/leader/leader-only.js";
 import { mapInSlices, runInTurns } from "../../../util/work.js";
 import { hasFeature } from "../commands/kv-formats.js";

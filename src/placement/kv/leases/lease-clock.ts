@@ -1,6 +1,6 @@
 // The time by which leases expire. It never runs faster than the node's clock, and it skips stalls of the process.
 
-import type { Cancel, Clock } from "../../../node/ports.js";
+import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
 
 export const TICK_MS = 100;
 /** A stall counts as at most this long, so that the renewals which arrived during it are read before any lease expires. */

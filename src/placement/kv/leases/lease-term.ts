@@ -1,9 +1,9 @@
 // The deadlines of all leases during one term of this node as leader, and the commands that follow from them.
 
-import type { Term } from "../../../core/types.js";
-import { RaftNodeError } from "../../../node/errors.js";
-import type { WriteOutcome } from "../../../node/outcomes.js";
-import type { ProposeOptions } from "../../../node/requests/proposals.js";
+import type { Term } from "../../../raft/core/types.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { WriteOutcome } from "../../../raft/runtime/outcomes.js";
+import type { ProposeOptions } from "../../../raft/runtime/requests/proposals.js";
 import { encodeCheckpointLeases, encodeExpireLease } from "../commands/kv-command.js";
 import type { KvLease } from "./kv-leases.js";
 import { TICK_MS } from "./lease-clock.js";

@@ -1,6 +1,6 @@
 // Encodes the start of a range's next page as an opaque token, which the client sends back.
 
-import { RaftNodeError } from "../../../node/errors.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { keyBytes, keyText } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { MAX_KEY_BYTES } from "../kv-limits.js";

@@ -2,7 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type RangeRequest, type RangeResponse, RangeResponseSchema } from "../../../gen/service_pb.js";
-import { RaftNodeError } from "../../../node/errors.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Work } from "../../../util/work.js";
 import { preEncoded } from "../commands/sliced-protobuf.js";
 import { keyRangeProblem, keySpan } from "../kv-key-range.js";

@@ -12,7 +12,7 @@ import {
   type WatchResponse,
   WatchResponseSchema,
 } from "../../../gen/service_pb.js";
-import { ServiceError } from "../../../routing/errors.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
 import type { Work } from "../../../util/work.js";
 import { type ComparedStore, holds } from "../commands/kv-comparison.js";
 import { ENTRY_BYTES, returnedBytes } from "../commands/kv-delete-range.js";

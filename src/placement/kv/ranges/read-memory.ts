@@ -1,8 +1,8 @@
 // Keeps reads within the memory for responses. A read reserves memory as it collects entries. If there is none, it drops them and
 // waits, and then starts over: a read that waited with half of its response could block all others.
 
-import { RaftNodeError } from "../../../node/errors.js";
-import type { Clock } from "../../../node/ports.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { Clock } from "../../../raft/runtime/ports.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
 import { Turns } from "../../../util/turns.js";
 import { type Cancellable, runInSlices, type Work } from "../../../util/work.js";

@@ -1,8 +1,8 @@
 // Reserves memory for the entries that a write returns, before it is proposed: once it is in the log, its result is built whether
 // or not there is memory for it. The size is estimated from the current state.
 
-import { RaftNodeError } from "../../../node/errors.js";
-import type { Clock } from "../../../node/ports.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { Clock } from "../../../raft/runtime/ports.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
 import type { Cancellable, Work } from "../../../util/work.js";
 import type { KvReadView } from "../kv-state.js";

@@ -6,7 +6,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
-import { buildShim, NO_SHIM, shimEnvironment } from "../../../storage/power-cut.js";
+import { buildShim, NO_SHIM, shimEnvironment } from "../../../raft/storage/power-cut.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 
 const STORE_MODULE = new URL("../../../../dist/placement/kv/disk/kv-store.js", import.meta.url).href;

@@ -18,9 +18,9 @@ import {
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import { RecordingLogger } from "../../../raft/transport/support/doubles.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
-import { RecordingLogger } from "../../../transport/support/doubles.js";
 import { authCommand, inChunks, snapshotBytes, watchableEvents } from "../support.js";
 
 async function openMachine(dir = temporaryFolder()) {

@@ -8,7 +8,6 @@ import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { AuthUserAddRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { type KvRecord, KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
-import type { Command } from "../../../../src/node/ports.js";
 import { encodeAllowFormat, encodeAuthChange } from "../../../../src/placement/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { KvFileCompaction } from "../../../../src/placement/kv/disk/kv-file-compaction.js";
@@ -16,6 +15,7 @@ import { writeSnapshot } from "../../../../src/placement/kv/disk/kv-snapshot-for
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { buildStore } from "../../../../src/placement/kv/disk/kv-store-builder.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import type { Command } from "../../../../src/raft/runtime/ports.js";
 import { collectGarbage } from "../../../support/garbage.js";
 import { mappedBytes } from "../../../support/mapped-memory.js";
 import { openFiles } from "../../../support/open-files.js";

@@ -3,12 +3,12 @@
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { InvariantViolation } from "../../../../src/core/errors.js";
 import { encodeSet } from "../../../../src/placement/kv/commands/kv-command.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvWriteBehind } from "../../../../src/placement/kv/disk/kv-write-behind.js";
 import type { KvWriteLimits } from "../../../../src/placement/kv/disk/kv-write-limits.js";
 import { KvState } from "../../../../src/placement/kv/kv-state.js";
+import { InvariantViolation } from "../../../../src/raft/core/errors.js";
 import { toError } from "../../../../src/util/thrown.js";
 import { finish } from "../../../../src/util/work.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";

@@ -21,9 +21,9 @@ import {
 } from "../../../../src/placement/kv/disk/kv-record-codec.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
-import { environmentOptions } from "../../../../src/storage/lmdb/environment-options.js";
-import { LmdbFile } from "../../../../src/storage/lmdb/lmdb-file.js";
-import { findDatabase, readTree } from "../../../../src/storage/lmdb/lmdb-tree.js";
+import { environmentOptions } from "../../../../src/raft/storage/lmdb/environment-options.js";
+import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
+import { findDatabase, readTree } from "../../../../src/raft/storage/lmdb/lmdb-tree.js";
 import { openFiles } from "../../../support/open-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { allowCommand, authCommand } from "../support.js";

@@ -12,7 +12,6 @@ import {
   WatchEventSchema,
   type WatchResponse,
 } from "../../../../src/gen/service_pb.js";
-import { systemClock } from "../../../../src/node/loop/system-clock.js";
 import { KvHistory, type KvHistoryLimits } from "../../../../src/placement/kv/history/kv-history.js";
 import {
   detectIsolation,
@@ -20,6 +19,7 @@ import {
   watchChanges,
 } from "../../../../src/placement/kv/history/kv-watch.js";
 import { keySpan, prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
+import { systemClock } from "../../../../src/raft/runtime/loop/system-clock.js";
 import { UNLIMITED_MEMORY } from "../../../../src/rpc/memory/reservation.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../../support/property.js";

@@ -4,8 +4,6 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { KvLeaseSchema } from "../../../../src/gen/records_pb.js";
-import { RaftNodeError } from "../../../../src/node/errors.js";
-import type { CallOptions } from "../../../../src/node/requests/calls.js";
 import {
   encodeAllowFormat,
   encodeGrantLease,
@@ -15,7 +13,9 @@ import {
 import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-formats.js";
 import { Lessor, type LessorNode } from "../../../../src/placement/kv/leases/kv-lessor.js";
 import { LeaseKeys } from "../../../../src/placement/kv/leases/lease-keys.js";
-import { ServiceError } from "../../../../src/routing/errors.js";
+import { ServiceError } from "../../../../src/raft/routing/errors.js";
+import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
+import type { CallOptions } from "../../../../src/raft/runtime/requests/calls.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../../support/property.js";
 import { memoryStore } from "../support.js";

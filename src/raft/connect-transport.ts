@@ -1,0 +1,62 @@
+// The sending side of the network for a process with one group.
+
+import { randomBytes } from "node:crypto";
+import { DEFAULT_LOGGER } from "../util/default-logger.js";
+import { plainOptions } from "./core/plain-options.js";
+import { systemClock } from "./runtime/loop/system-clock.js";
+import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "./runtime/ports.js";
+import { addressProblem } from "./transport/headers.js";
+import {
+  createHostTransport,
+  type HostTransport,
+  type HostTransportOptions,
+} from "./transport/host-transport.js";
+
+/** Options for `createConnectTransport`. */
+export interface ConnectTransportOptions
+  extends Omit<HostTransportOptions, "incarnation" | "logger" | "clock"> {
+  /** A value that changes with every start of the process. Default: a random one. */
+  readonly incarnation?: string | undefined;
+  /** Default: problems that need a person become process warnings. */
+  readonly logger?: Logger | undefined;
+  /** Default: the system's clock. */
+  readonly clock?: Clock | undefined;
+  /** The node that sends. It is told what became of its messages, for example that a peer is unreachable. */
+  readonly inbox: PeerInbox;
+  /** Provides the snapshots that are sent to peers. */
+  readonly snapshots: SnapshotStore;
+  /** @deprecated the old name of `identityHeader` */
+  readonly introduction?: (() => string) | undefined;
+}
+
+/** The `PeerTransport` of a process with one group, with its metrics and the hooks that the receiving side calls. */
+export interface ConnectPeerTransport
+  extends PeerTransport,
+    Pick<HostTransport, "metrics" | "learnAddress" | "observeIncarnation" | "observeConnection"> {}
+
+/**
+ * Creates a transport that connects to each peer when it first has a message for it.
+ * @throws RangeError if a limit is invalid, or the advertised address is not `host:port`
+ */
+export function createConnectTransport(options: ConnectTransportOptions): ConnectPeerTransport {
+  const { inbox, snapshots, identityHeader = options.introduction } = options;
+  const {
+    incarnation = randomBytes(8).toString("hex"),
+    logger = DEFAULT_LOGGER,
+    clock = systemClock,
+  } = options;
+  const host = createHostTransport({ ...plainOptions(options), identityHeader, incarnation, logger, clock });
+  const group = host.group(0n, inbox, snapshots);
+  return {
+    maxCommandBytes: group.maxCommandBytes,
+    addressProblem,
+    isDown: (id) => group.isDown?.(id) === true,
+    send: (messages) => group.send(messages),
+    setMembers: (addresses) => group.setMembers(addresses),
+    metrics: () => host.metrics(),
+    learnAddress: (id, address) => host.learnAddress(id, address),
+    observeIncarnation: (id, incarnation) => host.observeIncarnation(id, incarnation),
+    observeConnection: (id, connection) => host.observeConnection(id, connection),
+    close: () => host.close(),
+  };
+}

@@ -1,0 +1,23 @@
+// The second step of a joint membership change: the entry that leaves the joint configuration (thesis §4.3).
+
+import { ConfChangeTransition, type ConfChangeV2 } from "../../../../gen/eraftpb_pb.js";
+import { confChangeProposal } from "../../confchange/conf-change.js";
+import { handleProposal } from "../replication/proposal.js";
+import type { LeaderRole, RaftState } from "../state.js";
+import { hasPendingConfChange } from "./proposed-changes.js";
+
+const LEAVE_JOINT: ConfChangeV2 = Object.freeze({
+  $typeName: "eraftpb.ConfChangeV2",
+  transition: ConfChangeTransition.Auto,
+  changes: [],
+  context: new Uint8Array(0),
+});
+
+/**
+ * Proposes leaving an auto-leave joint configuration once the entry that entered it is applied. Runs after every apply and every
+ * heartbeat round, so a proposal rejected during a leadership transfer is retried, and a new leader takes over.
+ */
+export function maybeLeaveJoint(raft: RaftState, leader: LeaderRole): void {
+  if (!raft.tracker.conf.autoLeave || hasPendingConfChange(raft, leader)) return;
+  handleProposal(raft, leader, confChangeProposal(LEAVE_JOINT));
+}

@@ -1,0 +1,49 @@
+// The receiving side of the network for a process with one group.
+
+import type { ConnectError, ConnectRouter } from "@connectrpc/connect";
+import { DEFAULT_LOGGER } from "../util/default-logger.js";
+import { plainOptions } from "./core/plain-options.js";
+import type { NodeId } from "./core/types.js";
+import { systemClock } from "./runtime/loop/system-clock.js";
+import type { Clock, Logger, SnapshotStore } from "./runtime/ports.js";
+import { type GroupRoutesOptions, groupRoutes } from "./transport/group-calls.js";
+import { type HostServiceOptions, hostRoutes } from "./transport/host-service.js";
+import type { OpenGroup } from "./transport/peers/open-groups.js";
+import { ReceivedMetrics } from "./transport/transport-metrics.js";
+
+/** Options for `raftRoutes`. */
+export interface RaftServiceOptions
+  extends Omit<HostServiceOptions, "groups" | "onUnknownGroup" | "logger" | "clock">,
+    GroupRoutesOptions {
+  /** @deprecated It is not used. */
+  readonly incarnation?: string | undefined;
+  /** Default: problems that need a person become process warnings. */
+  readonly logger?: Logger | undefined;
+  /** Default: the system's clock. */
+  readonly clock?: Clock | undefined;
+  /** Stores the snapshots that peers send. */
+  readonly snapshots: SnapshotStore;
+  /** @deprecated the old name of `verifyPeer` */
+  readonly objection?: ((id: NodeId, introduction: string) => string | ConnectError | undefined) | undefined;
+}
+
+/** Returns the routes that serve peers. Pass them to `listenHttp2`, which also serves the streams that peers prefer. */
+export function raftRoutes(options: RaftServiceOptions): (router: ConnectRouter) => void {
+  const {
+    inbox,
+    snapshots,
+    verifyPeer = options.objection,
+    logger = DEFAULT_LOGGER,
+    clock = systemClock,
+  } = options;
+  const group: OpenGroup = { id: 0n, inbox, snapshots, tasks: new Set() };
+  const groups = { find: (id: bigint) => (id === 0n ? group : undefined) };
+  const received = options.received ?? new ReceivedMetrics();
+  const mounts = [
+    hostRoutes({ ...plainOptions(options), verifyPeer, received, groups, logger, clock }),
+    groupRoutes({ ...plainOptions(options), verifyPeer, received }),
+  ];
+  return (router) => {
+    for (const mount of mounts) mount(router);
+  };
+}

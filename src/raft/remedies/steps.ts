@@ -1,0 +1,87 @@
+// The steps that remedies consist of. A remedy is written once, as a sentence with steps in it, so its text and its data agree.
+
+import { nodesNamed } from "../../util/nodes-named.js";
+
+/** An id, or a placeholder such as `ID` where it is not known. */
+export type Id = bigint | string;
+
+/** One thing for an operator to do. docs/remedies.md describes the actions and the placeholders. */
+export type Step =
+  | {
+      readonly action: "run";
+      /** The arguments of `placement-center`. */
+      readonly args: readonly string[];
+      /** The nodes on whose machines it runs, once each. Absent if it can run anywhere. */
+      readonly nodes?: readonly string[];
+    }
+  | { readonly action: "start" | "stop"; readonly nodes: readonly string[] }
+  | { readonly action: "startNew" | "wait" | "retry" };
+
+/** One way to solve a problem. It has no steps if only a person can follow it. */
+export interface RemedyOption {
+  /** A clause without a full stop, which includes the condition under which the option applies. */
+  readonly advice: string;
+  readonly steps: readonly Step[];
+}
+
+/** A row of the table of remedies. */
+export interface RemedyEntry {
+  /** The situation, for the manual. */
+  readonly when: string;
+  /** The section of the manual with the details, relative to docs/. */
+  readonly see?: string;
+  /** Returns the options, the preferred one first. Every parameter defaults to a placeholder, which the manual shows. */
+  readonly options: (...args: never[]) => readonly RemedyOption[];
+}
+
+interface Phrase {
+  readonly text: string;
+  readonly step: Step;
+}
+
+export const NEW_NODE: Phrase = {
+  text: "start a new node (--join) with an id that was never used and an empty data folder",
+  step: { action: "startNew" },
+};
+export const CHECK_AGAIN: Phrase = { text: "check again", step: { action: "wait" } };
+export const WAIT: Phrase = { text: "wait", step: { action: "wait" } };
+export const RETRY: Phrase = { text: "repeat this command", step: { action: "retry" } };
+
+/** A template tag that joins the text, and collects the steps in their order. */
+export function option(texts: TemplateStringsArray, ...parts: readonly (Phrase | Id)[]): RemedyOption {
+  const words = parts.map((part) => (typeof part === "object" ? part.text : part));
+  return {
+    advice: String.raw({ raw: texts }, ...words),
+    steps: parts.flatMap((part) => (typeof part === "object" ? part.step : [])),
+  };
+}
+
+/** Runs `placement-center` with these arguments. */
+export function run(...args: readonly Id[]): Phrase {
+  return { text: commandLine(args), step: { action: "run", args: args.map(String) } };
+}
+
+/** Runs `placement-center` on the machine of each node, where `FOLDER` is its data folder. */
+export function runOn(nodes: readonly Id[], ...args: readonly Id[]): Phrase {
+  return {
+    text: commandLine(args),
+    step: { action: "run", args: args.map(String), nodes: nodes.map(String) },
+  };
+}
+
+/** Starts nodes with the folders that they last ran with. */
+export function start(nodes: readonly Id[], text = `start ${nodesNamed(nodes)}`): Phrase {
+  return { text, step: { action: "start", nodes: nodes.map(String) } };
+}
+
+export function stop(nodes: readonly Id[], text = `stop ${nodesNamed(nodes)}`): Phrase {
+  return { text, step: { action: "stop", nodes: nodes.map(String) } };
+}
+
+/** Paths and addresses come from users and peers, so they are quoted for the shell that they will be pasted into. */
+function commandLine(args: readonly Id[]): string {
+  const words = args
+    .map(String)
+    .map((arg) => (/^[\w@%+=:,./-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`));
+  return `\`placement-center ${words.join(" ")}\``;
+}

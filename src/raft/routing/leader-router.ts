@@ -1,0 +1,203 @@
+// Decides where reads and writes run: writes on the leader, and reads on this node once its state is recent enough. RPCs, the
+// embedding program and the test cluster all use it, and each brings its own way to reach another node.
+
+import { tryAsync } from "../../util/try-async.js";
+import { Turns } from "../../util/turns.js";
+import { defined } from "../core/defined.js";
+import type { LogIndex, NodeId } from "../core/types.js";
+import { RaftNodeError } from "../runtime/errors.js";
+import type { NodeEvents } from "../runtime/events.js";
+import type { Cancel, Clock } from "../runtime/ports.js";
+import type { ReadIndexOptions } from "../runtime/requests/reads.js";
+import { quarantined, stateLost } from "../runtime/requests/request-errors.js";
+import { ServiceError, ShuttingDown } from "./errors.js";
+import { FormerLeaderTimeout } from "./former-leader-timeout.js";
+import { type CallBudgetLimits, DEFAULT_CALL_BUDGET, type RoutedRequest } from "./request.js";
+import { Retrier, type RetrierOptions } from "./retrier.js";
+
+/** The part of a RaftNode that the routing of calls uses. */
+export interface RoutedNode {
+  readonly id: NodeId;
+  readonly isLeader: boolean;
+  readonly leaderId: NodeId | undefined;
+  readonly leaderAddress: string | undefined;
+  /** Whether the node belongs to a cluster. Default true. */
+  readonly isMember?: boolean | undefined;
+  /** The local state must not be read. Default false. */
+  readonly isStateLost?: boolean | undefined;
+  /** The local state has diverged, and must not be read. Default false. */
+  readonly isQuarantined?: boolean | undefined;
+  /** The error that has stopped the node, if any. */
+  readonly failure?: Error | undefined;
+  /** Wakes a sleeping group, so that it notices whether its leader is gone. */
+  wake?(): void;
+  /** Tells a sleeping group that a call depends on its leader. */
+  markInUse?(): void;
+  readIndex(options?: ReadIndexOptions): Promise<LogIndex>;
+  on(event: "leader", listener: (event: NodeEvents["leader"]) => void): Cancel;
+}
+
+/** The values of `Forwarding`. */
+export const FORWARDING = ["forward", "refuse"] as const;
+
+/**
+ * How a follower handles writes and linearizable reads.
+ * - `forward`: it serves them through the leader, and waits for elections to end.
+ * - `refuse`: it responds at once with `notLeader` (FailedPrecondition) and the leader's address.
+ */
+export type Forwarding = (typeof FORWARDING)[number];
+
+export interface LeaderRouterOptions extends RetrierOptions {
+  readonly node: RoutedNode;
+  readonly forwarding?: Forwarding | undefined;
+  readonly budget?: Partial<CallBudgetLimits> | undefined;
+}
+
+/** The two ways to make one attempt of a write. */
+export interface Write<T> {
+  readonly mayForward: boolean;
+  here(): Promise<T>;
+  there(address: string): Promise<T>;
+}
+
+/**
+ * How recent the state must be for a read.
+ * - `linearizable`, `leaderLease`: it contains every write that was acknowledged before.
+ * - a number: its maximum age in milliseconds, which may be infinite.
+ */
+export type Freshness = "linearizable" | "leaderLease" | number;
+
+/** The node counts as in use for this long after a read or write. */
+const IN_USE_MS = 1_000;
+
+export class LeaderRouter {
+  readonly retrier: Retrier;
+  readonly clock: Clock;
+  readonly limits: CallBudgetLimits;
+  /** Whether a follower serves writes and linearizable reads. */
+  readonly forwards: boolean;
+  readonly #node: RoutedNode;
+  readonly #formerLeaderTimeout: FormerLeaderTimeout;
+  readonly #readTurns: Turns;
+  #lastUsedMs = Number.NEGATIVE_INFINITY;
+
+  constructor(options: LeaderRouterOptions) {
+    this.retrier = new Retrier(options);
+    this.clock = options.clock;
+    this.limits = { ...DEFAULT_CALL_BUDGET, ...defined(options.budget ?? {}) };
+    this.forwards = options.forwarding !== "refuse";
+    this.#node = options.node;
+    this.#readTurns = Turns.of(options.clock, "reads");
+    this.#formerLeaderTimeout = new FormerLeaderTimeout(options.node, options.clock);
+  }
+
+  get isInUse(): boolean {
+    return this.clock.nowMs() - this.#lastUsedMs < IN_USE_MS;
+  }
+
+  /** Runs a write on the leader. One that may not be forwarded gets a single attempt, so that its caller can go elsewhere. */
+  write<T>(request: RoutedRequest, write: Write<T>): Promise<T> {
+    request.mayRetry = write.mayForward;
+    return this.retrier.run(request, () => this.attempt(request, write));
+  }
+
+  /** Makes one attempt of a write. It may throw synchronously. */
+  attempt<T>(request: RoutedRequest, write: Write<T>): Promise<T> {
+    const node = this.#node;
+    this.#lastUsedMs = this.clock.nowMs();
+    if (node.isLeader) return write.here();
+    node.markInUse?.();
+    if (!write.mayForward) requireLeader(node);
+    request.address ??= node.leaderAddress;
+    const { address, attempts } = request;
+    if (address !== undefined) {
+      return this.#formerLeaderTimeout.apply(write.there(address), address, attempts.isRepeatable);
+    }
+    this.#requireCluster();
+    if (node.failure !== undefined) throw new ServiceError("shuttingDown", node.failure.message);
+    throw new RaftNodeError("noLeader", "no leader is known");
+  }
+
+  /** Calls `reader` once, when the local state is recent enough. A drain waits for it. */
+  read<T>(request: RoutedRequest, freshness: Freshness, reader: () => T | Promise<T>): Promise<T> {
+    this.#lastUsedMs = this.clock.nowMs();
+    const read = (): T | Promise<T> => {
+      request.mayRetry = false;
+      return this.#readTurns.hasTime ? this.#readTurns.runNow(reader) : this.#readLater(request, reader);
+    };
+    return this.retrier.run(request, () => this.#confirm(request, freshness)?.then(read) ?? read());
+  }
+
+  /** @throws ServiceError `notMember`, or RaftNodeError `readDropped`, unless this node has a state that may be read */
+  requireMember(): void {
+    const { id, isMember = true, isStateLost = false } = this.#node;
+    if (isMember && isStateLost) throw stateLost("readDropped");
+    if (this.#node.isQuarantined === true) throw quarantined("readDropped");
+    if (isMember) return;
+    throw new ServiceError(
+      "notMember",
+      `node ${id} is not a member of a cluster: it waits to be added (\`member add\`), or was removed; use another node`,
+    );
+  }
+
+  /** One confirmation releases all reads that have waited for it, so they take turns. The state only gets newer meanwhile. */
+  #readLater<T>(request: RoutedRequest, reader: () => T | Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => {
+      let isWaiting = true;
+      const endWait = (outcome: () => T | Promise<T>): void => {
+        if (!isWaiting) return;
+        isWaiting = false;
+        for (const cancel of cancels) cancel?.();
+        tryAsync(outcome).then(resolve, reject);
+      };
+      const giveUp = (): never => {
+        request.requireWanted();
+        const problem = `the read did not start within ${Math.round(request.deadlineMs)} ms: this node is busy with other reads`;
+        throw new RaftNodeError("deadlineExceeded", problem, { outcome: "notApplied" });
+      };
+      const read = (): T | Promise<T> => {
+        if (this.retrier.isDrained) throw new ShuttingDown();
+        if (this.#node.isQuarantined === true || this.#node.isStateLost === true) this.requireMember();
+        return reader();
+      };
+      const cancels = [
+        this.clock.after(request.requireTime(), () => endWait(giveUp)),
+        request.onCancel(() => endWait(giveUp)),
+      ];
+      void this.#readTurns.runLater(() => endWait(read));
+    });
+  }
+
+  /** Resolves when the local state may be read. Returns undefined if that needs no confirmation. */
+  #confirm(request: RoutedRequest, freshness: Freshness): Promise<LogIndex> | undefined {
+    const node = this.#node;
+    const acceptsAnyState = freshness === Number.POSITIVE_INFINITY;
+    if (acceptsAnyState || node.isQuarantined === true) {
+      // Waiting does not help, so the caller should try another node at once.
+      request.mayRetry = false;
+      this.requireMember();
+      return undefined;
+    }
+    const maxStalenessMs = typeof freshness === "number" ? freshness : 0;
+    if (!this.forwards && maxStalenessMs === 0) {
+      request.mayRetry = false;
+      requireLeader(node);
+    }
+    this.#requireCluster();
+    const { signal, ending } = request;
+    const lease = freshness === "leaderLease";
+    return node.readIndex({ signal, ending, deadlineMs: request.requireTime(), lease, maxStalenessMs });
+  }
+
+  /** A node outside a cluster never gets a leader by waiting: an operator has to add it. */
+  #requireCluster(): void {
+    if (this.#node.leaderId === undefined) this.requireMember();
+  }
+}
+
+/** @throws RaftNodeError `notLeader` */
+export function requireLeader({ isLeader, leaderId }: Pick<RoutedNode, "isLeader" | "leaderId">): void {
+  if (isLeader) return;
+  const leader = leaderId === undefined ? "no leader is known" : `node ${leaderId} is`;
+  throw new RaftNodeError("notLeader", `this node is not the leader; ${leader}`, { leaderHint: leaderId });
+}

@@ -1,0 +1,157 @@
+// Reads and writes of the program in which a node runs, on any node. They fail with a RaftNodeError.
+
+import { messageOf } from "../../util/thrown.js";
+import { tryAsync } from "../../util/try-async.js";
+import { invalid, RaftNodeError } from "../runtime/errors.js";
+import { REASONS } from "../runtime/outcomes.js";
+import type { Clock, Logger } from "../runtime/ports.js";
+import type { RaftNode } from "../runtime/raft-node.js";
+import type { CallOptions } from "../runtime/requests/calls.js";
+import type { ProposeResult } from "../runtime/requests/proposals.js";
+import { codeOf, ServiceError } from "./errors.js";
+import type { Freshness, LeaderRouter, Write } from "./leader-router.js";
+import { type CallBudgetLimits, RoutedRequest } from "./request.js";
+import type { Retrier } from "./retrier.js";
+
+/** Options of `write`. */
+export interface StateCallOptions {
+  /**
+   * The time limit in milliseconds for the whole call, including elections and retries. Default: `callBudget.defaultDeadlineMs`
+   * (5,000). At most `callBudget.maxDeadlineMs` (60,000).
+   */
+  readonly deadlineMs?: number | undefined;
+  /** Cancels the call. A write may still be applied. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Options of `read` and of queries. */
+export interface StateReadOptions extends StateCallOptions {
+  /**
+   * - `linearizable` (default): the state contains every write that was acknowledged on any node before the call.
+   * - `leaderLease`: the same, provided that clocks run at similar rates. See `leaseReads`.
+   * - `serializable`: this node's current state, without contacting the leader.
+   */
+  readonly consistency?: "linearizable" | "leaderLease" | "serializable" | undefined;
+  /** The maximum age of a `serializable` read. 0 makes it linearizable. Default: any age. */
+  readonly maxStalenessMs?: number | undefined;
+}
+
+/** Options of a group's `write`. */
+export interface GroupWriteOptions extends StateCallOptions {
+  /** Forwards the command to the leader even with `forwarding: "refuse"`. Default false. */
+  readonly alwaysForward?: boolean | undefined;
+  /** See `ProposeOptions.essential`. Default false. */
+  readonly essential?: boolean | undefined;
+}
+
+/** A command as it is sent to the leader. */
+export interface Proposal {
+  readonly command: Uint8Array;
+  readonly essential: boolean;
+}
+
+export interface LocalClientOptions {
+  readonly router: LeaderRouter;
+  readonly node: Pick<RaftNode, "propose">;
+  readonly logger: Logger;
+  /** Sends a proposal to another node. @throws LeaderError, `noLeader` if nothing was sent, or else `request.lost` */
+  readonly forward: (address: string, proposal: Proposal, request: RoutedRequest) => Promise<ProposeResult>;
+}
+
+export class LocalRequest extends RoutedRequest {
+  /** @throws RaftNodeError `invalidArgument`, or `aborted` if the caller has already cancelled */
+  constructor(clock: Clock, limits: CallBudgetLimits, options: CallOptions, isRepeatable = false) {
+    super(clock, limits, options, isRepeatable);
+    const { deadlineMs = 1 } = options;
+    if (!(deadlineMs > 0)) throw invalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+    this.requireWanted();
+  }
+
+  protected toCallerError(error: unknown): unknown {
+    if (!(error instanceof ServiceError)) return error;
+    const { reason, message } = error;
+    return new RaftNodeError(codeOf(reason), message, { cause: error, outcome: REASONS[reason].outcome });
+  }
+}
+
+class LocalWrite extends LocalRequest {
+  constructor(
+    private readonly client: LocalClientOptions,
+    options: CallOptions,
+  ) {
+    super(client.router.clock, client.router.limits, options);
+  }
+
+  protected override toCallerError(error: unknown): unknown {
+    if (error instanceof RaftNodeError || error instanceof ServiceError) return super.toCallerError(error);
+    this.client.logger.error({ error }, "a call failed with an unexpected error");
+    return new RaftNodeError("outcomeUnknown", `internal error: ${messageOf(error)}`, { cause: error });
+  }
+}
+
+class LocalRead extends LocalRequest {
+  /** The errors of the caller's reader reach it unchanged. */
+  isReading = false;
+
+  protected override toCallerError(error: unknown): unknown {
+    if (this.isReading) return error;
+    if (!(error instanceof RaftNodeError) || error.outcome === "notApplied")
+      return super.toCallerError(error);
+    return new RaftNodeError(error.code, error.message, { cause: error, outcome: "notApplied" });
+  }
+}
+
+const NO_OPTIONS = {};
+
+export class LocalClient {
+  readonly retrier: Retrier;
+
+  constructor(private readonly options: LocalClientOptions) {
+    this.retrier = options.router.retrier;
+  }
+
+  /** Proposes a command on the leader. It retries only while it is certain that the command was not applied. */
+  write(command: Uint8Array, options: GroupWriteOptions = NO_OPTIONS): Promise<ProposeResult> {
+    return tryAsync(() => {
+      const request = new LocalWrite(this.options, options);
+      return this.options.router.write(request, this.#writeOf(command, request, options));
+    });
+  }
+
+  /** Makes one attempt, for a caller that runs its own request in `retrier`. It may throw synchronously. */
+  attempt(command: Uint8Array, request: RoutedRequest): Promise<ProposeResult> {
+    return this.options.router.attempt(request, this.#writeOf(command, request, NO_OPTIONS));
+  }
+
+  read<T>(reader: () => T | Promise<T>, options: StateReadOptions = NO_OPTIONS): Promise<T> {
+    const { router } = this.options;
+    return tryAsync(() => {
+      const freshness = freshnessOf(options);
+      const request = new LocalRead(router.clock, router.limits, options);
+      return router.read(request, freshness, () => {
+        request.isReading = true;
+        return reader();
+      });
+    });
+  }
+
+  #writeOf(command: Uint8Array, request: RoutedRequest, options: GroupWriteOptions): Write<ProposeResult> {
+    const { router, node, forward } = this.options;
+    const { essential = false, alwaysForward } = options;
+    const { signal, ending } = request;
+    return {
+      mayForward: router.forwards || alwaysForward === true,
+      here: () => node.propose(command, { essential, signal, ending, deadlineMs: request.requireTime() }),
+      there: (address) => forward(address, { command, essential }, request),
+    };
+  }
+}
+
+function freshnessOf({ consistency = "linearizable", maxStalenessMs }: StateReadOptions): Freshness {
+  if (consistency === "linearizable" || consistency === "leaderLease") return consistency;
+  if (consistency !== "serializable") {
+    throw invalid(`consistency must be one of linearizable, leaderLease, serializable, got ${consistency}`);
+  }
+  if (maxStalenessMs === undefined) return Number.POSITIVE_INFINITY;
+  return maxStalenessMs > 0 ? maxStalenessMs : "linearizable";
+}

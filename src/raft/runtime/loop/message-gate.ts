@@ -1,0 +1,139 @@
+// Filters peer messages before they reach the core, which knows nothing about snapshot descriptors, disk space or time.
+
+import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
+import { CommitBeyondLog, MessageInvalid } from "../../core/errors.js";
+import { toMessage } from "../../core/input/records.js";
+import type { RawNode } from "../../core/raw-node.js";
+import type { LogIndex, NodeId } from "../../core/types.js";
+import { DataLossDetected } from "../errors.js";
+import { BOOTSTRAP_INDEX, isMember } from "../membership/membership.js";
+import type { Peers } from "../membership/peers.js";
+import { asksForVote } from "../message-kinds.js";
+import type { NodeContext } from "../node-context.js";
+import type { Reads } from "../requests/reads.js";
+import { acceptsLeadership } from "../signals.js";
+import { isComplete } from "../snapshots/snapshot-bodies.js";
+
+/** Limits warnings: a leader resends an ignored message with its heartbeats until an operator fixes the problem. */
+const WARN_EVERY_MS = 10_000;
+
+export interface MessageGateOptions {
+  readonly id: NodeId;
+  readonly peers: Pick<Peers, "recordContact" | "membership" | "refuse" | "spaceReported">;
+  /** Run first, to check that the sender and the receiver are the replicas that each expects. */
+  readonly guards: readonly { accepts(message: Message): boolean }[];
+  readonly reads: Pick<Reads, "forfeitLease">;
+  /** The last index that the log has accepted. It covers every acknowledged entry. */
+  readonly lastIndex: () => LogIndex;
+  readonly appliedIndex: () => LogIndex;
+  /** The node does not vote before this time, because it may have granted a lease before it restarted. */
+  readonly votesFromMs: number;
+}
+
+export class MessageGate {
+  #warnedMs: Map<string, number> | undefined;
+
+  constructor(
+    private readonly context: Pick<NodeContext, "clock" | "logger" | "metrics" | "space">,
+    private readonly options: MessageGateOptions,
+  ) {}
+
+  /**
+   * Passes the message to the core, and returns whether it was accepted. A rejected message is treated as lost, and Raft retries if
+   * necessary.
+   * @throws DataLossDetected if the message shows that this node has acknowledged more than it has
+   * @throws BootstrapMismatch
+   */
+  deliver(received: Message, node: Pick<RawNode, "step">): boolean {
+    try {
+      // An embedder's own transport may deliver anything.
+      const message = toMessage(received);
+      if (!this.accepts(message)) return false;
+      const outcome = node.step(message);
+      if (!outcome.accepted && outcome.detail !== undefined) this.#warnInvalid(message, outcome.detail);
+      return outcome.accepted;
+    } catch (error) {
+      // The core throws these two before it changes anything.
+      if (error instanceof MessageInvalid) this.#warnInvalid(received, error.message);
+      else if (error instanceof CommitBeyondLog) this.#stopIfMember(received.from, error);
+      else throw error;
+      return false;
+    }
+  }
+
+  /**
+   * Whether the core may step the message.
+   * @throws BootstrapMismatch
+   */
+  accepts(message: Message): boolean {
+    const { metrics } = this.context;
+    const { peers, reads } = this.options;
+    metrics.count("messagesReceived");
+    for (const guard of this.options.guards) if (!guard.accepts(message)) return false;
+    const { msgType, from } = message;
+    // A forwarded request names the node that made it, not the node that sent it.
+    if (message.term !== 0n && msgType !== MessageType.MsgTransferLeader) peers.recordContact(from);
+    const hasSpace = acceptsLeadership(message);
+    if (hasSpace !== undefined) peers.spaceReported(from, hasSpace);
+    if (message.snapshot !== undefined && !isComplete(message.snapshot)) {
+      const remedy =
+        "transfer the leadership to a node that runs raft-node, or have this leader keep its whole log";
+      this.#warn("ignored a snapshot without a descriptor", { from: from.toString(), remedy });
+      return false;
+    }
+    if (msgType === MessageType.MsgTransferLeader) reads.forfeitLease();
+    if (this.#isFromRemoved(message)) {
+      peers.refuse(from);
+      return false;
+    }
+    return !this.#withholdsVote(message) && this.#hasSpaceFor(message);
+  }
+
+  #warnInvalid({ from }: Message, problem: string): void {
+    this.#warn("ignored an invalid message", { from: String(from), problem });
+  }
+
+  #stopIfMember(from: NodeId, { commit, lastIndex: last }: CommitBeyondLog): void {
+    const { id, peers } = this.options;
+    if (isMember(peers.membership, from)) {
+      const problem = `node ${from} sent commit index ${commit}, but this node's log ends at ${last}`;
+      throw new DataLossDetected(id, problem);
+    }
+    // Only a member may stop a node. This sender could be any process with a peer certificate.
+    this.#warn(
+      "ignored a heartbeat from a node that is not a member: it sent a commit index beyond this node's log",
+      { from: from.toString(), commit: commit.toString(), lastIndex: last.toString() },
+    );
+  }
+
+  #warn(message: string, fields: Readonly<Record<string, string>>): void {
+    const { clock, logger } = this.context;
+    const nowMs = clock.nowMs();
+    this.#warnedMs ??= new Map();
+    if (nowMs - (this.#warnedMs.get(message) ?? Number.NEGATIVE_INFINITY) < WARN_EVERY_MS) return;
+    this.#warnedMs.set(message, nowMs);
+    logger.warn({ ...fields, needsAction: true }, message);
+  }
+
+  /**
+   * Detects a candidate that was removed while it was offline: its log ends within the entries applied here, and it is not a
+   * member here. Without this check it would campaign forever once all nodes that remember the removal are gone.
+   */
+  #isFromRemoved(message: Message): boolean {
+    const { membership } = this.options.peers;
+    if (!asksForVote(message) || membership.voters.length === 0) return false;
+    // This node's initial members may be wrong, and about to be replaced by those of the candidate's group.
+    if (this.options.lastIndex() === BOOTSTRAP_INDEX) return false;
+    return message.index <= this.options.appliedIndex() && !isMember(membership, message.from);
+  }
+
+  #withholdsVote(message: Message): boolean {
+    return asksForVote(message) && this.context.clock.nowMs() < this.options.votesFromMs;
+  }
+
+  /** The leader resends dropped entries until they fit. That is better than a failed write, which would stop the node. */
+  #hasSpaceFor({ msgType, entries }: Message): boolean {
+    const bringsEntries = msgType === MessageType.MsgAppend && entries.length > 0;
+    return !bringsEntries || this.context.space !== "exhausted";
+  }
+}

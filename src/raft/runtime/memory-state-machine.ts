@@ -1,0 +1,147 @@
+// Turns an object with three functions into a StateMachine: tracks the applied index, and writes and restores snapshots.
+
+import { messageOf } from "../../util/thrown.js";
+import type { LogIndex } from "../core/types.js";
+import type { Command, CommandFormats, ContentRecord, StateMachine, StateMachineSnapshot } from "./ports.js";
+
+/**
+ * A state that every node holds in memory. Its methods must be synchronous and deterministic: they may not depend on a clock, random
+ * values or settings. `defineMachine` offers typed commands instead of bytes.
+ */
+export interface MemoryState {
+  /**
+   * Applies one command and returns the writer's result. It may keep the buffer. Return an error result for an invalid command: if
+   * it throws, every node stops at this command (`fatal`) until it is started with a program that handles the command.
+   */
+  apply(command: Buffer): Uint8Array | string | undefined;
+  /** Returns the whole state. The node does nothing else meanwhile. */
+  snapshot(): Uint8Array | string;
+  /** Replaces the state with the result of `snapshot` on this or another node. */
+  restore(snapshot: Buffer): void;
+  /** Serves `RaftClientService.Read` without changing the state. */
+  query?(query: Buffer): Uint8Array | string | undefined;
+  /**
+   * Lists the state as `[key, value]` pairs in any order, so that the members can compare it. No command is applied until the last
+   * pair has been read. If this method is absent, states are not compared.
+   */
+  contents?(): Iterable<ContentRecord>;
+  /** Set it to false if no caller waits on this node for the effects of `apply`. Followers may then apply commands later. */
+  readonly isWatched?: boolean | undefined;
+  /** The formats of the commands, for rolling upgrades. `allowed` is part of the state, so snapshots must include it. */
+  readonly commandFormats?: CommandFormats | undefined;
+}
+
+const CHUNK_BYTES = 1024 * 1024;
+
+/** States that were already given to a node, and so are no longer blank. */
+const taken = new WeakSet<MemoryState>();
+
+/** A `StateMachine` that wraps a `MemoryState`. It tracks the applied index, and writes and restores snapshots. */
+export class MemoryStateMachine<S extends MemoryState = MemoryState> implements StateMachine {
+  readonly inMemory = true;
+  readonly durableIndex = 0n;
+  readonly query?: NonNullable<StateMachine["query"]>;
+  readonly contents?: NonNullable<StateMachine["contents"]>;
+  readonly commandFormats: CommandFormats | undefined;
+  #appliedIndex: LogIndex = 0n;
+
+  /** @throws TypeError if the state was already given to another machine or lacks a required function */
+  constructor(readonly state: S) {
+    for (const name of ["apply", "snapshot", "restore"] as const) {
+      if (typeof state[name] !== "function")
+        throw new TypeError(`an in-memory state must have the method ${name}`);
+    }
+    if (taken.has(state)) {
+      throw new TypeError(
+        "this state was already used by a node: create a new one for every start, as in `() => new MemoryStateMachine(new State())`",
+      );
+    }
+    taken.add(state);
+    this.commandFormats = liveFormats(state);
+    if (state.query !== undefined) {
+      this.query = (query) => ownBytes(state.query?.(Buffer.from(query)), "query");
+    }
+    if (state.contents !== undefined) this.contents = () => ({ records: state.contents?.() ?? [] });
+  }
+
+  get appliedIndex(): LogIndex {
+    return this.#appliedIndex;
+  }
+
+  get isWatched(): boolean | undefined {
+    return this.state.isWatched;
+  }
+
+  apply(commands: readonly Command[], appliedIndex: LogIndex): readonly Uint8Array[] {
+    const results = commands.map((command) => this.#applyOne(command));
+    this.#appliedIndex = appliedIndex;
+    return results;
+  }
+
+  async snapshot(): Promise<StateMachineSnapshot> {
+    const state = this.state.snapshot();
+    // Do not treat this as an empty state: after a forgotten `return`, compaction would lose the data.
+    if (state === undefined) throw new TypeError("snapshot must return the whole state, not undefined");
+    const bytes = ownBytes(state, "snapshot");
+    return {
+      appliedIndex: this.#appliedIndex,
+      write: async (sink) => {
+        for (let offset = 0; offset < bytes.length; offset += CHUNK_BYTES) {
+          await sink(bytes.subarray(offset, offset + CHUNK_BYTES));
+        }
+      },
+      release: () => {},
+    };
+  }
+
+  async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
+    const chunks: Uint8Array[] = [];
+    for await (const chunk of body) chunks.push(chunk);
+    const restored: unknown = this.state.restore(Buffer.concat(chunks));
+    // An async function type-checks as returning void. Wait for it, so that no command is applied to the old state.
+    if (restored instanceof Promise) await restored;
+    this.#appliedIndex = appliedIndex;
+  }
+
+  async close(): Promise<void> {}
+
+  #applyOne({ data, index }: Command): Uint8Array {
+    try {
+      // Copy the data: entries share a buffer, and keeping a few bytes of it would retain all of it.
+      return ownBytes(this.state.apply(Buffer.from(data)), "apply");
+    } catch (error) {
+      const why = messageOf(error);
+      throw new Error(
+        `the state threw at the command with index ${index}: ${why}. Every node stops there: return an error result ` +
+          "for such commands instead, and restart the nodes",
+        { cause: error },
+      );
+    }
+  }
+}
+
+/** The runtime keeps this object, whereas the state may replace its own, for example in `restore`. */
+function liveFormats(state: MemoryState): CommandFormats | undefined {
+  const first = state.commandFormats;
+  if (first === undefined) return undefined;
+  return {
+    newest: first.newest,
+    get allowed() {
+      return (state.commandFormats ?? first).allowed;
+    },
+    allow: (format) => (state.commandFormats ?? first).allow(format),
+  };
+}
+
+/** Copies the value, so that the state may modify it later. */
+function ownBytes(value: unknown, from: string): Uint8Array {
+  if (value === undefined) return new Uint8Array();
+  if (typeof value === "string" || isBytes(value)) return Buffer.from(value);
+  const got = value instanceof Promise ? "a promise" : typeof value;
+  throw new TypeError(`${from} must synchronously return bytes or a string, not ${got}`);
+}
+
+/** Unlike `instanceof`, this accepts the bytes of another realm, in which a test runner may load the program. */
+function isBytes(value: unknown): value is Uint8Array {
+  return ArrayBuffer.isView(value) && Reflect.get(value, Symbol.toStringTag) === "Uint8Array";
+}

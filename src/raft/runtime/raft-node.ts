@@ -1,0 +1,584 @@
+// The public interface of a node.
+
+import { fromBinary, toBinary } from "@bufbuild/protobuf";
+import { type ConfChangeV2, ConfChangeV2Schema, ConfStateSchema } from "../../gen/eraftpb_pb.js";
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
+import { isSameAddress } from "../../util/same-address.js";
+import { withJson } from "../core/json-view.js";
+import type { LogIndex, NodeId, Term } from "../core/types.js";
+import type { Comparison } from "./comparison/comparison.js";
+import type { Inspector } from "./comparison/inspection.js";
+import { type RebuildOptions, type RebuildResult, rebuildState } from "./comparison/rebuild.js";
+import type { StateAgreement } from "./comparison/standing.js";
+import type { StateComparison } from "./comparison/verdict.js";
+import { invalid, NodeRemoved, RaftNodeError } from "./errors.js";
+import type { EventStream, EventStreamOptions } from "./event-stream.js";
+import type { NodeEvents } from "./events.js";
+import type { Impairment } from "./health/impairment.js";
+import { systemClock } from "./loop/system-clock.js";
+import { type InitialMember, initialize } from "./membership/initialize.js";
+import { confStateOf, isLearner, isMember, type Membership, wasRemoved } from "./membership/membership.js";
+import {
+  MAX_ID,
+  type MembershipOptions,
+  type MembershipStep,
+  readNodeId,
+  type WithGivenId,
+} from "./membership/membership-change.js";
+import { changeMembership, changeWhatIsMissing } from "./membership/membership-requests.js";
+import { stepsTo, type TargetMember } from "./membership/membership-target.js";
+import type { NodeMetricsView } from "./metrics.js";
+import type { RaftNodeOptions } from "./options.js";
+import type { Cancel, Snapshot } from "./ports.js";
+import type { CallOptions } from "./requests/calls.js";
+import {
+  type CompactedLog,
+  type CompactLogOptions,
+  compactLog,
+  type OpenSnapshot,
+  type OpenSnapshotOptions,
+  openSnapshot,
+  takeSnapshot,
+} from "./requests/maintenance.js";
+import type { ProposeOptions, ProposeResult } from "./requests/proposals.js";
+import type { ReadIndexOptions } from "./requests/reads.js";
+import { proposalDropped, quarantined, stateLost } from "./requests/request-errors.js";
+import { transferLeadership } from "./requests/transfer.js";
+import { Runtime } from "./runtime.js";
+import { safeLogger } from "./safe-logger.js";
+import { recover } from "./snapshots/recovery.js";
+import type { NodeStatus } from "./status.js";
+import { drain, handOver, type StopOptions, stopInOrder } from "./stopping.js";
+
+const RECOVERY_WARNING_MS = 30_000;
+
+/**
+ * A running replica of a Raft group. It proposes commands, serves linearizable reads and changes the membership. Create one with
+ * `RaftNode.start`.
+ */
+export class RaftNode implements AsyncDisposable {
+  /** Resolves when `stop` has finished, even if some part failed to close. */
+  readonly stopped: Promise<void>;
+  /**
+   * Resolves with the error if the node fails: a disk write failed, the state machine threw or an invariant was violated.
+   * `DataLossDetected` means that the data folder is not, or no longer, the one that the group relies on.
+   */
+  readonly fatal: Promise<Error>;
+  readonly #runtime: Runtime;
+  #resolveStopped: () => void = () => {};
+  #stopping: Promise<void> | undefined;
+
+  private constructor(runtime: Runtime) {
+    this.#runtime = runtime;
+    this.fatal = runtime.fatal;
+    this.stopped = new Promise((resolve) => {
+      this.#resolveStopped = resolve;
+    });
+  }
+
+  /**
+   * Recovers the state machine from the snapshot and log, and starts the node. The node then owns the state machine, the log and
+   * the transport. If this rejects, the caller still owns them and they remain open.
+   * @throws RaftNodeError `invalidArgument` naming the option.
+   * @throws NodeRemoved if this node was removed from its group before it stopped.
+   * @throws InvariantViolation if the log, the state and the snapshots are inconsistent.
+   */
+  static async start(options: RaftNodeOptions): Promise<RaftNode> {
+    if (options.id <= 0n || options.id > MAX_ID) {
+      throw invalid(`id must be in [1, ${MAX_ID}], got ${options.id}`);
+    }
+    const { id, log, snapshots, stateMachine, clock = systemClock } = options;
+    const logger = safeLogger(options.logger ?? DEFAULT_LOGGER);
+    const stopWarning = clock.every(RECOVERY_WARNING_MS, () =>
+      logger.warn({}, "the node has not started yet: the state machine is still restoring its state"),
+    );
+    const membership = await recover({ id, log, snapshots, stateMachine, logger }).finally(stopWarning);
+    const mayHaveRejoined = options.mayRejoin === true && log.storage.lastIndex() > membership.index;
+    if (wasRemoved(membership, id) && !mayHaveRejoined) throw new NodeRemoved(options.id, membership.index);
+    const runtime = new Runtime(options, membership);
+    runtime.begin();
+    return new RaftNode(runtime);
+  }
+
+  get id(): NodeId {
+    return this.#runtime.options.id;
+  }
+
+  get clusterId(): string {
+    return this.#runtime.options.clusterId;
+  }
+
+  /** The shortest time without a leader after which a follower campaigns. */
+  get electionTimeoutMs(): number {
+    return this.#runtime.settings.electionTimeoutMs;
+  }
+
+  get isLeader(): boolean {
+    return this.#runtime.isLeader;
+  }
+
+  /** The current term, as known to this node. */
+  get term(): Term {
+    return this.#runtime.term;
+  }
+
+  /** The term that this node would still know after a crash. All its promises were made in this term or an earlier one. */
+  get durableTerm(): Term {
+    return this.#runtime.durableTerm;
+  }
+
+  /** The error with which calls are rejected after the node has failed or stopped. Undefined until then. */
+  get failure(): RaftNodeError | undefined {
+    return this.#runtime.failure;
+  }
+
+  /** Why this node cannot serve although it runs. Undefined if it can. */
+  get impairment(): Impairment | undefined {
+    return this.#runtime.impairment;
+  }
+
+  /** See `NodeStatus.slowWriteMs`. */
+  get slowWriteMs(): number | undefined {
+    return this.#runtime.slowWriteMs;
+  }
+
+  /** See `NodeStatus.snapshotFailure`. */
+  get snapshotFailure(): string | undefined {
+    return this.#runtime.snapshotting.failure;
+  }
+
+  /** True if the state was lost before this start and no snapshot from the leader has replaced it yet. It must not be read then. */
+  get isStateLost(): boolean {
+    return this.#runtime.isStateLost;
+  }
+
+  /** True if the state differs from that of a majority, and must not be read. See `ComparisonOptions.mode`. */
+  get isQuarantined(): boolean {
+    return this.#runtime.isQuarantined;
+  }
+
+  /** What the comparisons of states have shown about this replica. Undefined if it takes no part in them. */
+  get agreement(): StateAgreement | undefined {
+    return this.#runtime.comparison?.standing.view();
+  }
+
+  /** The leader known to this node, which may be out of date. */
+  get leaderId(): NodeId | undefined {
+    return this.#runtime.leaderId;
+  }
+
+  get leaderAddress(): string | undefined {
+    const { leaderId } = this;
+    return leaderId === undefined ? undefined : this.membership.addresses.get(leaderId);
+  }
+
+  /** The highest index that this node knows to be committed. */
+  get commit(): LogIndex {
+    return this.#runtime.commit;
+  }
+
+  /** The last index applied on this node. */
+  get applied(): LogIndex {
+    return this.#runtime.applied;
+  }
+
+  /** The members to which this leader is sending a snapshot. */
+  get snapshotReceivers(): readonly NodeId[] {
+    return this.#runtime.snapshotReceivers;
+  }
+
+  /** On a leader, returns whether the member has the disk space to take over writes, according to its last report. */
+  hasFreeSpace(id: NodeId): boolean {
+    return this.#runtime.peers.hasFreeSpace(id);
+  }
+
+  /** @deprecated Use `hasFreeSpace`. */
+  hasRoom(id: NodeId): boolean {
+    return this.hasFreeSpace(id);
+  }
+
+  /** Whether the group is asleep. It then serves writes and reads without ticks or heartbeats; see `RaftNodeOptions.liveness`. */
+  get isAsleep(): boolean {
+    return this.#runtime.isAsleep;
+  }
+
+  /** Whether the group is asleep, and has served no write or read for two election timeouts. */
+  get isIdle(): boolean {
+    return this.#runtime.sleep?.isUnused === true;
+  }
+
+  /** Whether this node is a voter or learner in the applied membership, and no peer has reported its removal since. */
+  get isMember(): boolean {
+    return isMember(this.membership, this.id) && !this.#runtime.isRemoved;
+  }
+
+  /** The membership applied on this node. */
+  get membership(): Membership {
+    return this.#runtime.peers.membership;
+  }
+
+  /** Nodes that were bootstrapped with other members or another initial state. */
+  get mismatchedPeers(): readonly NodeId[] {
+    return this.#runtime.bootstrapGuard.mismatchedPeers;
+  }
+
+  get metrics(): NodeMetricsView {
+    return this.#runtime.metrics.view();
+  }
+
+  /**
+   * Appends a command to the log and resolves with the state machine's result. Works only on the leader. `data` must be 1 to
+   * `limits.maxProposalBytes` bytes long, and must not be modified until the call has ended.
+   * @throws RaftNodeError `notLeader`, `proposalDropped`, `inboxFull`, `noSpace`, `tooLarge`, `invalidArgument` or `notMember` if
+   *   the command was not applied; `outcomeUnknown`, `deadlineExceeded`, `aborted` or `nodeStopped` if it may be applied, now or
+   *   later.
+   */
+  propose(data: Uint8Array, options?: ProposeOptions): Promise<ProposeResult> {
+    // An async method would cost two more promises per call.
+    try {
+      // A caller that tries a follower may have found the leader gone.
+      if (!this.isLeader) this.wake();
+      this.#runtime.requireServing();
+      if (this.#runtime.isStateLost && this.isLeader) throw stateLost("noLeader");
+      if (this.isQuarantined && this.isLeader) throw quarantined("noLeader");
+      return this.#runtime.requests.proposals.submit(data, options);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  /**
+   * Waits until the local state machine contains every write that was acknowledged anywhere before this call (thesis §6.4), and
+   * returns the read index. The state can then be read directly. Works on any member. With `maxStalenessMs` or `lease`, it may
+   * resolve immediately. If the leader changes, the request is retried on the new one.
+   * @throws RaftNodeError `noLeader` at the deadline, or immediately on a leader that steps down because it is cut off;
+   *   `deadlineExceeded`, `inboxFull`, `aborted`, `nodeStopped`, `readDropped`.
+   */
+  async readIndex(options?: ReadIndexOptions): Promise<LogIndex> {
+    this.#runtime.requireServing();
+    if (this.isQuarantined) throw quarantined("readDropped");
+    return this.#runtime.requests.reads.submit(options);
+  }
+
+  /** Wakes the group if it sleeps. Call it when the leader cannot be reached, so that the group replaces a dead leader at once. */
+  wake(): void {
+    this.#runtime.sleep?.callFailed();
+  }
+
+  /** Call it when you forward a call to the leader. If that leader is lost, a group that is in use replaces it before idle ones do. */
+  markInUse(): void {
+    this.#runtime.sleep?.use();
+  }
+
+  /** Resolves with the leader's id as soon as this node knows one. @throws RaftNodeError `noLeader`. */
+  async leaderKnown(options?: CallOptions): Promise<NodeId> {
+    this.#runtime.requireRunning();
+    return this.#runtime.requests.leaderWaits.submit(options);
+  }
+
+  /**
+   * Creates a group. This node, whose log must be empty, becomes a voter with these members as if it had been started with them.
+   * The membership is durable when the call resolves.
+   *
+   * Calling one node is enough: it wins the votes of the other waiting nodes and brings them in. Calling several nodes with the
+   * same members, in any order and any number of times, creates the same group. Different members can create two groups, which
+   * never merge. Do not call it on a member of a running group that has lost its disk, because that node has forgotten its votes.
+   * @throws RaftNodeError `invalidArgument` for invalid members; `membershipRefused` if the node already belongs to a group with
+   *   other members, in which case nothing changes; `deadlineExceeded` or `aborted` if the outcome is unknown (call again to find
+   *   out); `nodeStopped`.
+   */
+  async initialize(
+    members: readonly WithGivenId<InitialMember>[],
+    options?: CallOptions,
+  ): Promise<Membership> {
+    this.#runtime.requireRunning();
+    const named = members.map((member) => ({ ...member, id: readNodeId(member.id) }));
+    return initialize(this.#runtime, named, options);
+  }
+
+  /**
+   * Changes the group's membership. A single step is applied directly. Several steps go through joint consensus, and the call
+   * resolves when Raft has left it. Works only on the leader. A newly elected leader first waits until it has applied an entry of
+   * its own term, because it cannot know before then whether another change is pending.
+   * @throws RaftNodeError `membershipRefused` if nothing was changed (see the message); `noLeader` or `readDropped` if a new
+   *   leader was deposed while it waited; otherwise the same errors as `propose`.
+   */
+  async changeMembership(
+    steps: readonly WithGivenId<MembershipStep>[],
+    options?: MembershipOptions,
+  ): Promise<Membership> {
+    const change = steps.map((step) => ({ ...step, id: readNodeId(step.id) }));
+    return changeMembership(this.#runtime, change, options);
+  }
+
+  /**
+   * Changes the membership to `members` in a single change. Members that are not listed are removed. Does nothing if the
+   * membership already matches, so the call is idempotent. Works only on the leader.
+   * @throws RaftNodeError the same errors as `changeMembership`; without `force`, also `membershipRefused` for a new voter that
+   *   was not a learner before.
+   */
+  async changeMembershipTo(
+    members: readonly WithGivenId<TargetMember>[],
+    options?: MembershipOptions,
+  ): Promise<Membership> {
+    const target = members.map((member) => ({ ...member, id: readNodeId(member.id) }));
+    return changeWhatIsMissing(
+      this.#runtime,
+      (membership) => stepsTo(target, membership, options?.force === true),
+      options,
+    );
+  }
+
+  /** Adds a node that receives the log but has no vote. Does nothing if it is already a learner at this address. */
+  async addLearner(id: NodeId | number, address: string, options?: MembershipOptions): Promise<Membership> {
+    const step = { type: "addLearner", id: readNodeId(id), address } as const;
+    const isThere = (membership: Membership) =>
+      isLearner(membership, step.id) && isSameAddress(membership.addresses.get(step.id), address);
+    return changeWhatIsMissing(this.#runtime, (membership) => (isThere(membership) ? [] : [step]), options);
+  }
+
+  /** Promotes a learner that has caught up to voter. With `force`, the learner may lag. Does nothing if it is already a voter. */
+  async promote(id: NodeId | number, options?: MembershipOptions): Promise<Membership> {
+    const step = { type: "promote", id: readNodeId(id) } as const;
+    return changeWhatIsMissing(
+      this.#runtime,
+      // An outgoing voter does not count, because it is about to lose its vote.
+      ({ voters }) => (voters.includes(step.id) ? [] : [step]),
+      options,
+    );
+  }
+
+  /** Removes a member. With `force`, does so even if the active voters would no longer be a majority. */
+  removeNode(id: NodeId | number, options?: MembershipOptions): Promise<Membership> {
+    return this.changeMembership([{ type: "remove", id }], options);
+  }
+
+  /** Changes the address of a member. */
+  updateAddress(id: NodeId | number, address: string, options?: MembershipOptions): Promise<Membership> {
+    return this.changeMembership([{ type: "updateAddress", id, address }], options);
+  }
+
+  /**
+   * Proposes an encoded ConfChangeV2 without the checks of `changeMembership`. Its context is an encoded MembershipContext.
+   * Returns the encoded ConfState after the change is applied on this node. Works only on the leader.
+   * @throws RaftNodeError the same errors as `changeMembership`.
+   */
+  async proposeConfChange(encoded: Uint8Array, options?: CallOptions): Promise<Uint8Array> {
+    const { confChanges } = this.#runtime.requireLeading().requests;
+    let change: ConfChangeV2;
+    try {
+      change = fromBinary(ConfChangeV2Schema, encoded);
+    } catch (error) {
+      throw new RaftNodeError("invalidArgument", "the data is not an encoded ConfChangeV2", { cause: error });
+    }
+    const membership = await confChanges.submit(change, false, options);
+    return toBinary(ConfStateSchema, confStateOf(membership));
+  }
+
+  /**
+   * Transfers leadership to the voter `to`, by default the most up-to-date one. Resolves when this node sees it as the leader.
+   * With `to`, it works on any node, because followers forward the request.
+   * @throws RaftNodeError `invalidArgument` if `to` is not a voter; `proposalDropped` while another transfer is in progress;
+   *   `notLeader` on a follower without `to`; `deadlineExceeded`, after which the transfer may still happen.
+   */
+  async transferLeadership(to?: NodeId | number, options?: CallOptions): Promise<NodeId> {
+    this.#runtime.requireRunning();
+    return transferLeadership(this.#runtime, to === undefined ? undefined : readNodeId(to), options);
+  }
+
+  /**
+   * Starts `task` as a side effect of a command, from inside the state machine's `apply`. Until it has finished, the commands get
+   * no response, no others are applied and no snapshot is taken. If it rejects, the node fails as if `apply` had thrown.
+   * @throws RaftNodeError `invalidArgument`, synchronously, if called outside of `apply`.
+   */
+  extendApply(task: () => Promise<void>): Promise<void> {
+    const extension = this.#runtime.extendApply(task);
+    if (extension !== undefined) return extension;
+    throw new RaftNodeError(
+      "invalidArgument",
+      "this call must be made while the group's state machine applies a command",
+    );
+  }
+
+  /**
+   * Asks the leader to send a snapshot instead of log entries. Resolves when the request is queued. Works only on a follower.
+   * @throws RaftNodeError `proposalDropped` if a snapshot cannot be requested now.
+   */
+  async requestSnapshot(): Promise<void> {
+    this.#runtime.requireRunning();
+    const outcome = this.#runtime.requestSnapshot();
+    if (!outcome.accepted) throw proposalDropped(outcome.reason, this.leaderId);
+  }
+
+  /**
+   * Takes a durable snapshot of the local state machine, containing everything applied on this node before the call. Works on any
+   * node that has a state.
+   * @throws RaftNodeError `deadlineExceeded` or `aborted`, in which case the snapshot is still taken; `readDropped` on a node
+   *   that waits to be added to a cluster; `nodeStopped`. Errors of the state machine or the disk are passed on.
+   */
+  async takeSnapshot(options?: CallOptions): Promise<Snapshot> {
+    this.#runtime.requireRunning();
+    return takeSnapshot(this.#runtime, options);
+  }
+
+  /**
+   * Opens this node's newest snapshot or takes a new one, depending on the options. Reading the body from start to end verifies
+   * its integrity. The file stays on disk until the reader is closed.
+   * @throws the same errors as `takeSnapshot`.
+   */
+  async openSnapshot(options: OpenSnapshotOptions = {}): Promise<OpenSnapshot> {
+    this.#runtime.requireRunning();
+    if (this.isQuarantined) throw quarantined("readDropped");
+    return openSnapshot(this.#runtime, options);
+  }
+
+  /**
+   * Makes the members compare digests of their states now, as they also do by themselves. Works on any member, and needs a leader.
+   * @throws RaftNodeError `invalidArgument` if this replica takes no part in comparisons; `deadlineExceeded`, `aborted`.
+   */
+  async compareStates(options?: CallOptions): Promise<StateComparison> {
+    this.#runtime.requireRunning();
+    return withJson(await this.#comparison.compare(options));
+  }
+
+  /** Reports what each following comparison finds in this replica's state, for `placement-center state diff`. */
+  inspectState(inspector: Inspector): Cancel {
+    return this.#comparison.inspect(inspector);
+  }
+
+  /**
+   * Replaces this replica's state with a snapshot from the leader, unless it agrees with a majority.
+   * @throws RaftNodeError `invalidArgument` if no majority agrees with the leader; the errors of `compareStates`.
+   */
+  async rebuildState(options: RebuildOptions = {}): Promise<RebuildResult> {
+    this.#runtime.requireRunning();
+    return withJson(await rebuildState(this.#runtime, this.#comparison, options));
+  }
+
+  get #comparison(): Comparison {
+    const { comparison } = this.#runtime;
+    if (comparison !== undefined) return comparison;
+    throw invalid(
+      "this node does not compare states: that is turned off, or its state machine lacks `contents`",
+    );
+  }
+
+  /**
+   * Compacts this node's log, but never beyond the recoverable state: the state machine's durable index or, if snapshots are
+   * always taken, the newest snapshot. Peers that need compacted entries are sent a snapshot.
+   * @throws RaftNodeError `deadlineExceeded` or `aborted`, in which case work already started continues; `nodeStopped`.
+   */
+  async compact(options: CompactLogOptions = {}): Promise<CompactedLog> {
+    this.#runtime.requireRunning();
+    return compactLog(this.#runtime, options);
+  }
+
+  /** Returns this node's current status without waiting. Like all views, it can be passed to `JSON.stringify`. */
+  status(): NodeStatus {
+    const runtime = this.#runtime;
+    const { options, peers } = runtime;
+    const core = runtime.coreStatus();
+    const { id, clusterId, stateMachine, snapshots } = options;
+    return withJson({
+      id,
+      clusterId,
+      state: runtime.state,
+      impairment: runtime.impairment,
+      agreement: this.agreement,
+      role: runtime.role,
+      term: core.hardState.term,
+      vote: core.hardState.vote === 0n ? undefined : core.hardState.vote,
+      leaderId: this.leaderId,
+      leaderAddress: this.leaderAddress,
+      asleep: runtime.isAsleep,
+      firstIndex: core.firstIndex,
+      lastIndex: core.lastIndex,
+      persisted: core.persisted,
+      commit: core.hardState.commit,
+      applied: stateMachine.appliedIndex,
+      snapshotIndex: snapshots.latest()?.metadata?.index ?? 0n,
+      membership: peers.membership,
+      member: isMember(peers.membership, id),
+      mismatchedPeers: this.mismatchedPeers,
+      promotable: core.promotable,
+      transferringTo: runtime.isLeader ? core.leadTransferee : undefined,
+      progress: runtime.isLeader ? (core.progress ?? []) : [],
+      pendingProposals: runtime.requests.proposals.count,
+      pendingReads: runtime.requests.reads.count,
+      inboxMessages: runtime.inbox.size,
+      readysInFlight: runtime.readysInFlight,
+      slowWriteMs: runtime.slowWriteMs,
+      snapshotFailure: this.snapshotFailure,
+      space: runtime.space,
+    });
+  }
+
+  /**
+   * Adds an event listener and returns a function that removes it. The listener runs inside the node's turn, so it must return
+   * quickly. Its errors are only logged.
+   */
+  on<K extends keyof NodeEvents>(event: K, listener: (event: NodeEvents[K]) => void): Cancel {
+    return this.#runtime.events.on(event, listener);
+  }
+
+  /**
+   * Returns future events as an async iterable: `for await (const { leaderId } of node.events("leader", { signal }))`. When more
+   * than `capacity` events are buffered, the oldest are dropped. The stream ends when the node stops or fails, or `signal` is
+   * aborted.
+   * @throws RaftNodeError `invalidArgument` for a capacity out of range.
+   */
+  events<K extends keyof NodeEvents>(event: K, options: EventStreamOptions = {}): EventStream<NodeEvents[K]> {
+    return this.#runtime.events.stream(event, options);
+  }
+
+  /**
+   * Prepares a leader to stop: transfers leadership to the most up-to-date voter and waits for this node's pending proposals.
+   * Until this node leads again, other leaders prefer other successors. Never rejects: a step that times out is logged, and the
+   * others then hold an election. `deadlineMs` applies to each of the two steps, and defaults to one election timeout.
+   */
+  async handOver(options?: { readonly deadlineMs?: number | undefined }): Promise<void> {
+    const runtime = this.#runtime;
+    const deadlineMs = options?.deadlineMs ?? runtime.settings.electionTimeoutMs;
+    if (runtime.state !== "running") return;
+    const done = await handOver(runtime, deadlineMs);
+    if (done) await drain(runtime, deadlineMs);
+  }
+
+  /**
+   * Fails the node permanently, as a failed write does, for a reason that only the application can detect. `fatal` resolves with
+   * `reason`, and the node acknowledges nothing more. It must still be stopped.
+   */
+  fail(reason: Error): void {
+    this.#runtime.fail(reason);
+  }
+
+  /**
+   * Stops the node: transfers leadership if it is the leader, rejects pending calls with `nodeStopped`, and closes the transport,
+   * log and state machine, in that order. Repeated calls return the same promise.
+   * @throws AggregateError for the parts that did not close in time. `stopped` still resolves.
+   */
+  stop(options?: StopOptions): Promise<void> {
+    if (this.#stopping !== undefined) return this.#stopping;
+    let follow: (stop: Promise<void>) => void = () => {};
+    // Set before stopping, because listeners may be notified synchronously and call `stop` again.
+    this.#stopping = new Promise((resolve) => {
+      follow = resolve;
+    });
+    follow(
+      stopInOrder(this.#runtime, options).finally(() => {
+        this.#runtime.events.end();
+        this.#resolveStopped();
+      }),
+    );
+    return this.#stopping;
+  }
+
+  /** The same as `stop`. */
+  close(options?: StopOptions): Promise<void> {
+    return this.stop(options);
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop();
+  }
+}

@@ -1,0 +1,196 @@
+// Tracks pending calls. Each ends exactly once: with a result, with an error, at its deadline or when its caller cancels it.
+
+import { RingMap } from "../../../util/ring-map.js";
+import { checkedSignal, onAbortOf } from "../../../util/shared-signal.js";
+import { invalid, RaftNodeError } from "../errors.js";
+import type { NodeMetrics } from "../metrics.js";
+import type { CallEnding, Cancel, Clock } from "../ports.js";
+
+/** The deadline and cancellation options of a call. */
+export interface CallOptions {
+  /** Cancels the call. See `RaftNodeErrorCode` for the outcome of a cancelled call. */
+  readonly signal?: AbortSignal | undefined;
+  /** A cheaper alternative to `signal`, for callers that make many calls. If it is set, `signal` is ignored. */
+  readonly ending?: CallEnding | undefined;
+  /** The timeout in milliseconds, greater than 0. Default: `NodeLimits.defaultDeadlineMs`. */
+  readonly deadlineMs?: number | undefined;
+}
+
+export type CallKind = "proposal" | "membership" | "read" | "transfer" | "wait";
+
+/** @param isNotApplied see `CallHooks` */
+export type CallErrorOf = (kind: CallKind, isNotApplied: boolean) => RaftNodeError;
+
+/** Deadlines that are closer together than this share a timer. */
+const TIMER_RESOLUTION_MS = 5;
+
+export interface CallHooks {
+  /** Describes the outcome if the caller stops waiting, such as "the command was not proposed yet and will not be". */
+  outcome(): string;
+  /** Whether it is certain that the operation has not started and never will. Default false. */
+  isNotApplied?(): boolean;
+  /** Returns the error for an expired deadline. If undefined, the error is `deadlineExceeded` with the outcome. */
+  expired?(): RaftNodeError | undefined;
+  /** Called when the call has ended, for any reason. */
+  ended?(): void;
+}
+
+/** The part of a call that does not depend on its result type. */
+interface TrackedRequest {
+  /** Increases with every call. */
+  readonly id: number;
+  readonly kind: CallKind;
+  readonly deadlineAtMs: number;
+  /** See `CallHooks`. */
+  readonly isNotApplied: boolean;
+  reject(error: Error): void;
+  expire(): void;
+}
+
+const NOTHING = (): void => {};
+
+// Allocates as little as possible per call, because a busy node opens tens of thousands per second.
+export class Call<T> implements TrackedRequest {
+  readonly promise: Promise<T>;
+  #resolve: (value: T) => void = NOTHING;
+  #reject: (error: Error) => void = NOTHING;
+  #settled = false;
+  readonly #unlink: Cancel | undefined;
+
+  constructor(
+    readonly id: number,
+    readonly kind: CallKind,
+    readonly startedMs: number,
+    readonly deadlineAtMs: number,
+    private readonly hooks: CallHooks,
+    options: CallOptions | undefined,
+    private readonly calls: Calls,
+  ) {
+    this.promise = new Promise<T>((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
+    const onAbort = () => this.reject(this.#abandoned("aborted", "the call was cancelled"));
+    if (options?.ending !== undefined) this.#unlink = options.ending.onEnd(onAbort);
+    else if (options?.signal) this.#unlink = onAbortOf(options.signal, onAbort);
+  }
+
+  get settled(): boolean {
+    return this.#settled;
+  }
+
+  get isNotApplied(): boolean {
+    return this.hooks.isNotApplied?.() === true;
+  }
+
+  resolve(value: T): void {
+    if (this.#settle(true)) this.#resolve(value);
+  }
+
+  reject(error: Error): void {
+    if (this.#settle(false)) this.#reject(error);
+  }
+
+  expire(): void {
+    this.reject(this.hooks.expired?.() ?? this.#abandoned("deadlineExceeded", "the deadline passed"));
+  }
+
+  #abandoned(code: "aborted" | "deadlineExceeded", why: string): RaftNodeError {
+    const outcome = this.isNotApplied ? "notApplied" : "unknown";
+    return new RaftNodeError(code, `${why}; ${this.hooks.outcome()}`, { outcome });
+  }
+
+  #settle(succeeded: boolean): boolean {
+    if (this.#settled) return false;
+    this.#settled = true;
+    this.calls.ended(this, succeeded);
+    this.#unlink?.();
+    this.hooks.ended?.();
+    return true;
+  }
+}
+
+/** The pending calls of a node, with one timer for all their deadlines. */
+export class Calls {
+  readonly #open = new RingMap<TrackedRequest>();
+  #opened = 0;
+  #cancelTimer: Cancel | undefined;
+  #timerAtMs = Number.POSITIVE_INFINITY;
+
+  constructor(
+    private readonly clock: Clock,
+    private readonly defaultDeadlineMs: number,
+    private readonly metrics: Pick<NodeMetrics, "count">,
+  ) {}
+
+  get isEmpty(): boolean {
+    return this.#open.size === 0;
+  }
+
+  /** @throws RaftNodeError `aborted` or `invalidArgument` if the call cannot start. */
+  open<T>(kind: CallKind, options: CallOptions | undefined, hooks: CallHooks): Call<T> {
+    const deadlineMs = options?.deadlineMs ?? this.defaultDeadlineMs;
+    if (!(deadlineMs > 0)) {
+      throw invalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+    }
+    const { ending } = options ?? {};
+    if (ending !== undefined ? ending.hasEnded : checkedSignal(options?.signal, invalid)?.aborted === true) {
+      throw new RaftNodeError("aborted", "the call was cancelled before it began; nothing was done", {
+        cause: ending === undefined ? options?.signal?.reason : undefined,
+        outcome: "notApplied",
+      });
+    }
+    const startedMs = this.clock.nowMs();
+    this.#opened += 1;
+    const call = new Call<T>(this.#opened, kind, startedMs, startedMs + deadlineMs, hooks, options, this);
+    this.#open.set(call.id, call);
+    this.#watch(call.deadlineAtMs);
+    return call;
+  }
+
+  /** Called by the call itself. */
+  ended(call: TrackedRequest, succeeded: boolean): void {
+    this.#open.delete(call.id);
+    if (succeeded) return;
+    if (call.kind === "proposal") this.metrics.count("proposalsFailed");
+    else if (call.kind === "read") this.metrics.count("readsFailed");
+  }
+
+  /** Rejects the pending calls for which `errorOf` returns an error. */
+  failSome(errorOf: (...call: Parameters<CallErrorOf>) => RaftNodeError | undefined): void {
+    for (const call of this.#open.values()) {
+      const error = errorOf(call.kind, call.isNotApplied);
+      if (error !== undefined) call.reject(error);
+    }
+  }
+
+  /** Rejects every pending call. */
+  failAll(errorOf: CallErrorOf): void {
+    this.failSome(errorOf);
+    this.#cancelTimer?.();
+    this.#cancelTimer = undefined;
+    this.#timerAtMs = Number.POSITIVE_INFINITY;
+  }
+
+  /** Keeps the timer set to the earliest deadline seen since it last fired. Later deadlines are scheduled when it fires. */
+  #watch(deadlineAtMs: number): void {
+    if (deadlineAtMs >= this.#timerAtMs || deadlineAtMs === Number.POSITIVE_INFINITY) return;
+    this.#cancelTimer?.();
+    this.#timerAtMs = deadlineAtMs;
+    const delayMs =
+      Math.ceil(Math.max(deadlineAtMs - this.clock.nowMs(), 0) / TIMER_RESOLUTION_MS) * TIMER_RESOLUTION_MS;
+    this.#cancelTimer = this.clock.after(delayMs, () => this.#expire());
+  }
+
+  #expire(): void {
+    this.#cancelTimer = undefined;
+    this.#timerAtMs = Number.POSITIVE_INFINITY;
+    const nowMs = this.clock.nowMs();
+    let earliestMs = Number.POSITIVE_INFINITY;
+    for (const call of this.#open.values()) {
+      if (call.deadlineAtMs <= nowMs) call.expire();
+      else earliestMs = Math.min(earliestMs, call.deadlineAtMs);
+    }
+    this.#watch(earliestMs);
+  }
+}

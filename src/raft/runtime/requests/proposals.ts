@@ -1,0 +1,256 @@
+// Tracks pending commands. They are queued until the node's next turn, proposed in batches, and resolved when their entry is
+// applied on this node. They keep waiting when the leader is deposed, because the next leader may still commit them.
+
+import type { Entry } from "../../../gen/eraftpb_pb.js";
+import { isBytes } from "../../../util/bytes.js";
+import type { EntryId } from "../../core/log/raft-log.js";
+import type { RawNode } from "../../core/raw-node.js";
+import type { LogIndex } from "../../core/types.js";
+import { invalid, RaftNodeError } from "../errors.js";
+import type { NodeContext } from "../node-context.js";
+import type { ProposalTrace, TraceProposal } from "../tracing.js";
+import type { Call, CallHooks, CallOptions, Calls } from "./calls.js";
+import { EntryCalls } from "./entry-calls.js";
+import { ProposalTraces } from "./proposal-traces.js";
+import { droppedBy, noSpace, notLeader, tooManyWaiting } from "./request-errors.js";
+
+const NO_CONTEXT = new Uint8Array(0);
+/** With fewer pending proposals the node has CPU time to spare, so waiting for a larger batch would only add latency. */
+const BUSY_PROPOSALS = 8;
+/** A batch of this weight costs little more than its entries. Each of them weighs its size plus `ENTRY_WEIGHT`. */
+const FULL_BATCH_WEIGHT = 64 * 1024;
+const ENTRY_WEIGHT = 512;
+
+/** The log index of an applied command, and the state machine's result for it. */
+export interface ProposeResult {
+  readonly index: LogIndex;
+  readonly result: Uint8Array;
+}
+
+/** Options for `RaftNode.propose`. */
+export interface ProposeOptions extends CallOptions {
+  /** Marks a command that frees space or is needed to do so. It is accepted while space is low, as long as the reserve lasts. */
+  readonly essential?: boolean | undefined;
+}
+
+export interface ProposalsOptions {
+  readonly maxPending: number;
+  readonly maxPendingBytes: number;
+  readonly maxCommandBytes: () => number;
+  readonly batchBytes: number;
+  readonly defaultDeadlineMs: number;
+  /** The state machine's minimum time per command in recent calls. */
+  readonly commandMs: () => number;
+  readonly traceProposal?: TraceProposal | undefined;
+  /** Throws if the state machine refuses a command. */
+  readonly check?: ((command: Uint8Array) => void) | undefined;
+}
+
+/** A pending proposal. The same object is the input to the core and the hooks of its call. */
+class Proposal implements CallHooks {
+  readonly context = NO_CONTEXT;
+  readonly call: Call<ProposeResult>;
+  /** The position of the entry. Undefined while the proposal is queued, and so certainly not applied. */
+  entryId: EntryId | undefined;
+  trace: ProposalTrace | undefined;
+
+  constructor(
+    readonly data: Uint8Array,
+    private readonly proposals: Proposals,
+    calls: Calls,
+    callOptions: CallOptions | undefined,
+  ) {
+    this.call = calls.open("proposal", callOptions, this);
+  }
+
+  expired(): RaftNodeError | undefined {
+    return this.proposals.expired(this);
+  }
+
+  outcome(): string {
+    return this.proposals.outcomeOf(this);
+  }
+
+  isNotApplied(): boolean {
+    return this.entryId === undefined;
+  }
+
+  ended(): void {
+    this.proposals.ended(this);
+  }
+}
+
+export class Proposals {
+  readonly #entries: EntryCalls<Proposal>;
+  #traces: ProposalTraces | undefined;
+  #bytes = 0;
+  #queuedWeight = 0;
+
+  constructor(
+    private readonly context: NodeContext,
+    private readonly options: ProposalsOptions,
+  ) {
+    this.#entries = new EntryCalls(context, "the command");
+  }
+
+  /** The number of pending proposals, queued or in the log. */
+  get count(): number {
+    return this.#entries.count;
+  }
+
+  /** Whether the queued proposals would be cheaper in a larger batch. */
+  get prefersLargerBatch(): boolean {
+    return this.#queuedWeight > 0 && this.#queuedWeight < FULL_BATCH_WEIGHT && this.count >= BUSY_PROPOSALS;
+  }
+
+  submit(data: Uint8Array, callOptions: ProposeOptions | undefined): Promise<ProposeResult> {
+    const { maxPending, maxPendingBytes, traceProposal } = this.options;
+    const { calls, space } = this.context;
+    this.#validate(data);
+    this.options.check?.(data);
+    if (space === "exhausted" || (space === "full" && callOptions?.essential !== true)) throw noSpace(space);
+    if (this.count >= maxPending || this.#bytes + data.length > maxPendingBytes) {
+      throw tooManyWaiting(this.count, "proposals");
+    }
+    this.#requireTime(callOptions);
+    const proposal = new Proposal(data, this, calls, callOptions);
+    this.#bytes += data.length;
+    this.#queuedWeight += ENTRY_WEIGHT + data.length;
+    this.#entries.add(proposal);
+    this.#traces ??= traceProposal && new ProposalTraces(traceProposal);
+    proposal.trace = this.#traces?.begin(data.length, proposal.call.promise);
+    return proposal.call.promise;
+  }
+
+  /** Passes all queued proposals to the core, in order and in as few batches as the size limit allows. */
+  flush(node: RawNode): void {
+    const queued = this.#entries.takeQueued();
+    this.#queuedWeight = 0;
+    for (let from = 0; from < queued.length; ) {
+      const to = endOfBatch(queued, from, this.options.batchBytes);
+      this.#propose(node, queued.slice(from, to));
+      from = to;
+    }
+  }
+
+  /** The commit index has advanced. */
+  committed(index: LogIndex): void {
+    this.#traces?.committed(index);
+  }
+
+  /** The entry was applied; `result` is undefined for an entry that carries no command. */
+  applied(entry: Entry, result: Uint8Array | undefined): void {
+    const call = this.#entries.takeApplied(entry)?.call;
+    if (call === undefined) return;
+    if (result === undefined) {
+      call.reject(new RaftNodeError("outcomeUnknown", "the entry was replayed; its result is not known"));
+      return;
+    }
+    this.context.metrics.count("proposalsApplied");
+    this.context.metrics.proposalDuration.record(this.context.clock.nowMs() - call.startedMs);
+    call.resolve({ index: entry.index, result });
+  }
+
+  skippedBySnapshot(index: LogIndex): void {
+    this.#entries.skippedBySnapshot(index);
+  }
+
+  /** Rejects the proposals that wait for this node's slow disk, so that their callers can continue with the new leader. */
+  giveUpAfter(persisted: LogIndex): void {
+    if (this.count === 0) return;
+    const problem =
+      "this node gave up leadership because it writes its log slowly; the command may or may not be applied";
+    this.#entries.giveUp((index) => index > persisted, problem);
+  }
+
+  /**
+   * Rejects a proposal that would certainly be applied after its deadline. Its caller then knows the outcome, and it delays no
+   * other call.
+   */
+  #requireTime(callOptions: ProposeOptions | undefined): void {
+    const deadlineMs = callOptions?.deadlineMs ?? this.options.defaultDeadlineMs;
+    const waitMs = Math.round(this.count * this.options.commandMs());
+    // An invalid deadline is rejected later, with a specific error.
+    if (!(deadlineMs > 0) || waitMs <= deadlineMs) return;
+    throw new RaftNodeError(
+      "inboxFull",
+      `the state machine needs about ${waitMs} ms for the ${this.count} queued proposals, and this one has a ` +
+        `deadline of ${deadlineMs} ms; slow down and retry`,
+    );
+  }
+
+  #validate(data: Uint8Array): void {
+    // A command larger than the whole queue would never fit, however often it is retried.
+    const maxBytes = Math.min(this.options.maxCommandBytes(), this.options.maxPendingBytes);
+    if (!isBytes(data)) {
+      throw invalid("a command must be bytes, as in Buffer.from(text)");
+    }
+    if (data.length === 0) {
+      throw new RaftNodeError(
+        "invalidArgument",
+        "a command must have at least one byte: empty entries are reserved for Raft",
+      );
+    }
+    if (data.length > maxBytes) {
+      throw new RaftNodeError(
+        "tooLarge",
+        `a command may have at most ${maxBytes} bytes, this one has ${data.length}`,
+      );
+    }
+    if (!this.context.isLeader) throw notLeader(this.context.leaderId);
+  }
+
+  #propose(node: RawNode, batch: readonly Proposal[]): void {
+    const outcome = node.proposeBatch(batch);
+    this.context.metrics.count("proposalBatches");
+    if (!outcome.accepted) {
+      for (const { call } of batch) call.reject(droppedBy(node, outcome.reason));
+      return;
+    }
+    const last = outcome.appended;
+    if (last === undefined) {
+      // Only a forwarded batch has no index, and forwarding is off.
+      for (const { call } of batch)
+        call.reject(new RaftNodeError("outcomeUnknown", "the command was forwarded"));
+      return;
+    }
+    const { term } = last;
+    let index = last.index - BigInt(batch.length);
+    for (const proposal of batch) {
+      index += 1n;
+      this.#entries.appended(proposal, { index, term });
+      if (proposal.trace !== undefined) this.#traces?.appended(proposal.trace, { index, term });
+    }
+  }
+
+  /** Called by the proposal itself. */
+  expired({ entryId }: Proposal): RaftNodeError | undefined {
+    if (entryId === undefined || (this.context.isLeader && this.context.term === entryId.term))
+      return undefined;
+    return new RaftNodeError(
+      "outcomeUnknown",
+      "leadership was lost after the command was appended; it may or may not be applied",
+    );
+  }
+
+  /** Called by the proposal itself. */
+  outcomeOf(proposal: Proposal): string {
+    return this.#entries.outcomeOf(proposal);
+  }
+
+  /** Called by the proposal itself. */
+  ended(proposal: Proposal): void {
+    this.#bytes -= proposal.data.length;
+    this.#entries.ended(proposal);
+  }
+}
+
+/** Returns the position after the proposals from `from` on that fit into one batch, which holds at least one. */
+function endOfBatch(proposals: readonly Proposal[], from: number, limitBytes: number): number {
+  let bytes = 0;
+  for (let at = from; at < proposals.length; at += 1) {
+    bytes += proposals[at]?.data.length ?? 0;
+    if (at > from && bytes > limitBytes) return at;
+  }
+  return proposals.length;
+}

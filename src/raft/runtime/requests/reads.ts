@@ -1,0 +1,291 @@
+// Linearizable reads. All waiting reads share one ReadIndex round. Reads that arrive while a round is in flight share the next
+// one, because a round can only confirm reads that began before it. If the response is lost with the leader or on the network,
+// the round is retried with a new context. With the same context, a late response to the first attempt would confirm later reads.
+
+import { sameBytes } from "../../../util/bytes.js";
+import type { RawNode } from "../../core/raw-node.js";
+import type { ReadState } from "../../core/ready.js";
+import type { LogIndex, NodeId, Term } from "../../core/types.js";
+import { RaftNodeError } from "../errors.js";
+import type { NodeContext } from "../node-context.js";
+import type { Call, CallOptions } from "./calls.js";
+import { tooManyWaiting } from "./request-errors.js";
+
+/** Options for `RaftNode.readIndex`. By default, a read sees every write that was acknowledged before it began. */
+export interface ReadIndexOptions extends CallOptions {
+  /** Allows the read to miss writes acknowledged within this many milliseconds. Default 0. */
+  readonly maxStalenessMs?: number | undefined;
+  /**
+   * Lets the leader serve the read under its lease; see `RaftNodeOptions.leaseReads`. A follower holds no lease, so there the
+   * read costs a round as usual.
+   */
+  readonly lease?: boolean | undefined;
+}
+
+export interface ReadsOptions {
+  readonly id: NodeId;
+  readonly maxPending: number;
+  /** A round is retried after this time without a response. */
+  readonly retryMs: number;
+  /** How long after the start of a confirmed round no other node can lead. If 0, lease reads need a round too. */
+  readonly leaseMs: number;
+  /** Provides the random part of the contexts, which distinguishes this run of the node from earlier ones. */
+  readonly randomInt: (min: number, max: number) => number;
+  readonly appliedIndex: () => LogIndex;
+  /** The core's commit index. */
+  readonly committedIndex: () => LogIndex;
+}
+
+interface Read {
+  readonly call: Call<LogIndex>;
+  /** The index that the state machine must reach. Undefined until a leader has confirmed the read. */
+  index: LogIndex | undefined;
+}
+
+/** Proves that once `index` is applied, the local state contains every write acknowledged before `askedMs`. */
+interface LeaseProof {
+  readonly askedMs: number;
+  readonly index: LogIndex;
+  /** The proof backs a lease only while the term and epoch are unchanged and this node is the leader. */
+  readonly term: Term;
+  readonly epoch: number;
+}
+
+interface Round {
+  readonly context: Uint8Array;
+  readonly reads: readonly Read[];
+  readonly askedMs: number;
+  readonly term: Term;
+  readonly epoch: number;
+}
+
+export class Reads {
+  #queued: Read[] = [];
+  #round: Round | undefined;
+  #confirmed: Read[] = [];
+  #count = 0;
+  #counter = 0;
+  #incarnation: number;
+  /** After the core rejects a round, the next attempt waits until this time or until the leader changes. */
+  #notBeforeMs = 0;
+  #pendingProof: LeaseProof | undefined;
+  #leaseProof: LeaseProof | undefined;
+  /** Increases with each change of leader or membership, which ends any lease. */
+  #epoch = 0;
+  #forfeited = false;
+
+  constructor(
+    private readonly context: NodeContext,
+    private readonly options: ReadsOptions,
+  ) {
+    this.#incarnation = options.randomInt(0, 2 ** 32);
+  }
+
+  get count(): number {
+    return this.#count;
+  }
+
+  submit(callOptions: ReadIndexOptions | undefined): Promise<LogIndex> {
+    const { maxPending } = this.options;
+    const indexWithoutRound = callOptions === undefined ? undefined : this.#indexWithoutRound(callOptions);
+    if (indexWithoutRound !== undefined) {
+      this.context.metrics.count("readsWithoutRound");
+      if (indexWithoutRound <= this.options.appliedIndex()) {
+        this.context.metrics.count("readsServed");
+        return Promise.resolve(this.options.appliedIndex());
+      }
+    }
+    if (this.#count >= maxPending) {
+      throw tooManyWaiting(this.#count, "reads");
+    }
+    const call: Call<LogIndex> = this.context.calls.open("read", callOptions, {
+      expired: () => this.#expired(read),
+      outcome: () => "the read was not served",
+      ended: () => {
+        this.#count -= 1;
+        // While the disk hangs the queue is not drained, so ended reads would pile up in it.
+        if (this.#queued.length > 2 * this.#count) {
+          this.#queued = this.#queued.filter((other) => !other.call.settled);
+        }
+      },
+    });
+    const read: Read = { call, index: indexWithoutRound };
+    this.#count += 1;
+    if (indexWithoutRound !== undefined) {
+      this.#confirmed.push(read);
+      return call.promise;
+    }
+    this.#queued.push(read);
+    this.context.wake();
+    return call.promise;
+  }
+
+  /** Starts or retries a round if needed. Called in every turn, and therefore at every tick. */
+  flush(node: RawNode): void {
+    if (this.#round === undefined && this.#queued.length === 0) return;
+    const nowMs = this.context.clock.nowMs();
+    if (this.#round !== undefined && nowMs - this.#round.askedMs >= this.options.retryMs) {
+      this.context.metrics.count("slowReadRounds");
+      this.#abandonRound();
+    }
+    if (this.#round !== undefined || nowMs < this.#notBeforeMs) return;
+    const reads = this.#queued.filter(({ call }) => !call.settled);
+    this.#queued = [];
+    if (reads.length === 0) return;
+    const context = this.#newContext();
+    const outcome = node.readIndex(context);
+    if (!outcome.accepted) {
+      this.#queued = reads;
+      this.#notBeforeMs = nowMs + this.options.retryMs;
+      return;
+    }
+    this.context.metrics.count("readRounds");
+    this.#round = { context, reads, askedMs: nowMs, term: this.context.term, epoch: this.#epoch };
+  }
+
+  /** Restarts the round in flight, which may have been lost with the old leader. */
+  leaderChanged(): void {
+    this.#notBeforeMs = 0;
+    this.#epoch += 1;
+    this.#forfeited = false;
+    this.#abandonRound();
+  }
+
+  /**
+   * Rejects unconfirmed reads when this node has stepped down and knows no new leader. It is cut off, so they could not complete
+   * until that ends (decision 0014).
+   */
+  failUnconfirmed(): void {
+    const waiting = [...(this.#round?.reads ?? []), ...this.#queued];
+    this.#round = undefined;
+    this.#queued = [];
+    for (const { call } of waiting) {
+      call.reject(
+        new RaftNodeError(
+          "noLeader",
+          "this node lost its leadership before a majority confirmed the read: it may be partitioned; use another node",
+        ),
+      );
+    }
+  }
+
+  confirmed(states: readonly ReadState[]): void {
+    for (const { index, requestCtx } of states) {
+      const round = this.#round;
+      if (round === undefined || !sameBytes(round.context, requestCtx)) continue;
+      this.#round = undefined;
+      const { askedMs, term, epoch } = round;
+      // Keep the older proof. It is applied first, so that some proof takes effect regularly even under load.
+      this.#pendingProof ??= { askedMs, index, term, epoch };
+      for (const read of round.reads) {
+        read.index = index;
+        this.#confirmed.push(read);
+      }
+      if (this.#queued.length > 0) this.context.wake();
+    }
+    if (states.length > 0) this.applied();
+  }
+
+  /** Ends the lease, because the quorum may have changed. */
+  membershipChanged(): void {
+    this.#epoch += 1;
+  }
+
+  /** Gives up the lease until this node is elected again, because another node may become the leader at any moment. */
+  forfeitLease(): void {
+    this.#forfeited = true;
+  }
+
+  /** Returns the index that a new read must wait for, or undefined if that takes a round. */
+  #indexWithoutRound({ maxStalenessMs = 0, lease = false }: ReadIndexOptions): LogIndex | undefined {
+    const proof = this.#leaseProof;
+    if (proof === undefined) return undefined;
+    const { appliedIndex, committedIndex } = this.options;
+    const ageMs = this.context.clock.nowMs() - proof.askedMs;
+    if (maxStalenessMs > 0 && ageMs <= maxStalenessMs) return appliedIndex();
+    // The applied index is not enough: a follower that applies faster may have acknowledged more, or shown it to a reader.
+    return lease && this.#holdsLease(proof, ageMs) ? committedIndex() : undefined;
+  }
+
+  /**
+   * Whether no other node can be the leader yet. The age is in real time, because ticks are skipped after a process pause and a
+   * lease in ticks would seem to last too long (decision 0010). A pause after this check is harmless: the read began before it,
+   * so the result stays valid.
+   */
+  #holdsLease({ epoch, term }: LeaseProof, ageMs: number): boolean {
+    const { isLeader, term: currentTerm } = this.context;
+    return (
+      isLeader &&
+      ageMs < this.options.leaseMs &&
+      epoch === this.#epoch &&
+      term === currentTerm &&
+      !this.#forfeited
+    );
+  }
+
+  /** Resolves the reads whose index has been applied. */
+  applied(): void {
+    const applied = this.options.appliedIndex();
+    if (this.#pendingProof !== undefined && this.#pendingProof.index <= applied) {
+      this.#leaseProof = this.#pendingProof;
+      this.#pendingProof = undefined;
+    }
+    if (this.#confirmed.length === 0) return;
+    const waiting: Read[] = [];
+    for (const read of this.#confirmed) {
+      if (read.call.settled) continue;
+      if (read.index === undefined || read.index > applied) {
+        waiting.push(read);
+        continue;
+      }
+      this.context.metrics.count("readsServed");
+      this.context.metrics.readDuration.record(this.context.clock.nowMs() - read.call.startedMs);
+      read.call.resolve(read.index);
+    }
+    this.#confirmed = waiting;
+  }
+
+  #abandonRound(): void {
+    if (this.#round === undefined) return;
+    this.#queued = [...this.#round.reads, ...this.#queued];
+    this.#round = undefined;
+    this.context.wake();
+  }
+
+  #expired(read: Read): RaftNodeError {
+    const { appliedIndex } = this.options;
+    const leader = this.context.leaderId;
+    if (read.index !== undefined) {
+      return new RaftNodeError(
+        "deadlineExceeded",
+        `the read was confirmed at index ${read.index}, but only ${appliedIndex()} is applied here`,
+      );
+    }
+    if (leader === undefined) {
+      return new RaftNodeError(
+        "noLeader",
+        "no leader was known before the deadline; retry when there is one",
+      );
+    }
+    return new RaftNodeError(
+      "noLeader",
+      `leader ${leader} did not confirm the read before the deadline; it may be partitioned from a majority`,
+      { leaderHint: leader },
+    );
+  }
+
+  /** Returns 16 bytes that are unique across all nodes and runs: the node id, the incarnation and the round number. */
+  #newContext(): Uint8Array {
+    const context = new Uint8Array(16);
+    const view = new DataView(context.buffer);
+    this.#counter += 1;
+    if (this.#counter >= 2 ** 32) {
+      this.#counter = 1;
+      this.#incarnation = this.options.randomInt(0, 2 ** 32);
+    }
+    view.setBigUint64(0, this.options.id);
+    view.setUint32(8, this.#incarnation);
+    view.setUint32(12, this.#counter);
+    return context;
+  }
+}

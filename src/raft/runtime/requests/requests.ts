@@ -1,0 +1,96 @@
+// Groups all kinds of pending requests, so that the runtime can drive them together.
+
+import { type Entry, EntryType } from "../../../gen/eraftpb_pb.js";
+import type { RawNode } from "../../core/raw-node.js";
+import type { LogIndex } from "../../core/types.js";
+import { ConfChanges } from "../membership/conf-changes.js";
+import type { NodeContext } from "../node-context.js";
+import type { NodeSettings } from "../settings.js";
+import { LeaderWaits } from "./leader-waits.js";
+import { Proposals } from "./proposals.js";
+import { Reads, type ReadsOptions } from "./reads.js";
+import { Transfers } from "./transfer.js";
+
+export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex" | "committedIndex"> {
+  readonly settings: NodeSettings;
+  /** The size of the largest command that can be sent to all members. */
+  readonly maxCommandBytes: () => number;
+  /** The state machine's minimum time per command in recent calls. */
+  readonly commandMs: () => number;
+  /** See `StateMachine.checkProposal`. */
+  readonly checkProposal?: (command: Uint8Array) => void;
+}
+
+export class Requests {
+  readonly proposals: Proposals;
+  readonly confChanges: ConfChanges;
+  readonly reads: Reads;
+  readonly transfers: Transfers;
+  readonly leaderWaits: LeaderWaits;
+
+  constructor(context: NodeContext, options: RequestsOptions) {
+    const { id, settings, appliedIndex, committedIndex, maxCommandBytes, commandMs } = options;
+    const { limits, electionTimeoutMs, tickIntervalMs, leaseMs, randomInt } = settings;
+    this.proposals = new Proposals(context, {
+      maxPending: limits.maxPendingProposals,
+      maxPendingBytes: limits.maxPendingProposalBytes,
+      maxCommandBytes,
+      batchBytes: limits.proposalBatchBytes,
+      defaultDeadlineMs: limits.defaultDeadlineMs,
+      commandMs,
+      check: options.checkProposal,
+      traceProposal: settings.traceProposal,
+    });
+    this.confChanges = new ConfChanges(context);
+    this.reads = new Reads(context, {
+      id,
+      appliedIndex,
+      committedIndex,
+      leaseMs,
+      randomInt,
+      maxPending: limits.maxPendingReads,
+      retryMs: electionTimeoutMs,
+    });
+    // Retry shortly after the core aborts the transfer.
+    this.transfers = new Transfers(context, electionTimeoutMs + 2 * tickIntervalMs);
+    this.leaderWaits = new LeaderWaits(context);
+  }
+
+  /** A transfer must not overtake queued proposals, because the core would then reject them. */
+  get prefersLargerBatch(): boolean {
+    return this.proposals.prefersLargerBatch && !this.transfers.inProgress;
+  }
+
+  /**
+   * Passes the queued requests to the core. Called in every turn.
+   * @param acceptsEntries whether entries may be appended now. If not, proposals stay queued, unless the core rejects them anyway
+   */
+  flush(node: RawNode, acceptsEntries: boolean): void {
+    const { role } = node.raft;
+    if (acceptsEntries || role.kind !== "leader" || role.transferTarget !== undefined) {
+      this.proposals.flush(node);
+      this.confChanges.flush(node);
+    }
+    this.reads.flush(node);
+    this.transfers.flush(node);
+    if (this.transfers.inProgress) this.reads.forfeitLease();
+  }
+
+  /** @param result undefined for an entry that carries no command */
+  entryApplied(entry: Entry, result: Uint8Array | undefined): void {
+    this.proposals.applied(entry, result);
+    if (entry.entryType === EntryType.EntryNormal) this.confChanges.passed(entry);
+  }
+
+  /** Called when a snapshot has skipped the entries up to `index`. */
+  skippedBySnapshot(index: LogIndex): void {
+    this.proposals.skippedBySnapshot(index);
+    this.confChanges.skippedBySnapshot(index);
+  }
+
+  leaderChanged(): void {
+    this.reads.leaderChanged();
+    this.transfers.leaderChanged();
+    this.leaderWaits.leaderChanged();
+  }
+}

@@ -1,0 +1,597 @@
+// Wires a node's parts together and runs its turns. Outside input is only queued, and wakes the node. In its next turn the node
+// passes all of it to the core, and the Ready loop processes the output.
+
+import { GroupQueue } from "../../util/group-queue.js";
+import { toError } from "../../util/thrown.js";
+import { RawNode } from "../core/raw-node.js";
+import type { Status } from "../core/status.js";
+import type { LogIndex, NodeId, StepOutcome, Term } from "../core/types.js";
+import { Comparison } from "./comparison/comparison.js";
+import { completeComparison } from "./comparison/options.js";
+import { Standing } from "./comparison/standing.js";
+import { RaftNodeError } from "./errors.js";
+import { EventHub } from "./events.js";
+import { createFailover, type Failover } from "./failover.js";
+import { Health } from "./health/health.js";
+import type { Impairment } from "./health/impairment.js";
+import { Leadership } from "./leadership.js";
+import { Applier } from "./loop/applier.js";
+import { ApplyHandler } from "./loop/apply-handler.js";
+import { CoreFeed } from "./loop/core-feed.js";
+import { coreStorage } from "./loop/core-storage.js";
+import { Inbox } from "./loop/inbox.js";
+import { MessageGate } from "./loop/message-gate.js";
+import { NodeInbox } from "./loop/peer-inbox.js";
+import { ReadyLoop } from "./loop/ready-loop.js";
+import { Ticker } from "./loop/ticker.js";
+import { BootstrapGuard } from "./membership/bootstrap-guard.js";
+import { campaignIfSoleVoter, FirstElection } from "./membership/first-election.js";
+import { type Membership, wasRemoved } from "./membership/membership.js";
+import { Peers } from "./membership/peers.js";
+import { Readmission } from "./membership/readmission.js";
+import { NodeMetrics } from "./metrics.js";
+import type { NodeContext } from "./node-context.js";
+import { completeCompaction, maxTicksAtOnce, type RaftNodeOptions } from "./options.js";
+import type { Clock, Logger, PeerInbox, PeerTransport, Snapshot, SpaceState } from "./ports.js";
+import { AutomaticTransfer } from "./requests/automatic-transfer.js";
+import { type CallErrorOf, Calls } from "./requests/calls.js";
+import { alreadyStopped, nodeStopped, notLeader, notMember } from "./requests/request-errors.js";
+import { Requests } from "./requests/requests.js";
+import { type NodeSettings, nodeSettings } from "./settings.js";
+import { Sleep } from "./sleep/sleep.js";
+import { isStateLost } from "./snapshots/recovery.js";
+import { installBody, openBody, restoreFrom } from "./snapshots/snapshot-bodies.js";
+import { Snapshotting } from "./snapshots/snapshotting.js";
+import { SpaceMonitor } from "./space-monitor.js";
+import type { NodeRole, NodeState } from "./status.js";
+
+export class Runtime implements NodeContext {
+  readonly settings: NodeSettings;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly metrics = new NodeMetrics();
+  readonly events: EventHub;
+  readonly calls: Calls;
+  readonly peers: Peers;
+  readonly bootstrapGuard: BootstrapGuard;
+  readonly inbox: Inbox;
+  readonly requests: Requests;
+  readonly snapshotting: Snapshotting;
+  /** Undefined if this replica does not compare its state with the other members. */
+  readonly comparison: Comparison | undefined;
+  /** Undefined if this replica never sleeps. */
+  readonly sleep: Sleep | undefined;
+  readonly fatal: Promise<Error>;
+  state: NodeState = "running";
+  /** True if this node is about to stop. Until it leads again, it asks leaders to choose other transfer targets. */
+  isLeaving = false;
+
+  readonly #node: RawNode;
+  readonly #leadership: Leadership;
+  readonly #applied = new ApplyHandler(this, () => this.#loop.run());
+  readonly #transport: PeerTransport;
+  readonly #readmission: Readmission;
+  readonly #health: Health;
+  readonly #applier: Applier;
+  readonly #ticker: Ticker;
+  readonly #loop: ReadyLoop;
+  readonly #failover: Failover;
+  readonly #feed: CoreFeed;
+  readonly #spaceMonitor: SpaceMonitor;
+  #resolveFatal: (error: Error) => void = () => {};
+  #closing: Promise<void> | undefined;
+  #error: Error | undefined;
+  #scheduled = false;
+  readonly #startedWithoutState: boolean;
+  /** True once the node no longer accepts, sends or acknowledges anything. */
+  #ended = false;
+
+  constructor(
+    readonly options: RaftNodeOptions,
+    membership: Membership,
+  ) {
+    this.settings = nodeSettings(options);
+    const { clock, logger, limits, config, electionTimeoutMs } = this.settings;
+    this.clock = clock;
+    this.logger = logger;
+    this.#node = new RawNode(config, coreStorage(options, this));
+    this.#startedWithoutState = isStateLost(options);
+    if (this.#startedWithoutState) this.#node.reportStateLost();
+    this.#leadership = new Leadership(this, this.#node);
+    this.fatal = new Promise((resolve) => {
+      this.#resolveFatal = resolve;
+    });
+    this.events = new EventHub(logger);
+    this.calls = new Calls(clock, limits.defaultDeadlineMs, this.metrics);
+    this.inbox = new Inbox({
+      capacityMessages: limits.inboxCapacityMessages,
+      capacityBytes: limits.inboxCapacityBytes,
+    });
+    this.peers = new Peers({
+      id: options.id,
+      clock,
+      membership,
+      activeMs: electionTimeoutMs,
+      notifyRemovedMs: electionTimeoutMs,
+      liveness: options.liveness,
+    });
+    this.requests = this.#makeRequests();
+    const automaticTransfer = new AutomaticTransfer(this, this.requests.transfers);
+    this.#health = new Health(this, {
+      log: this.#node.raft.log,
+      automaticTransfer,
+      writes: () => this.#loop.inFlight,
+      isWaitingForThread: () => options.log.isWaitingForThread === true,
+      applyStartedMs: () => this.#applier.applyStartedMs,
+      applying: () => options.applyGuard?.hold?.operation ?? this.#applier.operation,
+      snapshotting: () => this.snapshotting.operation,
+    });
+    this.#applier = this.#makeApplier();
+    this.snapshotting = this.#makeSnapshotting();
+    const queue = options.liveness && (options.liveness.queue ?? new GroupQueue(clock, electionTimeoutMs));
+    this.comparison = this.#makeComparison(queue);
+    this.#ticker = this.#makeTicker();
+    // Create the transport before subscribing to anything: if it throws, the caller owns the log again.
+    this.#transport = options.transport(this.#makePeerInbox());
+    this.bootstrapGuard = new BootstrapGuard(this, {
+      id: options.id,
+      node: this.#node,
+      log: options.log,
+      peers: this.peers,
+      transport: this.#transport,
+      electionTimeoutMs,
+      firstElection:
+        options.fastFirstElection === true
+          ? new FirstElection(this.#node, this.peers, options.preferredLeader)
+          : undefined,
+    });
+    this.#readmission = new Readmission({
+      id: options.id,
+      node: this.#node,
+      log: options.log,
+      peers: this.peers,
+      send: (messages) => this.bootstrapGuard.send(messages),
+    });
+    this.#spaceMonitor = new SpaceMonitor(this, automaticTransfer);
+    this.#loop = this.#makeLoop();
+    this.#failover = createFailover(this, this.#node, this.#transport);
+    this.sleep = queue && this.#makeSleep(queue);
+    this.#feed = this.#makeFeed();
+  }
+
+  begin(): void {
+    this.peers.connect(this.#transport);
+    this.bootstrapGuard.start();
+    campaignIfSoleVoter(this.#node);
+    if (this.sleep === undefined) this.#ticker.start();
+    else this.sleep.begin();
+    this.#checkHealth();
+    this.wake();
+  }
+
+  get isLeader(): boolean {
+    return this.#leadership.isLeader;
+  }
+
+  get leaderId(): NodeId | undefined {
+    return this.#leadership.leaderId;
+  }
+
+  get term(): Term {
+    return this.#leadership.term;
+  }
+
+  get ledForMs(): number {
+    return this.#leadership.ledForMs;
+  }
+
+  get role(): NodeRole {
+    return this.#leadership.role;
+  }
+
+  get durableTerm(): Term {
+    return this.#loop.durableTerm;
+  }
+
+  get space(): SpaceState {
+    return this.options.log.space?.state ?? "ok";
+  }
+
+  get impairment(): Impairment | undefined {
+    if (this.state !== "running") return undefined;
+    return this.options.applyGuard?.hold?.impairment ?? this.#health.impairment;
+  }
+
+  /** The state was lost before this start, and no snapshot has replaced it yet. */
+  get isStateLost(): boolean {
+    return this.#startedWithoutState && this.applied === 0n;
+  }
+
+  get slowWriteMs(): number | undefined {
+    return this.#health.slowWriteMs;
+  }
+
+  get isQuarantined(): boolean {
+    return this.comparison?.standing.isQuarantined === true;
+  }
+
+  get readysInFlight(): number {
+    return this.#loop.inFlight.length;
+  }
+
+  coreStatus(): Status {
+    return this.#node.status();
+  }
+
+  get commit(): LogIndex {
+    return this.#node.raft.log.committed;
+  }
+
+  get applied(): LogIndex {
+    return this.#node.raft.log.applied;
+  }
+
+  get snapshotReceivers(): readonly NodeId[] {
+    // A group sleeps only when every live member has the whole log.
+    if (!this.isLeader || this.isAsleep) return [];
+    const { tracker } = this.#node.raft;
+    return tracker.ids().filter((id) => tracker.get(id)?.state === "Snapshot");
+  }
+
+  /** Whether an entry of the current term is applied. A leader then knows every membership change that began before its term. */
+  hasAppliedInTerm(): boolean {
+    const { log, term } = this.#node.raft;
+    return log.maybeTerm(log.applied) === term;
+  }
+
+  /** Whether this node's log records its removal, or a member reported it and no leader has appeared since. */
+  get isRemoved(): boolean {
+    const { membership, reportedRemoved } = this.peers;
+    return wasRemoved(membership, this.options.id) || (reportedRemoved && this.leaderId === undefined);
+  }
+
+  /** Whether the group is asleep, waiting for activity. */
+  get isAsleep(): boolean {
+    return this.sleep?.isAsleep === true;
+  }
+
+  /** The error for calls made after the node has failed or stopped. */
+  get failure(): RaftNodeError | undefined {
+    if (this.#error !== undefined) return alreadyStopped(`it failed before: ${this.#error.message}; `);
+    return this.state === "running" ? undefined : alreadyStopped();
+  }
+
+  /**
+   * The precondition of every call.
+   * @throws RaftNodeError `nodeStopped` or `notMember` if the node accepts no calls.
+   */
+  requireRunning(): void {
+    this.interruptSleep();
+    this.#requireAccepting();
+  }
+
+  /** Like `requireRunning`, for writes and reads, which a healthy group serves asleep. */
+  requireServing(): void {
+    this.sleep?.use();
+    this.#requireAccepting();
+  }
+
+  #requireAccepting(): void {
+    switch (this.state) {
+      case "running":
+        if (this.isRemoved) throw notMember();
+        return;
+      case "failed":
+      case "stopping":
+      case "stopped":
+        throw this.failure;
+    }
+  }
+
+  /**
+   * The precondition of leader-only calls.
+   * @throws RaftNodeError `notLeader`, or the same errors as `requireRunning`
+   */
+  requireLeading(): this {
+    this.requireRunning();
+    if (!this.isLeader) throw notLeader(this.leaderId);
+    return this;
+  }
+
+  /** See `PeerTransport.addressProblem`. */
+  addressProblem(address: string): string | undefined {
+    return this.#transport.addressProblem?.(address);
+  }
+
+  extendApply(task: () => Promise<void>): Promise<void> | undefined {
+    return this.#applier.extend(task);
+  }
+
+  requestSnapshot(): StepOutcome {
+    const outcome = this.#node.requestSnapshot();
+    this.wake();
+    return outcome;
+  }
+
+  /** Installs a group's bootstrap snapshot, unless this node has already heard from a group. Returns whether it did. */
+  bootstrap(snapshot: Snapshot): boolean {
+    const { hardState, lastIndex } = this.#node.status();
+    if (hardState.term > 0n || lastIndex > 0n || !this.#node.restore(snapshot)) return false;
+    this.wake();
+    return true;
+  }
+
+  interruptSleep(): void {
+    this.sleep?.interrupt();
+  }
+
+  wake(): void {
+    if (this.#scheduled || this.#ended) return;
+    this.#scheduled = true;
+    this.clock.soon(this.#turn);
+  }
+
+  fail(cause: unknown): void {
+    if (this.#ended) return;
+    const error = toError(cause);
+    this.state = "failed";
+    this.#error = error;
+    this.logger.error({ error }, "the node has failed and stops: continuing could lose acknowledged writes");
+    this.#leadership.end();
+    void this.#end((kind, isNotApplied) => {
+      if (isNotApplied) return alreadyStopped(`it failed: ${error.message}; `);
+      const code = kind === "read" ? "readDropped" : "outcomeUnknown";
+      return new RaftNodeError(code, `the node failed: ${error.message}`, { cause: error });
+    });
+    // Let the last messages leave first. They may announce that this node is no longer the leader.
+    this.clock.soon(() => {
+      this.closeTransport().catch((failure: unknown) => {
+        this.logger.warn({ error: failure }, "the transport did not close after the node failed");
+      });
+    });
+    this.events.emit("fatal", { error });
+    this.events.end();
+    this.#resolveFatal(error);
+  }
+
+  /** Rejects pending calls, and resolves when the disk and the state machine are no longer in use. */
+  async shutDown(): Promise<void> {
+    this.#leadership.end();
+    await this.#end((_, isNotApplied) =>
+      isNotApplied ? alreadyStopped() : nodeStopped("earlier proposals may or may not be applied"),
+    );
+  }
+
+  closeTransport(): Promise<void> {
+    this.#closing ??= this.#transport.close();
+    return this.#closing;
+  }
+
+  async #end(errorOf: CallErrorOf): Promise<void> {
+    if (!this.#ended) this.sleep?.resign();
+    this.#ended = true;
+    this.sleep?.halt();
+    this.comparison?.halt();
+    this.#ticker.stop();
+    this.#spaceMonitor.stop();
+    this.#loop.halt();
+    this.peers.close();
+    const halted = this.#applier.halt();
+    const snapshotsHalted = this.snapshotting.halt();
+    this.calls.failAll(errorOf);
+    await halted;
+    await snapshotsHalted;
+  }
+
+  #makeRequests(): Requests {
+    const { id, stateMachine } = this.options;
+    return new Requests(this, {
+      id,
+      settings: this.settings,
+      appliedIndex: () => stateMachine.appliedIndex,
+      committedIndex: () => this.#node.raft.log.committed,
+      maxCommandBytes: () => this.#maxCommandBytes,
+      commandMs: () => this.#applier.commandMs,
+      checkProposal: (command) => stateMachine.checkProposal?.(command),
+    });
+  }
+
+  get #maxCommandBytes(): number {
+    const { maxProposalBytes } = this.settings.limits;
+    const { maxCommandBytes = maxProposalBytes } = this.#transport;
+    const isAlone = this.peers.membership.addresses.size < 2;
+    return isAlone ? maxProposalBytes : Math.min(maxProposalBytes, maxCommandBytes);
+  }
+
+  #makeGate(): MessageGate {
+    const { id, log, leaseReads } = this.options;
+    // At its first start a node cannot have granted a lease.
+    const mayHaveGrantedLease = leaseReads === true && this.term > 1n;
+    return new MessageGate(this, {
+      id,
+      peers: this.peers,
+      guards: [this.bootstrapGuard, this.#readmission],
+      reads: this.requests.reads,
+      lastIndex: () => log.storage.lastIndex(),
+      appliedIndex: () => this.#node.raft.log.applied,
+      votesFromMs: mayHaveGrantedLease ? this.clock.nowMs() + this.settings.electionTimeoutMs : 0,
+    });
+  }
+
+  #makeTicker(): Ticker {
+    const { clock, tickIntervalMs, config } = this.settings;
+    return new Ticker({
+      clock,
+      tickIntervalMs,
+      maxTicksAtOnce: maxTicksAtOnce(config),
+      wake: () => this.wake(),
+      stalled: (stalledMs, skippedTicks) => this.#health.stalled(stalledMs, skippedTicks),
+    });
+  }
+
+  #makePeerInbox(): PeerInbox {
+    return new NodeInbox(this, {
+      id: this.options.id,
+      inbox: this.inbox,
+      peers: this.peers,
+      open: () => !this.#ended,
+      received: () => this.#wakeForMessages(),
+      isAsleep: () => this.isAsleep,
+      reportedRemoved: () => this.#applied.reportedRemoved(),
+    });
+  }
+
+  #makeApplier(): Applier {
+    const { log, stateMachine, snapshots } = this.options;
+    return new Applier(this, {
+      node: this.#node,
+      log,
+      stateMachine,
+      membership: () => this.peers.membership,
+      openBody: (snapshot) => openBody(snapshot, snapshots),
+      restore: (snapshot, body) => restoreFrom(snapshot, body, stateMachine),
+      observer: this.#applied,
+      maxBatchEntries: this.settings.limits.maxApplyBatchEntries,
+      applyMonitor: this.#health.applies,
+      guard: this.options.applyGuard,
+    });
+  }
+
+  #makeSnapshotting(): Snapshotting {
+    const { log, stateMachine, snapshots, compaction } = this.options;
+    return new Snapshotting(this, {
+      log,
+      snapshots,
+      stateMachine,
+      applier: this.#applier,
+      membership: () => this.peers.membership,
+      applied: this.applied,
+      progress: () => (this.isLeader ? (this.coreStatus().progress ?? []) : []),
+      isActive: (id) => this.peers.isActive(id),
+      compaction: {
+        ...completeCompaction(compaction, stateMachine.inMemory),
+        // A migration can move the state from memory to disk.
+        get snapshots() {
+          return completeCompaction(compaction, stateMachine.inMemory).snapshots;
+        },
+      },
+      created: ({ metadata }) =>
+        this.events.emit("snapshot", {
+          kind: "created",
+          index: metadata?.index ?? 0n,
+          term: metadata?.term ?? 0n,
+        }),
+    });
+  }
+
+  #makeComparison(queue: GroupQueue | undefined): Comparison | undefined {
+    const { id, stateMachine, snapshots, divergenceStore: store } = this.options;
+    const { mode, intervalMs } = completeComparison(this.options.comparison);
+    if (mode === "off" || stateMachine.contents === undefined) return undefined;
+    const renewSnapshot = async (): Promise<unknown> => snapshots.latest() && this.snapshotting.take();
+    return new Comparison(this, {
+      id,
+      node: this.#node,
+      stateMachine,
+      applier: this.#applier,
+      peers: this.peers,
+      standing: new Standing(this, { id, quarantines: mode === "quarantine", store, renewSnapshot }),
+      send: (messages) => this.bootstrapGuard.send(messages),
+      intervalMs,
+      electionTimeoutMs: this.settings.electionTimeoutMs,
+      queue,
+    });
+  }
+
+  #makeLoop(): ReadyLoop {
+    const { log, snapshots } = this.options;
+    return new ReadyLoop(this, {
+      node: this.#node,
+      log,
+      transport: this.bootstrapGuard,
+      installBody: (snapshot) => installBody(snapshot, snapshots),
+      applier: this.#applier,
+      reads: this.requests.reads,
+      maxInFlight: this.settings.limits.maxReadysInFlight,
+      tickIntervalMs: this.settings.tickIntervalMs,
+      appendMonitor: this.#health.appends,
+      isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving,
+      isAwaited: () => this.options.isAwaited?.() ?? true,
+      mark: (messages) => {
+        this.sleep?.mark(messages);
+        this.#readmission.mark(messages);
+      },
+      stateChanged: (soft, hard) => {
+        if (soft?.raftState === "leader") this.isLeaving = false;
+        if (hard !== undefined) this.requests.proposals.committed(hard.commit);
+        this.#leadership.changed(soft, hard);
+      },
+    });
+  }
+
+  #makeSleep(queue: GroupQueue): Sleep | undefined {
+    const { id, liveness, preferredLeader, fastFirstElection = false } = this.options;
+    if (liveness === undefined) return undefined;
+    return new Sleep(this, {
+      id,
+      liveness,
+      queue,
+      preferredLeader,
+      fastFirstElection,
+      electionTimeoutMs: this.settings.electionTimeoutMs,
+      randomInt: this.settings.randomInt,
+      isFitToLead: () => this.#health.isFitToLead,
+      rested: () => this.comparison?.rested(),
+      failover: this.#failover,
+      node: this.#node,
+      ticker: this.#ticker,
+      peers: this.peers,
+      isRemoved: () => this.isRemoved,
+      isBusy: () => this.comparison?.isBusy === true,
+      send: (messages) => this.bootstrapGuard.send(messages),
+    });
+  }
+
+  #makeFeed(): CoreFeed {
+    return new CoreFeed(this, {
+      node: this.#node,
+      inbox: this.inbox,
+      gate: this.#makeGate(),
+      failover: this.#failover,
+      loop: this.#loop,
+      ticker: this.#ticker,
+      requests: this.requests,
+      snapshots: this.options.snapshots,
+      sleep: this.sleep,
+      comparison: this.comparison,
+    });
+  }
+
+  /** Like `wake`, for a peer's messages. They arrive in batches, so waiting for other events would only add latency. */
+  #wakeForMessages(): void {
+    if (this.#scheduled) return;
+    this.#scheduled = true;
+    queueMicrotask(this.#turn);
+  }
+
+  readonly #turn = (): void => {
+    this.#scheduled = false;
+    if (this.#ended) return;
+    try {
+      // A sleeping node has no ticks. Slow work wakes it, but a quarantine and a recovery do not.
+      if (this.isAsleep ? this.isQuarantined || !this.#health.isFitToLead : this.#ticker.isDue)
+        this.#checkHealth();
+      this.#node.deferElections(!this.#health.isFitToLead);
+      this.#loop.beginTurn();
+      if (this.#loop.hasCapacity) this.#feed.feed();
+      this.#loop.endTurn();
+    } catch (error) {
+      this.fail(error);
+    }
+  };
+
+  #checkHealth(): void {
+    const isBehind = this.#health.check();
+    if (isBehind && !this.isLeader) this.requests.proposals.giveUpAfter(this.#node.raft.log.persisted);
+  }
+}

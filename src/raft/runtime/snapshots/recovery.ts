@@ -1,0 +1,147 @@
+// Reconciles the state machine, the membership and the log before a node starts. A crash may have left the state behind the log's
+// first entry (during a snapshot install) or ahead of its last.
+
+import { toError } from "../../../util/thrown.js";
+import { InvariantViolation } from "../../core/errors.js";
+import { newHardState, snapshotPosition } from "../../core/messages.js";
+import { type LogIndex, maxOf, type NodeId } from "../../core/types.js";
+import { BOOTSTRAP_INDEX, fromRecord, type Membership, toRecord } from "../membership/membership.js";
+import type { DurableLog, Logger, Snapshot, SnapshotStore, StateMachine } from "../ports.js";
+import { descriptorOf, openBody, restoreFrom, verifyBody } from "./snapshot-bodies.js";
+import { type StatePosition, statePosition } from "./state-position.js";
+
+export interface RecoveryParts {
+  readonly id: NodeId;
+  readonly log: DurableLog;
+  readonly snapshots: SnapshotStore;
+  readonly stateMachine: StateMachine;
+  readonly logger: Logger;
+}
+
+/**
+ * Returns the membership to start with. Afterwards the state machine is within the log, unless `isStateLost`.
+ * @throws InvariantViolation if the log has lost entries, or the state is lost and no other voter could send it.
+ */
+export async function recover(parts: RecoveryParts): Promise<Membership> {
+  const { log, stateMachine } = parts;
+  await finishAdoption(parts);
+  if (isStateLost(parts)) await catchUpWithLog(parts, log.storage.firstIndex() - 1n);
+  if (stateMachine.appliedIndex > log.storage.lastIndex()) await advanceLog(parts);
+  if (!isStateLost(parts)) await parts.snapshots.removeBefore?.(log.storage.firstIndex() - 1n);
+  return fromRecord(log.membership);
+}
+
+/** Whether the state machine lacks entries that the log no longer has. */
+export function isStateLost({ log, stateMachine }: Pick<RecoveryParts, "log" | "stateMachine">): boolean {
+  return stateMachine.appliedIndex + 1n < log.storage.firstIndex();
+}
+
+/**
+ * A replica that adopts the bootstrap of its group replaces its snapshot, its log and its state, in this order. All three may
+ * stay at the same index, so indexes do not show how far it got before a crash.
+ */
+async function finishAdoption({ log, snapshots, stateMachine }: RecoveryParts): Promise<void> {
+  const snapshot = snapshots.latest();
+  if (snapshot === undefined || stateMachine.appliedIndex > BOOTSTRAP_INDEX) return;
+  const { bootstrapId } = log.membership;
+  const isOther = bootstrapId !== undefined && descriptorOf(snapshot).membership?.bootstrapId !== bootstrapId;
+  if (isOther && log.storage.lastIndex() === BOOTSTRAP_INDEX)
+    await log.append({ snapshot, entries: [], hardState: hardStateFor(log, snapshot), mustSync: true });
+  if (stateMachine.appliedIndex !== BOOTSTRAP_INDEX || snapshotPosition(snapshot).index !== BOOTSTRAP_INDEX)
+    return;
+  if ((await findDamage(snapshot, snapshots)) === undefined)
+    await restoreFrom(snapshot, await openBody(snapshot, snapshots), stateMachine);
+}
+
+function positionOf({ log, snapshots, stateMachine }: RecoveryParts): StatePosition {
+  return statePosition({
+    appliedIndex: stateMachine.appliedIndex,
+    boundary: log.storage.firstIndex() - 1n,
+    lastIndex: log.storage.lastIndex(),
+    snapshotIndex: snapshots.latest()?.metadata?.index ?? 0n,
+    installedSnapshot: log.installedSnapshot,
+  });
+}
+
+async function catchUpWithLog(parts: RecoveryParts, boundary: LogIndex): Promise<void> {
+  const { snapshots, stateMachine } = parts;
+  const snapshot = snapshots.latest();
+  const position = positionOf(parts);
+  if (snapshot !== undefined && position === "beforeSnapshot") {
+    const damage = await findDamage(snapshot, snapshots);
+    if (damage === undefined) await restoreAtStart(parts, snapshot, boundary);
+    else awaitSnapshot(parts, `the newest snapshot is damaged (${damage.message})`);
+  } else if (position === "beforeBootstrap") {
+    await stateMachine.apply([], BOOTSTRAP_INDEX);
+  } else {
+    awaitSnapshot(parts, "no snapshot covers the gap");
+  }
+}
+
+/** The checksum comes last, so the body is verified first: the state machine must never see damaged bytes. */
+async function findDamage(snapshot: Snapshot, snapshots: SnapshotStore): Promise<Error | undefined> {
+  try {
+    await verifyBody(snapshot, snapshots);
+    return undefined;
+  } catch (error) {
+    // The store withdraws a damaged snapshot. Other errors, such as too many open files, may be transient.
+    if (snapshots.latest() !== undefined) throw error;
+    return toError(error);
+  }
+}
+
+/** The log and the vote are intact, so the node can start without a state and get one from its leader. */
+function awaitSnapshot({ id, log, stateMachine, logger }: RecoveryParts, cause: string): void {
+  const problem =
+    `the log begins after ${log.storage.firstIndex() - 1n}, the state machine is at index ` +
+    `${stateMachine.appliedIndex}, and ${cause}`;
+  const { voters, votersOutgoing } = fromRecord(log.membership);
+  if ([...voters, ...votersOutgoing].every((voter) => voter === id)) {
+    throw new InvariantViolation(
+      `${problem}: the entries in between are lost, and there is no other voter to get them from; restore a backup`,
+    );
+  }
+  logger.warn({ problem }, "the state is lost: fetching a snapshot from the leader");
+}
+
+async function restoreAtStart(parts: RecoveryParts, snapshot: Snapshot, boundary: LogIndex): Promise<void> {
+  const { log, snapshots, stateMachine, logger } = parts;
+  const { index } = snapshotPosition(snapshot);
+  logger.info({ index, boundary, applied: stateMachine.appliedIndex }, "restoring the state from a snapshot");
+  const body = await openBody(snapshot, snapshots);
+  try {
+    // The old state is useless without the missing entries, and may occupy the space that the new one needs.
+    if (stateMachine.appliedIndex > 0n) await stateMachine.clear?.();
+  } catch (error) {
+    await body.close();
+    throw error;
+  }
+  const membership = await restoreFrom(snapshot, body, stateMachine);
+  if (membership.index > log.membership.index) await log.saveMembership(toRecord(membership));
+}
+
+/** Moves the log up to a state that is ahead of it. Only a snapshot restored just before a crash can cause that. */
+async function advanceLog(parts: RecoveryParts): Promise<void> {
+  const { log, snapshots, stateMachine, logger } = parts;
+  const snapshot = snapshots.latest();
+  const index = snapshot?.metadata?.index ?? 0n;
+  if (snapshot === undefined || positionOf(parts) === "beyondLog") {
+    throw new InvariantViolation(
+      `the state machine is at index ${stateMachine.appliedIndex}, beyond the last entry ${log.storage.lastIndex()} ` +
+        "of the log: the log has lost entries, or the files of two nodes are mixed",
+    );
+  }
+  logger.info({ index, lastIndex: log.storage.lastIndex() }, "advancing the log to the restored snapshot");
+  if (index > stateMachine.appliedIndex) {
+    await restoreFrom(snapshot, await openBody(snapshot, snapshots), stateMachine);
+  }
+  await log.append({ snapshot, entries: [], hardState: hardStateFor(log, snapshot), mustSync: true });
+}
+
+function hardStateFor(log: DurableLog, snapshot: Snapshot) {
+  const { term, vote, commit } = log.storage.initialState().hardState;
+  const snapshotTerm = snapshot.metadata?.term ?? 0n;
+  const index = snapshot.metadata?.index ?? 0n;
+  const votes = snapshotTerm > term ? 0n : vote;
+  return newHardState(maxOf(term, snapshotTerm), votes, maxOf(commit, index));
+}

@@ -1,0 +1,130 @@
+// Reads snapshot descriptors, and installs, verifies and restores snapshot bodies.
+
+import { fromBinary } from "@bufbuild/protobuf";
+import type { Message, Snapshot } from "../../../gen/eraftpb_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../gen/records_pb.js";
+import { requireMembership } from "../../core/confchange/restore.js";
+import { InvariantViolation } from "../../core/errors.js";
+import { snapshotPosition } from "../../core/messages.js";
+import { BOOTSTRAP_INDEX, fromRecord, type Membership } from "../membership/membership.js";
+import type { SnapshotReader, SnapshotStore, StateMachine } from "../ports.js";
+
+/** The chunk size for reading a body. */
+const READ_BYTES = 256 * 1024;
+
+const NO_BODY: SnapshotReader = {
+  sizeBytes: 0,
+  read: async () => new Uint8Array(0),
+  close: async () => {},
+};
+
+/** Whether a peer's snapshot has all the metadata needed to install it. */
+export function isComplete(snapshot: Snapshot): boolean {
+  try {
+    const { membership } = descriptorOf(snapshot);
+    // The log would refuse to save an invalid membership, which stops the node.
+    if (membership?.confState !== undefined) requireMembership(membership.confState);
+    return membership !== undefined;
+  } catch {
+    return false;
+  }
+}
+
+/** Makes the body of an accepted snapshot the latest one. An empty body is not transferred, so it is created here. */
+export async function installBody(snapshot: Snapshot, snapshots: SnapshotStore): Promise<void> {
+  if (isBootstrap(snapshot)) return;
+  const descriptor = descriptorOf(snapshot);
+  if (descriptor.sizeBytes === 0n) {
+    const receiver = await snapshots.receive(descriptor);
+    await receiver.finish();
+  }
+  await snapshots.install(snapshot);
+}
+
+/** Releases the body of a snapshot that the core has stepped but not accepted. `accepted` is the core's pending snapshot, if any. */
+export function releaseUnlessAccepted(
+  { snapshot }: Message,
+  accepted: Snapshot | undefined,
+  snapshots: SnapshotStore,
+): void {
+  if (snapshot === undefined || !isComplete(snapshot)) return;
+  const { snapshotId } = descriptorOf(snapshot);
+  if (accepted === undefined || descriptorOf(accepted).snapshotId !== snapshotId) {
+    snapshots.release?.(snapshotId);
+  }
+}
+
+/** Whether this is the snapshot without a body that every member of a new, empty group installs. */
+export function isBootstrap(snapshot: Snapshot): boolean {
+  return snapshot.metadata?.index === BOOTSTRAP_INDEX && descriptorOf(snapshot).snapshotId === "";
+}
+
+/**
+ * Opens the body of an installed snapshot, which is kept while the reader is open. A local snapshot at the same position may have
+ * replaced it meanwhile, and has the same content.
+ */
+export async function openBody(snapshot: Snapshot, snapshots: SnapshotStore): Promise<SnapshotReader> {
+  if (isBootstrap(snapshot)) return NO_BODY;
+  const latest = snapshots.latest();
+  const stored = latest !== undefined && isSamePosition(latest, snapshot) ? latest : snapshot;
+  return snapshots.openRead(descriptorOf(stored).snapshotId);
+}
+
+export function isSamePosition(a: Snapshot, b: Snapshot): boolean {
+  const [first, second] = [snapshotPosition(a), snapshotPosition(b)];
+  return first.index === second.index && first.term === second.term;
+}
+
+/** Reads a whole body, which makes the store verify it. @throws if the body is missing or damaged */
+export async function verifyBody(snapshot: Snapshot, snapshots: SnapshotStore): Promise<void> {
+  const body = await openBody(snapshot, snapshots);
+  try {
+    for await (const _ of chunksOf(body, true));
+  } finally {
+    await body.close();
+  }
+}
+
+/** Restores the state from a snapshot's body, closes the body and returns the snapshot's membership. */
+export async function restoreFrom(
+  snapshot: Snapshot,
+  body: SnapshotReader,
+  stateMachine: StateMachine,
+): Promise<Membership> {
+  const { membership } = descriptorOf(snapshot);
+  const index = snapshot.metadata?.index ?? 0n;
+  try {
+    if (isBootstrap(snapshot)) await stateMachine.apply([], index);
+    else {
+      const { reuseRestoreBuffer = stateMachine.restoreKeepsNoChunks } = stateMachine;
+      await stateMachine.restore(index, chunksOf(body, reuseRestoreBuffer === true));
+    }
+  } finally {
+    await body.close();
+  }
+  if (stateMachine.appliedIndex !== index) {
+    throw new InvariantViolation(
+      `the state machine is at index ${stateMachine.appliedIndex} after a snapshot at ${index} was restored`,
+    );
+  }
+  if (membership === undefined) {
+    throw new InvariantViolation(`the snapshot at ${index} has no membership`);
+  }
+  return fromRecord(membership);
+}
+
+/** @throws if the data is not a valid descriptor. */
+export function descriptorOf(snapshot: Snapshot): SnapshotDescriptor {
+  return fromBinary(SnapshotDescriptorSchema, snapshot.data);
+}
+
+async function* chunksOf(body: SnapshotReader, reuseBuffer: boolean): AsyncGenerator<Uint8Array> {
+  const memory = reuseBuffer ? new Uint8Array(READ_BYTES) : undefined;
+  let offset = 0;
+  for (;;) {
+    const chunk = await body.read(offset, READ_BYTES, memory);
+    if (chunk.length === 0) return;
+    offset += chunk.length;
+    yield chunk;
+  }
+}

@@ -1,0 +1,509 @@
+// Takes snapshots of the state machine when a peer needs one, and compacts the entries that a snapshot or the durable state makes
+// redundant.
+
+import { create, equals } from "@bufbuild/protobuf";
+import { type Snapshot, type SnapshotMetadata, SnapshotMetadataSchema } from "../../../gen/eraftpb_pb.js";
+import { MembershipRecordSchema } from "../../../gen/records_pb.js";
+import { toError } from "../../../util/thrown.js";
+import { tryAsync } from "../../../util/try-async.js";
+import { summaryOf } from "../../../util/visible-text.js";
+import { StorageError } from "../../core/errors.js";
+import { canRestorePeer } from "../../core/messages.js";
+import type { ProgressStatus } from "../../core/status.js";
+import { type LogIndex, maxOf, minOf, type NodeId } from "../../core/types.js";
+import type { Operation } from "../health/impairment.js";
+import type { Applier } from "../loop/applier.js";
+import { confStateOf, fromRecord, type Membership, toRecord } from "../membership/membership.js";
+import type { NodeContext } from "../node-context.js";
+import type {
+  Cancel,
+  DurableLog,
+  SnapshotStore,
+  SpaceState,
+  SpaceWatch,
+  StateMachine,
+  StateMachineSnapshot,
+} from "../ports.js";
+import { LogRetention } from "./log-retention.js";
+import { OfferBackoff } from "./offer-backoff.js";
+import { descriptorOf } from "./snapshot-bodies.js";
+
+/** Minimum delay before retrying after a snapshot has failed. */
+const RETRY_MS = 1_000;
+/** After a failed snapshot, or before one that no peer requested, pause for this multiple of the last snapshot's duration. */
+const PAUSE_PER_WORK = 9;
+/** A snapshot of a state in memory is due once a restart would spend this long applying commands again. */
+const MAX_REPLAY_MS = 2_000;
+/** Maximum delay before retrying for a peer, since space may have been freed. */
+const MAX_RETRY_MS = 5 * 60_000;
+/** How often, and for how long after the last applied entry, a due compaction checks whether the state has become durable. */
+const DURABLE_CHECK_MS = 1_000;
+const MAX_DURABLE_WAIT_MS = 30_000;
+/** The minimum time between checks that the latest snapshot still exists. */
+const LOOKUP_INTERVAL_MS = 100;
+
+/** Options that control when the log is compacted and when snapshots are taken. */
+export interface CompactionOptions {
+  /** Compact when this many entries are applied and still in the log. Default 10,000. */
+  readonly afterEntries: number;
+  /** The number of entries to keep, so that a slightly lagging peer needs no snapshot. Default 5,000. */
+  readonly keepEntries: number;
+  /**
+   * When snapshots are taken. Default `onDemand`, or `always` for a state machine in memory.
+   *
+   * - `onDemand`: only for peers that need one. The log is compacted up to the state machine's durable index, so a node that
+   *   loses its state machine's folder needs a snapshot from its leader.
+   * - `always`: whenever compaction is due. The log is compacted only up to a local snapshot, so the node can rebuild a lost
+   *   state from the snapshot and the log. A state machine without a disk needs this, or its log grows forever. It costs a copy
+   *   of the state every `afterEntries - keepEntries` entries, but at most a tenth of the time; the log grows longer to keep
+   *   within that. While space is low, it behaves like `onDemand`. A state in memory is also saved after two seconds of applying.
+   */
+  readonly snapshots: "onDemand" | "always";
+  /**
+   * Maximum number of entries that the leader retains after a snapshot until the peer that receives it has caught up. They are
+   * not retained if the log's size would soon cause commands to be rejected. Default 1,000,000.
+   */
+  readonly maxRetainedEntries?: number | undefined;
+  /**
+   * The leader retains the entries that a slow or stopped peer lacks, if they are at most this many and the log is not large. The
+   * peer then needs no snapshot. Default 100,000, or 0 with `snapshots: "always"` or another `afterEntries` or `keepEntries`.
+   */
+  readonly maxLagEntries?: number | undefined;
+  /** @deprecated the old name of `maxRetainedEntries` */
+  readonly maxHeldEntries?: number | undefined;
+}
+
+export const DEFAULT_MAX_RETAINED_ENTRIES = 1_000_000;
+
+export interface SnapshottingParts {
+  readonly log: DurableLog;
+  readonly snapshots: SnapshotStore;
+  readonly stateMachine: StateMachine;
+  readonly applier: Pick<Applier, "between">;
+  readonly membership: () => Membership;
+  /** The core's applied index at startup. */
+  readonly applied: LogIndex;
+  /** The peers' progress on a leader, otherwise empty. */
+  readonly progress: () => readonly ProgressStatus[];
+  readonly isActive: (id: NodeId) => boolean;
+  readonly compaction: CompactionOptions;
+  readonly created: (snapshot: Snapshot) => void;
+}
+
+type LogSize = Pick<SpaceWatch, "isLogLarge" | "isLogNearLimit">;
+
+interface PinnedState {
+  readonly pinned: StateMachineSnapshot;
+  readonly metadata: SnapshotMetadata;
+  readonly membership: Membership;
+}
+
+export class Snapshotting {
+  readonly #logRetention: LogRetention;
+  readonly #offers: OfferBackoff;
+  readonly #foundAtStart: Snapshot | undefined;
+  /** The index of the snapshot being created. */
+  #pinnedIndex: LogIndex | undefined;
+  /** While peers hold back compaction, the next check waits until this index is applied. */
+  #nextCheckAt: LogIndex = 0n;
+  #requested: LogIndex | undefined;
+  #making: Promise<void> | undefined;
+  /** A manually requested snapshot that has not started yet. Further requests share it. */
+  #taking: Promise<Snapshot> | undefined;
+  #notBeforeMs = Number.NEGATIVE_INFINITY;
+  #pausedUntilMs = Number.NEGATIVE_INFINITY;
+  #lookedUpMs = Number.NEGATIVE_INFINITY;
+  #compacting: Promise<void> | undefined;
+  #operation: Operation | undefined;
+  #failure: { readonly message: string; readonly applied: LogIndex } | undefined;
+  #cancelDurableCheck: Cancel | undefined;
+  #durableWaitMs = 0;
+  #halted = false;
+  #isSpaceShort = false;
+  #isLogNearLimit = false;
+  /** Overrides `keepEntries` while the log is compacted because of its size. */
+  #tailEntries: number | undefined;
+  /** The core's applied index, which never exceeds the commit index written to the log. */
+  #applied: LogIndex;
+  #lastCommandIndex: LogIndex = 0n;
+  /** The total time spent applying when the state was last pinned. */
+  #applyMsAtPin = 0;
+
+  constructor(
+    private readonly context: Pick<NodeContext, "clock" | "logger" | "metrics" | "fail">,
+    private readonly parts: SnapshottingParts,
+  ) {
+    const { progress, isActive, compaction, applied } = parts;
+    this.#applied = applied;
+    const { keepEntries, maxHeldEntries = DEFAULT_MAX_RETAINED_ENTRIES } = compaction;
+    const { maxRetainedEntries = maxHeldEntries } = compaction;
+    this.#logRetention = new LogRetention({ progress, isActive, keepEntries, maxRetainedEntries });
+    this.#offers = new OfferBackoff(context.clock);
+    this.#foundAtStart = parts.snapshots.latest();
+  }
+
+  /** The snapshot that is being written. */
+  get operation(): Operation | undefined {
+    return this.#operation;
+  }
+
+  /** See `NodeStatus.snapshotFailure`. */
+  get failure(): string | undefined {
+    if (this.#failure === undefined) return undefined;
+    // Installing the leader's snapshot can interrupt one that is being written.
+    const isReplaced = (this.parts.snapshots.latest()?.metadata?.index ?? 0n) > this.#failure.applied;
+    return isReplaced ? undefined : this.#failure.message;
+  }
+
+  /**
+   * Returns the snapshot that the core should send to peer `to`: the newest one, if it is suitable. Otherwise requests a new one
+   * and throws, and the core retries. Also throws if the peer was offered one very recently.
+   * @throws StorageError `snapshotTemporarilyUnavailable`
+   */
+  provide(requestIndex: LogIndex, to: NodeId): Snapshot {
+    const { log, snapshots } = this.parts;
+    const latest = snapshots.latest();
+    const firstIndex = log.storage.firstIndex();
+    this.#logRetention.begin(to);
+    if (
+      latest === undefined ||
+      !canRestorePeer(to, latest, { requestIndex, firstIndex }) ||
+      this.#mayPredateRewrite(latest)
+    )
+      this.#request(requestIndex, to);
+    else if (this.#offers.tryOffer(to)) return latest;
+    throw new StorageError("snapshotTemporarilyUnavailable");
+  }
+
+  /**
+   * The membership of a stopped node may have been rewritten manually. No entry records that, so a peer that received an earlier
+   * snapshot would keep the old members and addresses.
+   */
+  #mayPredateRewrite(snapshot: Snapshot): boolean {
+    if (this.#foundAtStart === undefined) return false;
+    const { snapshotId, membership } = descriptorOf(snapshot);
+    if (membership === undefined || snapshotId !== descriptorOf(this.#foundAtStart).snapshotId) return false;
+    return !equals(
+      MembershipRecordSchema,
+      toRecord(fromRecord(membership)),
+      toRecord(this.parts.membership()),
+    );
+  }
+
+  /** A request may be dropped, because the core retries. */
+  #request(index: LogIndex, to: NodeId): void {
+    this.context.logger.debug({ index, to }, "a peer needs a snapshot");
+    // The snapshot in progress is usually sufficient. If not, the core asks again.
+    if (this.#making !== undefined) return;
+    this.#requested = maxOf(this.#requested ?? 0n, index);
+    this.#maybeMake();
+  }
+
+  /**
+   * Takes a snapshot that contains at least everything applied before this call. It first waits for any snapshot in progress,
+   * whose state may be older.
+   * @throws the error of the state machine or the disk, which has no other effect on the node
+   */
+  take(): Promise<Snapshot> {
+    this.#taking ??= this.#takeNext();
+    return this.#taking;
+  }
+
+  /** Whether the state is in memory, and a restart would apply commands again. */
+  get hasUnsavedCommands(): boolean {
+    const { snapshots, stateMachine } = this.parts;
+    return (
+      stateMachine.inMemory === true && this.#lastCommandIndex > (snapshots.latest()?.metadata?.index ?? 0n)
+    );
+  }
+
+  /**
+   * Takes a snapshot after `halt`, once the applier has halted too.
+   * @param requireWanted cancels the snapshot by throwing
+   */
+  async takeFinal(requireWanted: () => void): Promise<void> {
+    requireWanted();
+    if (!this.#isSettled) throw new Error("the node stopped while it applied entries");
+    await this.#make(() => this.#capture(), requireWanted);
+  }
+
+  commandApplied(index: LogIndex): void {
+    this.#lastCommandIndex = index;
+  }
+
+  /** Compacts the log up to `upTo`, but keeps the entries needed to recover the state. Resolves when the compaction is durable. */
+  async compact(upTo: LogIndex | undefined): Promise<void> {
+    while (this.#compacting !== undefined) await this.#compacting;
+    if (this.#halted) throw halted();
+    const most = minOf(this.#compactableIndex(), this.#applied);
+    const index = upTo === undefined ? most : minOf(upTo, most);
+    if (index >= this.parts.log.storage.firstIndex()) await this.#cut(index);
+  }
+
+  /** Must be called when the applied index has advanced. */
+  progressed(index: LogIndex): void {
+    this.#applied = index;
+    this.#durableWaitMs = 0;
+    this.#replaceIfMissing();
+    if (this.#isReplayCostly) this.#maybeMakeOwn();
+    this.#maybeMake();
+    this.#maybeCompact();
+  }
+
+  /**
+   * If the log is large or space is low, compacts it regardless of its length, and halves the tail kept for slow peers at each
+   * check.
+   */
+  spaceChecked(state: SpaceState, { isLogLarge = false, isLogNearLimit = false }: LogSize = {}): void {
+    this.#isSpaceShort = state !== "ok";
+    this.#isLogNearLimit = isLogNearLimit;
+    if (!this.#isSpaceShort && !isLogLarge) {
+      this.#tailEntries = undefined;
+      return;
+    }
+    this.#nextCheckAt = 0n;
+    const { compaction, log } = this.parts;
+    // A log that was just replaced by a snapshot begins beyond the applied index.
+    const length = Math.max(0, Number(this.#applied - log.storage.firstIndex()) + 1);
+    this.#tailEntries = Math.floor(Math.min(this.#tailEntries ?? compaction.keepEntries, length) / 2);
+    this.#maybeCompact();
+  }
+
+  /** Stops starting work, and resolves when none is in flight. A snapshot that is being written is cancelled. */
+  async halt(): Promise<void> {
+    this.#halted = true;
+    this.#cancelDurableCheck?.();
+    await Promise.all([this.#making, this.#compacting]);
+  }
+
+  get #isReplayCostly(): boolean {
+    const replayMs = this.context.metrics.applyDuration.sumMs - this.#applyMsAtPin;
+    return replayMs >= MAX_REPLAY_MS && this.hasUnsavedCommands && this.#isSettled;
+  }
+
+  /** False if a call of `apply` was interrupted, or a replay has not reached the membership with which the node started. */
+  get #isSettled(): boolean {
+    const { stateMachine, membership } = this.parts;
+    return stateMachine.appliedIndex === this.#applied && membership().index <= this.#applied;
+  }
+
+  /** The log lacks the entries before the snapshot, so the next start may depend on it. */
+  #replaceIfMissing(): void {
+    if (!this.#compactsBehindSnapshots || this.#making !== undefined || this.#requested !== undefined) return;
+    const nowMs = this.context.clock.nowMs();
+    if (nowMs - this.#lookedUpMs < LOOKUP_INTERVAL_MS) return;
+    this.#lookedUpMs = nowMs;
+    if (this.parts.snapshots.isLatestMissing?.() !== true) return;
+    this.context.logger.warn({}, "the latest snapshot was deleted; taking a new one");
+    this.#requested = this.#applied;
+  }
+
+  #maybeMake(): void {
+    const { clock } = this.context;
+    if (this.#requested === undefined || this.#making !== undefined || this.#halted) return;
+    if (this.parts.stateMachine.appliedIndex < this.#requested || clock.nowMs() < this.#notBeforeMs) return;
+    this.#requested = undefined;
+    const startedMs = clock.nowMs();
+    this.#begin().catch((error: unknown) => {
+      if (this.#halted || wasOvertaken(error)) return;
+      const nowMs = clock.nowMs();
+      const pauseMs = Math.min((nowMs - startedMs) * PAUSE_PER_WORK, MAX_RETRY_MS);
+      this.#notBeforeMs = nowMs + Math.max(pauseMs, RETRY_MS);
+      this.context.logger.error(
+        { error },
+        "a snapshot could not be created; it is retried when a follower needs one",
+      );
+    });
+  }
+
+  async #takeNext(): Promise<Snapshot> {
+    do await this.#making;
+    while (this.#making !== undefined);
+    this.#taking = undefined;
+    if (this.#halted) throw halted();
+    return this.#begin();
+  }
+
+  #begin(): Promise<Snapshot> {
+    const applied = this.#applied;
+    const made = this.#make(
+      () => this.#pin(),
+      () => {
+        if (this.#halted) throw halted();
+      },
+    );
+    this.#making = made.then(
+      () => {
+        this.#making = undefined;
+        this.#failure = undefined;
+        this.#maybeCompact();
+      },
+      (error: unknown) => {
+        this.#making = undefined;
+        if (this.#halted || wasOvertaken(error)) return;
+        this.#failure = { message: summaryOf(error), applied };
+        this.context.metrics.count("snapshotFailures");
+      },
+    );
+    return made;
+  }
+
+  async #make(pin: () => Promise<PinnedState>, requireWanted: () => void): Promise<Snapshot> {
+    const { snapshots, created } = this.parts;
+    const { metrics, clock } = this.context;
+    const startedMs = clock.nowMs();
+    const { pinned, metadata, membership } = await pin();
+    this.#pinnedIndex = metadata.index;
+    let isWriting = true;
+    const progressed = (): void => {
+      if (isWriting) this.#operation = { hangsAs: "snapshotHangs", progressMs: clock.nowMs(), isBulk: true };
+    };
+    progressed();
+    try {
+      const snapshot = await snapshots.create(metadata, toRecord(membership), (sink) =>
+        pinned.write((chunk) => {
+          progressed();
+          return tryAsync(() => {
+            requireWanted();
+            return sink(chunk);
+          });
+        }),
+      );
+      metrics.count("snapshotsCreated");
+      created(snapshot);
+      return snapshot;
+    } finally {
+      isWriting = false;
+      this.#operation = undefined;
+      pinned.release();
+      this.#pinnedIndex = undefined;
+      this.#pausedUntilMs = clock.nowMs() + (clock.nowMs() - startedMs) * PAUSE_PER_WORK;
+    }
+  }
+
+  #pin(): Promise<PinnedState> {
+    return new Promise((resolve, reject) => {
+      this.parts.applier.between(
+        () => this.#capture().then(resolve, reject),
+        () => reject(halted()),
+      );
+    });
+  }
+
+  /** Captures the state, index, term and membership consistently. No call of the state machine may be in flight. */
+  async #capture(): Promise<PinnedState> {
+    const { stateMachine, log } = this.parts;
+    const membership = this.parts.membership();
+    this.#applyMsAtPin = this.context.metrics.applyDuration.sumMs;
+    let pinned: StateMachineSnapshot | undefined;
+    try {
+      pinned = await stateMachine.snapshot();
+      const index = pinned.appliedIndex;
+      const metadata = create(SnapshotMetadataSchema, {
+        confState: confStateOf(membership),
+        index,
+        term: log.storage.term(index),
+      });
+      return { pinned, metadata, membership };
+    } catch (error) {
+      // The term is no longer available if a newer snapshot has replaced the log.
+      pinned?.release();
+      throw toError(error);
+    }
+  }
+
+  #maybeCompact(): void {
+    const { log, compaction } = this.parts;
+    if (this.#compacting !== undefined || this.#halted) return;
+    const firstIndex = log.storage.firstIndex();
+    const keepEntries = this.#tailEntries ?? compaction.keepEntries;
+    const isLong = this.#applied - firstIndex > BigInt(compaction.afterEntries);
+    if (!isLong && this.#tailEntries === undefined) return;
+    this.#checkAgainWhenDurable();
+    const upTo = minOf(this.#compactableIndex(), this.#applied) - BigInt(keepEntries);
+    if (upTo < firstIndex) {
+      this.#maybeMakeOwn();
+      return;
+    }
+    const held = this.#isSpaceShort || this.#isLogNearLimit ? upTo : this.#retainedTo(upTo, firstIndex);
+    if (held >= firstIndex) void this.#cut(held);
+  }
+
+  /** A state machine may flush some time after the last entry was applied, and does not notify the node. */
+  #checkAgainWhenDurable(): void {
+    if (this.#cancelDurableCheck !== undefined || this.#durableWaitMs >= MAX_DURABLE_WAIT_MS) return;
+    if (this.#compactsBehindSnapshots || this.parts.stateMachine.durableIndex >= this.#applied) return;
+    this.#cancelDurableCheck = this.context.clock.after(DURABLE_CHECK_MS, () => {
+      this.#cancelDurableCheck = undefined;
+      this.#durableWaitMs += DURABLE_CHECK_MS;
+      this.#maybeCompact();
+    });
+  }
+
+  /** Lowers `upTo` to retain the entries for peers that are catching up. */
+  #retainedTo(upTo: LogIndex, firstIndex: LogIndex): LogIndex {
+    if (this.#applied < this.#nextCheckAt) return 0n;
+    const { snapshots, compaction } = this.parts;
+    const limit = this.#logRetention.limit({
+      firstIndex,
+      applied: this.#applied,
+      snapshotIndex: snapshots.latest()?.metadata?.index ?? 0n,
+      pinnedIndex: this.#pinnedIndex,
+      maxLagEntries: this.#tailEntries === undefined ? compaction.maxLagEntries : 0,
+    });
+    if (limit === undefined || limit >= upTo) return upTo;
+    this.#nextCheckAt =
+      this.#applied + BigInt(Math.ceil((compaction.afterEntries - compaction.keepEntries) / 8));
+    return limit;
+  }
+
+  #cut(upTo: LogIndex): Promise<void> {
+    const { log, snapshots } = this.parts;
+    const compact = async (): Promise<void> => {
+      await log.compact(upTo);
+      // A peer is about to open the snapshot that is being finished, however old it is by now.
+      if (this.#making === undefined) await snapshots.removeBefore?.(log.storage.firstIndex() - 1n);
+    };
+    this.context.metrics.count("compactions");
+    this.#compacting = compact().then(
+      () => {
+        this.#compacting = undefined;
+      },
+      (error: unknown) => {
+        this.#compacting = undefined;
+        this.context.fail(error);
+      },
+    );
+    return this.#compacting;
+  }
+
+  get #compactsBehindSnapshots(): boolean {
+    const { compaction, stateMachine } = this.parts;
+    // When space is low, the log is compacted up to the durable state instead. An in-memory state has none.
+    return compaction.snapshots === "always" && (!this.#isSpaceShort || stateMachine.inMemory === true);
+  }
+
+  /** The highest index up to which the state can be recovered without the log. */
+  #compactableIndex(): LogIndex {
+    const { snapshots, stateMachine } = this.parts;
+    if (!this.#compactsBehindSnapshots) return stateMachine.durableIndex;
+    return snapshots.latest()?.metadata?.index ?? 0n;
+  }
+
+  /** Takes a snapshot that no peer has requested, unless the last one was too recent. */
+  #maybeMakeOwn(): void {
+    if (!this.#compactsBehindSnapshots || this.#making !== undefined) return;
+    if (this.context.clock.nowMs() < this.#pausedUntilMs) return;
+    this.#requested = maxOf(this.#requested ?? 0n, this.#applied);
+    this.#maybeMake();
+  }
+}
+
+function halted(): Error {
+  return new Error("the node stopped");
+}
+
+/** The leader's snapshot has replaced the log before the state was pinned. That is no failure, because it is the newer one. */
+function wasOvertaken(error: unknown): boolean {
+  return error instanceof StorageError && error.code === "compacted";
+}

@@ -1,0 +1,181 @@
+// Merges one group's changes in a batch into puts and deletes, keeping only the last write to each key.
+
+import { type Entry, type HardState, HardStateSchema } from "../../../gen/eraftpb_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../../gen/records_pb.js";
+import { encodeMessage } from "../../../util/protobuf/codec.js";
+import { newHardState } from "../../core/messages.js";
+import { type GroupId, type LogIndex, minOf } from "../../core/types.js";
+import type { GroupChange } from "../lmdb/group-change.js";
+import type { Garbage } from "./garbage.js";
+import { RECORD_KEYS, type RecordKey } from "./records/keys.js";
+import { encodeIndex, encodePosition, type LogExtent, type LogPosition } from "./records/record-values.js";
+
+/** The changes that one call makes durable. They are applied atomically, in the order of these fields. */
+export interface LogChange {
+  /** Restarts the log after this position. */
+  readonly reset?: LogPosition | undefined;
+  /** The encoded snapshot that becomes the latest one. */
+  readonly snapshot?: Uint8Array | undefined;
+  /** These replace all existing entries from the first one's index on. */
+  readonly entries?: readonly Entry[];
+  readonly hardState?: HardState | undefined;
+  readonly membership?: MembershipRecord | undefined;
+  /** The new position before the first entry. */
+  readonly compaction?: LogPosition | undefined;
+  /** Set if the group is removed: the encoded Tombstone that replaces all its data. */
+  readonly tombstone?: Uint8Array | undefined;
+  /** Marks the first change of a readmitted group, which still has a tombstone. */
+  readonly hasReturned?: boolean | undefined;
+}
+
+/** The on-disk state of a group's log. */
+export interface StoredLog {
+  readonly groupId: GroupId;
+  readonly extent: LogExtent;
+  readonly hardState: HardState;
+  /** Entries waiting to be deleted individually. Group 0 only: those of other groups are collected together. */
+  readonly garbage?: Garbage | undefined;
+}
+
+/** The state of a group that has no records yet. Any initial state differs from it, and so gets written. */
+export const NO_LOG: Pick<StoredLog, "extent" | "hardState"> = Object.freeze({
+  extent: Object.freeze({ boundary: { index: -1n, term: -1n }, last: -1n }),
+  hardState: newHardState(0n, 0n, 0n),
+});
+
+/** Maximum number of truncated entries that are deleted in the same batch that truncates them. */
+const MAX_SUFFIX_REMOVALS = 10_000n;
+const NO_RECORDS: GroupChange["records"] = new Map();
+const NO_REMOVALS: readonly LogIndex[] = [];
+
+/**
+ * Plans the writes that apply `changes` to `log`. Entries that leave the log are added to its garbage, and up to `garbageLimit`
+ * garbage entries are deleted.
+ */
+export function planBatch(log: StoredLog, changes: readonly LogChange[], garbageLimit: number): GroupChange {
+  const { groupId, extent: before } = log;
+  const merged = mergeChanges(before, changes);
+  const { entries, extent, membership, snapshot } = merged;
+  const hardState = merged.hardState ?? log.hardState;
+  if (groupId === 0n) {
+    const removals = removalsOf(log, extent, garbageLimit);
+    return { groupId, records: firstGroupRecords(before, merged), entries, removals, extent, hardState };
+  }
+  // Appended entries carry the hard state.
+  const isAppended = entries.length > 0 && extent.boundary === before.boundary;
+  return {
+    groupId,
+    records: membership === undefined && snapshot === undefined ? NO_RECORDS : sharedRecords(merged),
+    entries,
+    removals: NO_REMOVALS,
+    extent,
+    hardState,
+    hasNewState: !isAppended && (extent !== before || merged.hardState !== undefined),
+    tombstone: merged.tombstone,
+    hasReturned: changes[0]?.hasReturned,
+  };
+}
+
+/** Several changes merged into one. */
+interface MergedChange {
+  readonly entries: readonly Entry[];
+  readonly extent: LogExtent;
+  readonly hardState?: HardState | undefined;
+  readonly membership?: MembershipRecord | undefined;
+  readonly snapshot?: Uint8Array | undefined;
+  readonly tombstone?: Uint8Array | undefined;
+}
+
+function mergeChanges(before: LogExtent, changes: readonly LogChange[]): MergedChange {
+  const [only] = changes;
+  if (
+    only !== undefined &&
+    changes.length === 1 &&
+    only.reset === undefined &&
+    only.compaction === undefined
+  ) {
+    const { entries = [], hardState, membership, snapshot, tombstone } = only;
+    return { entries, extent: extendedBy(before, entries), hardState, membership, snapshot, tombstone };
+  }
+  let extent = before;
+  let planned: Entry[] = [];
+  let { hardState, membership, snapshot }: Partial<MergedChange> = {};
+  for (const change of changes) {
+    const { reset, compaction, entries = [] } = change;
+    if (reset !== undefined) {
+      extent = { boundary: reset, last: reset.index };
+      planned = [];
+    }
+    snapshot = change.snapshot ?? snapshot;
+    const [first] = entries;
+    if (first !== undefined) {
+      keepBefore(planned, first.index);
+      for (const entry of entries) planned.push(entry);
+      extent = extendedBy(extent, entries);
+    }
+    hardState = change.hardState ?? hardState;
+    membership = change.membership ?? membership;
+    if (compaction !== undefined) {
+      extent = { boundary: compaction, last: extent.last };
+      planned = planned.filter((entry) => entry.index > compaction.index);
+    }
+  }
+  const tombstone = changes.find((change) => change.tombstone !== undefined)?.tombstone;
+  return { entries: planned, extent, hardState, membership, snapshot, tombstone };
+}
+
+function extendedBy(extent: LogExtent, entries: readonly Entry[]): LogExtent {
+  const last = entries.at(-1);
+  return last === undefined ? extent : { boundary: extent.boundary, last: last.index };
+}
+
+function firstGroupRecords(
+  before: LogExtent,
+  { extent, hardState, membership, snapshot }: MergedChange,
+): Map<RecordKey, Uint8Array> {
+  const { boundary, last } = extent;
+  const records = sharedRecords({ membership, snapshot });
+  if (hardState !== undefined) records.set(RECORD_KEYS.hardState, encodeMessage(HardStateSchema, hardState));
+  if (boundary.index !== before.boundary.index || boundary.term !== before.boundary.term) {
+    records.set(RECORD_KEYS.firstIndex, encodeIndex(boundary.index + 1n));
+    records.set(RECORD_KEYS.boundary, encodePosition(boundary));
+  }
+  if (last !== before.last) records.set(RECORD_KEYS.lastIndex, encodeIndex(last));
+  return records;
+}
+
+/** Records that every group has. */
+function sharedRecords({
+  membership,
+  snapshot,
+}: Pick<MergedChange, "membership" | "snapshot">): Map<RecordKey, Uint8Array> {
+  const records = new Map<RecordKey, Uint8Array>();
+  if (snapshot !== undefined) records.set(RECORD_KEYS.snapshot, snapshot);
+  if (membership !== undefined) {
+    records.set(RECORD_KEYS.confState, encodeMessage(MembershipRecordSchema, membership));
+  }
+  return records;
+}
+
+/** Drops the planned entries from `index` on, so that replaced entries are never written. Planned entries are contiguous. */
+function keepBefore(planned: Entry[], index: LogIndex): void {
+  const [first] = planned;
+  if (first !== undefined)
+    planned.length = Math.min(planned.length, Math.max(0, Number(index - first.index)));
+}
+
+/** Returns the indexes to delete. Entries past the end of the log are deleted at once; those before its start can wait. */
+function removalsOf(
+  { extent: before, garbage }: StoredLog,
+  { boundary, last }: LogExtent,
+  garbageLimit: number,
+): LogIndex[] {
+  const removals: LogIndex[] = [];
+  if (garbage === undefined) return removals;
+  garbage.add(before.boundary.index + 1n, minOf(before.last, boundary.index));
+  const end = minOf(before.last, last + MAX_SUFFIX_REMOVALS);
+  for (let index = last + 1n; index <= end; index += 1n) removals.push(index);
+  garbage.add(last + 1n + BigInt(removals.length), before.last);
+  for (const index of garbage.take(garbageLimit, boundary.index + 1n, last)) removals.push(index);
+  return removals;
+}

@@ -1,0 +1,267 @@
+// Loads the durable state of all groups in one pass over the file. A fault in the file as a whole is thrown. A fault in one
+// group's data rejects only that group.
+
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { HardStateSchema } from "../../../../gen/eraftpb_pb.js";
+import { MembershipRecordSchema, type Tombstone, TombstoneSchema } from "../../../../gen/records_pb.js";
+import { newHardState } from "../../../core/messages.js";
+import type { GroupId } from "../../../core/types.js";
+import { LmdbFile } from "../../lmdb/lmdb-file.js";
+import { verifyOpenFile } from "../../lmdb/lmdb-verify.js";
+import {
+  damagedRecord,
+  inconsistentRecord,
+  OWN_FOLDER_REMEDY,
+  quotedKey,
+  StorageFault,
+} from "../../storage-fault.js";
+import { GROUPS_DATABASE, type GroupEntryKey, groupKeyName, readGroupKey } from "../records/group-keys.js";
+import {
+  ENTRIES_DATABASE,
+  entryKeyIndex,
+  entryKeyName,
+  FORMAT_VERSION,
+  GROUP_RECORD_KEYS,
+  GROUPS_FORMAT_VERSION,
+  RECORD_KEYS,
+  type RecordKey,
+  unknownFormat,
+} from "../records/keys.js";
+import { entryRecordIndex } from "../records/record-codec.js";
+import {
+  decodeIdentity,
+  decodeIndex,
+  encodeIdentity,
+  encodeIndex,
+  encodePosition,
+  type LogIdentity,
+} from "../records/record-values.js";
+import { SharedLog } from "../shared-log.js";
+import { FirstGroupLoader } from "./first-group-loader.js";
+import { GroupLoader } from "./group-loader.js";
+import { type LoadedLog, SealedRecords } from "./loaded-log.js";
+
+export interface LoadedFile {
+  /** Each group's loaded log, or the fault that rejects it. Always includes group 0. */
+  readonly groups: Map<GroupId, LoadedLog | StorageFault>;
+  readonly removed: Map<GroupId, Tombstone>;
+  /** The positions of the entries of all groups except group 0. */
+  readonly shared: SharedLog;
+  /** Whether the file's format allows groups other than group 0. */
+  readonly isShared: boolean;
+}
+
+/**
+ * Loads and verifies a log file.
+ * @param identity the cluster and node that the file must belong to. Default: any
+ * @throws StorageFault naming the invalid page or record
+ */
+export async function loadLogFile(file: string, identity?: LogIdentity): Promise<LoadedFile> {
+  const lmdb = LmdbFile.open(file);
+  try {
+    return await loadOpenLog(lmdb, identity);
+  } finally {
+    lmdb.close();
+  }
+}
+
+/** Like `loadLogFile`, but loads an open file as of the time it was opened; see `verifyOpenFile`. */
+export async function loadOpenLog(lmdb: LmdbFile, identity?: LogIdentity): Promise<LoadedFile> {
+  const loader = new FileLoader(lmdb.file, identity);
+  await verifyOpenFile(
+    lmdb,
+    (key, value) => loader.record(key, value),
+    new Map([
+      [ENTRIES_DATABASE, (key: Buffer, value: Buffer) => loader.entry(key, value)],
+      [GROUPS_DATABASE, (key: Buffer, value: Buffer) => loader.groupItem(key, value)],
+    ]),
+    new Set([GROUPS_DATABASE]),
+  );
+  return loader.finish();
+}
+
+class FileLoader {
+  readonly #records = new Map<string, Buffer>();
+  #first: FirstGroupLoader | StorageFault | undefined;
+  readonly #groups = new Map<GroupId, GroupLoader | StorageFault>();
+  readonly #removed = new Map<GroupId, Tombstone>();
+  readonly #shared = new SharedLog();
+  /** Number of entries of each group that is already rejected. */
+  readonly #refusedEntries = new Map<GroupId, number>();
+  /** The group whose records are being collected. */
+  #current: { readonly groupId: GroupId; readonly records: Map<string, Buffer> } | undefined;
+  #isShared = false;
+
+  constructor(
+    private readonly file: string,
+    private readonly identity: LogIdentity | undefined,
+  ) {}
+
+  /** The records of the file and of group 0 come first. */
+  record(key: Buffer, value: Buffer): void {
+    this.#records.set(key.toString("latin1"), Buffer.from(value));
+  }
+
+  entry(key: Buffer, value: Buffer): void {
+    this.#begin();
+    const index = entryKeyIndex(key);
+    if (index === undefined) {
+      throw inconsistentRecord(this.file, quotedKey(key), "the key is not that of an entry");
+    }
+    if (this.#first instanceof FirstGroupLoader) this.#first.take(index, value);
+  }
+
+  /** In the shared database, all records come before all entries. */
+  groupItem(key: Buffer, value: Buffer): void {
+    this.#begin();
+    const item = readGroupKey(key);
+    if (item === undefined) {
+      throw inconsistentRecord(this.file, quotedKey(key), "the key is unknown to this program");
+    }
+    if (item.kind === "record") {
+      if (this.#current?.groupId !== item.groupId) this.#endRecords();
+      this.#current ??= { groupId: item.groupId, records: new Map() };
+      this.#current.records.set(item.name, Buffer.from(value));
+      return;
+    }
+    this.#endRecords();
+    this.#shared.found(item.sequence, value.length);
+    if (!this.#removed.has(item.groupId)) this.#takeEntry(item, value);
+  }
+
+  #takeEntry(key: GroupEntryKey, record: Buffer): void {
+    const { groupId, index } = key;
+    const group = this.#groups.get(groupId);
+    const isIntact = group instanceof GroupLoader && group.owns(index, record);
+    const owner = isIntact ? undefined : this.#ownerOf(record);
+    if (owner !== undefined) {
+      owner.refuse(damagedRecord(this.file, groupKeyName(groupId, entryKeyName(index))));
+    } else if (group instanceof GroupLoader) {
+      group.take(key, record, isIntact);
+    } else {
+      this.#groups.set(groupId, group ?? this.#recordsAreMissing(groupId));
+      this.#refusedEntries.set(groupId, (this.#refusedEntries.get(groupId) ?? 0) + 1);
+    }
+  }
+
+  /** Finds the group that a record was written for, despite its key. The key is then damaged, and that group lacks the entry. */
+  #ownerOf(record: Buffer): GroupLoader | undefined {
+    const index = entryRecordIndex(record);
+    if (index === undefined) return undefined;
+    for (const group of this.#groups.values()) {
+      if (group instanceof GroupLoader && group.owns(index, record)) return group;
+    }
+    return undefined;
+  }
+
+  finish(): LoadedFile {
+    this.#begin();
+    this.#endRecords();
+    const first = this.#first;
+    const groups = new Map<GroupId, LoadedLog | StorageFault>();
+    if (first !== undefined)
+      groups.set(0n, first instanceof StorageFault ? first : faultOr(() => first.finish()));
+    for (const [groupId, group] of this.#groups) {
+      const loaded = group instanceof GroupLoader ? faultOr(() => group.finish()) : group;
+      groups.set(groupId, loaded);
+      if (!(group instanceof GroupLoader)) this.#shared.keep(groupId, this.#refusedEntries.get(groupId) ?? 0);
+      else if (loaded instanceof StorageFault) this.#shared.keep(groupId, group.found);
+      else this.#shared.adopt(groupId, group.positions, group.sequence);
+    }
+    return { groups, removed: this.#removed, shared: this.#shared, isShared: this.#isShared };
+  }
+
+  /** Checks the file's version and identity before any entry is read. */
+  #begin(): void {
+    if (this.#first !== undefined) return;
+    const records = new SealedRecords(this.file, 0n, this.#records);
+    const version = records.read(RECORD_KEYS.format, decodeIndex);
+    requireVersion(this.file, version);
+    const found = records.read(RECORD_KEYS.identity, decodeIdentity);
+    if (this.identity !== undefined) requireIdentity(this.file, found, this.identity);
+    this.#isShared = version === BigInt(GROUPS_FORMAT_VERSION);
+    this.#first = faultOr(() => new FirstGroupLoader(this.file, records));
+  }
+
+  #endRecords(): void {
+    if (this.#current === undefined) return;
+    const { groupId, records } = this.#current;
+    this.#current = undefined;
+    const sealed = new SealedRecords(this.file, groupId, records);
+    if (records.has(GROUP_RECORD_KEYS.removed)) this.#removed.set(groupId, readTombstone(sealed));
+    else
+      this.#groups.set(
+        groupId,
+        faultOr(() => new GroupLoader(this.file, groupId, sealed)),
+      );
+  }
+
+  #recordsAreMissing(groupId: GroupId): StorageFault {
+    return inconsistentRecord(
+      this.file,
+      groupKeyName(groupId, GROUP_RECORD_KEYS.state),
+      "the record is missing",
+    );
+  }
+}
+
+/** A damaged tombstone still means that the group was removed. */
+function readTombstone(records: SealedRecords): Tombstone {
+  const read = faultOr(() =>
+    records.read(GROUP_RECORD_KEYS.removed, (payload) => fromBinary(TombstoneSchema, payload)),
+  );
+  return read instanceof StorageFault ? create(TombstoneSchema) : read;
+}
+
+/** Returns the result of `run`, or the StorageFault that it throws. Other errors are rethrown. */
+function faultOr<T>(run: () => T): T | StorageFault {
+  try {
+    return run();
+  } catch (error) {
+    if (error instanceof StorageFault) return error;
+    throw error;
+  }
+}
+
+/** Returns the records of a new file: group 0, without members. */
+export function initialRecords(identity: LogIdentity): Map<RecordKey, Uint8Array> {
+  return new Map<RecordKey, Uint8Array>([
+    [RECORD_KEYS.format, encodeIndex(BigInt(FORMAT_VERSION))],
+    [RECORD_KEYS.identity, encodeIdentity(identity)],
+    [RECORD_KEYS.boundary, encodePosition({ index: 0n, term: 0n })],
+    [RECORD_KEYS.firstIndex, encodeIndex(1n)],
+    [RECORD_KEYS.lastIndex, encodeIndex(0n)],
+    [RECORD_KEYS.hardState, toBinary(HardStateSchema, newHardState(0n, 0n, 0n))],
+    [RECORD_KEYS.confState, toBinary(MembershipRecordSchema, create(MembershipRecordSchema))],
+  ]);
+}
+
+function requireVersion(file: string, version: bigint): void {
+  const problem = unknownFormat(version);
+  if (problem === undefined) return;
+  throw new StorageFault("version", {
+    file,
+    key: RECORD_KEYS.format,
+    problem,
+    remedy: "use the program version that wrote it, or one that migrates it",
+  });
+}
+
+function requireIdentity(file: string, found: LogIdentity, expected: LogIdentity): void {
+  if (found.clusterId !== expected.clusterId) {
+    throw new StorageFault("foreignCluster", {
+      file,
+      key: RECORD_KEYS.identity,
+      problem: `the folder belongs to cluster "${found.clusterId}", this node to cluster "${expected.clusterId}"`,
+      remedy: OWN_FOLDER_REMEDY,
+    });
+  }
+  if (found.nodeId !== expected.nodeId) {
+    throw new StorageFault("foreignNode", {
+      file,
+      key: RECORD_KEYS.identity,
+      problem: `the folder belongs to node ${found.nodeId}, this is node ${expected.nodeId}`,
+      remedy: OWN_FOLDER_REMEDY,
+    });
+  }
+}

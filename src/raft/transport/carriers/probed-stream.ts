@@ -1,0 +1,204 @@
+// A stream that carries envelopes only after the peer has confirmed a probe on it. However the peer treats a stream that it does not
+// know, no message is lost or has to be sent twice.
+//
+// | state | meaning | next states |
+// | --- | --- | --- |
+// | `opening` | waits for a connection | probing, ended |
+// | `probing` | waits for the response to the probe | confirmed, ended |
+// | `confirmed` | takes envelopes until it is closed, and then waits for their outcomes | ended |
+// | `ended` | has nothing in flight | – |
+
+import type { ClientHttp2Stream } from "node:http2";
+import { protocolAfter } from "../../../rpc/exchange/unary-fallback.js";
+import { MessageStream, STREAM_HEADERS, type StreamEnd } from "../../../rpc/sessions/message-stream.js";
+import { classifyFailure, TransportError } from "../../../rpc/transport-errors.js";
+import type { Cancel } from "../../runtime/ports.js";
+import { maxRequestBytes } from "../limits.js";
+import { type Carrier, type Envelope, failAll, type RequestHeaders } from "./carrier.js";
+import type { PeerLink } from "./peer-link.js";
+import type { StreamSupport } from "./stream-support.js";
+
+/** The messages of one kind of stream. It holds the envelopes in flight. */
+export interface Framing extends Pick<Carrier, "inFlight" | "confirm" | "tick"> {
+  probe(): void;
+  /** @throws if the response does not confirm the probe */
+  requireConfirmation(response: Uint8Array): void;
+  send(envelope: Envelope): void;
+  /** Settles the envelopes that the response concerns. @throws if it is invalid */
+  receive(response: Uint8Array): void;
+  takeAll(): readonly Envelope[];
+}
+
+export interface StreamKind {
+  readonly path: string;
+  new (stream: MessageStream, link: PeerLink): Framing;
+}
+
+export interface StreamEvents {
+  /** Waiting envelopes may be able to leave. */
+  readonly onChange: () => void;
+  /** Envelopes of this stream have got their outcomes. */
+  readonly onSettled: () => void;
+  readonly onUnreachable: (error: unknown) => void;
+}
+
+interface Open {
+  readonly stream: MessageStream;
+  readonly framing: Framing;
+}
+
+type State =
+  | { readonly kind: "opening" | "ended" }
+  | (Open & { readonly kind: "probing"; readonly timers: readonly Cancel[] })
+  | (Open & { readonly kind: "confirmed" });
+
+/** How long the first envelope to a peer waits for the probe. It is a small part of an election timeout. */
+const FIRST_CONTACT_MS = 100;
+/** With fewer concurrent streams, the unanswered probes of all channels could leave none for calls. */
+const ENOUGH_STREAMS = 16;
+
+export class ProbedStream implements Carrier {
+  #state: State = { kind: "opening" };
+
+  constructor(
+    kind: StreamKind,
+    private readonly support: StreamSupport,
+    private readonly link: PeerLink,
+    private readonly headers: RequestHeaders,
+    private readonly events: StreamEvents,
+  ) {
+    link.source.request("POST", kind.path, { ...headers, ...STREAM_HEADERS }).then(
+      (request) => this.#probe(kind, request),
+      (error: unknown) => {
+        if (this.#state.kind === "ended") return;
+        this.#end();
+        events.onUnreachable(error);
+      },
+    );
+  }
+
+  get inFlight(): number {
+    return this.#framing?.inFlight ?? 0;
+  }
+
+  get isPipelined(): boolean {
+    return this.#state.kind === "confirmed";
+  }
+
+  /** Whether the peer may yet confirm the stream. */
+  get isPending(): boolean {
+    return this.#state.kind === "opening" || this.#state.kind === "probing";
+  }
+
+  /** Whether a call should wait, because it needs the same connection, or would have to guess the peer's protocol. */
+  get delaysCalls(): boolean {
+    const { kind } = this.#state;
+    return kind === "opening" || (kind === "probing" && this.link.isFirstContact);
+  }
+
+  takes(headers: RequestHeaders): boolean {
+    const state = this.#state;
+    return state.kind === "confirmed" && headers === this.headers && state.stream.isUsable;
+  }
+
+  send(envelope: Envelope): void {
+    this.#framing?.send(envelope);
+  }
+
+  confirm(): void {
+    this.#framing?.confirm?.();
+  }
+
+  tick(): void {
+    this.#framing?.tick?.();
+  }
+
+  /** Ends the stream after the envelopes in flight. */
+  close(): void {
+    this.confirm();
+    if (this.#state.kind === "confirmed") this.#state.stream.finish();
+    else this.#end();
+  }
+
+  abort(error: unknown): void {
+    const lost = this.#framing?.takeAll() ?? [];
+    this.#end();
+    failAll(lost, error);
+    if (lost.length > 0) this.events.onSettled();
+    else this.events.onChange();
+  }
+
+  get #framing(): Framing | undefined {
+    return this.#state.kind === "confirmed" ? this.#state.framing : undefined;
+  }
+
+  #probe(kind: StreamKind, request: ClientHttp2Stream): void {
+    const { source, limits, clock } = this.link;
+    const { connection } = source;
+    const stream = new MessageStream(request, {
+      source,
+      maxBytes: maxRequestBytes(limits),
+      onMessage: (response) => this.#receive(response),
+      onEnd: (end) => this.#ended(end, connection),
+    });
+    if (this.#state.kind === "ended") {
+      stream.cancel();
+      return;
+    }
+    const framing = new kind(stream, this.link);
+    const { maxConcurrentStreams = ENOUGH_STREAMS } = request.session?.remoteSettings ?? {};
+    const deadlineMs = maxConcurrentStreams < ENOUGH_STREAMS ? FIRST_CONTACT_MS : limits.envelopeDeadlineMs;
+    const timers = [
+      clock.after(FIRST_CONTACT_MS, () => this.#releaseCalls()),
+      clock.after(deadlineMs, () => this.#refused(connection, false)),
+    ];
+    this.#enter({ kind: "probing", stream, framing, timers });
+    framing.probe();
+    this.events.onChange();
+  }
+
+  #receive(response: Uint8Array): void {
+    const state = this.#state;
+    if (state.kind === "confirmed") {
+      state.framing.receive(response);
+      this.events.onSettled();
+    } else if (state.kind === "probing") {
+      state.framing.requireConfirmation(response);
+      this.#enter({ kind: "confirmed", stream: state.stream, framing: state.framing });
+      this.support.confirmed();
+      this.link.unary.prefer("connect");
+      this.#releaseCalls();
+    }
+  }
+
+  #ended(end: StreamEnd, connection: object | undefined): void {
+    if (end.kind !== "refused" && this.#state.kind === "confirmed") {
+      this.abort(end.error ?? new TransportError("killed", "the peer ended the stream"));
+      return;
+    }
+    if (end.kind !== "broken")
+      this.link.unary.prefer(end.kind === "ended" ? "connect" : protocolAfter(end.status));
+    this.#refused(connection, end.kind === "broken" && classifyFailure(end.error) !== "rejected");
+  }
+
+  #refused(connection: object | undefined, mayBeFatal: boolean): void {
+    this.#end();
+    this.support.refused(connection, mayBeFatal);
+    this.#releaseCalls();
+  }
+
+  #releaseCalls(): void {
+    this.link.isFirstContact = false;
+    this.events.onChange();
+  }
+
+  #end(): void {
+    if ("stream" in this.#state) this.#state.stream.cancel();
+    this.#enter({ kind: "ended" });
+  }
+
+  #enter(next: State): void {
+    if (this.#state.kind === "probing") for (const cancel of this.#state.timers) cancel();
+    this.#state = next;
+  }
+}

@@ -1,0 +1,172 @@
+// Tracks whether peer processes are alive, for all groups at once. A process is alive while it both sends requests and responds
+// to this one's. An empty envelope, which the peer must confirm, is sent four times per election timeout.
+//
+// | observation | conclusion |
+// | --- | --- |
+// | either direction has been silent for an election timeout | lost |
+// | its connection ended, and nothing listens at its address | lost, immediately |
+// | its connection ended, and a new one exists | no change |
+// | it responds late, or reports that it has no capacity | no change: it is busy |
+// | it has a new incarnation | lost, then alive |
+//
+// Time is counted in ticks of this process, so a local stall does not count.
+
+import type { FailureClass } from "../../../rpc/transport-errors.js";
+import { GroupQueue } from "../../../util/group-queue.js";
+import type { NodeId } from "../../core/types.js";
+import type { Cancel, Clock, PeerLiveness } from "../../runtime/ports.js";
+import { LivenessNotifier } from "./liveness-notifier.js";
+
+export interface ProcessLivenessOptions {
+  readonly clock: Clock;
+  readonly electionTimeoutMs: number;
+  /** Returns the processes to watch. */
+  readonly peers: () => Iterable<NodeId>;
+  /** Sends an empty request. Its outcome is reported through `responded` or `failed`. */
+  readonly sendHeartbeat: (to: NodeId) => void;
+}
+
+interface PeerState {
+  /** Ticks since the last traffic in each direction. */
+  ticksSinceRequest: number;
+  ticksSinceResponse: number;
+  /** Whether a heartbeat is in flight. */
+  isProbing: boolean;
+  /** Whether an unscheduled heartbeat was sent since the last tick. */
+  hasProbedEarly: boolean;
+}
+
+const TICKS_PER_TIMEOUT = 4;
+
+export class ProcessLiveness implements PeerLiveness {
+  readonly queue: GroupQueue;
+  readonly #options: ProcessLivenessOptions;
+  readonly #notifier: LivenessNotifier;
+  readonly #peers = new Map<NodeId, PeerState>();
+  #stopTicks: Cancel | undefined;
+
+  constructor(options: ProcessLivenessOptions) {
+    this.#options = options;
+    this.queue = new GroupQueue(options.clock, options.electionTimeoutMs);
+    this.#notifier = new LivenessNotifier(options.clock);
+  }
+
+  get isWatched(): boolean {
+    return this.#notifier.size > 0;
+  }
+
+  isAlive(id: NodeId): boolean {
+    return this.#notifier.isAlive(id);
+  }
+
+  /** Heartbeats start with the first listener. */
+  watch(listener: (id: NodeId, isAlive: boolean) => void): Cancel {
+    const { clock, electionTimeoutMs } = this.#options;
+    const cancel = this.#notifier.add(listener);
+    if (this.#stopTicks === undefined) {
+      this.#stopTicks = clock.every(electionTimeoutMs / TICKS_PER_TIMEOUT, () => this.#tick());
+      clock.soon(() => this.#tick());
+    }
+    return () => {
+      cancel();
+      if (this.#notifier.size === 0) this.close();
+    };
+  }
+
+  close(): void {
+    this.#stopTicks?.();
+    this.#stopTicks = undefined;
+    for (const id of this.#peers.keys()) this.#notifier.forget(id);
+    this.#peers.clear();
+  }
+
+  /** Records that a request from the peer has arrived. */
+  received(id: NodeId): void {
+    const peer = this.#peers.get(id);
+    if (peer === undefined) return;
+    peer.ticksSinceRequest = 0;
+    // The peer may have just started.
+    if (peer.ticksSinceResponse > TICKS_PER_TIMEOUT) this.#probeNow(id, peer);
+    this.#update(id, peer);
+  }
+
+  /** Records a response from the peer, successful or not. */
+  responded(id: NodeId): void {
+    const peer = this.#peers.get(id);
+    if (peer === undefined) return;
+    peer.ticksSinceResponse = 0;
+    peer.isProbing = false;
+    this.#update(id, peer);
+  }
+
+  failed(id: NodeId, failure: FailureClass): void {
+    const peer = this.#peers.get(id);
+    if (peer === undefined) return;
+    peer.isProbing = false;
+    if (failure === "busy" || failure === "tooLarge" || failure === "rejected") this.responded(id);
+    else if (failure === "refused") this.#markLost(id, peer);
+  }
+
+  /** Records that the connection to the peer has ended. */
+  disconnected(id: NodeId): void {
+    const peer = this.#peers.get(id);
+    if (peer === undefined || !this.isAlive(id)) return;
+    peer.isProbing = false;
+    this.#probeNow(id, peer);
+  }
+
+  restarted(id: NodeId): void {
+    if (!this.isAlive(id)) return;
+    this.#notifier.update(id, false);
+    this.#notifier.update(id, true);
+  }
+
+  #tick(): void {
+    // The first tick cannot be cancelled, and would dial peers for a closed transport.
+    if (this.#stopTicks === undefined) return;
+    const peers = new Set(this.#options.peers());
+    for (const id of this.#peers.keys()) {
+      if (peers.has(id)) continue;
+      this.#peers.delete(id);
+      this.#notifier.forget(id);
+    }
+    for (const id of peers) {
+      let peer = this.#peers.get(id);
+      if (peer === undefined) {
+        const silent = { ticksSinceRequest: TICKS_PER_TIMEOUT, ticksSinceResponse: TICKS_PER_TIMEOUT };
+        peer = { ...silent, isProbing: false, hasProbedEarly: false };
+        this.#peers.set(id, peer);
+      }
+      peer.ticksSinceRequest += 1;
+      peer.ticksSinceResponse += 1;
+      this.#probe(id, peer);
+      peer.hasProbedEarly = false;
+    }
+    // First read the input that arrived while this process was busy.
+    this.#options.clock.soon(() => {
+      for (const [id, peer] of this.#peers) this.#update(id, peer);
+    });
+  }
+
+  /** Sends an unscheduled heartbeat, at most once per tick. */
+  #probeNow(id: NodeId, peer: PeerState): void {
+    if (peer.hasProbedEarly) return;
+    peer.hasProbedEarly = true;
+    this.#probe(id, peer);
+  }
+
+  #probe(id: NodeId, peer: PeerState): void {
+    if (peer.isProbing) return;
+    peer.isProbing = true;
+    this.#options.sendHeartbeat(id);
+  }
+
+  #update(id: NodeId, { ticksSinceRequest, ticksSinceResponse }: PeerState): void {
+    this.#notifier.update(id, Math.max(ticksSinceRequest, ticksSinceResponse) <= TICKS_PER_TIMEOUT);
+  }
+
+  #markLost(id: NodeId, peer: PeerState): void {
+    peer.ticksSinceResponse = TICKS_PER_TIMEOUT + 1;
+    this.#update(id, peer);
+  }
+}

@@ -1,0 +1,109 @@
+// Creates the objects for sending to a peer: its sessions, its sender and its failure log.
+
+import type { SecureClientSessionOptions } from "node:http2";
+import { Http2Session, type Http2SessionOptions } from "../../../rpc/sessions/http2-session.js";
+import { SharedSession } from "../../../rpc/sessions/shared-session.js";
+import { describeError, TransportError } from "../../../rpc/transport-errors.js";
+import type { NodeId } from "../../core/types.js";
+import type { Clock, Logger } from "../../runtime/ports.js";
+import { PeerLink } from "../carriers/peer-link.js";
+import { isAddress } from "../headers.js";
+import type { TransportLimits } from "../limits.js";
+import type { ProcessLiveness } from "../liveness/process-liveness.js";
+import { RpcMetrics } from "../transport-metrics.js";
+import { CallHeaders, type CallHeadersOptions } from "./call-headers.js";
+import type { PeerContact } from "./deliveries.js";
+import { EnvelopeChannel } from "./envelope-channel.js";
+import { FailureLog } from "./failure-log.js";
+import { PeerSender } from "./peer-sender.js";
+
+export interface Peer {
+  readonly id: NodeId;
+  readonly address: string;
+  /** Returns the headers of every request to the peer. */
+  readonly headers: () => Readonly<Record<string, string>>;
+  readonly session: Http2Session;
+  /** A separate session for snapshots, so that no other message waits behind them. */
+  readonly snapshotSession: SharedSession;
+  readonly sender: PeerSender;
+  readonly failures: FailureLog;
+  readonly installSnapshot: RpcMetrics;
+}
+
+export interface PeerConnectorOptions extends CallHeadersOptions {
+  readonly logger: Logger;
+  readonly clock: Clock;
+  readonly random?: (() => number) | undefined;
+  readonly tls?: (() => SecureClientSessionOptions) | undefined;
+  /** Observes all traffic to peers, except snapshot bodies. */
+  readonly liveness: Pick<ProcessLiveness, "responded" | "failed" | "disconnected">;
+}
+
+export class PeerConnector {
+  /** An invalid address is looked up again with every message. Its failure log is kept, so that logging stays rate-limited. */
+  readonly #misaddressed = new Map<string, FailureLog>();
+
+  constructor(
+    private readonly options: PeerConnectorOptions,
+    private readonly limits: TransportLimits,
+  ) {}
+
+  /** Creates a peer, which dials when it first sends. Logs a failure and returns undefined if the address is invalid. */
+  connect(id: NodeId, address: string): Peer | undefined {
+    const { limits } = this;
+    const { logger, clock, liveness } = this.options;
+    const failures = new FailureLog({
+      peer: id,
+      address,
+      logger,
+      clock,
+      logIntervalMs: limits.logIntervalMs,
+    });
+    if (!isAddress(address)) {
+      const known = this.#misaddressed.get(address) ?? failures;
+      this.#misaddressed.set(address, known);
+      known.record(new TransportError("refused", `${JSON.stringify(address)} is not host:port`));
+      return undefined;
+    }
+    const session = this.#openSession(address, { onDisconnect: () => liveness.disconnected(id) });
+    const contact: PeerContact = {
+      responded: () => {
+        session.accepted();
+        liveness.responded(id);
+      },
+      failed: (failure) => {
+        if (session.failed()) sender.closeStreams();
+        liveness.failed(id, failure);
+      },
+      reachedWrongParty: (error) => {
+        session.reject(new TransportError("refused", describeError(error)));
+        sender.closeStreams();
+        liveness.failed(id, "refused");
+      },
+    };
+    const headers = new CallHeaders(this.options, id).now;
+    const link = new PeerLink(session, clock, limits);
+    const createChannel = () => new EnvelopeChannel(link, headers);
+    const sender = new PeerSender({ to: id, createChannel, limits, clock, failures, contact });
+    const snapshotSession = new SharedSession(clock, () =>
+      this.#openSession(address, { carriesUploads: true }),
+    );
+    const installSnapshot = new RpcMetrics(clock);
+    return { id, address, headers, session, snapshotSession, sender, failures, installSnapshot };
+  }
+
+  #openSession(
+    address: string,
+    options: Pick<Http2SessionOptions, "onDisconnect" | "carriesUploads">,
+  ): Http2Session {
+    const { tls, clock, random = Math.random } = this.options;
+    return new Http2Session({
+      authority: `${tls === undefined ? "http" : "https"}://${address}`,
+      clock,
+      random,
+      limits: this.limits,
+      tls,
+      ...options,
+    });
+  }
+}

@@ -1,0 +1,109 @@
+// A member that only serves and sends SendRaftMessage, behind a bare gRPC server, counts like any other member.
+
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { Code, createClient } from "@connectrpc/connect";
+import { expect, onTestFinished, test } from "vitest";
+import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
+import { embedRaftNode } from "../../src/embed/embed-raft-node.js";
+import { RaftClientService } from "../../src/gen/service_pb.js";
+import { clientRoutes } from "../../src/services/client-service.js";
+import { errorDetail } from "../../src/services/connect-errors.js";
+import { freePorts } from "../placement/cluster.js";
+import { ForeignMember } from "../support/foreign-member.js";
+import { TextStateMachine } from "../support/text-state-machine.js";
+
+const CLUSTER = "mixed";
+
+/** Nodes 1 and 2 run raft-node. The test starts node 3 itself. */
+async function mixedGroup() {
+  const ports = await freePorts(3);
+  const members = ports.map((port, at) => ({ id: BigInt(at + 1), address: `127.0.0.1:${port}` }));
+  const addresses = new Map(members.map(({ id, address }) => [id, address]));
+  const start = async (at: number) => {
+    const dataDir = mkdtempSync(join(tmpdir(), "raft-node-mixed-"));
+    const embedded = await embedRaftNode({
+      id: BigInt(at + 1),
+      clusterId: CLUSTER,
+      listen: { host: "127.0.0.1", port: ports[at] ?? 0 },
+      dataDir,
+      members,
+      stateMachine: async () => new TextStateMachine(),
+      routes: clientRoutes,
+      compaction: { snapshots: "always" },
+      tickIntervalMs: 20,
+      // A slow machine must not fail the test.
+      nodeLimits: { defaultDeadlineMs: 60_000 },
+      shutdownGraceMs: 50,
+    });
+    onTestFinished(async () => {
+      await embedded.close();
+      rmSync(dataDir, { recursive: true, force: true });
+    });
+    return embedded;
+  };
+  const [one, two] = await Promise.all([start(0), start(1)]);
+  const startForeign = async () => {
+    const foreign = await ForeignMember.start({ id: 3n, port: ports[2] ?? 0, clusterId: CLUSTER, addresses });
+    onTestFinished(() => foreign.close());
+    return foreign;
+  };
+  return { one, two, startForeign, addresses };
+}
+
+test("a foreign member replicates, votes and leads", async () => {
+  const { one, two, startForeign, addresses } = await mixedGroup();
+  const foreign = await startForeign();
+  const hasOwnLeader = () => {
+    if (foreign.leads) foreign.transferLeader(1n);
+    return one.node.isLeader || two.node.isLeader;
+  };
+  await expect.poll(hasOwnLeader).toBe(true);
+  const [leader, other] = one.node.isLeader ? [one, two] : [two, one];
+  await leader.node.propose(Buffer.from("a"));
+  await expect.poll(() => foreign.text).toBe("a");
+
+  await leader.node.transferLeadership(3n);
+  expect(foreign.leads).toBe(true);
+  foreign.propose("b");
+  await expect.poll(() => [one.stateMachine.text, two.stateMachine.text]).toEqual(["ab", "ab"]);
+  await other.node.readIndex();
+  // The foreign leader serves no client calls. The forwarding node reports that, and that nothing was written.
+  const dialer = new ConnectDialer();
+  onTestFinished(() => dialer.close());
+  const client = createClient(RaftClientService, dialer.dial(addresses.get(other.node.id) ?? ""));
+  const refused = await client.write({ command: Buffer.from("x") }).catch((error: unknown) => error);
+  expect(refused).toMatchObject({ code: Code.Unimplemented });
+  expect(errorDetail(refused)?.reason).toBe("unsupported");
+
+  foreign.transferLeader(leader.node.id);
+  await expect.poll(() => leader.node.isLeader).toBe(true);
+  // Two of three members remain, and neither can lead without the other's vote.
+  await leader.close();
+  const makesProgress = async () => {
+    const { text } = other.stateMachine;
+    if (text === "ab" && foreign.leads) foreign.propose("c");
+    if (text === "ab" && other.node.isLeader)
+      await other.node.propose(Buffer.from("c")).catch(() => undefined);
+    return /^abc+$/.test(text) && foreign.text === text;
+  };
+  await expect.poll(makesProgress).toBe(true);
+});
+
+test("a foreign member catches up from an inline snapshot after log compaction", async () => {
+  const { one, two, startForeign } = await mixedGroup();
+  await one.node.leaderKnown();
+  const leader = [one, two].find(({ node }) => node.isLeader) ?? one;
+  await leader.node.propose(Buffer.from("long ago "));
+  for (const { node } of [one, two]) {
+    await node.readIndex();
+    await node.takeSnapshot();
+    await node.compact();
+  }
+  const foreign = await startForeign();
+  await expect.poll(() => foreign.text).toBe("long ago ");
+  expect(foreign.restored).toBeGreaterThan(0);
+  await leader.node.propose(Buffer.from("and now"));
+  await expect.poll(() => foreign.text).toBe("long ago and now");
+});

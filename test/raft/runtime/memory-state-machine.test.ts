@@ -1,0 +1,223 @@
+// Compares an in-memory state with a plain list of its commands. Covers snapshots that are written long after they are pinned,
+// and buffers that the state or the node reuses.
+
+import fc from "fast-check";
+import { expect, test, vi } from "vitest";
+import type { LogIndex } from "../../../src/raft/core/types.js";
+import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
+import type { StateMachineSnapshot } from "../../../src/raft/runtime/ports.js";
+import { propertyRuns } from "../../support/property.js";
+
+const MIB = 1024 * 1024;
+
+/** Keeps the buffers that it is given, of one byte each, and returns the same buffer every time. */
+class Bytes implements MemoryState {
+  readonly #returned = Buffer.alloc(256);
+  #kept: Buffer[] = [];
+
+  get content(): readonly number[] {
+    return [...Buffer.concat(this.#kept)];
+  }
+
+  apply(command: Buffer): Uint8Array {
+    this.#kept.push(command);
+    return this.#returned.subarray(0, command.copy(this.#returned));
+  }
+
+  /** Reversed, so that a later query overwrites the buffer with different bytes. */
+  snapshot(): Uint8Array {
+    return this.query().reverse();
+  }
+
+  restore(snapshot: Buffer): void {
+    this.#kept = [snapshot.reverse()];
+  }
+
+  query(): Uint8Array {
+    return this.#returned.subarray(0, Buffer.concat(this.#kept).copy(this.#returned));
+  }
+}
+
+interface Pinned {
+  readonly snapshot: StateMachineSnapshot;
+  readonly index: LogIndex;
+  readonly content: readonly number[];
+}
+
+async function bodyOf({ write }: StateMachineSnapshot): Promise<readonly Uint8Array[]> {
+  const chunks: Uint8Array[] = [];
+  await write(async (chunk) => {
+    chunks.push(chunk.slice());
+  });
+  return chunks;
+}
+
+async function* streamOf(chunks: Iterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  yield* chunks;
+}
+
+test("a snapshot holds the state at the time it was pinned", async () => {
+  const step = fc.oneof(
+    { weight: 4, arbitrary: fc.array(fc.nat(255), { maxLength: 3 }) },
+    { weight: 2, arbitrary: fc.constant("pin" as const) },
+    { weight: 1, arbitrary: fc.constantFrom("restore here" as const, "restore elsewhere" as const) },
+  );
+  await fc.assert(
+    fc.asyncProperty(fc.array(step, { maxLength: 24 }), async (steps) => {
+      let machine = new MemoryStateMachine(new Bytes());
+      let content: readonly number[] = [];
+      let index = 0n;
+      const pinned: Pinned[] = [];
+      const outputs: (readonly [Uint8Array | undefined, readonly number[]])[] = [];
+      for (const action of steps) {
+        if (action === "pin") pinned.push({ snapshot: await machine.snapshot(), index, content });
+        else if (typeof action === "string") {
+          const last = pinned.at(-1);
+          if (last === undefined) continue;
+          if (action === "restore elsewhere") machine = new MemoryStateMachine(new Bytes());
+          await machine.restore(last.index, streamOf(await bodyOf(last.snapshot)));
+          ({ content, index } = last);
+        } else {
+          const commands = action.map((byte, at) => ({
+            index: index + BigInt(at + 1),
+            term: 1n,
+            data: Uint8Array.of(byte),
+          }));
+          // Entries without a command count, too.
+          index += BigInt(action.length + 1);
+          const results = machine.apply(commands, index);
+          expect(results).toHaveLength(action.length);
+          for (const [at, byte] of action.entries()) outputs.push([results[at], [byte]]);
+          for (const { data } of commands) data.fill(0);
+          content = [...content, ...action];
+        }
+        outputs.push([await machine.query?.(new Uint8Array()), content]);
+        expect(machine.state.content).toEqual(content);
+        expect(machine.appliedIndex).toBe(index);
+      }
+      for (const [output, expected] of outputs) expect([...(output ?? [])]).toEqual(expected);
+      for (const { snapshot, ...then } of pinned) {
+        expect(snapshot.appliedIndex).toBe(then.index);
+        expect([...Buffer.concat(await bodyOf(snapshot)).reverse()]).toEqual(then.content);
+      }
+    }),
+    propertyRuns(60),
+  );
+});
+
+test.each([0, 1, MIB - 1, MIB, MIB + 1, 2 * MIB + 5])(
+  "a state of %i bytes is restored whole",
+  async (size) => {
+    const whole = Buffer.alloc(size);
+    for (let at = 0; at < size; at += 1_000) whole[at] = at / 1_000;
+    let restored: Uint8Array = new Uint8Array();
+    const keeper: MemoryState = {
+      apply: () => undefined,
+      snapshot: () => whole,
+      restore: (snapshot) => {
+        restored = snapshot;
+      },
+    };
+    const machine = new MemoryStateMachine(keeper);
+    const chunks = await bodyOf(await machine.snapshot());
+    expect(chunks.every(({ length }) => length <= MIB)).toBe(true);
+    await machine.restore(7n, streamOf(chunks));
+    expect(whole.equals(restored)).toBe(true);
+  },
+);
+
+test("a snapshot() that returns nothing fails instead of saving an empty state", async () => {
+  const state = { apply: () => undefined, snapshot: () => JSON.stringify(undefined), restore: () => {} };
+  await expect(new MemoryStateMachine(state).snapshot()).rejects.toThrow(
+    "snapshot must return the whole state",
+  );
+});
+
+test("an async restore() is awaited, and its error is passed on", async () => {
+  const restore = async () => {
+    throw new Error("not a snapshot");
+  };
+  const machine = new MemoryStateMachine({ apply: () => undefined, snapshot: () => "", restore });
+  await expect(machine.restore(7n, streamOf([]))).rejects.toThrow("not a snapshot");
+  expect(machine.appliedIndex).toBe(0n);
+});
+
+test.each(["apply", "snapshot", "restore"])("a state without the method %s is refused at once", (name) => {
+  const state = { apply: () => undefined, snapshot: () => "", restore: () => {}, [name]: undefined };
+  const make = () => Reflect.construct(MemoryStateMachine, [state]);
+  expect(make).toThrow(`an in-memory state must have the method ${name}`);
+});
+
+test("a state cannot be used by two nodes", () => {
+  const state = new Bytes();
+  expect(new MemoryStateMachine(state).inMemory).toBe(true);
+  expect(() => new MemoryStateMachine(state)).toThrow(/already used by a node/);
+});
+
+test.each<[string, () => unknown, string | RegExp]>([
+  ["nothing", () => undefined, ""],
+  ["text", () => "grün", "grün"],
+  ["a number", () => 7, /index 5: apply must synchronously return bytes or a string, not number/],
+  ["a promise", async () => "late", /index 5: .* not a promise/],
+])("the result is converted or rejected when apply() returns %s", (_, apply, expected) => {
+  const machine = new MemoryStateMachine(Object.assign(new Bytes(), { apply }));
+  const output = () => Buffer.concat(machine.apply([{ index: 5n, term: 1n, data: Uint8Array.of(1) }], 5n));
+  if (typeof expected === "string") expect(output().toString()).toBe(expected);
+  else expect(output).toThrow(expected);
+});
+
+const blank = (): MemoryState => ({ apply: () => undefined, snapshot: () => "", restore: () => {} });
+
+test("an error from the state becomes the cause of the fatal error", () => {
+  const cause = new RangeError("too much");
+  const apply = () => {
+    throw cause;
+  };
+  const machine = new MemoryStateMachine({ ...blank(), apply });
+  expect(() => machine.apply([{ index: 5n, term: 1n, data: Uint8Array.of(1) }], 6n)).toThrow(
+    expect.objectContaining({ cause, message: expect.stringContaining("index 5: too much") }),
+  );
+  expect(machine.appliedIndex).toBe(0n);
+});
+
+test("nothing is durable, and query and isWatched follow the state", () => {
+  const state = { ...blank(), isWatched: false };
+  const machine = new MemoryStateMachine(state);
+  machine.apply([], 7n);
+  expect([machine.durableIndex, machine.query, machine.isWatched]).toEqual([0n, undefined, false]);
+  state.isWatched = true;
+  expect(machine.isWatched).toBe(true);
+});
+
+test("a state is given a copy of a query", async () => {
+  const query = Uint8Array.of(1, 2);
+  const machine = new MemoryStateMachine({ ...blank(), query: (given) => given.reverse() });
+  expect([...((await machine.query?.(query)) ?? [])]).toEqual([2, 1]);
+  expect([...query]).toEqual([1, 2]);
+});
+
+test("writing a snapshot waits for its sink, and fails with it", async () => {
+  const { write } = await new MemoryStateMachine({
+    ...blank(),
+    snapshot: () => Buffer.alloc(MIB + 1),
+  }).snapshot();
+  const sink = vi.fn(() => Promise.reject(new Error("no space")));
+  await expect(write(sink)).rejects.toThrow("no space");
+  expect(sink).toHaveBeenCalledOnce();
+});
+
+test("a state's command formats reach the runtime, even after it replaces them", () => {
+  const formats = (allowed: number) => ({
+    newest: 2,
+    allowed,
+    allow: (format: number) => Uint8Array.of(format),
+  });
+  const state = Object.assign(new Bytes(), { commandFormats: formats(1) });
+  const { commandFormats } = new MemoryStateMachine(state);
+  state.commandFormats = formats(2);
+  expect([commandFormats?.newest, commandFormats?.allowed, commandFormats?.allow(2)]).toEqual([
+    2,
+    2,
+    Uint8Array.of(2),
+  ]);
+});
