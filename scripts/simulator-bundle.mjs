@@ -38,14 +38,14 @@ const SIMULATED = [
   ["src/placement/kv/", "node:crypto", "seeded-crypto.ts"],
   ["src/placement/kv/", "src/placement/kv/kv-limits.ts", "session-limits.ts"],
   ["src/placement/kv/", "src/raft/runtime/loop/system-clock.ts", "history-clock.ts"],
-  ["src/embed/host/groups/", "src/embed/group/open-group.ts", "hosted/environment.ts"],
-  ["src/embed/host/groups/", "src/embed/process/host-folder.ts", "hosted/environment.ts"],
-  ["src/embed/host/groups/", "src/embed/process/listeners.ts", "hosted/environment.ts"],
-  ["src/embed/host/groups/", "node:fs/promises", "hosted/environment.ts"],
-  ["src/embed/host/groups/", "node:fs", "hosted/environment.ts"],
-  ["src/embed/", "src/raft/storage/storage-files.ts", "disk/files.ts"],
-  ["src/embed/", "node:fs/promises", "disk/texts.ts"],
-  ["src/embed/", "node:crypto", "disk/texts.ts"],
+  ["src/server/host/groups/", "src/server/group/open-group.ts", "hosted/environment.ts"],
+  ["src/server/host/groups/", "src/server/process/host-folder.ts", "hosted/environment.ts"],
+  ["src/server/host/groups/", "src/server/process/listeners.ts", "hosted/environment.ts"],
+  ["src/server/host/groups/", "node:fs/promises", "hosted/environment.ts"],
+  ["src/server/host/groups/", "node:fs", "hosted/environment.ts"],
+  ["src/server/", "src/raft/storage/storage-files.ts", "disk/files.ts"],
+  ["src/server/", "node:fs/promises", "disk/texts.ts"],
+  ["src/server/", "node:crypto", "disk/texts.ts"],
 ];
 
 /** A simulated client has its own dialer, so the real one is left as it is. */

@@ -56,38 +56,6 @@ export {
   type DialledRpcView,
 } from "./client/connections/peer-dialer.js";
 export { parseAddress } from "./client/endpoints.js";
-export type { HttpGateway } from "./embed/embed-options.js";
-export type {
-  EmbedContext,
-  EmbedMetricsView,
-  ProcessMetricsView,
-  RunningProcess,
-  WriteResult,
-} from "./embed/embedded-node.js";
-export type { GroupOptions } from "./embed/group/group-options.js";
-export type { SnapshotBody } from "./embed/group/group-startup.js";
-export type { MachineGroupOptions } from "./embed/group/machine-group.js";
-export type { BalanceResult } from "./embed/host/groups/leader-balance.js";
-export type { GroupCounts, HostMetricsView } from "./embed/host/monitoring/host-metrics.js";
-export type {
-  CreateGroupOptions,
-  GroupView,
-  MachineHostOptions,
-  PlacedGroup,
-  PlaceGroupOptions,
-  RaftHostOptions,
-  SplitGroupOptions,
-} from "./embed/host/raft-host.js";
-export type { ConsoleMode } from "./embed/http/console-files.js";
-export type { ProbePages } from "./embed/http/operator-http.js";
-export type { WebFiles } from "./embed/http/web-files.js";
-export type { OpenFilesView } from "./embed/monitoring/open-files.js";
-export type { AdapterOptions, MountOptions } from "./embed/mount/adapter-options.js";
-export type { ServerRequest } from "./embed/mount/context-values.js";
-export type { HostOptions } from "./embed/process/host-options.js";
-export type { AddressOption, IdOption, MembersOption } from "./embed/process/node-options.js";
-export type { StoreRules } from "./embed/security/access.js";
-export type { CertificateExpiry } from "./embed/security/expiry.js";
 export {
   type MembershipContext,
   MembershipContextSchema,
@@ -252,45 +220,85 @@ export type { Listener } from "./rpc/listeners/listener.js";
 export type { MemoryBudget } from "./rpc/memory/memory-budget.js";
 export type { GatewayPaths } from "./rpc/protocols/json-gateway.js";
 export type { FailureClass } from "./rpc/transport-errors.js";
-export type { ErrorTranslator, RequestFilter } from "./services/access/access.js";
-export type { AccessRole, ServiceRoles } from "./services/access/access-policy.js";
-export { AccessConfigInvalid, type TokenTable } from "./services/access/access-tokens.js";
-export type { Identity, StoreUsers } from "./services/access/authenticator.js";
-export type { KeyUses } from "./services/access/key-limits.js";
-export type { HostAndPort } from "./services/address.js";
+export type { HttpGateway } from "./server/embed-options.js";
+export type {
+  EmbedContext,
+  EmbedMetricsView,
+  ProcessMetricsView,
+  RunningProcess,
+  WriteResult,
+} from "./server/embedded-node.js";
+export type { GroupOptions } from "./server/group/group-options.js";
+export type { SnapshotBody } from "./server/group/group-startup.js";
+export type { MachineGroupOptions } from "./server/group/machine-group.js";
+export type { BalanceResult } from "./server/host/groups/leader-balance.js";
+export type { GroupCounts, HostMetricsView } from "./server/host/monitoring/host-metrics.js";
+export type {
+  CreateGroupOptions,
+  GroupView,
+  MachineHostOptions,
+  PlacedGroup,
+  PlaceGroupOptions,
+  RaftHostOptions,
+  SplitGroupOptions,
+} from "./server/host/raft-host.js";
+export type { ConsoleMode } from "./server/http/console-files.js";
+export type { ProbePages } from "./server/http/operator-http.js";
+export type { WebFiles } from "./server/http/web-files.js";
+export type { OpenFilesView } from "./server/monitoring/open-files.js";
+export type { AdapterOptions, MountOptions } from "./server/mount/adapter-options.js";
+export type { ServerRequest } from "./server/mount/context-values.js";
+export type { HostOptions } from "./server/process/host-options.js";
+export type { AddressOption, IdOption, MembersOption } from "./server/process/node-options.js";
+export type { StoreRules } from "./server/security/access.js";
+export type { CertificateExpiry } from "./server/security/expiry.js";
+export type { ErrorTranslator, RequestFilter } from "./server/services/access/access.js";
+export type { AccessRole, ServiceRoles } from "./server/services/access/access-policy.js";
+export { AccessConfigInvalid, type TokenTable } from "./server/services/access/access-tokens.js";
+export type { Identity, StoreUsers } from "./server/services/access/authenticator.js";
+export type { KeyUses } from "./server/services/access/key-limits.js";
+export type { HostAndPort } from "./server/services/address.js";
 export {
   type AdministeredNode,
   type AdminRoutesOptions,
   adminRoutes,
   type LogLevelControl,
-} from "./services/admin-service.js";
-export type { ClientRoutesOptions, WritableNode } from "./services/client-service.js";
-export type { CommandFormatMonitor } from "./services/command-formats.js";
+} from "./server/services/admin-service.js";
+export type { ClientRoutesOptions, WritableNode } from "./server/services/client-service.js";
+export type { CommandFormatMonitor } from "./server/services/command-formats.js";
 export {
   type CallPurpose,
   ERROR_TABLE,
   type ErrorRow,
   RETRY_ADVICE,
   toConnectError,
-} from "./services/connect-errors.js";
-export type { ForwardingReplica } from "./services/leader/forward-to-leader.js";
-export type { ForwardOptions, LeaderOperation, PeerDialer } from "./services/leader/forwarding.js";
-export { LeaderCalls, type LeaderCallsOptions, type ReadLevel } from "./services/leader/leader-calls.js";
-export type { LedNode } from "./services/leader/leader-only.js";
-export type { MembershipCalls } from "./services/membership/membership-calls.js";
-export { type HealthRoutesOptions, healthRoutes } from "./services/monitoring/health-service.js";
+} from "./server/services/connect-errors.js";
+export type { ForwardingReplica } from "./server/services/leader/forward-to-leader.js";
+export type { ForwardOptions, LeaderOperation, PeerDialer } from "./server/services/leader/forwarding.js";
+export {
+  LeaderCalls,
+  type LeaderCallsOptions,
+  type ReadLevel,
+} from "./server/services/leader/leader-calls.js";
+export type { LedNode } from "./server/services/leader/leader-only.js";
+export type { MembershipCalls } from "./server/services/membership/membership-calls.js";
+export { type HealthRoutesOptions, healthRoutes } from "./server/services/monitoring/health-service.js";
 export {
   type MetricsRoutesOptions,
   metricsRoutes,
   type ObservedNode,
-} from "./services/monitoring/metrics-service.js";
-export { type HistogramValues, type Labels, PrometheusText } from "./services/monitoring/prometheus-text.js";
+} from "./server/services/monitoring/metrics-service.js";
+export {
+  type HistogramValues,
+  type Labels,
+  PrometheusText,
+} from "./server/services/monitoring/prometheus-text.js";
 export {
   Readiness,
   type ReadinessCheck,
   type ReadinessOptions,
   type ReadinessReport,
-} from "./services/monitoring/readiness.js";
-export { type ReflectionRoutesOptions, reflectionRoutes } from "./services/reflection-service.js";
-export { type ErrorContext, translateErrors } from "./services/route-errors.js";
+} from "./server/services/monitoring/readiness.js";
+export { type ReflectionRoutesOptions, reflectionRoutes } from "./server/services/reflection-service.js";
+export { type ErrorContext, translateErrors } from "./server/services/route-errors.js";
 export type { HistogramView } from "./util/histogram.js";

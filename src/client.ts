@@ -53,5 +53,5 @@ export {
 } from "./gen/service_pb.js";
 export type { NodeId } from "./raft/core/types.js";
 export type { WriteOutcome } from "./raft/runtime/outcomes.js";
-export { errorDetail } from "./services/connect-errors.js";
-export { rejectionOf } from "./services/rejections.js";
+export { errorDetail } from "./server/services/connect-errors.js";
+export { rejectionOf } from "./server/services/rejections.js";

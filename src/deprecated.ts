@@ -3,7 +3,7 @@
 
 import { DataLossDetected } from "./raft/runtime/errors.js";
 import { SnapshotSpace, type SnapshotSpaceOptions } from "./raft/storage/snapshots/snapshot-space.js";
-import type { CommandFormatMonitor } from "./services/command-formats.js";
+import type { CommandFormatMonitor } from "./server/services/command-formats.js";
 
 /** @deprecated Use `CommandFormatMonitor` from `raft-node/advanced`. */
 export type FormatKeeper = CommandFormatMonitor;

@@ -12,17 +12,6 @@ export {
 export { restoreIntoCluster } from "./backup/cluster/restore-into-cluster.js";
 export { Lease, Lock, PlacementClient, PlacementError } from "./client.js";
 export * from "./deprecated.js";
-export { commandOptions } from "./embed/command-options.js";
-export type { EmbedMachineOptions, EmbedOptions } from "./embed/embed-options.js";
-export { type EmbeddedReplica, embedRaftNode } from "./embed/embed-raft-node.js";
-export type { EmbeddedNode, RaftGroup } from "./embed/embedded-node.js";
-export type { MachineGroup } from "./embed/group/machine-group.js";
-export type { MachineHost, RaftHost } from "./embed/host/raft-host.js";
-export { startRaftHost } from "./embed/host/start-raft-host.js";
-export { raftContextValues } from "./embed/mount/context-values.js";
-export { runUntilSignal } from "./embed/run-until-signal.js";
-export type { AccessOptions } from "./embed/security/access.js";
-export type { TlsOptions } from "./embed/security/tls.js";
 export {
   type Change,
   ChangesCompacted,
@@ -49,6 +38,17 @@ export { type MemoryState, MemoryStateMachine } from "./raft/runtime/memory-stat
 export type { Logger, StateMachine } from "./raft/runtime/ports.js";
 export { RaftNode } from "./raft/runtime/raft-node.js";
 export type { NodeStatus } from "./raft/runtime/status.js";
-export { clientRoutes } from "./services/client-service.js";
-export { forwardToLeader } from "./services/leader/forward-to-leader.js";
-export { leaderOnly } from "./services/leader/leader-only.js";
+export { commandOptions } from "./server/command-options.js";
+export type { EmbedMachineOptions, EmbedOptions } from "./server/embed-options.js";
+export { type EmbeddedReplica, embedRaftNode } from "./server/embed-raft-node.js";
+export type { EmbeddedNode, RaftGroup } from "./server/embedded-node.js";
+export type { MachineGroup } from "./server/group/machine-group.js";
+export type { MachineHost, RaftHost } from "./server/host/raft-host.js";
+export { startRaftHost } from "./server/host/start-raft-host.js";
+export { raftContextValues } from "./server/mount/context-values.js";
+export { runUntilSignal } from "./server/run-until-signal.js";
+export type { AccessOptions } from "./server/security/access.js";
+export type { TlsOptions } from "./server/security/tls.js";
+export { clientRoutes } from "./server/services/client-service.js";
+export { forwardToLeader } from "./server/services/leader/forward-to-leader.js";
+export { leaderOnly } from "./server/services/leader/leader-only.js";

@@ -119,7 +119,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   ],
 };
 
-/** The layers inside src/embed, from the bottom up. */
+/** The layers inside src/server, from the bottom up. */
 const EMBED_LAYERS = ["process", "group", "host"];
 
 /** The only runtime files that storage, rpc and transport may import, so that a simulator can supply its own ports. */
@@ -178,9 +178,9 @@ describe("imports", () => {
     expect(wrong, "move the code to a lower layer, or pass it in as a parameter").toEqual([]);
   });
 
-  test("imports between the folders of src/embed only go down", () => {
+  test("imports between the folders of src/server only go down", () => {
     const layerOf = (path = ""): number =>
-      EMBED_LAYERS.findIndex((name) => path.startsWith(`src/embed/${name}/`));
+      EMBED_LAYERS.findIndex((name) => path.startsWith(`src/server/${name}/`));
     const wrong = src
       .filter(({ path }) => layerOf(path) >= 0)
       .flatMap(({ path, imports }) =>

@@ -1,8 +1,8 @@
 // A process whose groups run a typed machine. It writes to random groups at a fixed rate, whether they respond or not.
 
-import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
 import { defineMachine } from "../../src/index.js";
 import { BOOTSTRAP_TERM } from "../../src/raft/runtime/membership/membership.js";
+import { startRaftHost } from "../../src/server/host/start-raft-host.js";
 import { forEachConcurrently } from "../../src/util/for-each-concurrently.js";
 import { ownSettings, serveCalls } from "../bench-process.js";
 import { sleep } from "../node/cluster.js";

@@ -7,11 +7,11 @@ import { MarkdownPageEvent } from "typedoc-plugin-markdown";
 /** Divides `raft-node/advanced` by the folder that declares a name. */
 const TOPICS = {
   "state machines": /^dist\/machine\//,
-  embedding: /^dist\/embed\//,
+  embedding: /^dist\/server\/(?!services)/,
   runtime: /^dist\/raft\/runtime\//,
   storage: /^dist\/raft\/storage\//,
   transport: /^dist\/(raft\/(transport|connect-transport|raft-service)|rpc|client)\b/,
-  services: /^dist\/(services|raft\/routing|gen)\//,
+  services: /^dist\/(server\/services|raft\/routing|gen)\//,
   store: /^dist\/placement\//,
   "backups and operations": /^dist\/(backup|admin)\//,
   other: /./,

@@ -3,6 +3,12 @@
 import { resolve } from "node:path";
 import type { PlacementClient } from "../client/client.js";
 import { PlacementError } from "../client/error.js";
+import { withJson } from "../raft/core/json-view.js";
+import { plainOptions } from "../raft/core/plain-options.js";
+import type { GroupId, LogIndex, NodeId, Term } from "../raft/core/types.js";
+import type { StateCallOptions } from "../raft/routing/local-client.js";
+import { systemClock } from "../raft/runtime/loop/system-clock.js";
+import type { RaftNode } from "../raft/runtime/raft-node.js";
 import {
   checkMembers,
   type IdOption,
@@ -10,14 +16,8 @@ import {
   readGroupId,
   readId,
   readMembers,
-} from "../embed/process/node-options.js";
-import { withJson } from "../raft/core/json-view.js";
-import { plainOptions } from "../raft/core/plain-options.js";
-import type { GroupId, LogIndex, NodeId, Term } from "../raft/core/types.js";
-import type { StateCallOptions } from "../raft/routing/local-client.js";
-import { systemClock } from "../raft/runtime/loop/system-clock.js";
-import type { RaftNode } from "../raft/runtime/raft-node.js";
-import { SnapshotDownloads } from "../services/snapshot-download.js";
+} from "../server/process/node-options.js";
+import { SnapshotDownloads } from "../server/services/snapshot-download.js";
 import { delay } from "../util/delay.js";
 import { checkedSignal } from "../util/shared-signal.js";
 import { BackupError } from "./backup-error.js";

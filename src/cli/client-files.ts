@@ -3,8 +3,8 @@
 import { X509Certificate } from "node:crypto";
 import { statSync } from "node:fs";
 import { type ClientTls, clientTls, TlsConfigInvalid } from "../client/connections/tls.js";
-import { readPemSync, readTextFileSync } from "../embed/files/text-file.js";
-import { AccessConfigInvalid, parseTokenFile } from "../services/access/access-tokens.js";
+import { readPemSync, readTextFileSync } from "../server/files/text-file.js";
+import { AccessConfigInvalid, parseTokenFile } from "../server/services/access/access-tokens.js";
 import { messageOf } from "../util/thrown.js";
 import { type ClientOptions, TOKEN_VARIABLE } from "./arguments.js";
 import { CommandError, ExitStatus } from "./exit-status.js";

@@ -4,7 +4,7 @@
 import { unwatchFile, watchFile } from "node:fs";
 import { readFile, rename, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import type { LogLevelControl } from "../services/admin-service.js";
+import type { LogLevelControl } from "../server/services/admin-service.js";
 import { LOG_LEVELS, type LogLevel } from "./config/settings.js";
 
 const FILE = "log-level";

@@ -1,8 +1,8 @@
 // Assembles the commands, runs the requested one, and turns every failure into a message and an exit status.
 
 import { Command, CommanderError } from "commander";
-import { packageVersion } from "../embed/package-files.js";
 import type { Remedy } from "../raft/remedies/remedy.js";
+import { packageVersion } from "../server/package-files.js";
 import { benchCommand } from "./commands/bench.js";
 import { clusterCommand } from "./commands/cluster.js";
 import { compactCommand } from "./commands/compact.js";

@@ -9,7 +9,7 @@ import {
   type WriteOutcome,
 } from "../raft/runtime/outcomes.js";
 import { isTlsMismatch, TransportError } from "../rpc/transport-errors.js";
-import { errorDetail, statedOutcome } from "../services/connect-errors.js";
+import { errorDetail, statedOutcome } from "../server/services/connect-errors.js";
 
 /** The error that a `PlacementClient` call throws. `reason` gives the cause, and `outcome` says whether a write took effect. */
 export class PlacementError extends Error {

@@ -1,7 +1,7 @@
 // The cluster that a client has been using, and the rule by which it moves on to a successor. See docs/decisions/0016.
 
 import type { MembersResponse, NodeIdentity } from "../gen/service_pb.js";
-import { addressProblem } from "../services/address.js";
+import { addressProblem } from "../server/services/address.js";
 import { type Folders, parseRecords, shareFolder } from "../util/folder-records.js";
 
 /** What one node has said about its cluster. */

@@ -4,7 +4,7 @@
 import { KvService } from "../gen/service_pb.js";
 import { withJson } from "../raft/core/json-view.js";
 import { plainOptions } from "../raft/core/plain-options.js";
-import { callUnary } from "../services/unary.js";
+import { callUnary } from "../server/services/unary.js";
 import { durationMs, longMs, shortMs } from "../util/long-duration.js";
 import type { ClientChannel } from "./channel.js";
 import { PlacementError } from "./error.js";

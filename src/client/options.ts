@@ -1,7 +1,7 @@
 // Options of PlacementClient, and what it returns about leases and members.
 
 import type { GroupId, NodeId } from "../raft/core/types.js";
-import type { PeerDialer } from "../services/leader/forwarding.js";
+import type { PeerDialer } from "../server/services/leader/forwarding.js";
 import type { ClientTls } from "./connections/tls.js";
 
 /** A dialer for a `PlacementClient`. Closing the client also closes the dialer. */

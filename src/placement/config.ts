@@ -1,7 +1,15 @@
 // The typed configuration of a placement center node. All user-supplied text is parsed here.
 
 import { invalidConfig, PlacementConfigInvalid } from "../client/endpoints.js";
-import { CONSOLE_MODES, type ConsoleMode } from "../embed/http/console-files.js";
+import { defined } from "../raft/core/defined.js";
+import { plainOptions } from "../raft/core/plain-options.js";
+import type { NodeId } from "../raft/core/types.js";
+import type { Forwarding } from "../raft/routing/leader-router.js";
+import type { ComparisonOptions } from "../raft/runtime/comparison/options.js";
+import type { Logger } from "../raft/runtime/ports.js";
+import type { CompactionOptions } from "../raft/runtime/snapshots/snapshotting.js";
+import type { SpaceLimits } from "../raft/storage/space-guard.js";
+import { CONSOLE_MODES, type ConsoleMode } from "../server/http/console-files.js";
 import {
   type AddressOption,
   checkMembers,
@@ -11,19 +19,11 @@ import {
   readId,
   readMembers,
   requireDistinct,
-} from "../embed/process/node-options.js";
-import type { AccessOptions } from "../embed/security/access.js";
-import type { TlsOptions } from "../embed/security/tls.js";
-import { defined } from "../raft/core/defined.js";
-import { plainOptions } from "../raft/core/plain-options.js";
-import type { NodeId } from "../raft/core/types.js";
-import type { Forwarding } from "../raft/routing/leader-router.js";
-import type { ComparisonOptions } from "../raft/runtime/comparison/options.js";
-import type { Logger } from "../raft/runtime/ports.js";
-import type { CompactionOptions } from "../raft/runtime/snapshots/snapshotting.js";
-import type { SpaceLimits } from "../raft/storage/space-guard.js";
-import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../services/address.js";
-import type { LogLevelControl } from "../services/admin-service.js";
+} from "../server/process/node-options.js";
+import type { AccessOptions } from "../server/security/access.js";
+import type { TlsOptions } from "../server/security/tls.js";
+import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../server/services/address.js";
+import type { LogLevelControl } from "../server/services/admin-service.js";
 import type { AutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { DEFAULT_HISTORY_LIMITS } from "./kv/history/kv-history.js";
 import { DEFAULT_MAX_VALUE_BYTES, MAX_VALUE_BYTES } from "./kv/kv-limits.js";

@@ -8,7 +8,7 @@ import { RaftNodeError } from "../raft/runtime/errors.js";
 import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import { TransportError } from "../rpc/transport-errors.js";
 import { encodeInput } from "../rpc/wire/encode-input.js";
-import { LeaderCalls } from "../services/leader/leader-calls.js";
+import { LeaderCalls } from "../server/services/leader/leader-calls.js";
 import { finish } from "../util/work.js";
 import { encodeAllowFormat } from "./kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "./kv/commands/kv-formats.js";

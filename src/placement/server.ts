@@ -1,13 +1,13 @@
 // A node of the placement center: the key-value store on an embedded raft node, with its services.
 
 import type { ConnectRouter } from "@connectrpc/connect";
-import { embedRaftNode } from "../embed/embed-raft-node.js";
-import type { EmbeddedNode, RaftGroup } from "../embed/embedded-node.js";
-import { consoleFiles } from "../embed/http/console-files.js";
-import { clientsAddressAt } from "../embed/process/addresses.js";
-import { findStartProblems } from "../embed/process/host-process.js";
 import { systemClock } from "../raft/runtime/loop/system-clock.js";
-import type { HostAndPort } from "../services/address.js";
+import { embedRaftNode } from "../server/embed-raft-node.js";
+import type { EmbeddedNode, RaftGroup } from "../server/embedded-node.js";
+import { consoleFiles } from "../server/http/console-files.js";
+import { clientsAddressAt } from "../server/process/addresses.js";
+import { findStartProblems } from "../server/process/host-process.js";
+import type { HostAndPort } from "../server/services/address.js";
 import { memoryShare } from "../util/memory-limit.js";
 import { type CheckedPlacementConfig, checkPlacementConfig, type PlacementConfig } from "./config.js";
 import { EtcdCallMetrics } from "./etcd/etcd-call-metrics.js";

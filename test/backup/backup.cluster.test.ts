@@ -21,7 +21,7 @@ import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
 import { READ_BYTES } from "../../src/raft/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../src/raft/storage/snapshots/snapshot-files.js";
-import { formatAddress } from "../../src/services/address.js";
+import { formatAddress } from "../../src/server/services/address.js";
 import { crc32 } from "../../src/util/checksum.js";
 import { callInMemory } from "../cli/called-nodes.js";
 import { runInProcess } from "../cli/recorded-output.js";

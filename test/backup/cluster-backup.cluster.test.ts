@@ -16,8 +16,8 @@ import { placeRestored } from "../../src/backup/cluster/place-restored.js";
 import { type GroupSource, saveGroups } from "../../src/backup/cluster/save-groups.js";
 import { GroupState, RaftHostService } from "../../src/gen/service_pb.js";
 import { runInProcess } from "../cli/recorded-output.js";
-import { type Process, start, wordsOf } from "../embed/running/shards.js";
-import { addressesFor, transportTo } from "../services/nodes.js";
+import { type Process, start, wordsOf } from "../server/running/shards.js";
+import { addressesFor, transportTo } from "../server/services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 
 async function startCluster(count: number): Promise<Process[]> {

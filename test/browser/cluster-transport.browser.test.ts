@@ -5,7 +5,7 @@ import { createServer } from "node:http";
 import { join } from "node:path";
 import { build } from "esbuild";
 import { expect, onTestFinished, test } from "vitest";
-import { startWordCluster } from "../services/word-cluster.js";
+import { startWordCluster } from "../server/services/word-cluster.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";

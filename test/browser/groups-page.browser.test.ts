@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test } from "vitest";
-import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
 import type { Command } from "../../src/raft/runtime/ports.js";
-import { addressesFor } from "../services/nodes.js";
+import { startRaftHost } from "../../src/server/host/start-raft-host.js";
+import { addressesFor } from "../server/services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";

@@ -7,7 +7,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/client/client.js";
 import { Permission_Type } from "../../src/gen/etcd/auth_pb.js";
 import { Auth } from "../../src/gen/etcd/rpc_pb.js";
-import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
+import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";

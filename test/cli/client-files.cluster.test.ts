@@ -4,7 +4,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
 import { certificateProblem, readAgain, readClientTls, readToken } from "../../src/cli/client-files.js";
-import { createToken } from "../../src/services/access/access-tokens.js";
+import { createToken } from "../../src/server/services/access/access-tokens.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 

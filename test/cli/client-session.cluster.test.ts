@@ -10,7 +10,7 @@ import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { PlacementError } from "../../src/client/error.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import type { WriteOutcome } from "../../src/raft/runtime/outcomes.js";
-import { toConnectError } from "../../src/services/connect-errors.js";
+import { toConnectError } from "../../src/server/services/connect-errors.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 

@@ -3,7 +3,7 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { TestCluster } from "../placement/cluster.js";
-import { onceAllRespond } from "../services/nodes.js";
+import { onceAllRespond } from "../server/services/nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
 test("replaces the leader with a new node, and a rerun changes nothing", async () => {

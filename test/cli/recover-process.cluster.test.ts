@@ -5,10 +5,10 @@ import { cpSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { openDirectoryFile } from "../../src/embed/host/directory/directory.js";
 import { ProcessState } from "../../src/gen/service_pb.js";
 import { DataLossDetected } from "../../src/raft/runtime/errors.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
+import { openDirectoryFile } from "../../src/server/host/directory/directory.js";
 import {
   byId,
   createEverywhere,
@@ -17,8 +17,8 @@ import {
   startHosts,
   type TestHost,
   textOf,
-} from "../embed/running/hosts.js";
-import { addressesFor } from "../services/nodes.js";
+} from "../server/running/hosts.js";
+import { addressesFor } from "../server/services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { runInProcess } from "./recorded-output.js";
 

@@ -22,8 +22,8 @@ import {
 } from "../../src/gen/service_pb.js";
 import { MAX_VALUE_BYTES } from "../../src/placement/kv/kv-limits.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
-import { createToken } from "../../src/services/access/access-tokens.js";
-import { toConnectError } from "../../src/services/connect-errors.js";
+import { createToken } from "../../src/server/services/access/access-tokens.js";
+import { toConnectError } from "../../src/server/services/connect-errors.js";
 import { turnsUntil } from "../placement/memory-node.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";

@@ -6,7 +6,7 @@ import { PlacementClient, type PlacementClientOptions } from "../../src/client/c
 import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
 import { ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
-import { ERROR_TABLE, toConnectError } from "../../src/services/connect-errors.js";
+import { ERROR_TABLE, toConnectError } from "../../src/server/services/connect-errors.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 

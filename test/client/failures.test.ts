@@ -6,7 +6,7 @@ import { failureOf, PlacementError } from "../../src/client/error.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../src/gen/service_pb.js";
 import { type ErrorReason, isKnownReason } from "../../src/raft/runtime/outcomes.js";
 import { DeadlineBeforeSending, TransportError } from "../../src/rpc/transport-errors.js";
-import { ERROR_TABLE } from "../../src/services/connect-errors.js";
+import { ERROR_TABLE } from "../../src/server/services/connect-errors.js";
 import {
   endOf,
   failsWith,

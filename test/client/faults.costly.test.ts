@@ -9,7 +9,7 @@ import type { Lease } from "../../src/client/lease.js";
 import { KvService, RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
-import { toConnectError } from "../../src/services/connect-errors.js";
+import { toConnectError } from "../../src/server/services/connect-errors.js";
 import { NOTHING, soon, startMemoryNode, turnsUntil } from "../placement/memory-node.js";
 import { kept } from "../support/garbage.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";

@@ -8,8 +8,8 @@ import { ErrorDetailSchema, type ExistsRequest, KvService } from "../../src/gen/
 import { KvSessions } from "../../src/placement/kv/kv-sessions.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { systemClock } from "../../src/raft/runtime/loop/system-clock.js";
-import { ERROR_TABLE, toConnectError } from "../../src/services/connect-errors.js";
-import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
+import { ERROR_TABLE, toConnectError } from "../../src/server/services/connect-errors.js";
+import { LeaderCalls } from "../../src/server/services/leader/leader-calls.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { type Fault, FaultyNetwork } from "./faulty-network.js";
 

@@ -6,7 +6,7 @@ import { clientDialer } from "../../src/client/connections/client-dialer.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { systemClock } from "../../src/raft/runtime/loop/system-clock.js";
 import type { Clock } from "../../src/raft/runtime/ports.js";
-import { serve } from "../services/nodes.js";
+import { serve } from "../server/services/nodes.js";
 
 const CHECK_INTERVAL_MS = 300_000;
 

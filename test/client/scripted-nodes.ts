@@ -14,7 +14,7 @@ import { onTestFinished, vi } from "vitest";
 import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
 import { ErrorDetailSchema } from "../../src/gen/service_pb.js";
 import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
-import { ERROR_TABLE } from "../../src/services/connect-errors.js";
+import { ERROR_TABLE } from "../../src/server/services/connect-errors.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
 
 export interface SentCall {

@@ -15,7 +15,7 @@ import {
   WatchResponseSchema,
 } from "../../src/gen/service_pb.js";
 import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
-import { ERROR_TABLE } from "../../src/services/connect-errors.js";
+import { ERROR_TABLE } from "../../src/server/services/connect-errors.js";
 import { turnsUntil } from "../placement/memory-node.js";
 import { propertyRuns } from "../support/property.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";

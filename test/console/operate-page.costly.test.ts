@@ -7,7 +7,7 @@ import { expect, test, vi } from "vitest";
 import { BackupFile } from "../../src/backup/file/backup-file.js";
 import { AccessService, RaftAdminService, RaftMetricsService, Role } from "../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
-import { toConnectError } from "../../src/services/connect-errors.js";
+import { toConnectError } from "../../src/server/services/connect-errors.js";
 import { newBackup } from "../backup/backup-files.js";
 import { openConsole, openPage } from "./support/console-page.js";
 import { all } from "./support/dom.js";

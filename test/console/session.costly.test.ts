@@ -13,7 +13,7 @@ import {
   WhoAmIResponseSchema,
 } from "../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
-import { toConnectError } from "../../src/services/connect-errors.js";
+import { toConnectError } from "../../src/server/services/connect-errors.js";
 import { openConsole, openPage, outOfReach } from "./support/console-page.js";
 import { all } from "./support/dom.js";
 

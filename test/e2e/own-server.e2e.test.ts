@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { RaftClientService, RaftMetricsService } from "../../src/gen/service_pb.js";
-import { addressesFor, type TestAddress, transportTo } from "../services/nodes.js";
+import { addressesFor, type TestAddress, transportTo } from "../server/services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
 

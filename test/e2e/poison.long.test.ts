@@ -6,7 +6,7 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
 import { runInProcess } from "../cli/recorded-output.js";
-import { addressesFor } from "../services/nodes.js";
+import { addressesFor } from "../server/services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 
 const PROGRAM = fileURLToPath(new URL("poisoned-embedder.mjs", import.meta.url));

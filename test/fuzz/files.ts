@@ -16,7 +16,7 @@ import { join } from "node:path";
 import { gatherSettings, settingValue } from "../../src/cli/config/configuration.js";
 import { SETTING_NAMES, SETTINGS } from "../../src/cli/config/settings.js";
 import { CommandError } from "../../src/cli/exit-status.js";
-import { AccessConfigInvalid, parseTokens } from "../../src/services/access/access-tokens.js";
+import { AccessConfigInvalid, parseTokens } from "../../src/server/services/access/access-tokens.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { TestProcess } from "../support/test-process.js";
 import { type Fuzzer, shown } from "./fuzzer.js";

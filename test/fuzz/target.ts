@@ -8,7 +8,7 @@ import { createServer, type Server } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { PlacementClient } from "../../src/client/client.js";
-import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
+import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import type { Authority, Identity } from "../raft/transport/support/certificates.js";
 import { freePorts } from "../support/ports.js";
 import { TestProcess } from "../support/test-process.js";

@@ -5,11 +5,11 @@ import fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import { retry } from "../../examples/retry.js";
-import { commandOptions } from "../../src/embed/command-options.js";
 import { encodeCommand } from "../../src/machine/entry-format.js";
 import { fingerprintOfInput } from "../../src/machine/fingerprint.js";
 import { defineMachine } from "../../src/machine/index.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../src/raft/runtime/errors.js";
+import { commandOptions } from "../../src/server/command-options.js";
 import { propertyRuns } from "../support/property.js";
 import { copyState, standalone } from "./support.js";
 

@@ -1,14 +1,14 @@
 // One node of the search, with its folder, its address and the real process that runs there.
 
-import { embedRaftNode } from "../../src/embed/embed-raft-node.js";
-import type { EmbeddedNode, RaftGroup } from "../../src/embed/embedded-node.js";
-import type { GroupOptions } from "../../src/embed/group/group-options.js";
-import type { RaftHost } from "../../src/embed/host/raft-host.js";
-import { startRaftHost } from "../../src/embed/host/start-raft-host.js";
-import type { MembersOption } from "../../src/embed/process/node-options.js";
 import type { GroupId, NodeId } from "../../src/raft/core/types.js";
 import { MemoryStateMachine } from "../../src/raft/runtime/memory-state-machine.js";
 import type { Logger } from "../../src/raft/runtime/ports.js";
+import { embedRaftNode } from "../../src/server/embed-raft-node.js";
+import type { EmbeddedNode, RaftGroup } from "../../src/server/embedded-node.js";
+import type { GroupOptions } from "../../src/server/group/group-options.js";
+import type { RaftHost } from "../../src/server/host/raft-host.js";
+import { startRaftHost } from "../../src/server/host/start-raft-host.js";
+import type { MembersOption } from "../../src/server/process/node-options.js";
 import { HOST, Link } from "./link.js";
 import { Shard } from "./shard.js";
 

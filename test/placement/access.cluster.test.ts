@@ -16,7 +16,6 @@ import {
 import { describe, expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/client/client.js";
 import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
-import { WatchedFile } from "../../src/embed/files/watched-file.js";
 import { ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
 import {
   ExistsRequestSchema,
@@ -27,8 +26,9 @@ import {
 } from "../../src/gen/service_pb.js";
 import type { PlacementConfig } from "../../src/placement/config.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
-import { ACCESS_ROLES, type AccessRole } from "../../src/services/access/access-policy.js";
-import { createToken, type TokenEntry, tokenLines } from "../../src/services/access/access-tokens.js";
+import { WatchedFile } from "../../src/server/files/watched-file.js";
+import { ACCESS_ROLES, type AccessRole } from "../../src/server/services/access/access-policy.js";
+import { createToken, type TokenEntry, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { RecordingLogger } from "../raft/transport/support/doubles.js";

@@ -10,7 +10,7 @@ import { SILENT } from "../../src/raft/runtime/options.js";
 import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
 import { transportLimits } from "../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../src/raft/transport/listeners.js";
-import { ERROR_TABLE } from "../../src/services/connect-errors.js";
+import { ERROR_TABLE } from "../../src/server/services/connect-errors.js";
 import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { clientOf } from "../support/client.js";
 import { failureOf } from "../support/failure.js";

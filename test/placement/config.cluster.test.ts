@@ -6,7 +6,6 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "../../src/client/endpoints.js";
-import { NodeAccess } from "../../src/embed/security/access.js";
 import { KvService, RaftAdminService } from "../../src/gen/service_pb.js";
 import {
   checkPlacementConfig,
@@ -18,9 +17,10 @@ import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { findPlacementProblems, startPlacementCenter } from "../../src/placement/server.js";
 import { RaftNode } from "../../src/raft/runtime/raft-node.js";
 import { GroupLogs } from "../../src/raft/storage/group-logs.js";
-import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
+import { NodeAccess } from "../../src/server/security/access.js";
+import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { RecordingLogger } from "../raft/transport/support/doubles.js";
-import { addressesFor, refusalOf, transportTo } from "../services/nodes.js";
+import { addressesFor, refusalOf, transportTo } from "../server/services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 
 describe("addresses", () => {

@@ -3,8 +3,8 @@
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import type { ConsoleMode } from "../../src/embed/http/console-files.js";
 import { AccessService } from "../../src/gen/service_pb.js";
+import type { ConsoleMode } from "../../src/server/http/console-files.js";
 import { TestCluster } from "./cluster.js";
 
 async function start(mode?: ConsoleMode): Promise<string> {

@@ -19,10 +19,10 @@ import {
 } from "../../src/gen/service_pb.js";
 import { CLUSTER_HEADER, FROM_HEADER } from "../../src/raft/transport/headers.js";
 import { connectErrorOf } from "../../src/rpc/wire/call-error.js";
-import { ACCESS_ROLES, methodName, rolesFor } from "../../src/services/access/access-policy.js";
-import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
+import { ACCESS_ROLES, methodName, rolesFor } from "../../src/server/services/access/access-policy.js";
+import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
-import { onceAllRespond } from "../services/nodes.js";
+import { onceAllRespond } from "../server/services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestCluster } from "./cluster.js";
 

@@ -14,7 +14,7 @@ import {
 } from "../../src/gen/service_pb.js";
 import type { PlacementConfig } from "../../src/placement/config.js";
 import { type PlacementCenter, startPlacementCenter } from "../../src/placement/server.js";
-import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
+import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { freePorts } from "./cluster.js";
 import { connectClient, grpcClient } from "./foreign/connect-clients.js";

@@ -13,7 +13,7 @@ import { KV, Lease, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.
 import { KvService, RaftClientService } from "../../src/gen/service_pb.js";
 import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
 import { kvKeyUses } from "../../src/placement/kv/kv-key-uses.js";
-import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
+import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
 import { clientOf } from "../support/client.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { freePorts, TestCluster } from "./cluster.js";

@@ -7,8 +7,8 @@ import { expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { KV, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, ReadConsistency } from "../../src/gen/service_pb.js";
-import { errorDetail } from "../../src/services/connect-errors.js";
-import { onceAllRespond } from "../services/nodes.js";
+import { errorDetail } from "../../src/server/services/connect-errors.js";
+import { onceAllRespond } from "../server/services/nodes.js";
 import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
 

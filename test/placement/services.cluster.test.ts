@@ -10,7 +10,7 @@ import {
   RaftMetricsService,
   ReadConsistency,
 } from "../../src/gen/service_pb.js";
-import { errorDetail } from "../../src/services/connect-errors.js";
+import { errorDetail } from "../../src/server/services/connect-errors.js";
 import { clientOf } from "../support/client.js";
 import { failureOf } from "../support/failure.js";
 import { TestCluster } from "./cluster.js";

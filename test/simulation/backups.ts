@@ -8,7 +8,7 @@ import type { SnapshotInfo } from "../../src/gen/service_pb.js";
 import { NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-formats.js";
 import { readSnapshot } from "../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
+import { SnapshotDownloads } from "../../src/server/services/snapshot-download.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";

@@ -1,8 +1,5 @@
 // One member of a group on one machine: a persistent disk, and a restartable process that runs the production node.
 
-import { bootstrapIfNew } from "../../src/embed/group/bootstrap-log.js";
-import type { GroupBootstrap } from "../../src/embed/group/group-startup.js";
-import { MemberIdentities } from "../../src/embed/process/peers/member-identities.js";
 import { type ConfState, type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../src/gen/records_pb.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
@@ -17,6 +14,9 @@ import type { DurableLog, Logger, LogWrite, PeerTransport } from "../../src/raft
 import { RaftNode } from "../../src/raft/runtime/raft-node.js";
 import { LmdbStorage } from "../../src/raft/storage/lmdb-storage.js";
 import { StorageFault } from "../../src/raft/storage/storage-fault.js";
+import { bootstrapIfNew } from "../../src/server/group/bootstrap-log.js";
+import type { GroupBootstrap } from "../../src/server/group/group-startup.js";
+import { MemberIdentities } from "../../src/server/process/peers/member-identities.js";
 import { ProcessClock } from "../../src/testing/time/process-clock.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../src/testing/time/scheduler.js";

@@ -1,7 +1,6 @@
 // Condenses a survey into what planning needs: the processes that belong to the cluster, and each group as its leader sees it.
 
 import { create } from "@bufbuild/protobuf";
-import { firstEntry } from "../../embed/host/directory/directory.js";
 import {
   type DirectoryEntry,
   type GroupReport,
@@ -13,6 +12,7 @@ import {
   RecipientSchema,
 } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { firstEntry } from "../../server/host/directory/directory.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
 import type { IdentifiedNode } from "../diagnosis/clusters.js";
 import { groupBy } from "../diagnosis/group-by.js";

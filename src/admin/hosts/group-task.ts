@@ -6,8 +6,8 @@ import { type Client, Code, ConnectError, createClient } from "@connectrpc/conne
 import { groupDialer } from "../../client/connections/group-dialer.js";
 import { type MembershipResponse, RaftAdminService, RaftMetricsService, Role } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
-import { errorDetail } from "../../services/connect-errors.js";
-import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { errorDetail } from "../../server/services/connect-errors.js";
+import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import { type GroupMembers, type MemberAdmin, promoteWhenReady, replaceMember } from "../replace-member.js";
 import type { GroupTask } from "./operation-plan.js";
 import type { ReplicaMove } from "./planner.js";

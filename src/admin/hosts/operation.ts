@@ -1,8 +1,8 @@
 // The operations on whole processes, their plans, and their error.
 
-import type { IdOption } from "../../embed/process/node-options.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { adviceOf, type Remedy, withRemedy } from "../../raft/remedies/remedy.js";
+import type { IdOption } from "../../server/process/node-options.js";
 import type { ReplicaMove } from "./planner.js";
 
 /** An operation on the processes of a cluster with many groups. */

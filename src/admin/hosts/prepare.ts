@@ -1,14 +1,14 @@
 // Checks that an operation is possible, and returns the cluster's state with the directory entries that the operation sets.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
-import { firstEntry } from "../../embed/host/directory/directory.js";
-import { type IdOption, readGroupId, readId } from "../../embed/process/node-options.js";
 import { type DirectoryEntry, ProcessState, RaftHostService } from "../../gen/service_pb.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import { requireDialable } from "../../services/address.js";
-import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { firstEntry } from "../../server/host/directory/directory.js";
+import { type IdOption, readGroupId, readId } from "../../server/process/node-options.js";
+import { requireDialable } from "../../server/services/address.js";
+import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 import { type HostSurvey, isInProgress } from "../diagnosis/check-placement.js";

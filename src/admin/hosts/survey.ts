@@ -2,7 +2,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Client, Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
-import { deletedGroups } from "../../embed/host/directory/entries.js";
 import {
   type GroupReport,
   type MetricsResponse,
@@ -13,8 +12,9 @@ import {
   RaftMetricsService,
 } from "../../gen/service_pb.js";
 import type { GroupId } from "../../raft/core/types.js";
-import { errorDetail } from "../../services/connect-errors.js";
-import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { deletedGroups } from "../../server/host/directory/entries.js";
+import { errorDetail } from "../../server/services/connect-errors.js";
+import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
 import { byCluster } from "../diagnosis/clusters.js";

@@ -2,13 +2,13 @@
 
 import { hostname, userInfo } from "node:os";
 import { join } from "node:path";
-import { DurableTextFile } from "../../embed/files/durable-text-file.js";
 import type { MembershipRecord } from "../../gen/records_pb.js";
 import { toJson } from "../../raft/core/json-view.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import { membersOf } from "../../raft/storage/tools/member-roles.js";
 import type { MembershipRewrite } from "../../raft/storage/tools/membership-rewrite.js";
+import { DurableTextFile } from "../../server/files/durable-text-file.js";
 import type { FolderPlan } from "./folder-plan.js";
 
 export interface AuditFile {

@@ -1,10 +1,10 @@
 // Rewrites the process directory of a survivor, so that it agrees with the recovered groups.
 
 import { create, equals, toJsonString } from "@bufbuild/protobuf";
-import { openDirectoryFile } from "../../embed/host/directory/directory.js";
 import { type DirectoryEntry, ProcessDirectorySchema, ProcessState } from "../../gen/service_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";
+import { openDirectoryFile } from "../../server/host/directory/directory.js";
 import type { FolderPlan } from "./folder-plan.js";
 
 export interface DirectoryRecovery {

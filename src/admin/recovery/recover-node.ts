@@ -2,18 +2,6 @@
 
 import { dirname, resolve } from "node:path";
 import { toJsonString } from "@bufbuild/protobuf";
-import { isMarkedDiverged } from "../../embed/group/divergence-file.js";
-import { doubtAppliedMark } from "../../embed/group/poison/applied-mark.js";
-import { forgetDataLoss, mayHaveLostData } from "../../embed/process/data-loss.js";
-import { groupFolder } from "../../embed/process/host-folder.js";
-import {
-  type IdOption,
-  type MembersOption,
-  readGroupId,
-  readId,
-  readMembers,
-  requireDistinct,
-} from "../../embed/process/node-options.js";
 import { SurvivorReportSchema } from "../../gen/records_pb.js";
 import { withJson } from "../../raft/core/json-view.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../raft/core/types.js";
@@ -23,7 +11,19 @@ import { FolderLock } from "../../raft/storage/folder-lock.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { findLogFile } from "../../raft/storage/tools/inspect-log.js";
 import { MembershipRewrite } from "../../raft/storage/tools/membership-rewrite.js";
-import { requireDialable } from "../../services/address.js";
+import { isMarkedDiverged } from "../../server/group/divergence-file.js";
+import { doubtAppliedMark } from "../../server/group/poison/applied-mark.js";
+import { forgetDataLoss, mayHaveLostData } from "../../server/process/data-loss.js";
+import { groupFolder } from "../../server/process/host-folder.js";
+import {
+  type IdOption,
+  type MembersOption,
+  readGroupId,
+  readId,
+  readMembers,
+  requireDistinct,
+} from "../../server/process/node-options.js";
+import { requireDialable } from "../../server/services/address.js";
 import { nodesNamed } from "../../util/nodes-named.js";
 import { messageOf } from "../../util/thrown.js";
 import { someOf } from "../diagnosis/group-view.js";

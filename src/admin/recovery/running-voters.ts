@@ -7,7 +7,7 @@ import { ConnectDialer } from "../../client/connections/peer-dialer.js";
 import { GroupState, RaftHostService, RaftMetricsService } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import type { Membership } from "../../raft/runtime/membership/membership.js";
-import { splitAddress } from "../../services/address.js";
+import { splitAddress } from "../../server/services/address.js";
 import { hasMajority } from "./plan-recovery.js";
 
 interface Change {

@@ -5,7 +5,7 @@ import { spanClusters } from "../../admin/diagnosis/clusters.js";
 import { type GroupSelection, problemOf, surveyHosts } from "../../admin/hosts/survey.js";
 import { clientDialer } from "../../client/connections/client-dialer.js";
 import type { PlacementClientOptions } from "../../client/options.js";
-import type { PeerDialer } from "../../services/leader/forwarding.js";
+import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError } from "../backup-error.js";
 

@@ -1,10 +1,10 @@
 // Backups of all groups of a cluster, for programs and for the command: save, describe, verify and restore.
 
 import { resolve } from "node:path";
-import { type IdOption, readGroupId, readId, readMembers } from "../../embed/process/node-options.js";
 import { withShallowJson } from "../../raft/core/json-view.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { type IdOption, readGroupId, readId, readMembers } from "../../server/process/node-options.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { BackupError } from "../backup-error.js";
 import {

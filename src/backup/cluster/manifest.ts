@@ -2,10 +2,10 @@
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { DurableTextFile } from "../../embed/files/durable-text-file.js";
 import { toJson } from "../../raft/core/json-view.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";
+import { DurableTextFile } from "../../server/files/durable-text-file.js";
 import { messageOf } from "../../util/thrown.js";
 import { BackupError, damagedBackup, unreadableBackup } from "../backup-error.js";
 

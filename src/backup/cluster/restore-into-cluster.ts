@@ -8,8 +8,6 @@ import { DEFAULT_WAIT_MS } from "../../admin/hosts/executor.js";
 import { runTask } from "../../admin/hosts/group-task.js";
 import { ProcessClient } from "../../admin/hosts/process-client.js";
 import { parseEndpoints } from "../../client/endpoints.js";
-import { deletedGroups } from "../../embed/host/directory/entries.js";
-import { type IdOption, readGroupId } from "../../embed/process/node-options.js";
 import {
   type GroupDeletion,
   GroupDeletionSchema,
@@ -23,7 +21,9 @@ import type { EntryId } from "../../raft/core/log/raft-log.js";
 import { type GroupId, maxOf, type NodeId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { systemClock } from "../../raft/runtime/loop/system-clock.js";
-import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { deletedGroups } from "../../server/host/directory/entries.js";
+import { type IdOption, readGroupId } from "../../server/process/node-options.js";
+import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import { delay } from "../../util/delay.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { messageOf } from "../../util/thrown.js";

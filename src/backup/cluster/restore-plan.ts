@@ -1,11 +1,11 @@
 // Decides whether a group can be restored into a running cluster, and which processes get its replicas.
 
 import type { ClusterState } from "../../admin/hosts/cluster-state.js";
-import { initialMembers } from "../../embed/host/directory/entries.js";
 import { type GroupReport, GroupState, ProcessState, type SnapshotInfo } from "../../gen/service_pb.js";
 import { type GroupId, type NodeId, sortedIds } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { bootstrapIdOf, restoredStateId } from "../../raft/runtime/membership/bootstrap-id.js";
+import { initialMembers } from "../../server/host/directory/entries.js";
 import { nodesNamed } from "../../util/nodes-named.js";
 import { refusal } from "../backup-error.js";
 

@@ -14,7 +14,7 @@ import {
   writeFully,
 } from "../../raft/storage/snapshots/snapshot-file.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
-import { membershipMessage } from "../../services/membership/membership-message.js";
+import { membershipMessage } from "../../server/services/membership/membership-message.js";
 import { crc32 } from "../../util/checksum.js";
 import { messageOf } from "../../util/thrown.js";
 import { damagedBackup, unreadableBackup } from "../backup-error.js";

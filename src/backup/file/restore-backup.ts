@@ -3,8 +3,6 @@
 
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { DurableTextFile } from "../../embed/files/durable-text-file.js";
-import { groupFolder, logFolder, rehearsalFile, restoredFromFile } from "../../embed/process/host-folder.js";
 import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import { newConfState, newHardState } from "../../raft/core/messages.js";
@@ -14,6 +12,8 @@ import { SILENT } from "../../raft/runtime/options.js";
 import { GroupLogs } from "../../raft/storage/group-logs.js";
 import { SnapshotFiles } from "../../raft/storage/snapshots/snapshot-files.js";
 import { freeSpaceIn } from "../../raft/storage/space-guard.js";
+import { DurableTextFile } from "../../server/files/durable-text-file.js";
+import { groupFolder, logFolder, rehearsalFile, restoredFromFile } from "../../server/process/host-folder.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";
 import { BackupError } from "../backup-error.js";
 import { restoredIndex } from "../restored-index.js";

@@ -13,15 +13,15 @@ import {
 } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { decodeText, encodeAs, readTextFileSync } from "../../embed/files/text-file.js";
-import { ACCESS_ROLES, type AccessRole } from "../../services/access/access-policy.js";
+import { decodeText, encodeAs, readTextFileSync } from "../../server/files/text-file.js";
+import { ACCESS_ROLES, type AccessRole } from "../../server/services/access/access-policy.js";
 import {
   AccessConfigInvalid,
   createToken,
   isTokenName,
   parseTokens,
   tokenLines,
-} from "../../services/access/access-tokens.js";
+} from "../../server/services/access/access-tokens.js";
 import { messageOf } from "../../util/thrown.js";
 import { addClientOptions, type ClientOptions, jsonOption } from "../arguments.js";
 import { withClient } from "../client-session.js";

@@ -2,7 +2,7 @@
 
 import { InvalidArgumentError } from "commander";
 import { parse, TomlError } from "smol-toml";
-import { readTextFileSync, TextInvalid } from "../../embed/files/text-file.js";
+import { readTextFileSync, TextInvalid } from "../../server/files/text-file.js";
 import { messageOf } from "../../util/thrown.js";
 import {
   DEADLINE_VARIABLE,

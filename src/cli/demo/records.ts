@@ -1,6 +1,6 @@
 // Reads the demo's input. The default is the project's own package-lock.json, real data that every clone has.
 
-import { readTextFileSync } from "../../embed/files/text-file.js";
+import { readTextFileSync } from "../../server/files/text-file.js";
 import { messageOf } from "../../util/thrown.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 

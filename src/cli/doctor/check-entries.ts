@@ -1,13 +1,13 @@
 // Reports the entries of a group that have killed its node, and those that operators have skipped.
 
 import { type Finding, ok, problem } from "../../admin/diagnosis/finding.js";
-import { readAppliedMark } from "../../embed/group/poison/applied-mark.js";
-import { poisonOf, readSuspects } from "../../embed/group/poison/attempts.js";
-import { SkipRecords } from "../../embed/group/poison/skip-records.js";
-import { groupFolder } from "../../embed/process/host-folder.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { SILENT } from "../../raft/runtime/options.js";
+import { readAppliedMark } from "../../server/group/poison/applied-mark.js";
+import { poisonOf, readSuspects } from "../../server/group/poison/attempts.js";
+import { SkipRecords } from "../../server/group/poison/skip-records.js";
+import { groupFolder } from "../../server/process/host-folder.js";
 
 /** @param isRunning the entries that a running node is applying are no sign of a death @throws StorageFault */
 export async function checkEntries(folder: string, id: GroupId, isRunning: boolean): Promise<Finding[]> {

@@ -3,9 +3,6 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { countOf, type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
-import { openDivergenceFile } from "../../embed/group/divergence-file.js";
-import { requireOwnState } from "../../embed/group/state-owner.js";
-import { groupFolder, logFolder } from "../../embed/process/host-folder.js";
 import { verifyMachineFile } from "../../machine/durable/lmdb-record-store.js";
 import { MACHINE_FILE } from "../../machine/durable/record-store.js";
 import { PROGRAM_FILE } from "../../machine/required-program.js";
@@ -21,6 +18,9 @@ import type { LoadedLog } from "../../raft/storage/log/loading/loaded-log.js";
 import type { LogIdentity } from "../../raft/storage/log/records/record-values.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { LOG_FILE } from "../../raft/storage/storage-files.js";
+import { openDivergenceFile } from "../../server/group/divergence-file.js";
+import { requireOwnState } from "../../server/group/state-owner.js";
+import { groupFolder, logFolder } from "../../server/process/host-folder.js";
 import { faultFinding } from "./fault-finding.js";
 
 export interface CheckedFolder {

@@ -6,7 +6,7 @@ import { groupDialer } from "../../client/connections/group-dialer.js";
 import { failureOf } from "../../client/error.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import type { GroupId } from "../../raft/core/types.js";
-import type { PeerDialer } from "../../services/leader/forwarding.js";
+import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 

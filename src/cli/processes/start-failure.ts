@@ -7,7 +7,7 @@ import { remedy, remedyOf } from "../../raft/remedies/remedy.js";
 import { DataLossDetected, NodeRemoved } from "../../raft/runtime/errors.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { ListenError } from "../../rpc/listeners/listen.js";
-import { AccessConfigInvalid } from "../../services/access/access-tokens.js";
+import { AccessConfigInvalid } from "../../server/services/access/access-tokens.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 export function describeStartFailure(error: unknown): unknown {

@@ -5,9 +5,9 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
-import { errorDetail, NO_LEADER, toConnectError } from "../../services/connect-errors.js";
-import { hasSideEffects, isIdempotent, wasNotStarted } from "../../services/leader/retry-safety.js";
-import { rejectionOf } from "../../services/rejections.js";
+import { errorDetail, NO_LEADER, toConnectError } from "../../server/services/connect-errors.js";
+import { hasSideEffects, isIdempotent, wasNotStarted } from "../../server/services/leader/retry-safety.js";
+import { rejectionOf } from "../../server/services/rejections.js";
 import { type AttemptFailure, failureOf, type PlacementError } from "../error.js";
 import { RetriesExhausted } from "../failover.js";
 

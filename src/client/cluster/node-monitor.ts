@@ -4,7 +4,7 @@
 import type { LeaderResponse } from "../../gen/service_pb.js";
 import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
-import { errorDetail } from "../../services/connect-errors.js";
+import { errorDetail } from "../../server/services/connect-errors.js";
 import { endsWithin } from "../../util/delay.js";
 import { isResponse, NotSent } from "./failures.js";
 

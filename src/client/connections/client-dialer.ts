@@ -1,6 +1,6 @@
 // Creates the dialer of a client, with its token and its certificate.
 
-import { bearer } from "../../services/access/access-tokens.js";
+import { bearer } from "../../server/services/access/access-tokens.js";
 import type { PlacementClientOptions } from "../options.js";
 import { ConnectDialer, type ConnectDialerOptions } from "./peer-dialer.js";
 import { type ConnectionTls, clientTls } from "./tls.js";

@@ -25,8 +25,8 @@ import {
   TransportError,
 } from "../../rpc/transport-errors.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
-import { errorDetail } from "../../services/connect-errors.js";
-import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../../services/leader/forwarding.js";
+import { errorDetail } from "../../server/services/connect-errors.js";
+import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../../server/services/leader/forwarding.js";
 import { EXPECTED_CLUSTER_HEADER } from "../../util/folder-records.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 

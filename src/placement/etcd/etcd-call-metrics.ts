@@ -3,8 +3,8 @@
 import type { DescMethod, DescService } from "@bufbuild/protobuf";
 import { Code, type HandlerContext } from "@connectrpc/connect";
 import type { CallObserver } from "../../rpc/calls/route-table.js";
-import { isForwarded } from "../../services/leader/forwarding.js";
-import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
+import { isForwarded } from "../../server/services/leader/forwarding.js";
+import type { PrometheusText } from "../../server/services/monitoring/prometheus-text.js";
 import { Histogram } from "../../util/histogram.js";
 
 /** The default buckets of Prometheus, which etcd uses for calls. */

@@ -14,9 +14,9 @@ import {
 } from "../../gen/service_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { isMember, isVoter } from "../../raft/runtime/membership/membership.js";
-import { addressProblem } from "../../services/address.js";
-import { errorDetail } from "../../services/connect-errors.js";
-import { membershipMessage } from "../../services/membership/membership-message.js";
+import { addressProblem } from "../../server/services/address.js";
+import { errorDetail } from "../../server/services/connect-errors.js";
+import { membershipMessage } from "../../server/services/membership/membership-message.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { messageOf } from "../../util/thrown.js";
 import { encodeMemberChange } from "../kv/commands/kv-command.js";

@@ -1,10 +1,10 @@
 // The paths of etcd's HTTP gateway, for curl and programs without gRPC.
 
 import type { DescMethod } from "@bufbuild/protobuf";
-import type { HttpGateway } from "../../embed/embed-options.js";
 import { Election } from "../../gen/etcd/election_pb.js";
 import { Lock } from "../../gen/etcd/lock_pb.js";
 import { Auth, Cluster, KV, Lease, Maintenance, Watch } from "../../gen/etcd/rpc_pb.js";
+import type { HttpGateway } from "../../server/embed-options.js";
 import { ETCD_PROBES } from "./etcd-probes.js";
 
 /** etcd 3.4 and later serve both. */

@@ -3,7 +3,7 @@
 import type { HandlerContext, ServiceImpl } from "@connectrpc/connect";
 import type { KV } from "../../gen/etcd/rpc_pb.js";
 import { responseMemoryOf } from "../../rpc/memory/reservation.js";
-import { lazyContextOf } from "../../services/leader/lazy-call-context.js";
+import { lazyContextOf } from "../../server/services/leader/lazy-call-context.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import type { EtcdParts } from "./etcd-parts.js";
 import { rangeStream } from "./etcd-range-stream.js";

@@ -16,7 +16,7 @@ import {
   KeepLeaseRequestSchema,
   RevokeLeaseRequestSchema,
 } from "../../gen/service_pb.js";
-import { errorDetail } from "../../services/connect-errors.js";
+import { errorDetail } from "../../server/services/connect-errors.js";
 import { durationMs, longMs, shortMs } from "../../util/long-duration.js";
 import { sortInSlices } from "../../util/sliced-sort.js";
 import { mapInSlices, runInTurns, type Work } from "../../util/work.js";

@@ -11,8 +11,12 @@ import {
 } from "../../gen/etcd/rpc_pb.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import { isVoter } from "../../raft/runtime/membership/membership.js";
-import { LONG_WORK_BUDGET, requireState, SnapshotDownloads } from "../../services/snapshot-download.js";
-import { callUnary } from "../../services/unary.js";
+import {
+  LONG_WORK_BUDGET,
+  requireState,
+  SnapshotDownloads,
+} from "../../server/services/snapshot-download.js";
+import { callUnary } from "../../server/services/unary.js";
 import { membersWithoutSpace } from "./etcd-alarms.js";
 import { etcdError, streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";

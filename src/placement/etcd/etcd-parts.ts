@@ -1,12 +1,12 @@
 // The dependencies of all etcd services, and the header of their responses.
 
 import { createHash } from "node:crypto";
-import type { EmbedContext, RaftGroup } from "../../embed/embedded-node.js";
 import type { ResponseHeader } from "../../gen/etcd/rpc_pb.js";
 import type { Clock } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
-import type { LeaderCalls } from "../../services/leader/leader-calls.js";
-import type { MembershipCalls } from "../../services/membership/membership-calls.js";
+import type { EmbedContext, RaftGroup } from "../../server/embedded-node.js";
+import type { LeaderCalls } from "../../server/services/leader/leader-calls.js";
+import type { MembershipCalls } from "../../server/services/membership/membership-calls.js";
 import type { KvStateMachine } from "../kv/kv-state-machine.js";
 import type { KvWriter } from "../kv/kv-writer.js";
 

@@ -1,9 +1,9 @@
 // etcd's probes, with the parameters that Kubernetes manifests and load balancers pass to them.
 
-import type { ProbePages } from "../../embed/http/operator-http.js";
 import type { NodeStatus } from "../../raft/runtime/status.js";
-import { type Page, readinessPage, textPage } from "../../services/monitoring/operator-pages.js";
-import type { Readiness, ReadinessCheck } from "../../services/monitoring/readiness.js";
+import type { ProbePages } from "../../server/http/operator-http.js";
+import { type Page, readinessPage, textPage } from "../../server/services/monitoring/operator-pages.js";
+import type { Readiness, ReadinessCheck } from "../../server/services/monitoring/readiness.js";
 import { ETCD_API_VERSION, ETCD_STORAGE_VERSION } from "./etcd-maintenance.js";
 
 /** Resolves with the problem, or with undefined if there is none. */

@@ -34,7 +34,7 @@ import type { ProposeOptions } from "../../raft/runtime/requests/proposals.js";
 import { CallContext } from "../../rpc/calls/call-context.js";
 import { type ResponseMemory, UNLIMITED_MEMORY } from "../../rpc/memory/reservation.js";
 import { withEncoder } from "../../rpc/protocols/shared-encoding.js";
-import { callUnary } from "../../services/unary.js";
+import { callUnary } from "../../server/services/unary.js";
 import { runInTurns, type Work } from "../../util/work.js";
 import { encodeDelete, encodeEtcdTxn, encodeSet } from "../kv/commands/kv-command.js";
 import { etcdNestingProblem, etcdRangeProblem, etcdTxnProblem } from "../kv/commands/kv-etcd-check.js";

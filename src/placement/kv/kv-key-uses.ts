@@ -12,7 +12,7 @@ import * as election from "../../gen/etcd/election_pb.js";
 import * as lock from "../../gen/etcd/lock_pb.js";
 import * as etcd from "../../gen/etcd/rpc_pb.js";
 import * as own from "../../gen/service_pb.js";
-import type { KeyUse } from "../../services/access/key-limits.js";
+import type { KeyUse } from "../../server/services/access/key-limits.js";
 import { etcdSpan } from "./commands/kv-etcd-range.js";
 import { keyText } from "./kv-key.js";
 import { type KeySpan, keySpan, prefixSpan, singleSpan } from "./kv-key-range.js";

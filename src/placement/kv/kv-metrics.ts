@@ -1,6 +1,6 @@
 // The Prometheus metrics of the key-value store.
 
-import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
+import type { PrometheusText } from "../../server/services/monitoring/prometheus-text.js";
 import type { KvStateMachine } from "./kv-state-machine.js";
 
 export function kvMetrics(machine: KvStateMachine): (text: PrometheusText) => void {

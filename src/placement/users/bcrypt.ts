@@ -4,7 +4,7 @@
 import { once } from "node:events";
 import { join } from "node:path";
 import { Worker } from "node:worker_threads";
-import { ownPackage } from "../../embed/package-files.js";
+import { ownPackage } from "../../server/package-files.js";
 
 const BCRYPT_HASH = /^\$2[aby]\$(0[4-9]|[12]\d|3[01])\$[./A-Za-z0-9]{53}$/;
 

@@ -6,7 +6,7 @@ import { isMessage } from "@bufbuild/protobuf";
 import { AuthRoleGetRequestSchema, AuthUserGetRequestSchema } from "../../gen/etcd/rpc_pb.js";
 import type { KvAuth as AuthState, KvUser } from "../../gen/records_pb.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
-import type { StoreUser, StoreUsers } from "../../services/access/authenticator.js";
+import type { StoreUser, StoreUsers } from "../../server/services/access/authenticator.js";
 import type { KeySpan } from "../kv/kv-key-range.js";
 import { kvKeyUses, type SpanUse } from "../kv/kv-key-uses.js";
 import type { KvLeases } from "../kv/leases/kv-leases.js";

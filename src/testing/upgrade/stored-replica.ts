@@ -5,8 +5,6 @@ import { cp, readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { BackupFile } from "../../backup/file/backup-file.js";
 import { withUnpacked } from "../../backup/file/stored-forms.js";
-import { SkipRecords } from "../../embed/group/poison/skip-records.js";
-import { groupFolder } from "../../embed/process/host-folder.js";
 import { EntryType } from "../../gen/eraftpb_pb.js";
 import { MACHINE_FILE } from "../../machine/durable/record-store.js";
 import type { Machine } from "../../machine/machine.js";
@@ -21,6 +19,8 @@ import type { Command } from "../../raft/runtime/ports.js";
 import { statePosition } from "../../raft/runtime/snapshots/state-position.js";
 import { COMPLETE } from "../../raft/storage/snapshots/snapshot-file.js";
 import { LogInspector } from "../../raft/storage/tools/inspect-log.js";
+import { SkipRecords } from "../../server/group/poison/skip-records.js";
+import { groupFolder } from "../../server/process/host-folder.js";
 
 export interface StoredReplica {
   /** Loads the oldest state from which the log continues, using an empty folder. */

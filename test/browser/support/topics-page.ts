@@ -2,7 +2,7 @@
 
 import { createClient } from "@connectrpc/connect";
 import { clusterTransport, rejectionOf, resumeStream } from "raft-node/client";
-import { Topics } from "../../services/own-service.js";
+import { Topics } from "../../server/services/own-service.js";
 
 function connectTo(endpoints: string[]) {
   const client = createClient(Topics, clusterTransport({ endpoints, deadlineMs: 60_000, token: "secret" }));

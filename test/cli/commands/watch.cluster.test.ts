@@ -8,7 +8,7 @@ import { runProgram } from "../../../src/cli/program.js";
 import { KvService, WatchEvent_Kind } from "../../../src/gen/service_pb.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import { toConnectError } from "../../../src/services/connect-errors.js";
+import { toConnectError } from "../../../src/server/services/connect-errors.js";
 import { inTime } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";

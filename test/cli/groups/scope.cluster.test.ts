@@ -9,7 +9,7 @@ import {
   RaftMetricsService,
 } from "../../../src/gen/service_pb.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
-import { NO_LEADER, toConnectError } from "../../../src/services/connect-errors.js";
+import { NO_LEADER, toConnectError } from "../../../src/server/services/connect-errors.js";
 import { inTime } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";

@@ -4,13 +4,13 @@ import { expect, test } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { describeFatalFailure, describeStartFailure } from "../../../src/cli/processes/start-failure.js";
 import { PlacementConfigInvalid } from "../../../src/client/endpoints.js";
-import { NodeAccess } from "../../../src/embed/security/access.js";
-import { Certificates } from "../../../src/embed/security/tls.js";
 import { DataLossDetected, NodeRemoved } from "../../../src/raft/runtime/errors.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
 import { ListenError } from "../../../src/rpc/listeners/listen.js";
-import { AccessConfigInvalid } from "../../../src/services/access/access-tokens.js";
+import { NodeAccess } from "../../../src/server/security/access.js";
+import { Certificates } from "../../../src/server/security/tls.js";
+import { AccessConfigInvalid } from "../../../src/server/services/access/access-tokens.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { systemError } from "../surroundings.js";
 

@@ -10,7 +10,7 @@ import type { PlacementConfig } from "../../../src/placement/config.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { formatWith } from "../../../src/placement/kv/commands/kv-formats.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import { toConnectError } from "../../../src/services/connect-errors.js";
+import { toConnectError } from "../../../src/server/services/connect-errors.js";
 import { freePorts, TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
 

@@ -17,7 +17,7 @@ import {
   errorDetail,
   RulesChanged,
   toConnectError,
-} from "../../../src/services/connect-errors.js";
+} from "../../../src/server/services/connect-errors.js";
 
 const { Unavailable, ResourceExhausted, OutOfRange, NotFound, FailedPrecondition } = Code;
 

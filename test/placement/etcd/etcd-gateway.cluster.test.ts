@@ -15,7 +15,7 @@ import { Auth, Cluster, KV, Lease, Maintenance, Watch } from "../../../src/gen/e
 import { ETCD_GATEWAY } from "../../../src/placement/etcd/etcd-gateway.js";
 import { impairmentOf } from "../../../src/raft/runtime/health/impairment.js";
 import type { NodeStatus } from "../../../src/raft/runtime/status.js";
-import { Readiness } from "../../../src/services/monitoring/readiness.js";
+import { Readiness } from "../../../src/server/services/monitoring/readiness.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { nodeStatus } from "../../support/node-status.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

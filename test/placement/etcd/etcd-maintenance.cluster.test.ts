@@ -9,7 +9,7 @@ import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { SpaceState } from "../../../src/raft/runtime/ports.js";
-import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
+import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
 import { soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { directContext } from "./direct-call.js";
 

@@ -24,7 +24,7 @@ import {
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvCommandSchema } from "../../../src/gen/records_pb.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
-import { callUnary } from "../../../src/services/unary.js";
+import { callUnary } from "../../../src/server/services/unary.js";
 import { startMemoryNode } from "../memory-node.js";
 import { followerOf } from "./follower.js";
 

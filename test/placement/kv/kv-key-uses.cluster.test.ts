@@ -39,9 +39,9 @@ import { kvKeyUses, type SpanUse } from "../../../src/placement/kv/kv-key-uses.j
 import { kvRoutes } from "../../../src/placement/kv/kv-service.js";
 import { LeaseKeys } from "../../../src/placement/kv/leases/lease-keys.js";
 import type { RoutedNode } from "../../../src/raft/routing/leader-router.js";
-import { tokenLimits } from "../../../src/services/access/key-limits.js";
-import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
-import { callUnary } from "../../../src/services/unary.js";
+import { tokenLimits } from "../../../src/server/services/access/key-limits.js";
+import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
+import { callUnary } from "../../../src/server/services/unary.js";
 import { propertyRuns } from "../../support/property.js";
 import { soon, startMemoryNode } from "../memory-node.js";
 

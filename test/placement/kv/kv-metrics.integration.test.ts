@@ -7,7 +7,7 @@ import { encodeGrantLease, encodeSet } from "../../../src/placement/kv/commands/
 import { prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
 import { kvMetrics } from "../../../src/placement/kv/kv-metrics.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
-import { PrometheusText } from "../../../src/services/monitoring/prometheus-text.js";
+import { PrometheusText } from "../../../src/server/services/monitoring/prometheus-text.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { applyAll, setCommand } from "./support.js";
 

@@ -12,8 +12,8 @@ import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { systemClock } from "../../../src/raft/runtime/loop/system-clock.js";
 import type { ProposeOptions } from "../../../src/raft/runtime/requests/proposals.js";
 import type { ReadIndexOptions } from "../../../src/raft/runtime/requests/reads.js";
-import { errorDetail } from "../../../src/services/connect-errors.js";
-import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
+import { errorDetail } from "../../../src/server/services/connect-errors.js";
+import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { memoryStore } from "./support.js";
 

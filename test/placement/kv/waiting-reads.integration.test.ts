@@ -8,7 +8,7 @@ import { KvService } from "../../../src/gen/service_pb.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { kvRoutes } from "../../../src/placement/kv/kv-service.js";
 import { Reservation } from "../../../src/rpc/memory/reservation.js";
-import { eachRoute } from "../../../src/services/each-route.js";
+import { eachRoute } from "../../../src/server/services/each-route.js";
 import { budgetOf } from "../../rpc/support/memory.js";
 import { directContext } from "../etcd/direct-call.js";
 import { startUpgradedNode } from "../memory-node.js";

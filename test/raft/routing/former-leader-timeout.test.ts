@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import { FormerLeaderTimeout } from "../../../src/raft/routing/former-leader-timeout.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { FakeNode } from "../../services/fakes.js";
+import { FakeNode } from "../../server/services/fakes.js";
 
 /** Starts a repeatable and a non-repeatable call to each of h2 and h3. None gets a response. */
 function setUp() {

@@ -7,7 +7,7 @@ import { DEFAULT_CALL_BUDGET } from "../../../src/raft/routing/request.js";
 import { Retrier } from "../../../src/raft/routing/retrier.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { FakeNode } from "../../services/fakes.js";
+import { FakeNode } from "../../server/services/fakes.js";
 
 test("a request that waits for another says once that no leader accepted it", async () => {
   const clock = new ManualClock();

@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { LeaderRouter } from "../../../src/raft/routing/leader-router.js";
 import { LocalRequest } from "../../../src/raft/routing/local-client.js";
 import type { CallOptions } from "../../../src/raft/runtime/requests/calls.js";
-import { FakeNode } from "../../services/fakes.js";
+import { FakeNode } from "../../server/services/fakes.js";
 import { BusyClock } from "../../support/busy-clock.js";
 
 function replicaOn(clock: BusyClock) {

@@ -7,7 +7,7 @@ import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import type { NodeId } from "../../../src/raft/core/types.js";
 import type { RaftNodeOptions } from "../../../src/raft/runtime/options.js";
-import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
+import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import {
   bootstrapMembership,

@@ -12,7 +12,7 @@ import { KvService } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/raft/runtime/ports.js";
 import { EXCHANGE_PATH, encodeResponse, readRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { FRAME_PREFIX_BYTES, FrameReader, framed } from "../../../src/rpc/wire/message-frames.js";
-import { callUnary } from "../../../src/services/unary.js";
+import { callUnary } from "../../../src/server/services/unary.js";
 import { systemClock } from "../../raft/transport/support/doubles.js";
 import { exchangeOn, sessionTo } from "../support/loopback.js";
 

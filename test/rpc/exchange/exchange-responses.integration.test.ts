@@ -14,7 +14,7 @@ import {
 } from "../../../src/rpc/exchange/exchange-codec.js";
 import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
 import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
-import { lazyContextOf } from "../../../src/services/leader/lazy-call-context.js";
+import { lazyContextOf } from "../../../src/server/services/leader/lazy-call-context.js";
 import { inMemoryNode, settle } from "../calls/in-memory-node.js";
 
 const MAX_BYTES = 100_000;

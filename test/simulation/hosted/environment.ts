@@ -1,6 +1,6 @@
 // Replaces the files and the network around the production `HostedGroups`, so that it opens and deletes simulated replicas.
 
-import type { GroupBootstrap } from "../../../src/embed/group/group-startup.js";
+import type { GroupBootstrap } from "../../../src/server/group/group-startup.js";
 import type { HostedProcess } from "./hosted-process.js";
 import type { OpenReplica } from "./replica.js";
 

@@ -2,7 +2,6 @@
 // so this replaces the part of `GroupLogs` that keeps tombstones.
 
 import { create } from "@bufbuild/protobuf";
-import type { GroupBootstrap } from "../../../src/embed/group/group-startup.js";
 import { type Tombstone, TombstoneSchema } from "../../../src/gen/records_pb.js";
 import { encodeSet } from "../../../src/placement/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
@@ -18,6 +17,7 @@ import type { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { tombstoneFor } from "../../../src/raft/storage/group-logs.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { loadLogFile } from "../../../src/raft/storage/log/loading/load-log.js";
+import type { GroupBootstrap } from "../../../src/server/group/group-startup.js";
 import type { ProcessClock } from "../../../src/testing/time/process-clock.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Process } from "../../../src/testing/time/scheduler.js";

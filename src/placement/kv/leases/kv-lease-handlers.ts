@@ -23,8 +23,8 @@ import {
 } from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
-import type { LeaderCalls } from "../../../services/leader/leader-calls.js";
-import { callUnary } from "../../../services/unary.js";
+import type { LeaderCalls } from "../../../server/services/leader/leader-calls.js";
+import { callUnary } from "../../../server/services/unary.js";
 import { durationMs, longMs, shortMs } from "../../../util/long-duration.js";
 import { mapInSlices, runInTurns } from "../../../util/work.js";
 import { encodeGrantLease, encodeRevokeLease } from "../commands/kv-command.js";

@@ -11,7 +11,7 @@ import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Cancel, Clock, CommandFormats } from "../../../raft/runtime/ports.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import type { ProposeOptions } from "../../../raft/runtime/requests/proposals.js";
-import type { LedNode } from "../../../services/leader/leader-only.js";
+import type { LedNode } from "../../../server/services/leader/leader-only.js";
 import { mapInSlices, runInTurns } from "../../../util/work.js";
 import { hasFeature } from "../commands/kv-formats.js";
 import type { KvLease, LeaseChange, LeaseReader } from "./kv-leases.js";

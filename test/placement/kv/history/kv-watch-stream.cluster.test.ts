@@ -10,8 +10,8 @@ import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js
 import { systemClock } from "../../../../src/raft/runtime/loop/system-clock.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { listenHttp2 } from "../../../../src/raft/transport/listeners.js";
-import { errorDetail } from "../../../../src/services/connect-errors.js";
-import { LeaderCalls } from "../../../../src/services/leader/leader-calls.js";
+import { errorDetail } from "../../../../src/server/services/connect-errors.js";
+import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { firstOf } from "../memory-service.js";
 import { applyAll, setCommand } from "../support.js";

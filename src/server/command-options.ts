@@ -1,0 +1,27 @@
+// Connects a call to an application's Connect service with the typed commands that it runs.
+
+import type { HandlerContext } from "@connectrpc/connect";
+import { CALL_KEYS, CallKeys, type OptionsWithKeys } from "../machine/replica/call-keys.js";
+import type { CommandOptions } from "../machine/replica/command-sender.js";
+import { IDEMPOTENCY_KEY_HEADER } from "./services/leader/retry-safety.js";
+
+/** Each run of a handler has its own request headers, which copies of its context share. */
+const keysOfRun = new WeakMap<Headers, CallKeys>();
+
+/**
+ * Returns the options for the commands that run on behalf of a Connect call: the call's deadline, its cancellation, and its
+ * `idempotency-key` header. The first command gets that key, and each further one a key derived from it.
+ */
+export function commandOptions(
+  context: Pick<HandlerContext, "signal" | "timeoutMs" | "requestHeader">,
+): CommandOptions {
+  const { signal, requestHeader } = context;
+  const remainingMs = context.timeoutMs();
+  const deadlineMs = remainingMs === undefined ? undefined : Math.max(1, remainingMs);
+  const idempotencyKey = requestHeader.get(IDEMPOTENCY_KEY_HEADER) ?? undefined;
+  if (idempotencyKey === undefined) return { signal, deadlineMs, idempotencyKey };
+  const keys = keysOfRun.get(requestHeader) ?? new CallKeys(idempotencyKey);
+  keysOfRun.set(requestHeader, keys);
+  const options: OptionsWithKeys = { signal, deadlineMs, idempotencyKey, [CALL_KEYS]: keys };
+  return options;
+}

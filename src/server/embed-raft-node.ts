@@ -1,0 +1,94 @@
+// Starts a node from a state machine and a data folder. The process runs a single group, group 0.
+
+import type { Machine } from "../machine/machine.js";
+import { plainOptions } from "../raft/core/plain-options.js";
+import { isMember, type Membership, wasRemoved } from "../raft/runtime/membership/membership.js";
+import type { Logger, StateMachine } from "../raft/runtime/ports.js";
+import type { EmbedMachineOptions, EmbedOptions } from "./embed-options.js";
+import type { EmbeddedNode, RunningProcess } from "./embedded-node.js";
+import { metricsPage } from "./group/group-metrics.js";
+import { type MachineGroup, resolveMachine } from "./group/machine-group.js";
+import { peerRoutes } from "./group/peer-routes.js";
+import { HostedGroups } from "./host/groups/hosted-groups.js";
+import { consoleFiles } from "./http/console-files.js";
+import { operatorHandler, pagesOf } from "./http/operator-http.js";
+import { prepareProcess, reloads } from "./process/host-process.js";
+import { openListeners } from "./process/listeners.js";
+import { checkNodeOptions, type MemberList } from "./process/node-options.js";
+import { statusPage } from "./services/monitoring/operator-pages.js";
+
+/** A running node with a typed machine. Write its type as `EmbeddedReplica<typeof machine>`. */
+export interface EmbeddedReplica<M extends Machine = Machine> extends MachineGroup<M>, RunningProcess {}
+
+/**
+ * Starts a node that replicates a machine from `defineMachine` or `defineDurableMachine`.
+ * @throws RaftNodeError `invalidArgument` for an invalid option, TlsConfigInvalid, AccessConfigInvalid, ListenError, NodeRemoved, or
+ *   StorageFault if the folder is damaged, in use or belongs to another node. Nothing is left open.
+ */
+export function embedRaftNode<M extends Machine>(
+  options: EmbedMachineOptions<M>,
+): Promise<EmbeddedReplica<M>>;
+/**
+ * Starts a node with a state machine that works on bytes. If it fails, nothing is left open, and the error's message is written
+ * for operators.
+ * @throws RaftNodeError `invalidArgument` for an invalid option
+ * @throws TlsConfigInvalid if certificates are invalid, or required but missing
+ * @throws AccessConfigInvalid if tokens are invalid, or required but missing
+ * @throws ListenError if an address cannot be bound
+ * @throws NodeRemoved if this node was removed from the group
+ * @throws DataLossDetected if an earlier run has found that the folder lacks data
+ * @throws StorageFault if the folder is damaged, in use, or belongs to another node or cluster
+ * @throws any error that `stateMachine` throws
+ */
+export function embedRaftNode<M extends StateMachine>(options: EmbedOptions<M>): Promise<EmbeddedNode<M>>;
+export async function embedRaftNode<M extends StateMachine>(
+  given: EmbedOptions<M> | EmbedMachineOptions<Machine>,
+): Promise<EmbeddedNode<M>> {
+  const options = checkNodeOptions(resolveMachine(plainOptions(given), given.logger) as EmbedOptions<M>);
+  const { id, members, gateway } = options;
+  const advertise = options.advertise ?? members.find((member) => member.id === id)?.address;
+  const kind = { hasPeers: members.length !== 1, manyGroups: false };
+  return prepareProcess({ ...options, advertise }, kind, async (host) => {
+    const { access, logger, version } = host;
+    const groups = new HostedGroups(host, () => options);
+    const { group, services, clientRoutes, memberRoutes } = await groups.open(0n, { members });
+    warnOfIgnoredMembers(members, group.node.membership, logger);
+    host.network.identities.allOpen();
+    const { readiness } = services();
+    const consoleFile = consoleFiles("embedded", options.console);
+    const listeners = await openListeners(host, {
+      routes: (router) => {
+        peerRoutes(host)(router);
+        clientRoutes(router);
+        memberRoutes(router);
+      },
+      clientRoutes,
+      pages: operatorHandler({
+        readiness,
+        version,
+        logger,
+        status: () => ({ ...statusPage(group.node.status()), ...host.machines.versions() }),
+        metrics: metricsPage(host, options, group),
+        authorize: (path, request) => access.authorizePage(path, request),
+        probes: gateway && pagesOf(gateway.probes, readiness),
+      }),
+      otherProbes: gateway?.probes.keys(),
+      gateway: gateway?.paths,
+      files: (path) => gateway?.files?.(path) ?? consoleFile?.(path),
+    });
+    if (options.listen !== undefined) host.network.transport.announce();
+    const close = () => groups.close();
+    return { ...group, ...listeners, ...reloads(host), close, [Symbol.asyncDispose]: close };
+  });
+}
+
+/** If the ignored nodes start with the same list and are a majority of it, they form a cluster of their own. */
+function warnOfIgnoredMembers(members: MemberList, membership: Membership, logger: Logger): void {
+  const ignored = members.filter(({ id }) => !isMember(membership, id) && !wasRemoved(membership, id));
+  if (ignored.length === 0 || membership.voters.length === 0) return;
+  logger.warn(
+    { ignored: ignored.map(({ id }) => id.toString()), needsAction: true },
+    "members lists nodes that do not belong to this folder's cluster, and they may form a second one: the list only applies to an " +
+      "empty folder. Start each new node without members, and add it (docs/embedding.md, From one member to three)",
+  );
+}

@@ -1,0 +1,98 @@
+// Carries the commands of the embedding program from a follower to the leader, as SendRaftCommand.
+
+import { create } from "@bufbuild/protobuf";
+import { Code, ConnectError, type HandlerContext, type Transport } from "@connectrpc/connect";
+import {
+  PlacementCenterService,
+  type WriteRequest,
+  type WriteResponse,
+  WriteResponseSchema,
+} from "../../gen/service_pb.js";
+import type { LocalClientOptions, Proposal } from "../../raft/routing/local-client.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
+import type { TracePropagation } from "../../raft/runtime/tracing.js";
+import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../raft/transport/headers.js";
+import { tryAsync } from "../../util/try-async.js";
+import { fromConnectError } from "../services/connect-errors.js";
+import {
+  FORWARDED_HEADER,
+  type ForwardOptions,
+  noResponse,
+  type PeerDialer,
+} from "../services/leader/forwarding.js";
+import type { LeaderCalls } from "../services/leader/leader-calls.js";
+import { callUnary } from "../services/unary.js";
+
+type Sender = Pick<RaftNode, "id" | "clusterId">;
+
+/** Error codes from peers that do not implement the call or do not accept it from this node. */
+const REFUSALS: ReadonlySet<Code> = new Set([
+  Code.Unimplemented,
+  Code.InvalidArgument,
+  Code.PermissionDenied,
+  Code.Unauthenticated,
+]);
+
+export function commandForwarder(
+  node: Sender,
+  dialer: PeerDialer,
+  tracing: TracePropagation | undefined,
+): LocalClientOptions["forward"] {
+  return (address, proposal, request) => {
+    const timeoutMs = Math.max(1, Math.floor(request.requireTime()));
+    const headers = { [FORWARDED_HEADER]: node.id.toString() };
+    tracing?.inject(headers);
+    const call = { signal: request.signal, timeoutMs, headers };
+    return tryAsync(() => sendCommand(dialer.dial(address), node, proposal, call)).catch((error: unknown) => {
+      throw fromConnectError(error) ?? refusal(error) ?? noResponse(error, address, request, dialer);
+    });
+  };
+}
+
+/** Serves SendRaftCommand. A forwarded command is never forwarded again. */
+export function takeCommand(
+  node: RaftNode,
+  calls: LeaderCalls,
+  { command, essential }: WriteRequest,
+  context: HandlerContext,
+): Promise<WriteResponse> {
+  return calls.write(context, {
+    withoutSignal: true,
+    here: (call) => node.propose(command, { essential, ...call }).then(toResponse),
+    there: (transport, call) => sendCommand(transport, node, { command, essential }, call),
+  });
+}
+
+function toResponse(applied: ProposeResult): WriteResponse {
+  return create(WriteResponseSchema, applied);
+}
+
+function sendCommand(
+  transport: Transport,
+  { id, clusterId }: Sender,
+  proposal: Proposal,
+  {
+    signal,
+    timeoutMs,
+    headers,
+  }: Omit<ForwardOptions, "signal"> & { readonly signal: AbortSignal | undefined },
+): Promise<WriteResponse> {
+  return callUnary(transport, PlacementCenterService.method.sendRaftCommand, proposal, {
+    signal,
+    timeoutMs,
+    headers: { [CLUSTER_HEADER]: clusterHeader(clusterId), [FROM_HEADER]: id.toString(), ...headers },
+  });
+}
+
+/** The command was certainly not applied, and the error goes away once the leader is upgraded or reconfigured. */
+function refusal(error: unknown): RaftNodeError | undefined {
+  if (!(error instanceof ConnectError) || error.details.length > 0 || !REFUSALS.has(error.code))
+    return undefined;
+  const why =
+    error.code === Code.Unimplemented
+      ? "it runs an older version, which does not accept forwarded commands"
+      : error.rawMessage;
+  return new RaftNodeError("noLeader", `the leader refused the command: ${why}`, { cause: error });
+}

@@ -1,0 +1,48 @@
+// The metrics of a group and its process, as an object and as the `/metrics` page.
+
+import { withJson } from "../../raft/core/json-view.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import { DEFAULT_SPACE_LIMITS } from "../../raft/storage/space-guard.js";
+import type { EmbedContext, EmbedMetricsView } from "../embedded-node.js";
+import { prometheusText, writeEvictions } from "../http/prometheus.js";
+import { networkMetrics } from "../monitoring/network-metrics.js";
+import type { HostProcess } from "../process/host-process.js";
+import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
+import type { GroupSettings } from "./group-options.js";
+import type { GroupStorage } from "./open-storage.js";
+
+export function metricsOf<M extends StateMachine>(
+  { network, dialer, eventLoopDelay, openFiles, certificates }: HostProcess,
+  { log }: GroupStorage<M>,
+  node: RaftNode,
+): () => EmbedMetricsView {
+  return () =>
+    withJson({
+      node: node.metrics,
+      ...networkMetrics({ network, dialer }, network.transport.members),
+      log: log.stats(),
+      eventLoopDelay: eventLoopDelay.view(),
+      openFiles: openFiles.view,
+      certificates: certificates?.expiry,
+    });
+}
+
+/** Returns the function that renders `/metrics` for a process with a single group. */
+export function metricsPage<M extends StateMachine>(
+  { access, callMemory, machines, routeMetrics, version, options }: HostProcess,
+  { prometheus }: GroupSettings<M>,
+  context: EmbedContext<M>,
+): () => string {
+  const { node, stateMachine, metrics } = context;
+  const { quotaBytes = DEFAULT_SPACE_LIMITS.quotaBytes } = options.log?.space ?? {};
+  const own = prometheus?.(stateMachine, context);
+  const more = (text: PrometheusText): void => {
+    access.writeMetrics(text);
+    machines.writeMetrics(text);
+    routeMetrics.writeMetrics(text);
+    writeEvictions(text, callMemory);
+    own?.(text);
+  };
+  return () => prometheusText({ status: node.status(), metrics: metrics(), quotaBytes, version, more });
+}

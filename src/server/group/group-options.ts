@@ -1,0 +1,63 @@
+// The options of one group in a process.
+
+import type { ConnectRouter } from "@connectrpc/connect";
+import type { Forwarding } from "../../raft/routing/leader-router.js";
+import type { LocalClient } from "../../raft/routing/local-client.js";
+import type { CallBudgetLimits } from "../../raft/routing/request.js";
+import type { ComparisonOptions } from "../../raft/runtime/comparison/options.js";
+import type { NodeLimits, RaftOptions } from "../../raft/runtime/options.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { CompactionOptions } from "../../raft/runtime/snapshots/snapshotting.js";
+import type { EmbedContext, RaftGroup } from "../embedded-node.js";
+import type { PeerReports } from "../process/peers/peer-reports.js";
+import type { StoreRules } from "../security/access.js";
+import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
+
+/** The options of one Raft group with a state machine that works on bytes. */
+export interface GroupOptions<M extends StateMachine> {
+  /**
+   * Opens the state machine in its own folder. The node closes it. An in-memory state machine can ignore the folder:
+   * `() => new MemoryStateMachine(new Counter())`.
+   */
+  readonly stateMachine: (dir: string) => M | Promise<M>;
+  /** The name of the state machine's folder. `log`, `snapshots` and `groups` are reserved. Default `state`. */
+  readonly stateDir?: string | undefined;
+  /** Additional services for both listeners. RaftAdminService and RaftMetricsService are always served. */
+  readonly routes?: ((replica: RaftGroup<M>) => (router: ConnectRouter) => void) | undefined;
+  /** Called each time the group has been opened in this process, before `routes`. If it throws, the group is closed. */
+  readonly onOpen?: ((group: RaftGroup<M>) => void) | undefined;
+  /** The duration of a tick. An election starts after 10 to 15 ticks without a leader, unless `raft` changes that. Default 100. */
+  readonly tickIntervalMs?: number | undefined;
+  /** The core's configuration, such as `electionTick`. See `RaftOptions`. */
+  readonly raft?: RaftOptions | undefined;
+  /** Whether the leader may serve reads under its lease. Must be the same on all nodes. Default false. See `RaftNodeOptions`. */
+  readonly leaseReads?: boolean | undefined;
+  /** Whether a leader whose process has ended is replaced without waiting for the election timeout. Default true. */
+  readonly fastFailover?: boolean | undefined;
+  /** Limits on the node's queues, batches and timeouts. See `NodeLimits`. */
+  readonly nodeLimits?: Partial<NodeLimits> | undefined;
+  /** When the log is compacted, and how much of it is kept for peers that lag slightly. */
+  readonly compaction?: Partial<CompactionOptions> | undefined;
+  /** How the members compare their states, and what a replica does that differs from the majority. */
+  readonly comparison?: ComparisonOptions | undefined;
+  /** The default and maximum deadlines of calls: 5 s and 60 s. */
+  readonly callBudget?: Partial<CallBudgetLimits> | undefined;
+  /** How a node that is not the leader handles writes and linearizable reads. Default `forward`. */
+  readonly forwarding?: Forwarding | undefined;
+}
+
+/** Additional options for a process with a single group. */
+export interface SoleGroupOptions<M extends StateMachine> {
+  /** Returns the rules for tokens that are read-only or limited to some keys. Default: none. */
+  readonly storeRules?: ((stateMachine: M) => StoreRules) | undefined;
+  /** Adds your own metrics to `/metrics`. */
+  readonly prometheus?:
+    | ((stateMachine: M, context: EmbedContext<M>) => (text: PrometheusText) => void)
+    | undefined;
+}
+
+/** All options that are needed to open a group. */
+export interface GroupSettings<M extends StateMachine> extends GroupOptions<M>, SoleGroupOptions<M> {
+  /** Adds the typed API to the group, before `onOpen` and `routes` see it. */
+  readonly extend?: ((group: RaftGroup<M>, client: LocalClient, peers: PeerReports) => void) | undefined;
+}

@@ -1,0 +1,109 @@
+// The third step of opening a group: mounts its services for clients and operators.
+
+import type { DescService } from "@bufbuild/protobuf";
+import type { ConnectRouter } from "@connectrpc/connect";
+import { Health } from "../../gen/grpc/health/v1/health_pb.js";
+import { NEWEST_FORMAT } from "../../machine/formats.js";
+import { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import { routeTable } from "../../rpc/calls/route-table.js";
+import type { RaftGroup } from "../embedded-node.js";
+import { versionsOf } from "../monitoring/machine-monitor.js";
+import { loadMessages, usageOf } from "../monitoring/node-usage.js";
+import { RecentLoad } from "../monitoring/recent-load.js";
+import { clientsAddressAt } from "../process/addresses.js";
+import { accessRoutes } from "../services/access/access-service.js";
+import { adminRoutes } from "../services/admin-service.js";
+import { healthRoutes } from "../services/monitoring/health-service.js";
+import { metricsRoutes } from "../services/monitoring/metrics-service.js";
+import { Readiness } from "../services/monitoring/readiness.js";
+import { reflectionRoutes } from "../services/reflection-service.js";
+import { withRouteErrors } from "../services/route-errors.js";
+import { withRouteTracing } from "../services/route-tracing.js";
+import { membershipOptions } from "./group-context.js";
+import type { GroupStartup } from "./group-startup.js";
+import type { StartedNode } from "./start-node.js";
+
+export interface GroupServices {
+  readonly clientRoutes: (router: ConnectRouter) => void;
+  readonly readiness: Readiness;
+}
+
+/** @param onRoutesError receives any error from the application's `routes`. If it returns, the group is served without them. */
+export function mountServices<M extends StateMachine>(
+  { id, host, options, cleanup }: GroupStartup<M>,
+  { dialer, guard }: StartedNode,
+  context: RaftGroup<M>,
+  onRoutesError: (error: unknown) => void,
+): GroupServices {
+  const { clock, incarnation, access, network, diskProbe, version } = host;
+  const { node, calls, stateMachine, metrics } = context;
+  const { commandFormats } = stateMachine;
+  const machine = stateMachine instanceof TypedStateMachine ? stateMachine : undefined;
+  // Other groups record their load only once it has been requested, because moving a replica also mounts these services.
+  let recentLoad = id === 0n ? new RecentLoad(clock, node) : undefined;
+  cleanup.add(async () => recentLoad?.stop());
+  const readiness = new Readiness({ node, probeDisk: () => diskProbe.probe() });
+  const mounts: ((router: ConnectRouter) => void)[] = [
+    adminRoutes({
+      ...membershipOptions(id, host, context),
+      node,
+      machine,
+      logLevel: host.options.logLevel,
+      skipping: {
+        groupId: id,
+        replica: guard,
+        node,
+        dialer,
+        callerName: (caller) => access.identify(caller).name,
+        identityHeaders: access.identityHeaders,
+      },
+    }),
+    metricsRoutes({
+      node,
+      calls,
+      version,
+      clock,
+      incarnation,
+      dialer,
+      commandFormat: commandFormats?.newest,
+      typedMachineFormat: NEWEST_FORMAT,
+      machineVersions: machine && (() => versionsOf(machine)),
+      stateOrigin: () => stateMachine.origin,
+      clientsAddressAt: (address) => clientsAddressAt(address, host.options),
+      identity: () => host.identity.describe(),
+      duplicateNodes: () => network.duplicates.members,
+      usage: () => usageOf(metrics()),
+      load: () => {
+        if (node.status().state === "running") recentLoad ??= new RecentLoad(clock, node);
+        return recentLoad === undefined ? [] : loadMessages(recentLoad);
+      },
+    }),
+    accessRoutes({ calls, identify: (caller) => access.identify(caller) }),
+  ];
+  const services = [...servicesOf(mounts)];
+  try {
+    const routes = options.routes && withRouteTracing(options.routes(context), host.tracing?.propagation);
+    const own =
+      routes === undefined ? [] : [host.routeMetrics.measure(withRouteErrors(routes, context), cleanup)];
+    services.push(...servicesOf(own).filter((service) => !services.includes(service)));
+    mounts.push(...own);
+  } catch (error) {
+    onRoutesError(error);
+  }
+  const names = services.map(({ typeName }) => typeName);
+  mounts.push(healthRoutes({ readiness, calls, clock, services: () => names }));
+  mounts.push(reflectionRoutes({ calls, services: () => [...services, Health] }));
+  return {
+    clientRoutes: (router) => {
+      for (const mount of mounts) mount(router);
+    },
+    readiness,
+  };
+}
+
+/** Returns all services that `mounts` register. */
+function servicesOf(mounts: readonly ((router: ConnectRouter) => void)[]): readonly DescService[] {
+  const routes = mounts.flatMap((mount) => [...routeTable(mount).values()]);
+  return [...new Set(routes.map(({ spec }) => spec.method.parent))];
+}

@@ -1,0 +1,77 @@
+// The routes that a process serves to its peers: Raft messages for all groups, and each group's forwarded calls.
+
+import type { GroupId } from "../../raft/core/types.js";
+import { DataLossDetected } from "../../raft/runtime/errors.js";
+import { groupRoutes } from "../../raft/transport/group-calls.js";
+import { hostRoutes } from "../../raft/transport/host-service.js";
+import { removedSender } from "../../raft/transport/peers/admission.js";
+import type { SenderChecksOptions } from "../../raft/transport/peers/sender-checks.js";
+import type { OpenUnknownGroup } from "../../raft/transport/peers/unknown-groups.js";
+import type { Routes } from "../../rpc/calls/routing.js";
+import type { HostProcess } from "../process/host-process.js";
+import { toConnectError } from "../services/connect-errors.js";
+import { takeCommand } from "./command-forwarding.js";
+import type { StartedNode } from "./start-node.js";
+
+/** Returns the routes that carry the messages of all groups. @param onUnknownGroup if absent, peers cannot create groups here */
+export function peerRoutes(host: HostProcess, onUnknownGroup?: OpenUnknownGroup): Routes {
+  const { clock, logger, network } = host;
+  const { received, transport } = network;
+  return hostRoutes({
+    ...senderChecks(host, onUnknownGroup === undefined),
+    clock,
+    logger,
+    received,
+    groups: transport.groups,
+    onUnknownGroup,
+    limits: host.options.transportLimits,
+  });
+}
+
+/** Returns the routes for peer calls that name one group. */
+export function memberRoutes(host: HostProcess, group: GroupId, { node, inbox, calls }: StartedNode): Routes {
+  return groupRoutes({
+    ...senderChecks(host, group === 0n),
+    inbox,
+    received: host.network.received,
+    limits: host.options.transportLimits,
+    takeCommand: (request, context) => takeCommand(node, calls, request, context),
+    proposeConfChange: async (change, signal) => {
+      try {
+        return await node.proposeConfChange(change, { signal });
+      } catch (error) {
+        throw toConnectError(error, "write", node);
+      }
+    },
+  });
+}
+
+/** @param isForGroup0 whether the calls concern group 0 alone. A process that has left it may still be a member of other groups. */
+function senderChecks(
+  { options, network, fail, condemn, clock }: HostProcess,
+  isForGroup0: boolean,
+): SenderChecksOptions {
+  const { id, clusterId, tls, insecurePeers } = options;
+  const { identities, transport, duplicates } = network;
+  return {
+    id,
+    clusterId,
+    allowedPeerNames: tls?.peerNames,
+    requireTlsOffLoopback: insecurePeers !== true,
+    verifyPeer: (from, identityHeader) => {
+      const rejection = identities.verifyPeer(from, identityHeader);
+      if (rejection?.kind === "dataLoss") condemn(new DataLossDetected(id, rejection.problem));
+      if (rejection?.kind === "suspectedLoss") fail(new DataLossDetected(id, rejection.problem));
+      if (rejection?.kind !== "removed") return rejection?.problem;
+      return isForGroup0 ? removedSender(from, clusterId) : undefined;
+    },
+    learnAddress: (from, address) => {
+      if (identities.isMember(from)) network.advertised.set(from, { address, atMs: clock.nowMs() });
+      transport.learnAddress(from, address);
+    },
+    observeConnection: (from, connection) => transport.observeConnection(from, connection),
+    observeIncarnation: (from, incarnation) => {
+      if (duplicates.isNewest(from, incarnation)) transport.observeIncarnation(from, incarnation);
+    },
+  };
+}

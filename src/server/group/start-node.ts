@@ -1,0 +1,132 @@
+// The second step of opening a group: starts its node and sets up forwarding to the leader.
+
+import { groupDialer } from "../../client/connections/group-dialer.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { LocalClient } from "../../raft/routing/local-client.js";
+import { DataLossDetected } from "../../raft/runtime/errors.js";
+import { fromRecord } from "../../raft/runtime/membership/membership.js";
+import type { PeerInbox, StateMachine } from "../../raft/runtime/ports.js";
+import { RaftNode } from "../../raft/runtime/raft-node.js";
+import { groupFolder } from "../process/host-folder.js";
+import type { PeerDialer } from "../services/leader/forwarding.js";
+import { LeaderCalls } from "../services/leader/leader-calls.js";
+import { CleanStop } from "./clean-stop.js";
+import { commandForwarder } from "./command-forwarding.js";
+import { openDivergenceFile } from "./divergence-file.js";
+import type { GroupStartup } from "./group-startup.js";
+import type { GroupStorage } from "./open-storage.js";
+import { passHeldEntry } from "./poison/held-entry.js";
+import type { PoisonGuard } from "./poison/poison-guard.js";
+import { electionTicks, preferredLeader } from "./preferred-leader.js";
+
+export interface StartedNode {
+  readonly node: RaftNode;
+  /** The entries up to this index may have been applied by an earlier run. */
+  readonly lastIndexAtStart: LogIndex;
+  /** The node's interface to the network. */
+  readonly inbox: PeerInbox;
+  /** Dials this group in other processes. */
+  readonly dialer: PeerDialer;
+  readonly calls: LeaderCalls;
+  readonly client: LocalClient;
+  readonly guard: PoisonGuard;
+  readonly cleanStop: CleanStop;
+}
+
+/** @throws NodeRemoved if this node was removed from the group, or StorageFault */
+export async function startNode<M extends StateMachine>(
+  { id, host, options, logger, cleanup }: GroupStartup<M>,
+  { log, snapshots, stateMachine, guard, rules, release }: GroupStorage<M>,
+): Promise<StartedNode> {
+  const { clock, network } = host;
+  const { id: nodeId, clusterId } = host.options;
+  const membership = fromRecord(log.membership);
+  const isPreferredLeader = preferredLeader(id, membership.voters, () => true) === nodeId;
+  network.identities.adopt(id, membership, () => log.storage.initialState().hardState.term);
+  cleanup.add(async () => network.identities.forget(id));
+  const lastIndexAtStart = log.storage.lastIndex();
+  const divergenceStore = await openDivergenceFile(groupFolder(host.options.dataDir, id), logger);
+  cleanup.add(() => divergenceStore.idle());
+  let inbox: PeerInbox | undefined;
+  let calls: LeaderCalls | undefined;
+  const node: RaftNode = await RaftNode.start({
+    id: nodeId,
+    clusterId,
+    log,
+    snapshots,
+    stateMachine,
+    applyGuard: guard,
+    clock: host.groupClock,
+    logger,
+    transport: (given) => {
+      inbox = given;
+      return network.transport.group(id, given, snapshots);
+    },
+    // Group 0 never sleeps: older members do not support it, and one awake group costs little.
+    liveness: id === 0n ? undefined : network.transport.liveness,
+    mayRejoin: id !== 0n,
+    tickIntervalMs: options.tickIntervalMs,
+    raft: id === 0n ? options.raft : electionTicks(options.raft, isPreferredLeader),
+    leaseReads: options.leaseReads,
+    fastFailover: options.fastFailover,
+    // An application that sets the range of the election timeout chooses the first leader with it.
+    fastFirstElection:
+      options.raft?.minElectionTick === undefined && options.raft?.maxElectionTick === undefined,
+    preferredLeader: (candidates) =>
+      preferredLeader(id, node.membership.voters, (voter) => candidates.includes(voter)),
+    isAwaited: () => stateMachine.isWatched !== false || calls?.isInUse !== false,
+    traceProposal: host.tracing?.proposalsOf(clusterId, nodeId, id),
+    limits: options.nodeLimits,
+    compaction: options.compaction,
+    comparison: options.comparison,
+    divergenceStore,
+  });
+  // From here on the node closes its storage.
+  release();
+  // If one group finds that the folder is an old copy, the others may have forgotten votes and entries too.
+  void node.fatal.then((error) => error instanceof DataLossDetected && host.condemn(error));
+  host.groupTotals.add(node);
+  cleanup.add(async () => host.groupTotals.close(node));
+  const cleanStop = new CleanStop(node, stateMachine, guard, clock);
+  cleanup.add(() => cleanStop.stop());
+  if (inbox === undefined) throw new TypeError("the node was started without a transport");
+  const durableTerm = () => node.durableTerm;
+  network.identities.adopt(id, node.membership, durableTerm);
+  node.on("membership", ({ membership }) => network.identities.adopt(id, membership, durableTerm));
+
+  const dialer = groupDialer(host.dialer, id);
+  guard.onHold(
+    (index, released) => void passHeldEntry({ node, dialer, replica: guard, clock, logger }, index, released),
+  );
+  const { callBudget: budget, forwarding } = options;
+  const rulesRevision = rules?.users && (() => rules.users?.revision);
+  const tracing = host.tracing?.propagation;
+  const { identityHeaders } = host.access;
+  calls = new LeaderCalls({
+    tracing,
+    node,
+    dialer,
+    clock,
+    logger,
+    budget,
+    forwarding,
+    rulesRevision,
+    identityHeaders,
+  });
+  node.on("divergence", () => node.isQuarantined && calls?.endStreams());
+  return {
+    node,
+    lastIndexAtStart,
+    inbox,
+    dialer,
+    calls,
+    guard,
+    cleanStop,
+    client: new LocalClient({
+      router: calls.router,
+      node,
+      logger,
+      forward: commandForwarder(node, dialer, tracing),
+    }),
+  };
+}

@@ -1,0 +1,154 @@
+// The process-wide services of a process with many groups: its id, its groups and their shared settings.
+
+import { create } from "@bufbuild/protobuf";
+import {
+  AccessService,
+  BalanceLeadersResponseSchema,
+  type CreateReplicaRequest,
+  type DeleteGroupRequest,
+  type DeleteReplicaRequest,
+  GroupsResponseSchema,
+  type ProbeGroupRequest,
+  ProcessesResponseSchema,
+  RaftAdminService,
+  RaftHostService,
+  RaftMetricsService,
+  type Recipient,
+  type UpdateDirectoryRequest,
+} from "../../gen/service_pb.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import type { Routes } from "../../rpc/calls/routing.js";
+import type { HostProcess } from "../process/host-process.js";
+import { callerView } from "../services/access/access-service.js";
+import { changeLogLevel } from "../services/admin-service.js";
+import { NO_LEADER, toConnectError } from "../services/connect-errors.js";
+import { queryPeer } from "../services/query-peer.js";
+import type { Directory } from "./directory/directory.js";
+import { type CompactedGroups, compactGroups } from "./groups/compact-groups.js";
+import type { GroupDeletions } from "./groups/group-deletions.js";
+import { mergePages, pageOfGroups, pageSize } from "./groups/group-list.js";
+import type { BalanceResult } from "./groups/leader-balance.js";
+import type { ReplicaRequests } from "./groups/replica-requests.js";
+import type { ReplicaRestores } from "./groups/restore-replica.js";
+import { ownReport, processMetrics, queryPeers, reportsOfOthers } from "./monitoring/process-reports.js";
+import type { GroupView } from "./raft-host.js";
+
+export interface ManagedHost {
+  groups(): readonly GroupView[];
+  readonly directory: Directory;
+  readonly replicas: ReplicaRequests;
+  readonly deletions: GroupDeletions;
+  readonly restores: ReplicaRestores;
+  balanceLeaders(): Promise<BalanceResult>;
+}
+
+async function respondWith<T>(respond: () => T | Promise<T>): Promise<T> {
+  try {
+    return await respond();
+  } catch (error) {
+    throw toConnectError(error, "write", NO_LEADER);
+  }
+}
+
+export function hostServiceRoutes(host: HostProcess, managed: ManagedHost, hosted: CompactedGroups): Routes {
+  const { id, clusterId } = host.options;
+  const { directory, replicas, deletions } = managed;
+  /** Another process, even one of another cluster, may have taken over the address that the caller knows. */
+  const requireRecipient = ({ recipient }: { readonly recipient?: Recipient | undefined }): void => {
+    if (recipient?.processId !== id || recipient.clusterId !== clusterId)
+      throw invalid(`the request is for another node: this is node ${id} of cluster ${clusterId}`);
+    host.identity.require(recipient.folders);
+  };
+  const addressed =
+    <Request extends { readonly recipient?: Recipient | undefined }, Response>(
+      handle: (request: Request) => Promise<Response>,
+    ) =>
+    (request: Request): Promise<Response> =>
+      respondWith(() => {
+        requireRecipient(request);
+        return handle(request);
+      });
+  return (router) =>
+    router.service(RaftHostService, {
+      groups: async ({ allProcesses, fromId, limit, ...request }, context) => {
+        const unhealthy = request.unhealthy || request.unwell;
+        const own = pageOfGroups(id, managed.groups(), { fromId, limit, unhealthy });
+        if (!allProcesses) return create(GroupsResponseSchema, { ...own, groups: [...own.groups] });
+        const maxGroups = pageSize({ limit });
+        // Nodes of earlier versions know only the former name.
+        const query = { fromId, unhealthy, unwell: unhealthy, limit: maxGroups };
+        const others = await queryPeers(host, directory, context, async (client, options, process) => ({
+          id: process.id,
+          asked: await queryPeer(process.address, options, () => client.groups(query, options)),
+        }));
+        const pages = others.flatMap(({ asked }) => ("response" in asked ? asked.response : []));
+        const { groups, nextId } = mergePages([own, ...pages], maxGroups);
+        const silentProcesses = others.flatMap(({ id, asked }) => ("problem" in asked ? id : []));
+        return create(GroupsResponseSchema, { groups: [...groups], nextId, silentProcesses });
+      },
+      balanceLeaders: async () => create(BalanceLeadersResponseSchema, await managed.balanceLeaders()),
+      compactGroups: (request, { signal }) => respondWith(() => compactGroups(host, hosted, request, signal)),
+      processes: async ({ onlyAsked }, context) => {
+        const others = onlyAsked ? [] : await reportsOfOthers(host, directory, context);
+        const processes = [ownReport(host, managed.groups(), directory), ...others];
+        processes.sort((a, b) => (a.id < b.id ? -1 : 1));
+        return create(ProcessesResponseSchema, { id, processes, directory: directory.current });
+      },
+      updateDirectory: addressed(async ({ directory: given }: UpdateDirectoryRequest) => {
+        const merged = await directory.update(given ?? {});
+        if (given?.deletions.length) await deletions.deleteHere();
+        return { directory: merged };
+      }),
+      deleteGroup: addressed(async ({ group }: DeleteGroupRequest) => ({
+        pendingProcesses: await deletions.delete(group),
+      })),
+      restoreReplica: (requests) =>
+        respondWith(() => managed.restores.restore(requests, requireRecipient).then(() => ({}))),
+      probeGroup: addressed((request: ProbeGroupRequest) => replicas.probe(request)),
+      createReplica: addressed((request: CreateReplicaRequest) => replicas.create(request).then(() => ({}))),
+      deleteReplica: addressed((request: DeleteReplicaRequest) => replicas.delete(request).then(() => ({}))),
+    });
+}
+
+/**
+ * Routes for calls that name no group, in a process without group 0. A process must report its id before it is added to a group,
+ * and compaction, the log level and access control apply to all groups.
+ */
+export function routesWithoutGroup(host: HostProcess, groups: CompactedGroups): Routes {
+  const refuse = (): never => {
+    const problem = "there is no group 0 on this node: select a group with --group or the header raft-group";
+    throw toConnectError(new ServiceError("unknownGroup", problem), "write", NO_LEADER);
+  };
+  return (router) => {
+    router.service(RaftMetricsService, {
+      metrics: () => processMetrics(host),
+      cluster: refuse,
+      leader: refuse,
+      members: refuse,
+      watchMetrics: refuse,
+      compareStates: refuse,
+    });
+    router.service(RaftAdminService, {
+      logLevel: ({ level }) => respondWith(() => changeLogLevel(host.options.logLevel, level)),
+      addLearner: refuse,
+      promoteLearner: refuse,
+      removeNode: refuse,
+      updateAddress: refuse,
+      changeMembership: refuse,
+      initialize: refuse,
+      transferLeader: refuse,
+      takeSnapshot: refuse,
+      downloadSnapshot: refuse,
+      inspectState: refuse,
+      rebuildState: refuse,
+      readState: refuse,
+      skipEntry: refuse,
+      skipEntryStep: refuse,
+      compact: (request, { signal }) => respondWith(() => compactGroups(host, groups, request, signal)),
+    });
+    router.rpc(AccessService.method.whoAmI, (_, context) =>
+      respondWith(() => callerView(host.access.identify(context))),
+    );
+  };
+}

@@ -1,0 +1,97 @@
+// Readiness and status of a process with many groups: its overall health, and which groups need attention.
+
+import type { StateMachine } from "../../../raft/runtime/ports.js";
+import type { HostProcess } from "../../process/host-process.js";
+import {
+  checkDisk,
+  type ReadinessCheck,
+  type ReadinessReports,
+} from "../../services/monitoring/readiness.js";
+import { isUnhealthy } from "../groups/group-list.js";
+import { GroupsCatchUp } from "../groups/groups-catch-up.js";
+import type { HostedGroups } from "../groups/hosted-groups.js";
+import type { GroupView } from "../raft-host.js";
+import { countGroups } from "./host-metrics.js";
+
+/** The maximum number of unhealthy groups on the status page. */
+const MAX_NAMED = 100;
+
+export class HostReadiness<M extends StateMachine> implements ReadinessReports {
+  #isFatal = false;
+  readonly #catchUp: GroupsCatchUp<M>;
+
+  constructor(
+    private readonly host: HostProcess,
+    private readonly groups: HostedGroups<M>,
+  ) {
+    this.#catchUp = new GroupsCatchUp(groups, host.network.transport.liveness.queue, host.clock);
+    void host.fatal.then(() => {
+      this.#isFatal = true;
+    });
+  }
+
+  get alive(): boolean {
+    return !this.#isFatal;
+  }
+
+  /** An unhealthy group does not fail the check, because clients can still use the other groups. */
+  async check() {
+    const { logs, diskProbe } = this.host;
+    const { space } = logs;
+    const [disk, missing] = await Promise.all([
+      checkDisk(() => diskProbe.probe()),
+      this.#catchUp.countMissing(),
+    ]);
+    const { isOpening } = this.groups;
+    const impaired = this.groups.list().filter(({ open }) => open?.started.node.impairment).length;
+    const checks: readonly ReadinessCheck[] = [
+      {
+        name: "running",
+        ok: this.alive,
+        detail: this.alive ? "the node is running" : "the node has failed, and no group runs: restart it",
+      },
+      {
+        name: "groups",
+        ok: !isOpening && missing === 0,
+        detail: groupsDetail(isOpening, missing, impaired),
+      },
+      { name: "space", ok: space !== "exhausted", detail: `log space: ${space}` },
+      disk,
+    ];
+    return { ready: checks.every(({ ok }) => ok), checks };
+  }
+}
+
+function groupsDetail(isOpening: boolean, missing: number, impaired: number): string {
+  if (isOpening) return "the groups in the data folder are being opened";
+  if (missing === 0 && impaired > 0) return `${impaired} groups cannot serve on this node: see /status`;
+  return missing > 0
+    ? `${missing} groups have not caught up with their leaders since the start`
+    : "the groups in the data folder are open, and have caught up";
+}
+
+/** Returns the contents of the status page. */
+export function hostStatus(
+  { options, incarnation, machines }: HostProcess,
+  groups: readonly GroupView[],
+): object {
+  const unhealthy = groups
+    .filter(isUnhealthy)
+    .slice(0, MAX_NAMED)
+    .map(({ id, state, leaderId, error, impairment }) => ({
+      id,
+      state,
+      leaderId,
+      problem: (error ?? impairment)?.message,
+    }));
+  return {
+    id: options.id,
+    clusterId: options.clusterId,
+    incarnation,
+    ...machines.versions(),
+    groups: countGroups(groups),
+    unhealthy,
+    // The former name of `unhealthy`.
+    unwell: unhealthy,
+  };
+}

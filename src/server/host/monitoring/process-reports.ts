@@ -1,0 +1,113 @@
+// Builds the report of this process, and collects the reports of the other processes that it knows.
+
+import { create } from "@bufbuild/protobuf";
+import { type Client, createClient, type HandlerContext } from "@connectrpc/connect";
+import {
+  type MetricsResponse,
+  MetricsResponseSchema,
+  type ProcessReport,
+  ProcessReportSchema,
+  RaftHostService,
+} from "../../../gen/service_pb.js";
+import { NEWEST_FORMAT } from "../../../machine/formats.js";
+import type { NodeId } from "../../../raft/core/types.js";
+import { isSameAddress } from "../../../util/same-address.js";
+import { usageOf } from "../../monitoring/node-usage.js";
+import type { HostProcess } from "../../process/host-process.js";
+import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../services/query-peer.js";
+import type { Directory } from "../directory/directory.js";
+import type { GroupView } from "../raft-host.js";
+import { countGroups } from "./host-metrics.js";
+
+const STILL_SENDING_MS = 5_000;
+
+/** Returns the metrics that apply to the whole process. */
+export function processMetrics(host: HostProcess): MetricsResponse {
+  const { options, version, incarnation, logs, certificates, network } = host;
+  const { id, clusterId } = options;
+  const log = logs.stats();
+  return create(MetricsResponseSchema, {
+    id,
+    clusterId,
+    identity: host.identity.describe(),
+    version,
+    incarnation,
+    typedMachineFormat: NEWEST_FORMAT,
+    ...host.machines.versions(),
+    nowMs: BigInt(Date.now()),
+    outOfSpace: log.space !== "ok",
+    usage: usageOf({ log, certificates: certificates?.expiry }),
+    duplicateNodes: [...network.duplicates.members],
+  });
+}
+
+export function ownReport(
+  host: HostProcess,
+  groups: readonly GroupView[],
+  directory: Directory,
+): ProcessReport {
+  const slowWriteMs = groups.reduce((slowest, group) => Math.max(slowest, group.slowWriteMs ?? 0), 0);
+  const failed = groups.find((group) => group.snapshotFailure !== undefined);
+  const snapshotFailure = failed && `${failed.snapshotFailure} (group ${failed.id})`;
+  return create(ProcessReportSchema, {
+    id: host.options.id,
+    address: directory.ownAddress,
+    zone: directory.zone,
+    metrics: { ...processMetrics(host), slowWriteMs, snapshotFailure },
+    groups: countGroups(groups),
+  });
+}
+
+/** Returns a report for every other known process, and merges their directories into this one. Never throws. */
+export function reportsOfOthers(
+  host: HostProcess,
+  directory: Directory,
+  context: HandlerContext,
+): Promise<ProcessReport[]> {
+  return queryPeers(host, directory, context, async (client, options, { id, address }) => {
+    const queriedAtMs = Date.now();
+    const asked = await queryPeer(address, options, () => client.processes({ onlyAsked: true }, options));
+    if ("problem" in asked)
+      return create(ProcessReportSchema, {
+        id,
+        address,
+        ...asked,
+        advertisedAddress: newAddressOf(host, id, address),
+      });
+    const [report] = asked.response.processes;
+    if (report?.id !== id) {
+      const problem = `node ${report?.id} responds at ${address}`;
+      return create(ProcessReportSchema, { id, address, problem });
+    }
+    if (report.metrics?.clusterId === host.options.clusterId) directory.learn(asked.response.directory);
+    return Object.assign(report, {
+      address,
+      clockAheadMs: clockAheadMs(report.metrics?.nowMs ?? 0n, queriedAtMs),
+    });
+  });
+}
+
+/** An advertised address may always have differed from the groups', so only a process that still sends counts as moved. */
+function newAddressOf({ network, clock }: HostProcess, id: NodeId, known: string): string {
+  const { address = known, atMs = 0 } = network.advertised.get(id) ?? {};
+  return isSameAddress(address, known) || clock.nowMs() - atMs > STILL_SENDING_MS ? "" : address;
+}
+
+/** Calls all other processes concurrently on behalf of a caller. */
+export function queryPeers<T>(
+  { dialer }: HostProcess,
+  directory: Directory,
+  context: HandlerContext,
+  ask: (
+    client: Client<typeof RaftHostService>,
+    options: QueryOptions,
+    process: { readonly id: NodeId; readonly address: string },
+  ) => Promise<T>,
+): Promise<T[]> {
+  const call = queryOptions(context, context.timeoutMs(), context.signal);
+  return Promise.all(
+    directory
+      .peers()
+      .map((peer) => ask(createClient(RaftHostService, dialer.dial(peer.address)), call, peer)),
+  );
+}

@@ -1,0 +1,287 @@
+// Starts a process for many groups, with one listener, one log and one connection to each peer.
+
+import type { Machine } from "../../machine/machine.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { invalid, NodeRemoved } from "../../raft/runtime/errors.js";
+import { NO_MEMBERSHIP } from "../../raft/runtime/membership/membership.js";
+import { readInvitation } from "../../raft/runtime/membership/readmission.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import { isMemberCall } from "../../raft/transport/group-calls.js";
+import type { Routes } from "../../rpc/calls/routing.js";
+import { isRunningAt } from "../../util/operation-lease.js";
+import { isSameAddress } from "../../util/same-address.js";
+import { shown } from "../../util/shown.js";
+import type { RaftGroup } from "../embedded-node.js";
+import type { GroupSettings } from "../group/group-options.js";
+import type { GroupBootstrap } from "../group/group-startup.js";
+import { resolveMachine, withGroupMachine } from "../group/machine-group.js";
+import { peerRoutes } from "../group/peer-routes.js";
+import { consoleFiles } from "../http/console-files.js";
+import { operatorHandler } from "../http/operator-http.js";
+import { advertisedAddress } from "../process/addresses.js";
+import { type HostProcess, prepareProcess, reloads } from "../process/host-process.js";
+import { openListeners } from "../process/listeners.js";
+import {
+  checkGroupOptions,
+  checkHostOptions,
+  checkMembers,
+  memberList,
+  readGroupId,
+  readMembers,
+} from "../process/node-options.js";
+import { requireDialable } from "../services/address.js";
+import { Directory } from "./directory/directory.js";
+import { MAX_ZONE_LENGTH } from "./directory/entries.js";
+import { GroupDeletions } from "./groups/group-deletions.js";
+import { type HostedGroup, HostedGroups } from "./groups/hosted-groups.js";
+import { LeaderBalance } from "./groups/leader-balance.js";
+import { placeGroup } from "./groups/place-group.js";
+import { ReplicaRequests } from "./groups/replica-requests.js";
+import { ReplicaRestores } from "./groups/restore-replica.js";
+import { splitGroup } from "./groups/split.js";
+import { hostServiceRoutes, type ManagedHost, routesWithoutGroup } from "./host-services.js";
+import { hostMetrics, hostMetricsPage } from "./monitoring/host-metrics.js";
+import { HostReadiness, hostStatus } from "./monitoring/host-pages.js";
+import type {
+  CreateGroupOptions,
+  GroupView,
+  MachineHost,
+  MachineHostOptions,
+  PlacedGroup,
+  PlaceGroupOptions,
+  RaftHost,
+  RaftHostOptions,
+} from "./raft-host.js";
+
+/**
+ * Starts a node whose groups run a machine from `defineMachine` or `defineDurableMachine`, and opens the groups in its folder.
+ * @throws the same errors as `embedRaftNode`, for problems that affect all groups. `groups()` reports the problems of single
+ *   groups.
+ */
+export function startRaftHost<M extends Machine>(options: MachineHostOptions<M>): Promise<MachineHost<M>>;
+/**
+ * Starts a node whose groups run state machines that work on bytes, and opens the groups in its folder. A group that cannot be
+ * opened does not affect the others, and `groups()` reports why.
+ * @throws the same errors as `embedRaftNode`, for problems that affect all groups. Nothing is left open.
+ */
+export function startRaftHost<M extends StateMachine>(
+  options: RaftHostOptions<M> & { readonly machine?: undefined },
+): Promise<RaftHost<M>>;
+export async function startRaftHost<M extends StateMachine>(
+  given: RaftHostOptions<M> | MachineHostOptions<Machine>,
+): Promise<RaftHost<M>> {
+  const options = checkHostOptions(withGroupMachine(plainOptions(given)) as RaftHostOptions<M>);
+  checkOwnOptions(options);
+  return prepareProcess(options, { hasPeers: true, manyGroups: true }, async (host) => {
+    const settingsOf = (id: GroupId): GroupSettings<M> => {
+      const settings = resolveMachine(options.group(id, raftHost), host.groupLoggers.of(id));
+      checkGroupOptions(settings);
+      return settings;
+    };
+    const groups: HostedGroups<M> = new HostedGroups(host, settingsOf, (id) => directory.isDeleted(id));
+    const views = () => groups.listAll().map(viewOf);
+    const directory = await Directory.open(host, {
+      zone: options.zone ?? "",
+      seeds: readMembers(options.peers, invalid),
+      memberAddress: () => memberAddress(host, groups),
+    });
+    const balance = balanceOf(host, groups, directory);
+    const replicas = new ReplicaRequests(host, groups, directory);
+    const deletions = new GroupDeletions(host, groups, directory);
+    const restores = new ReplicaRestores(host, groups);
+    const managed = {
+      groups: views,
+      directory,
+      replicas,
+      deletions,
+      restores,
+      balanceLeaders: () => balance.run(),
+    };
+    const listeners = await serveGroups(host, groups, managed);
+    const close = (): Promise<void> => {
+      balance.stop();
+      return groups.close();
+    };
+    function createGroup(group: CreateGroupOptions): Promise<RaftGroup<M>>;
+    function createGroup(group: PlaceGroupOptions): Promise<PlacedGroup<RaftGroup<M>>>;
+    async function createGroup(
+      group: CreateGroupOptions | PlaceGroupOptions,
+    ): Promise<RaftGroup<M> | PlacedGroup<RaftGroup<M>>> {
+      if (group.replicas !== undefined) return placeGroup({ host, groups, directory, replicas }, group);
+      const { id, begin } = bootstrapOf(host.options.id, group, (known) => groups.find(known) !== undefined);
+      return (await groups.open(id, begin, "open")).group;
+    }
+    const raftHost: RaftHost<M> = {
+      ...listeners,
+      ...reloads(host),
+      id: host.options.id,
+      clusterId: host.options.clusterId,
+      createGroup,
+      splitGroup: ({ parent, id, state }) => {
+        if (state === undefined)
+          throw invalid("state is missing: pass the part of the parent's state that moves");
+        return splitGroup(host, groups, {
+          parent: readGroupId(parent, invalid),
+          id: readGroupId(id, invalid),
+          state,
+          deletion: () => directory.deletionOf(readGroupId(id, invalid)),
+          openMachine: (group, dir) => settingsOf(group).stateMachine(dir),
+        });
+      },
+      group: (id) => groups.find(readGroupId(id, invalid))?.open?.group,
+      groups: views,
+      removeGroup: async (id) => groups.remove(readGroupId(id, invalid)),
+      deleteGroup: async (id) => ({ pending: await deletions.delete(readGroupId(id, invalid)) }),
+      balanceLeaders: () => balance.run(),
+      metrics: () => hostMetrics(host, views(), directory),
+      fatal: host.fatal,
+      close,
+      [Symbol.asyncDispose]: close,
+    };
+    await groups.openAll();
+    deletions.start();
+    if (options.balanceLeaders !== false) balance.start();
+    return raftHost;
+  });
+}
+
+/** Validates the options that only `startRaftHost` has. */
+function checkOwnOptions<M extends StateMachine>({
+  group,
+  electionTimeoutMs = 1,
+  zone = "",
+  peers,
+}: Pick<RaftHostOptions<M>, "group" | "electionTimeoutMs" | "zone" | "peers">): void {
+  if (typeof zone !== "string" || zone.length > MAX_ZONE_LENGTH) {
+    throw invalid(
+      `zone must be a label of at most ${MAX_ZONE_LENGTH} characters, as in "rack-1", got ${shown(zone)}`,
+    );
+  }
+  for (const [id, address] of readMembers(peers, (problem) => invalid(`peers: ${problem}`)))
+    requireDialable(address, `peers: address of node ${id}`, invalid);
+  if (typeof group !== "function") {
+    throw invalid(
+      "group must be a function that returns the options of a group, as in () => ({ stateMachine: (dir) => new " +
+        `Shard(dir) }), got ${shown(group)}`,
+    );
+  }
+  if (!(electionTimeoutMs > 0)) {
+    throw invalid(`electionTimeoutMs must be greater than 0, got ${electionTimeoutMs}`);
+  }
+}
+
+function balanceOf<M extends StateMachine>(
+  host: HostProcess,
+  groups: HostedGroups<M>,
+  directory: Directory,
+): LeaderBalance {
+  const { clock, logger, network, options } = host;
+  const { liveness } = network.transport;
+  const nodes = () => groups.list().flatMap(({ id, open }) => (open ? { id, node: open.started.node } : []));
+  const balance = new LeaderBalance({
+    self: options.id,
+    groups: nodes,
+    areReplicasMoving: () => isRunningAt(directory.current.operation, BigInt(Date.now())),
+    addresses: () => network.transport.members,
+    liveness,
+    queue: liveness.queue,
+    clock,
+    logger,
+  });
+  host.cleanup.add(async () => balance.stop());
+  return balance;
+}
+
+/** Returns this process's address in its groups' memberships, or undefined if it is not a member of any. */
+function memberAddress<M extends StateMachine>(
+  { options }: HostProcess,
+  groups: HostedGroups<M>,
+): string | undefined {
+  const named = groups
+    .list()
+    .flatMap(({ open }) => open?.started.node.membership.addresses.get(options.id) || []);
+  // After a move, some groups still name the old address.
+  const own = advertisedAddress(options);
+  return named.find((address) => isSameAddress(address, own)) ?? named[0];
+}
+
+/** Opens the listeners, which makes the process reachable. */
+function serveGroups<M extends StateMachine>(
+  host: HostProcess,
+  groups: HostedGroups<M>,
+  managed: ManagedHost,
+) {
+  const views = managed.groups;
+  const readiness = new HostReadiness(host, groups);
+  const hostRoutes = hostServiceRoutes(host, managed, groups);
+  const toPeers = peerRoutes(host, (id, _, message) => groups.join(id, readInvitation(message)));
+  const withoutGroup = routesWithoutGroup(host, groups);
+  const routesOf = (id: GroupId, from: "memberRoutes" | "clientRoutes"): Routes | undefined =>
+    groups.findForCall(id)?.[from] ?? (id === 0n ? withoutGroup : undefined);
+  return openListeners(host, {
+    routes: (router) => {
+      toPeers(router);
+      hostRoutes(router);
+    },
+    // A forwarded command must not pay for mounting all services of its group.
+    routesOfGroup: (id, path) => routesOf(id, isMemberCall(path) ? "memberRoutes" : "clientRoutes"),
+    clientRoutes: hostRoutes,
+    clientRoutesOfGroup: (id) => routesOf(id, "clientRoutes"),
+    pages: operatorHandler({
+      readiness,
+      version: host.version,
+      logger: host.logger,
+      status: () => hostStatus(host, views()),
+      metrics: () => hostMetricsPage(host, hostMetrics(host, views(), managed.directory), readiness.alive),
+      authorize: (path, request) => host.access.authorizePage(path, request),
+    }),
+    files: consoleFiles("groups", host.options.console),
+  });
+}
+
+function bootstrapOf(
+  self: NodeId,
+  { id: given, members: named, state }: CreateGroupOptions,
+  isHere: (id: GroupId) => boolean,
+): { readonly id: GroupId; readonly begin: GroupBootstrap } {
+  const id = readGroupId(given, invalid);
+  const members = readMembers(named, invalid);
+  // Members are not checked for an existing group: they are ignored then, and its membership may have changed. A command that
+  // splits a group this way is also applied by the parent's other members, which must not fail.
+  const isBystander = state !== undefined && !members.has(self);
+  if (!isHere(id) && !isBystander) checkMembers(self, members, invalid);
+  if (state !== undefined && members.size === 0) {
+    throw invalid(`group ${id} has an initial state, but no members: pass members too`);
+  }
+  // If this process is not an initial member, it waits for the leader to add it.
+  return { id, begin: members.has(self) ? { members: memberList(members), state } : { members: [] } };
+}
+
+function viewOf<M extends StateMachine>({ id, state, error, open }: HostedGroup<M>): GroupView {
+  const node = open?.started.node;
+  const isRemoved =
+    error instanceof NodeRemoved ||
+    (state === "running" && node?.isMember === false && node.membership.voters.length > 0);
+  return {
+    id,
+    state: isRemoved ? "removed" : state,
+    error,
+    impairment: node?.impairment,
+    slowWriteMs: node?.slowWriteMs,
+    snapshotFailure: node?.snapshotFailure,
+    agreement: node?.agreement,
+    isLeader: node?.isLeader === true,
+    leaderId: node?.leaderId,
+    term: node?.term ?? 0n,
+    commit: node?.commit ?? 0n,
+    applied: node?.applied ?? 0n,
+    snapshotReceivers: node?.snapshotReceivers ?? [],
+    isAsleep: node?.isIdle === true,
+    voters: node?.membership.voters ?? [],
+    learners: node?.membership.learners ?? [],
+    addresses: node?.membership.addresses ?? NO_MEMBERSHIP.addresses,
+    bootstrapId: node?.membership.bootstrapId,
+    mismatchedPeers: node?.mismatchedPeers ?? [],
+  };
+}

@@ -1,0 +1,98 @@
+// Reports the versions of the typed machines in a process, and the metrics of their commands and leader tasks.
+
+import { CommandMetrics } from "../../machine/inspection/command-metrics.js";
+import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import type { Cancel, Logger } from "../../raft/runtime/ports.js";
+import { summaryOf } from "../../util/visible-text.js";
+import type { MachineVersions } from "../services/monitoring/metrics-service.js";
+import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
+import { watchHeap } from "./heap-watch.js";
+
+export function versionsOf(replica: TypedStateMachine): MachineVersions {
+  const failure = replica.migrationFailure;
+  return {
+    machineVersion: replica.machine.version,
+    enabledMachineVersion: replica.commandFormats?.allowed ?? 1,
+    migrating: replica.isMigrating || undefined,
+    migrationFailure: failure && summaryOf(failure),
+    failingLeaderTasks: replica.leaderTasks.failing || undefined,
+  };
+}
+
+export class MachineMonitor {
+  readonly #open = new Set<TypedStateMachine>();
+  readonly #commands = new CommandMetrics();
+  #taskFailuresOfClosed = 0;
+  #stopHeapWatch: Cancel | undefined;
+
+  constructor(private readonly logger: Logger) {}
+
+  /** Returns the function to call when the replica is closed. Its commands stay in the counts while another has them. */
+  add(replica: TypedStateMachine): Cancel {
+    this.#commands.declare(replica.machine.commands.keys());
+    replica.commandMetrics = this.#commands;
+    this.#open.add(replica);
+    if (replica.inMemory)
+      this.#stopHeapWatch ??= watchHeap(this.logger, () => [...this.#open].some(({ inMemory }) => inMemory));
+    return () => {
+      if (this.#open.delete(replica)) this.#taskFailuresOfClosed += replica.leaderTasks.failures;
+      if (this.#open.size > 0) return;
+      this.#stopHeapWatch?.();
+      this.#stopHeapWatch = undefined;
+    };
+  }
+
+  /** Returns the lowest versions among the replicas, or undefined if none runs a typed machine. */
+  versions(): MachineVersions | undefined {
+    if (this.#open.size === 0) return undefined;
+    return [...this.#open].map(versionsOf).reduce((a, b) => ({
+      migrating: a.migrating ?? b.migrating,
+      migrationFailure: a.migrationFailure ?? b.migrationFailure,
+      failingLeaderTasks: (a.failingLeaderTasks ?? 0) + (b.failingLeaderTasks ?? 0) || undefined,
+      machineVersion: Math.min(a.machineVersion, b.machineVersion),
+      enabledMachineVersion: Math.min(a.enabledMachineVersion, b.enabledMachineVersion),
+    }));
+  }
+
+  writeMetrics(text: PrometheusText): void {
+    const versions = this.versions();
+    const replicas = [...this.#open];
+    if (versions !== undefined) {
+      text.gauge("machine_version", "The version of the machine in this program.", versions.machineVersion);
+      text.gauge(
+        "machine_enabled_version",
+        "The enabled version of the machine.",
+        versions.enabledMachineVersion,
+      );
+      text.gauge(
+        "machine_migrating",
+        "1 while a state is being migrated.",
+        Number(versions.migrating === true),
+      );
+      text.gauge(
+        "machine_migration_failed",
+        "1 if a migration has failed on this node.",
+        Number(versions.migrationFailure !== undefined),
+      );
+      text.gauge(
+        "machine_leader_tasks_failing",
+        "Leader tasks that have failed and not recovered.",
+        versions.failingLeaderTasks ?? 0,
+      );
+      const failures = replicas.reduce(
+        (sum, { leaderTasks }) => sum + leaderTasks.failures,
+        this.#taskFailuresOfClosed,
+      );
+      text.counter("machine_leader_task_failures_total", "Runs of leader tasks that threw.", failures);
+    }
+    this.#commands.retain((name) => replicas.some(({ machine }) => machine.findCommand(name) !== undefined));
+    for (const [command, { duration, rejections, failures }] of this.#commands.byName) {
+      const labels = { command };
+      const durations = duration.view();
+      text.counter("machine_commands_total", "Commands whose handler ran.", durations.count, labels);
+      text.counter("machine_command_rejections_total", "Commands that were rejected.", rejections, labels);
+      text.counter("machine_command_failures_total", "Commands whose handler threw.", failures, labels);
+      text.histogram("machine_command_duration_seconds", "Time in the handler.", durations, labels);
+    }
+  }
+}

@@ -1,0 +1,41 @@
+// The addresses at which a process is reached.
+
+import { hostname } from "node:os";
+import { invalid } from "../../raft/runtime/errors.js";
+import { isLoopbackHost } from "../security/tls.js";
+import { formatAddress, type HostAndPort, splitAddress } from "../services/address.js";
+import type { CheckedHostOptions } from "./host-options.js";
+
+type AddressOptions = Pick<CheckedHostOptions, "advertise" | "listen" | "http" | "clients">;
+
+export function advertisedAddress({ advertise, listen }: AddressOptions): string {
+  if (advertise !== undefined) return advertise;
+  if (listen === undefined) {
+    throw invalid("with `listen: false`, advertise must be the host:port at which peers reach your server");
+  }
+  return formatAddress({ host: isWildcard(listen.host) ? hostname() : listen.host, port: listen.port });
+}
+
+/** Returns the client address for callers that reach the process at `address`, or undefined if there is none that they can reach. */
+export function clientsAddressAt(
+  address: string,
+  { clients, advertiseClients }: Pick<CheckedHostOptions, "clients" | "advertiseClients">,
+): string | undefined {
+  if (advertiseClients !== undefined) return advertiseClients;
+  const reached = splitAddress(address);
+  if (clients === undefined || "problem" in reached) return undefined;
+  if (isLoopbackHost(clients.host) && !isLoopbackHost(reached.host)) return undefined;
+  const host = isWildcard(clients.host) ? reached.host : clients.host;
+  return formatAddress({ host, port: clients.port });
+}
+
+function isWildcard(host: string): boolean {
+  return host === "0.0.0.0" || host === "::";
+}
+
+/** Returns all addresses of the process, by option name. */
+export function addressesOf(options: AddressOptions): Readonly<Record<string, HostAndPort | undefined>> {
+  const { listen, http, clients } = options;
+  const advertised = splitAddress(advertisedAddress(options));
+  return { listen, http, clients, advertise: "problem" in advertised ? undefined : advertised };
+}

@@ -1,0 +1,338 @@
+// The resources that all groups of a process share: addresses, certificates, access control, data folder, log, and connections to
+// other processes.
+
+import { randomBytes } from "node:crypto";
+import { ConnectDialer } from "../../client/connections/peer-dialer.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import { DataLossDetected } from "../../raft/runtime/errors.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import { SILENT } from "../../raft/runtime/options.js";
+import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import { safeLogger } from "../../raft/runtime/safe-logger.js";
+import { FolderLock } from "../../raft/storage/folder-lock.js";
+import { GroupLogs } from "../../raft/storage/group-logs.js";
+import { SnapshotSpace } from "../../raft/storage/snapshots/snapshot-space.js";
+import { DEFAULT_SPACE_LIMITS } from "../../raft/storage/space-guard.js";
+import { makeFolderDurable } from "../../raft/storage/storage-files.js";
+import { createMemoryBudget } from "../../raft/transport/listeners.js";
+import { type ListenTarget, reserveAddress } from "../../rpc/listeners/listen.js";
+import type { MemoryBudget } from "../../rpc/memory/memory-budget.js";
+import { DEFAULT_LOGGER } from "../../util/default-logger.js";
+import type { RunningProcess } from "../embedded-node.js";
+import { DurableTextFile } from "../files/durable-text-file.js";
+import { DiskProbe } from "../monitoring/disk-probe.js";
+import { EventLoopDelay } from "../monitoring/event-loop-delay.js";
+import { GroupLoggers } from "../monitoring/group-logger.js";
+import { GroupTotals } from "../monitoring/group-totals.js";
+import { MachineMonitor } from "../monitoring/machine-monitor.js";
+import { OpenFiles } from "../monitoring/open-files.js";
+import { loadTracing, type Tracing } from "../monitoring/open-telemetry.js";
+import { RouteMetrics } from "../monitoring/route-metrics.js";
+import { packageVersion } from "../package-files.js";
+import { NodeAccess, type StoreRules } from "../security/access.js";
+import { NodeCertificates } from "../security/node-certificates.js";
+import { requireLoopback } from "../security/tls.js";
+import type { HostAndPort } from "../services/address.js";
+import { addressesOf } from "./addresses.js";
+import { Cleanup } from "./cleanup.js";
+import { readDataLoss, recordDataLoss } from "./data-loss.js";
+import { explainDeniedAccess } from "./denied-access.js";
+import { logFolder, rehearsalFile, requireOwnFolder, restoredFromFile } from "./host-folder.js";
+import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
+import { ClusterIdentity } from "./peers/cluster-identity.js";
+import { type HostNetwork, openNetwork } from "./peers/host-network.js";
+import { PeerReports } from "./peers/peer-reports.js";
+import { withSharedIntervals } from "./shared-intervals.js";
+import { type SplitRecords, splitRecordsIn } from "./split-records.js";
+
+export interface HostProcess {
+  readonly options: ListeningOptions;
+  readonly clock: Clock;
+  /** The clock that makes the groups tick together. */
+  readonly groupClock: Clock;
+  readonly logger: Logger;
+  readonly groupLoggers: GroupLoggers;
+  /** Undefined if OpenTelemetry is not installed. */
+  readonly tracing: Tracing | undefined;
+  readonly groupTotals: GroupTotals;
+  readonly machines: MachineMonitor;
+  readonly routeMetrics: RouteMetrics;
+  /** Identifies this run of the process. */
+  readonly incarnation: string;
+  /** Undefined without TLS. */
+  readonly certificates: NodeCertificates | undefined;
+  readonly access: NodeAccess;
+  /** Installs the access rules of the store in group 0. */
+  readonly useRules: (rules: StoreRules | undefined) => void;
+  /** Sets the function that brings that store up to date with all acknowledged writes. Called once its node runs. */
+  readonly catchUpBy: (run: () => Promise<unknown>) => void;
+  /** The logs of all groups, in one file. */
+  readonly logs: GroupLogs;
+  /** The disk space for the snapshots of all groups. */
+  readonly snapshotSpace: SnapshotSpace;
+  readonly splits: SplitRecords;
+  /** The memory that the calls of all listeners share. */
+  readonly callMemory: MemoryBudget;
+  readonly network: HostNetwork;
+  readonly identity: ClusterIdentity;
+  /** Dials other processes. */
+  readonly dialer: ConnectDialer;
+  readonly peerReports: PeerReports;
+  readonly eventLoopDelay: EventLoopDelay;
+  readonly openFiles: OpenFiles;
+  readonly diskProbe: DiskProbe;
+  /** The package version. */
+  readonly version: string;
+  /** Resolves when all groups must stop: a log write has failed, or the folder has lost data that others rely on. */
+  readonly fatal: Promise<Error>;
+  readonly fail: (error: Error) => void;
+  /** Like `fail`, and marks the folder so that it never starts again. That needs proof. */
+  readonly condemn: (error: DataLossDetected) => void;
+  /** Each startup step registers its cleanup here. */
+  readonly cleanup: Cleanup;
+}
+
+export interface ProcessKind {
+  /** Whether the cluster has, or may have, other processes. */
+  readonly hasPeers: boolean;
+  readonly manyGroups: boolean;
+}
+
+/**
+ * Returns the errors that would prevent startup with these options, without binding addresses or opening the data folder. Each is
+ * a TlsConfigInvalid or AccessConfigInvalid.
+ */
+export async function findStartProblems(
+  options: CheckedHostOptions,
+  hasPeers: boolean,
+): Promise<readonly unknown[]> {
+  const common = { clock: systemClock, logger: SILENT };
+  const loaded = await Promise.allSettled([
+    (async () => requireTls(options))(),
+    options.tls && NodeCertificates.load(options.tls, common),
+    NodeAccess.load({ ...options, ...common, addresses: addressesOf(options), hasPeers }),
+  ]);
+  return loaded.flatMap((part) => {
+    if (part.status === "rejected") return [part.reason];
+    part.value?.close();
+    return [];
+  });
+}
+
+/**
+ * Sets up the shared resources and then calls `start`. If anything throws, they are closed again.
+ * @throws TlsConfigInvalid, AccessConfigInvalid, ListenError, StorageFault if the folder is in use, or any error that `start`
+ *   throws
+ */
+export async function prepareProcess<T>(
+  options: CheckedHostOptions,
+  { hasPeers, manyGroups }: ProcessKind,
+  start: (host: HostProcess) => Promise<T>,
+): Promise<T> {
+  const logger = safeLogger(options.logger ?? DEFAULT_LOGGER);
+  requireTls(options);
+  const cleanup = new Cleanup();
+  try {
+    // Do this before touching the disk, because an address in use is the most common mistake.
+    const listening = await reserveAddresses(options, cleanup);
+    const incarnation = randomBytes(8).toString("hex");
+    const common: StartContext = { options: listening, clock: systemClock, logger, incarnation, cleanup };
+    const certificates = await loadCertificates(common);
+    const callers = await loadAccess(common, hasPeers);
+    const folder = await openFolder(common);
+    const hasGroup0 = folder.logs.groupIds.includes(0n);
+    const connections = await openConnections(common, {
+      certificates,
+      access: callers.access,
+      hasGroup0,
+      manyGroups,
+    });
+    return await start({
+      ...common,
+      certificates,
+      ...callers,
+      ...folder,
+      ...connections,
+      ...watchProcess(common),
+      groupClock: withSharedIntervals(common.clock),
+      groupLoggers: new GroupLoggers(logger, common.clock),
+      callMemory: createMemoryBudget({ limits: options.transportLimits, logger }),
+      peerReports: new PeerReports(connections.dialer, connections.network.transport.liveness, common.clock),
+      groupTotals: new GroupTotals(),
+      machines: new MachineMonitor(logger),
+      routeMetrics: new RouteMetrics(),
+      splits: splitRecordsIn(options.dataDir, logger),
+      tracing: loadTracing(),
+      version: packageVersion(),
+    });
+  } catch (error) {
+    await cleanup.run(logger);
+    throw explainDeniedAccess(error, options.dataDir);
+  }
+}
+
+/** The context that every startup step receives. */
+type StartContext = Pick<HostProcess, "options" | "clock" | "logger" | "incarnation" | "cleanup">;
+
+async function loadCertificates({
+  options,
+  clock,
+  logger,
+  cleanup,
+}: StartContext): Promise<NodeCertificates | undefined> {
+  const certificates = options.tls && (await NodeCertificates.load(options.tls, { clock, logger }));
+  if (certificates !== undefined) cleanup.add(async () => certificates.close());
+  return certificates;
+}
+
+async function loadAccess(
+  { options, clock, logger, cleanup }: StartContext,
+  hasPeers: boolean,
+): Promise<Pick<HostProcess, "access" | "useRules" | "catchUpBy">> {
+  let rules: StoreRules | undefined;
+  let catchUp: () => Promise<unknown> = async () => {};
+  const access = await NodeAccess.load({
+    ...options,
+    addresses: addressesOf(options),
+    hasPeers,
+    clock,
+    logger,
+    rules: () => rules,
+    catchUp: () => catchUp(),
+  });
+  cleanup.add(async () => access.close());
+  return {
+    access,
+    useRules: (given) => {
+      rules = given;
+      rules?.users?.onChange(() => access.authorizeStreams());
+    },
+    catchUpBy: (run) => {
+      catchUp = run;
+    },
+  };
+}
+
+async function openFolder({
+  options,
+  clock,
+  logger,
+  cleanup,
+}: StartContext): Promise<
+  Pick<HostProcess, "logs" | "snapshotSpace" | "diskProbe" | "fatal" | "fail" | "condemn">
+> {
+  const { dataDir, id, clusterId, log } = options;
+  requireOwnFolder(dataDir);
+  await makeFolderDurable(dataDir);
+  // Lock the folder before cleaning anything up, because another process may be using it.
+  const lock = await FolderLock.acquire(dataDir);
+  cleanup.add(() => lock.release());
+  const loss = readDataLoss(dataDir);
+  if (loss !== undefined) throw new DataLossDetected(id, loss);
+  let failure: Error | undefined;
+  let fail: (error: Error) => void = () => {};
+  const fatal = new Promise<Error>((resolve) => {
+    fail = (error) => {
+      failure ??= error;
+      resolve(error);
+    };
+  });
+  const condemn = (error: DataLossDetected): void => {
+    // The groups report the error that has stopped them, which is no new evidence.
+    if (error !== failure) recordDataLoss(dataDir, error, logger);
+    fail(error);
+  };
+  const logs = await GroupLogs.open({
+    ...plainOptions(log),
+    dir: logFolder(dataDir),
+    clusterId,
+    nodeId: id,
+    logger,
+    onFatal: fail,
+  });
+  cleanup.add(() => logs.close());
+  const { reserveBytes, minFreeBytes = DEFAULT_SPACE_LIMITS.minFreeBytes } = log?.space ?? {};
+  const snapshotSpace = new SnapshotSpace(dataDir, {
+    keepFreeBytes: reserveBytes,
+    minFreeBytes,
+    freeBytes: log?.freeBytes,
+  });
+  return { logs, snapshotSpace, diskProbe: new DiskProbe(dataDir, clock), fatal, fail, condemn };
+}
+
+async function openConnections(
+  common: StartContext,
+  {
+    certificates,
+    access,
+    hasGroup0,
+    manyGroups,
+  }: Pick<HostProcess, "certificates" | "access"> & Record<"hasGroup0" | "manyGroups", boolean>,
+): Promise<Pick<HostProcess, "network" | "identity" | "dialer">> {
+  const { clock, options, logger, cleanup } = common;
+  const { authorization } = access;
+  const tls = certificates && (() => certificates.peers.clientTls);
+  const network = await openNetwork({ ...common, tls, authorization, hasGroup0 });
+  const { identities } = network;
+  const restoredFrom = await new DurableTextFile(restoredFromFile(options.dataDir), logger).read();
+  const rehearsalOf = await new DurableTextFile(rehearsalFile(options.dataDir), logger).read();
+  const identity = new ClusterIdentity({
+    identities,
+    clusterId: options.clusterId,
+    restoredFrom,
+    rehearsal: rehearsalOf !== undefined,
+    manyGroups,
+  });
+  access.requireCluster = (expected, method) => identity.require(expected, method);
+  const expectedCluster = () => identities.identityHeader();
+  const dialer = new ConnectDialer({
+    clock,
+    limits: options.transportLimits,
+    tls,
+    authorization,
+    expectedCluster,
+  });
+  cleanup.add(() => dialer.close());
+  return { network, identity, dialer };
+}
+
+function watchProcess({
+  clock,
+  logger,
+  cleanup,
+}: StartContext): Pick<HostProcess, "eventLoopDelay" | "openFiles"> {
+  const eventLoopDelay = new EventLoopDelay(clock);
+  cleanup.add(async () => eventLoopDelay.stop());
+  const openFiles = new OpenFiles(clock, logger);
+  cleanup.add(async () => openFiles.stop());
+  return { eventLoopDelay, openFiles };
+}
+
+/** @throws TlsConfigInvalid if other machines could reach the process without TLS */
+function requireTls(options: CheckedHostOptions): void {
+  if (options.tls === undefined && options.insecurePeers !== true) requireLoopback(addressesOf(options));
+}
+
+/** Returns the methods that reload certificates and tokens while the process runs. */
+export function reloads({
+  certificates,
+  access,
+}: HostProcess): Pick<RunningProcess, "reloadTls" | "reloadAccess"> {
+  return {
+    reloadTls: async () => (await certificates?.reload()) ?? false,
+    reloadAccess: () => access.reload(),
+  };
+}
+
+async function reserveAddresses(options: CheckedHostOptions, cleanup: Cleanup): Promise<ListeningOptions> {
+  const reserve = async (address: HostAndPort): Promise<ListenTarget> => {
+    const reserved = await reserveAddress(address);
+    cleanup.add(async () => void reserved.reservation.close());
+    return reserved;
+  };
+  const listen = options.listen && (await reserve(options.listen));
+  const http = options.http && (await reserve(options.http));
+  const clients = options.clients && (await reserve(options.clients));
+  const probes = options.probes && (await reserve(options.probes));
+  return { ...options, listen, http, clients, probes };
+}

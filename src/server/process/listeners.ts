@@ -1,0 +1,136 @@
+// Opens the listeners of a process, which makes it reachable.
+
+import { invalid } from "../../raft/runtime/errors.js";
+import { MAX_DELAY_MS } from "../../raft/runtime/loop/system-clock.js";
+import type { RoutesOfGroup } from "../../raft/transport/group-routing.js";
+import { maxRequestBytes, transportLimits } from "../../raft/transport/limits.js";
+import {
+  DEFAULT_SHUTDOWN_GRACE_MS,
+  http1OnSharedPort,
+  listenHttp1,
+  listenHttp2,
+} from "../../raft/transport/listeners.js";
+import type { NodeHandler } from "../../rpc/adapters/pages.js";
+import type { Routes } from "../../rpc/calls/routing.js";
+import type { Http1Listener } from "../../rpc/listeners/http1-server.js";
+import type { Http2Listener } from "../../rpc/listeners/http2-server.js";
+import type { GatewayPaths } from "../../rpc/protocols/json-gateway.js";
+import type { RunningProcess } from "../embedded-node.js";
+import { probesOnly } from "../http/operator-http.js";
+import { type WebFiles, webFileHandler } from "../http/web-files.js";
+import { adapterOptions, GROUP_SERVICES } from "../mount/adapter-options.js";
+import { MountedRoutes } from "../mount/mounted-routes.js";
+import { originPolicy } from "../security/allowed-origins.js";
+import { peerTls } from "../security/node-certificates.js";
+import type { Certificates, ServerTls } from "../security/tls.js";
+import type { HostAndPort } from "../services/address.js";
+import { readAddress } from "../services/address.js";
+import { advertisedAddress } from "./addresses.js";
+import type { HostProcess } from "./host-process.js";
+
+/** The routes and pages that the listeners serve. */
+export interface ListenerServices {
+  /** The routes for `listen`, which serves peers as well as clients. */
+  readonly routes: Routes;
+  readonly routesOfGroup?: RoutesOfGroup | undefined;
+  readonly clientRoutes: Routes;
+  readonly clientRoutesOfGroup?: RoutesOfGroup | undefined;
+  /** Probes, metrics and the status page. */
+  readonly pages: NodeHandler;
+  /** The paths among `pages` that are probes, besides the built-in ones. */
+  readonly otherProbes?: Iterable<string> | undefined;
+  /** Methods served as plain JSON under custom paths. */
+  readonly gateway?: GatewayPaths | undefined;
+  /** Static files for browsers, served only on `http`. */
+  readonly files?: WebFiles | undefined;
+}
+
+export type HostListeners = Pick<
+  RunningProcess,
+  "address" | "httpAddress" | "clientsAddress" | "probesAddress" | "adapterOptions"
+>;
+
+/** @throws ListenError */
+export async function openListeners(
+  { options, logger, certificates, access, callMemory, cleanup }: HostProcess,
+  {
+    routes,
+    routesOfGroup,
+    clientRoutes,
+    clientRoutesOfGroup,
+    pages,
+    otherProbes,
+    gateway,
+    files,
+  }: ListenerServices,
+): Promise<HostListeners> {
+  const listeners: (Http1Listener | Http2Listener)[] = [];
+  cleanup.add(async () => {
+    await Promise.all(listeners.map((listener) => listener.close()));
+  });
+  /** Opens a listener, which then follows the renewals of its certificates. */
+  const open = async (
+    set: Certificates | undefined,
+    listen: (tls: ServerTls | undefined) => Promise<Http1Listener | Http2Listener>,
+  ): Promise<HostAndPort> => {
+    const listener = await listen(set?.serverTls);
+    listeners.push(listener);
+    set?.onRenewed(() => listener.reloadTls(set.serverTls));
+    return listener.address;
+  };
+  const common = {
+    logger,
+    limits: options.transportLimits,
+    budget: callMemory,
+    guard: access.guard,
+    shutdownGraceMs: shutdownGraceMs(options),
+    fallback: pages,
+  };
+  const { listen, http, clients, probes } = options;
+  const address =
+    listen &&
+    (await open(certificates?.peers, (tls) =>
+      listenHttp2({ ...listen, ...common, tls, routes, routesOfGroup }),
+    ));
+  const forClients = {
+    ...common,
+    guard: access.clientGuard,
+    allowsOrigin: originPolicy(options.allowedOrigins),
+    routes: clientRoutes,
+    routesOfGroup: clientRoutesOfGroup,
+    gateway,
+  };
+  const forBrowsers =
+    files === undefined ? forClients : { ...forClients, fallback: webFileHandler(files, pages, logger) };
+  const httpAddress =
+    http && (await open(certificates?.clients, (tls) => listenHttp1({ ...http, ...forBrowsers, tls })));
+  const clientsAddress =
+    clients &&
+    (await open(certificates?.clients, (tls) =>
+      listenHttp2({ ...clients, ...forClients, tls, http1: http1OnSharedPort(forClients) }),
+    ));
+  const forProbes = { ...common, routes: () => {}, fallback: probesOnly(pages, otherProbes) };
+  const probesAddress = probes && (await open(undefined, () => listenHttp1({ ...probes, ...forProbes })));
+  const maxBytes = maxRequestBytes(transportLimits(options.transportLimits));
+  const mounted = new MountedRoutes({
+    routes,
+    routesOfGroup,
+    guard: access.guard,
+    tls: options.tls && peerTls(options.tls),
+    maxBytes,
+  });
+  cleanup.add(async () => mounted.close());
+  return {
+    address: address ?? readAddress(advertisedAddress(options), "advertise", invalid),
+    httpAddress,
+    clientsAddress,
+    probesAddress,
+    adapterOptions: ({ services = [] } = {}) =>
+      adapterOptions(mounted, routesOfGroup === undefined ? [] : [...GROUP_SERVICES, ...services], pages),
+  };
+}
+
+/** Returns how long calls in flight may take to finish at shutdown. */
+export function shutdownGraceMs(options: { readonly shutdownGraceMs?: number | undefined }): number {
+  return Math.min(options.shutdownGraceMs ?? DEFAULT_SHUTDOWN_GRACE_MS, MAX_DELAY_MS);
+}

@@ -1,0 +1,66 @@
+// Tells callers which cluster this node belongs to, and rejects those that expect another one. See docs/decisions/0016.
+
+import { create, type DescMethod } from "@bufbuild/protobuf";
+import { type NodeIdentity, NodeIdentitySchema } from "../../../gen/service_pb.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import {
+  areDifferentClusters,
+  type Folders,
+  parseRecords,
+  shareFolder,
+} from "../../../util/folder-records.js";
+import { NO_LEADER, toConnectError } from "../../services/connect-errors.js";
+import { markAsNotStarted } from "../../services/leader/retry-safety.js";
+import type { HostIdentities } from "./host-identities.js";
+
+export interface ClusterIdentityOptions {
+  readonly identities: Pick<HostIdentities, "report" | "identityHeader" | "suspendedBy" | "knowsAllMembers">;
+  readonly clusterId: string;
+  /** The cluster id in the backup that the folder was restored from. */
+  readonly restoredFrom: string | undefined;
+  readonly rehearsal: boolean;
+  readonly manyGroups: boolean;
+}
+
+/** Callers of one cluster send only a few different headers. */
+const MAX_REMEMBERED = 64;
+
+export class ClusterIdentity {
+  /** The headers that have named a folder of this cluster. */
+  readonly #recognised = new Set<string>();
+
+  constructor(private readonly options: ClusterIdentityOptions) {}
+
+  describe(): NodeIdentity {
+    const { identities, restoredFrom, rehearsal, manyGroups } = this.options;
+    const { suspendedBy = 0n } = identities;
+    const folders = identities.identityHeader();
+    return create(NodeIdentitySchema, { folders, restoredFrom, rehearsal, suspendedBy, manyGroups });
+  }
+
+  /**
+   * @param expected the value of `EXPECTED_CLUSTER_HEADER`
+   * @param method the method of the call, if its handler has not started
+   * @throws ConnectError `otherCluster`
+   */
+  require(expected: string, method?: DescMethod): void {
+    if (this.#recognised.has(expected)) return;
+    const { identities, clusterId, manyGroups } = this.options;
+    const { report } = identities;
+    const [records = "", name] = expected.split(" ", 2);
+    const folders: Folders = parseRecords(records)?.folders ?? new Map();
+    if (shareFolder(report.folders, folders)) {
+      if (this.#recognised.size >= MAX_REMEMBERED) this.#recognised.clear();
+      this.#recognised.add(expected);
+      return;
+    }
+    // With many groups, a caller may know only nodes that share no group with this one.
+    const knowsAllNodes = folders.size > 0 && !manyGroups && identities.knowsAllMembers;
+    const hasOtherName = name !== undefined && name !== encodeURIComponent(clusterId);
+    if (!knowsAllNodes && !hasOtherName && !areDifferentClusters(report.folders, folders)) return;
+    const problem =
+      "the node at this address belongs to another cluster than the caller, or has lost its data folder";
+    const error = toConnectError(new ServiceError("otherCluster", problem), "write", NO_LEADER);
+    throw method === undefined ? error : markAsNotStarted(error, method);
+  }
+}

@@ -1,0 +1,56 @@
+// The clocks and formats of the other processes. Every typed group asks for them before its first command and regularly afterwards,
+// so the groups share the responses.
+
+import type { MetricsResponse } from "../../../gen/service_pb.js";
+import type { MemberReport } from "../../../machine/replica/replica-port.js";
+import type { NodeId } from "../../../raft/core/types.js";
+import type { Clock, PeerLiveness } from "../../../raft/runtime/ports.js";
+import type { PeerDialer } from "../../services/leader/forwarding.js";
+import { memberMetrics } from "../../services/query-peer.js";
+
+const RESPONSE_TIMEOUT_MS = 1_000;
+/** Commands wait for the response. A process that seems lost is still asked, because it may have just started. */
+const LOST_TIMEOUT_MS = 200;
+/** Too short for a process to be replaced by an older version. */
+const VALID_MS = 500;
+
+interface Response {
+  readonly report: MemberReport;
+  readonly receivedMs: number;
+}
+
+export class PeerReports {
+  readonly #responses = new Map<NodeId, Response>();
+  readonly #queries = new Map<NodeId, Promise<MemberReport | undefined>>();
+
+  constructor(
+    private readonly dialer: PeerDialer,
+    private readonly liveness: Pick<PeerLiveness, "isAlive">,
+    private readonly clock: Pick<Clock, "nowMs">,
+  ) {}
+
+  /** Resolves with undefined if the process does not respond. */
+  async of(id: NodeId, address: string | undefined): Promise<MemberReport | undefined> {
+    const { report, receivedMs = 0 } = this.#responses.get(id) ?? {};
+    const ageMs = this.clock.nowMs() - receivedMs;
+    if (report !== undefined && ageMs < VALID_MS)
+      return { ...report, wallClockMs: report.wallClockMs + ageMs };
+    if (address === undefined) return undefined;
+    const query = this.#queries.get(id) ?? this.#query(id, address);
+    this.#queries.set(id, query);
+    return query;
+  }
+
+  async #query(id: NodeId, address: string): Promise<MemberReport | undefined> {
+    const timeoutMs = this.liveness.isAlive(id) ? RESPONSE_TIMEOUT_MS : LOST_TIMEOUT_MS;
+    const metrics = await memberMetrics(this.dialer, id, address, timeoutMs);
+    const report = metrics && memberReport(metrics);
+    this.#queries.delete(id);
+    if (report !== undefined) this.#responses.set(id, { report, receivedMs: this.clock.nowMs() });
+    return report;
+  }
+}
+
+export function memberReport({ nowMs, typedMachineFormat }: MetricsResponse): MemberReport {
+  return { wallClockMs: Number(nowMs), format: Math.max(typedMachineFormat, 1) };
+}

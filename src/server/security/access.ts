@@ -1,0 +1,397 @@
+// Access control for a node. Applies its token file, its own peer token and the rules for callers without a token to the
+// listeners, the operator pages and the connections to other nodes.
+
+import { stat } from "node:fs/promises";
+import type { DescMethod, Message } from "@bufbuild/protobuf";
+import type { HandlerContext } from "@connectrpc/connect";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import type { ServiceError } from "../../raft/routing/errors.js";
+import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import { FORWARDED_USER_HEADER } from "../../raft/transport/headers.js";
+import { connectionOfRequest, type NodeRequest } from "../../rpc/adapters/pages.js";
+import {
+  type CallGuard,
+  credentialsOf,
+  type GuardInput,
+  UNAUTHENTICATED,
+} from "../../rpc/calls/call-guard.js";
+import { type Connection, isLoopback } from "../../rpc/calls/connection.js";
+import { messageOf } from "../../util/thrown.js";
+import { WatchedFile } from "../files/watched-file.js";
+import { guardedCall } from "../mount/guard-interceptor.js";
+import { AccessControl, type ErrorTranslator, type RequestFilter } from "../services/access/access.js";
+import { ACCESS_ROLES, needsNoAuthentication, type ServiceRoles } from "../services/access/access-policy.js";
+import {
+  AccessConfigInvalid,
+  bearer,
+  parseTokenFile,
+  parseTokens,
+  type TokenTable,
+} from "../services/access/access-tokens.js";
+import type { Caller, Identity, StoreUsers } from "../services/access/authenticator.js";
+import type { KeyUses } from "../services/access/key-limits.js";
+import { formatAddress, type HostAndPort } from "../services/address.js";
+import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
+import { isLoopbackHost, type TlsOptions } from "./tls.js";
+
+/** Options for authentication and authorization. See docs/security.md. */
+export interface AccessOptions {
+  /**
+   * Path of a TOML file of `[[token]]` tables with `name`, `roles` and `sha256`. It is reloaded while the node runs. Without it
+   * there are no tokens, and callers on this machine or with a verified certificate have full access.
+   */
+  readonly tokensFile?: string | undefined;
+  /**
+   * Path of a file with the token (role `peer`) that this node presents to other nodes. Required with tokens, unless TLS is
+   * mutual.
+   */
+  readonly peerTokenFile?: string | undefined;
+  /** Gives full access to callers without a token or certificate, from any address. Default false. */
+  readonly anonymous?: boolean | undefined;
+  /** The roles that may call your own services, by full service name. Each list replaces the default, `admin`. */
+  readonly serviceRoles?: ServiceRoles | undefined;
+  /** How often the files are checked for changes. Default 2,000. */
+  readonly reloadIntervalMs?: number | undefined;
+}
+
+/** Access rules that a store adds to the node's own. */
+export interface StoreRules {
+  /** Returns the keys that a request reads and writes. Used for tokens that are read-only or limited to some keys. */
+  readonly keyUses: KeyUses;
+  /** Converts a rejection into the error that the method's clients expect. By default it is passed on unchanged. */
+  readonly translateError?: ErrorTranslator | undefined;
+  /** Handles a rejected request in a stream. By default the rejection ends the stream. */
+  readonly filterRequest?: RequestFilter | undefined;
+  /** @deprecated Use `translateError`. */
+  readonly wording?: ErrorTranslator | undefined;
+  /** @deprecated Use `filterRequest`. */
+  readonly withhold?: RequestFilter | undefined;
+  /** The users of the store. Default: none. */
+  readonly users?: StoreUsers | undefined;
+}
+
+export interface NodeAccessOptions {
+  readonly access?: AccessOptions | undefined;
+  readonly tls?: TlsOptions | undefined;
+  readonly insecurePeers?: boolean | undefined;
+  /** The addresses of this node, by option name. */
+  readonly addresses: Readonly<Record<string, HostAndPort | undefined>>;
+  /** Returns undefined until the store is open. */
+  readonly rules?: (() => StoreRules | undefined) | undefined;
+  /** Resolves when the local store has every acknowledged write. */
+  readonly catchUp?: (() => Promise<unknown>) | undefined;
+  /** Whether the cluster has, or may have, other nodes. */
+  readonly hasPeers: boolean;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+const DEFAULT_RELOAD_INTERVAL_MS = 2_000;
+const OPTION_NAMES: readonly string[] = [
+  "tokensFile",
+  "peerTokenFile",
+  "anonymous",
+  "serviceRoles",
+  "reloadIntervalMs",
+] satisfies (keyof AccessOptions)[];
+const READABLE_BY_ALL = 0o004;
+
+export class NodeAccess {
+  readonly #control: AccessControl;
+  readonly #tls: TlsOptions | undefined;
+  readonly #tokens: WatchedFile<TokenTable> | undefined;
+  readonly #peerToken: WatchedFile<string> | undefined;
+  /** The connections whose certificates were verified against the separate CA of the peers. */
+  readonly #verifiedByPeerCa = new WeakSet<Connection>();
+
+  private constructor(
+    control: AccessControl,
+    tls: TlsOptions | undefined,
+    tokens: WatchedFile<TokenTable> | undefined,
+    peerToken: WatchedFile<string> | undefined,
+  ) {
+    this.#control = control;
+    this.#tls = tls;
+    this.#tokens = tokens;
+    this.#peerToken = peerToken;
+  }
+
+  /** @throws AccessConfigInvalid if a file is unreadable or invalid, or if callers could not be authenticated */
+  static async load(options: NodeAccessOptions): Promise<NodeAccess> {
+    const { access = {}, tls, clock, logger } = options;
+    checkAccessOptions(access);
+    requireAuthentication(options);
+    const common = { clock, logger, intervalMs: access.reloadIntervalMs ?? DEFAULT_RELOAD_INTERVAL_MS };
+    let control: AccessControl | undefined;
+    const opened: { close(): void }[] = [];
+    const open = async <T>(
+      path: string | undefined,
+      what: string,
+      parse: (text: string, path: string) => T,
+      onChange: (value: T) => void,
+    ): Promise<WatchedFile<T> | undefined> => {
+      if (path === undefined) return undefined;
+      try {
+        const file = await WatchedFile.open({ ...common, path, what, parse, onChange });
+        opened.push(file);
+        return file;
+      } catch (error) {
+        for (const file of opened) file.close();
+        if (error instanceof AccessConfigInvalid)
+          throw new AccessConfigInvalid(error.message, { cause: error });
+        const why = messageOf(error);
+        throw new AccessConfigInvalid(`the ${what} cannot be read: ${why}`, { cause: error });
+      }
+    };
+    const tokens = await open(access.tokensFile, "token file", parseTokens, (table) =>
+      control?.replaceTokens(table),
+    );
+    if (access.peerTokenFile !== undefined) await warnIfReadable(access.peerTokenFile, logger);
+    const peerToken = await open(access.peerTokenFile, "peer token file", parseTokenFile, () => {});
+    control = new AccessControl({
+      tokens: tokens?.current,
+      // With `insecurePeers`, any sender can already write any entry to the log by posing as a peer.
+      anonymous: access.anonymous === true || (tokens === undefined && options.insecurePeers === true),
+      serviceRoles: access.serviceRoles,
+      keyUses: (method, request) => options.rules?.()?.keyUses(method, request),
+      users: () => options.rules?.()?.users,
+      catchUp: options.catchUp,
+      translateError: (method, refusal, isAnonymous) => {
+        const { wording, translateError = wording } = options.rules?.() ?? {};
+        return translateError?.(method, refusal, isAnonymous) ?? refusal;
+      },
+      filterRequest: (request, refusal) => {
+        const { withhold, filterRequest = withhold } = options.rules?.() ?? {};
+        return filterRequest?.(request, refusal) ?? false;
+      },
+      logger,
+      clock,
+    });
+    warnOfOpenAccess(options, tokens?.current, peerToken?.current);
+    return new NodeAccess(control, tls, tokens, peerToken);
+  }
+
+  /** The guard of the listener that serves peers. */
+  readonly guard: CallGuard = (call, requestBytes) => {
+    if (this.#tls?.peer !== undefined) this.#verifiedByPeerCa.add(call.connection);
+    return this.clientGuard(call, requestBytes);
+  };
+
+  /** The guard of the listeners that serve only clients. */
+  readonly clientGuard: CallGuard = (call, requestBytes) => {
+    // This comes first, because a client would give up if another cluster rejected its token.
+    if (call.expectedCluster !== undefined) this.requireCluster(call.expectedCluster, call.method);
+    return needsNoAuthentication(call.method)
+      ? UNAUTHENTICATED
+      : this.#control.admitCall(call.method, this.#caller(call.connection, call), requestBytes);
+  };
+
+  /** Rejects a call that is meant for another cluster. It is set once the data folder is open. */
+  requireCluster: (expected: string, method: DescMethod) => void = () => {};
+
+  /** Authorizes an accepted unary call again. @throws ConnectError like `guard` */
+  reauthorize({ method, values, requestHeader }: HandlerContext, request: Message): void {
+    const call = guardedCall({ method, contextValues: values, header: requestHeader });
+    this.#control.authorizeCall(method, this.#caller(call.connection, call))?.authorizeRequest?.(request);
+  }
+
+  /** Returns the caller of an accepted call. @throws ServiceError `unauthenticated` if its token has since been revoked */
+  identify(context: HandlerContext): Identity {
+    const caller = this.#callerOf(context);
+    const identity = this.#control.identify(caller);
+    const { certificateUser } = caller;
+    return certificateUser === undefined ? identity : { ...identity, certificateUser };
+  }
+
+  /** Returns the header that names a client's certificate in a forwarded call, because the leader sees only this node's. */
+  readonly identityHeaders = (context: HandlerContext): Readonly<Record<string, string>> => {
+    const name = this.#tls?.certificateUsers === true ? this.#callerOf(context).certificateUser : undefined;
+    return name === undefined ? {} : { [FORWARDED_USER_HEADER]: Buffer.from(name).toString("base64url") };
+  };
+
+  /** Authorizes a request for an operator page. Returns the rejection, or undefined if the request is allowed. */
+  authorizePage(path: string, request: NodeRequest): ServiceError | undefined {
+    const { headers } = request;
+    const authorization = credentialsOf(headers.authorization, headers["token"]);
+    const caller = this.#caller(connectionOfRequest(request), { authorization, host: headers.host });
+    return this.#control.authorizePage(path, caller);
+  }
+
+  /** Authorizes the open streams again. Call it when permissions may have changed. */
+  authorizeStreams(): void {
+    this.#control.authorizeStreams();
+  }
+
+  /** Undefined if no tokens are configured. */
+  get tokens(): TokenTable | undefined {
+    return this.#control.tokens;
+  }
+
+  /** Returns the Authorization header that this node sends to other nodes. */
+  readonly authorization = (): string | undefined => {
+    const token = this.#peerToken?.current;
+    return token === undefined ? undefined : bearer(token);
+  };
+
+  /** Writes the access control metrics. */
+  writeMetrics(text: PrometheusText): void {
+    text.gauge(
+      "access_tokens",
+      "Access tokens that this node accepts.",
+      this.#control.tokens?.entries.length ?? 0,
+    );
+    const failures = (this.#tokens?.failures ?? 0) + (this.#peerToken?.failures ?? 0);
+    text.counter("access_reload_failures_total", "Reloads of token files that failed.", failures);
+    const isFailing = this.#tokens?.isFailing === true || this.#peerToken?.isFailing === true;
+    text.gauge(
+      "access_reload_failing",
+      "1 while a token file is invalid and its previous contents remain in use.",
+      isFailing ? 1 : 0,
+    );
+    for (const { reason, service, count } of this.#control.refusals) {
+      text.counter("access_refused_total", "Calls that access control refused.", count, { reason, service });
+    }
+  }
+
+  /** Reloads the files now. Resolves with true if any of them has changed. */
+  async reload(): Promise<boolean> {
+    const changed = await Promise.all([this.#tokens?.reload(), this.#peerToken?.reload()]);
+    return changed.includes(true);
+  }
+
+  close(): void {
+    this.#tokens?.close();
+    this.#peerToken?.close();
+  }
+
+  #callerOf({ method, values, requestHeader }: HandlerContext): Caller {
+    const call = guardedCall({ method, contextValues: values, header: requestHeader });
+    return this.#caller(call.connection, call);
+  }
+
+  #caller(connection: Connection, headers: CallerHeaders): Caller {
+    const { authorization, host, forwardedUser, isFromGateway } = headers;
+    const { remoteAddress, isCertified, certificateNames, commonName } = connection;
+    const tls = this.#tls;
+    const names = tls?.peerNames;
+    const hasPeerName = names !== undefined && certificateNames.some((name) => names.includes(name));
+    const hasPeerCa = this.#verifiedByPeerCa.has(connection);
+    const isPeer =
+      isCertified && (tls?.peer === undefined || hasPeerCa) && (names === undefined || hasPeerName);
+    // A node's own certificate is no user, or every call that it forwards would have that user's permissions.
+    const isOfNode = hasPeerName || hasPeerCa || (commonName !== undefined && names?.includes(commonName));
+    const clientName = isOfNode || isFromGateway || authorization !== undefined ? undefined : commonName;
+    const certificateUser =
+      tls?.certificateUsers !== true ? undefined : isPeer ? decodeUser(forwardedUser) : clientName;
+    // Check the Host header too: DNS rebinding and local proxies also produce requests from the loopback address.
+    const isLocal = isLoopback(remoteAddress) && (host === undefined || isLocalHostHeader(host));
+    return { remoteAddress, isLocal, isCertified, isPeer, authorization, certificateUser };
+  }
+}
+
+type CallerHeaders = Partial<Pick<GuardInput, "authorization" | "host" | "forwardedUser" | "isFromGateway">>;
+
+function decodeUser(header: string | undefined): string | undefined {
+  return header === undefined ? undefined : Buffer.from(header, "base64url").toString();
+}
+
+/** Unlike the token file, which holds hashes, the peer token file holds a secret that any reader can use. */
+async function warnIfReadable(path: string, logger: Logger): Promise<void> {
+  const { mode } = await stat(path).catch(() => ({ mode: 0 }));
+  if ((mode & READABLE_BY_ALL) === 0) return;
+  logger.warn(
+    { file: path, needsAction: true },
+    "every user of this machine can read the peer token: restrict the permissions of its file",
+  );
+}
+
+/** Whether a Host header, with or without a port, names a loopback host. */
+function isLocalHostHeader(host: string): boolean {
+  const [, name = ""] = /^(\[[^\]]*\]|[^:]*)(:\d*)?$/.exec(host) ?? [];
+  return isLoopbackHost(name.replace(/^\[(.*)\]$/, "$1").toLowerCase());
+}
+
+/** @throws AccessConfigInvalid if peers would reject this node, or if remote callers could not be authenticated */
+function requireAuthentication({
+  access = {},
+  tls,
+  insecurePeers,
+  addresses,
+  hasPeers,
+}: NodeAccessOptions): void {
+  if (access.anonymous === true) return;
+  const isMutual = (tls?.peer ?? tls)?.caFile !== undefined;
+  if (access.tokensFile !== undefined) {
+    if (isMutual || access.peerTokenFile !== undefined || !hasPeers) return;
+    throw new AccessConfigInvalid(
+      "this node requires tokens but has none to authenticate to other nodes with: " +
+        "configure a CA for mutual TLS (tls.caFile; --tls-ca), or a token with the role peer (access.peerTokenFile; --peer-token-file)",
+    );
+  }
+  if (tls?.caFile !== undefined || insecurePeers === true) return;
+  for (const [name, address] of Object.entries(addresses)) {
+    if (isMutual && (name === "listen" || name === "advertise")) continue;
+    if (address === undefined || isLoopbackHost(address.host)) continue;
+    throw new AccessConfigInvalid(
+      `${name} ${formatAddress(address)} can be reached from other machines, but callers are not authenticated: ` +
+        "configure a CA for mutual TLS (tls.caFile; --tls-ca) or tokens (access.tokensFile; --tokens), or accept every caller (access.anonymous; --anonymous)",
+    );
+  }
+}
+
+function warnOfOpenAccess(
+  { access = {}, tls, logger }: NodeAccessOptions,
+  tokens: TokenTable | undefined,
+  peerToken: string | undefined,
+): void {
+  if (tokens === undefined) {
+    if (tls !== undefined && (tls.peer ?? tls).caFile === undefined) {
+      logger.warn(
+        { certFile: tls.certFile, needsAction: true },
+        "TLS without a CA (caFile, --tls-ca) and without tokens: traffic is encrypted, but every client that can connect may act as a node of the cluster",
+      );
+    }
+    return;
+  }
+  if (access.anonymous === true) {
+    logger.warn(
+      { needsAction: true },
+      "callers without a token have full access: restrict them once every client has a token",
+    );
+  }
+  if (tls?.caFile !== undefined && tls.peerNames === undefined && tls.peer === undefined) {
+    logger.warn(
+      { needsAction: true },
+      "tokens without peer names (peerNames, --tls-peer-names): every client with a certificate of the CA may act as a node of the cluster, without a token",
+    );
+  }
+  if (peerToken !== undefined && tokens.find(peerToken)?.roles.includes("peer") !== true) {
+    logger.warn(
+      { file: access.peerTokenFile, needsAction: true },
+      "the peer token of this node is not among its own tokens with the role peer: nodes with the same file will refuse it",
+    );
+  }
+}
+
+/** A class may have helpers beside its options. If it has no option at all, its getters are kept, and reported as misspelt. */
+export function plainAccessOptions(access: AccessOptions): AccessOptions {
+  if (typeof access !== "object")
+    throw new AccessConfigInvalid(
+      `access must be an object, as in { tokensFile }, but is a ${typeof access}`,
+    );
+  const hasOption = OPTION_NAMES.some((name) => name in access || Reflect.get(access, name) !== undefined);
+  return plainOptions(access, hasOption ? OPTION_NAMES : undefined);
+}
+
+/** A misspelt option would leave the node without the authentication that its owner expects. */
+function checkAccessOptions(access: AccessOptions): void {
+  const unknown = Object.keys(access).find((name) => !OPTION_NAMES.includes(name));
+  if (unknown !== undefined)
+    throw new AccessConfigInvalid(`access.${unknown} is not an option: use ${OPTION_NAMES.join(", ")}`);
+  for (const roles of Object.values(access.serviceRoles ?? {})) {
+    if (Array.isArray(roles) && roles.every((role) => ACCESS_ROLES.includes(role))) continue;
+    throw new AccessConfigInvalid(
+      'access.serviceRoles must list the roles of each service, as in { "shop.v1.Carts": ["client", "admin"] }',
+    );
+  }
+}

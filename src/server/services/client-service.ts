@@ -1,0 +1,55 @@
+// RaftClientService serves commands and queries of the application's state machine as bytes. Commands are forwarded to the
+// leader; queries run locally, at the requested consistency.
+
+import { create } from "@bufbuild/protobuf";
+import type { ConnectRouter } from "@connectrpc/connect";
+import { RaftClientService, ReadResponseSchema, WriteResponseSchema } from "../../gen/service_pb.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import type { CallOptions } from "../../raft/runtime/requests/calls.js";
+import type { LeaderCalls } from "./leader/leader-calls.js";
+import { callUnary } from "./unary.js";
+
+/** The part of a RaftNode that this service uses. */
+export interface WritableNode {
+  propose(
+    data: Uint8Array,
+    options?: CallOptions,
+  ): Promise<{ readonly index: LogIndex; readonly result: Uint8Array }>;
+}
+
+/** The options of `clientRoutes`. */
+export interface ClientRoutesOptions {
+  readonly node: WritableNode;
+  readonly calls: LeaderCalls;
+  /** Without a `query` method, reads fail with `unsupported`. */
+  readonly stateMachine: Pick<StateMachine, "appliedIndex" | "query">;
+}
+
+/**
+ * Mounts RaftClientService on a Connect router. Its callers can put any bytes into the log, so the state machine must tolerate
+ * invalid commands.
+ */
+export function clientRoutes(options: ClientRoutesOptions): (router: ConnectRouter) => void {
+  const { node, calls, stateMachine } = options;
+  return (router) =>
+    router.service(RaftClientService, {
+      write: (request, context) =>
+        calls.write(context, {
+          withoutSignal: true,
+          here: async (call) => create(WriteResponseSchema, await node.propose(request.command, call)),
+          there: (transport, call) => callUnary(transport, RaftClientService.method.write, request, call),
+        }),
+      read: (request, context) =>
+        calls.read(context, request, async () => {
+          if (stateMachine.query === undefined) {
+            throw new ServiceError("unsupported", "the state machine of this node has no query method");
+          }
+          // More entries may be applied while the query waits, and its result need not contain them.
+          const applied = stateMachine.appliedIndex;
+          const result = await stateMachine.query(request.query);
+          return create(ReadResponseSchema, { result, applied });
+        }),
+    });
+}

@@ -1,0 +1,109 @@
+// How an RPC is forwarded to the leader: the operation that a handler supplies, its headers, and its failures.
+
+import {
+  Code,
+  ConnectError,
+  createContextKey,
+  type HandlerContext,
+  type Transport,
+} from "@connectrpc/connect";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import type { RoutedRequest } from "../../../raft/routing/request.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
+import { bearer } from "../access/access-tokens.js";
+import { lazyContextOf } from "./lazy-call-context.js";
+import { givenRequestId, REQUEST_ID_HEADER } from "./request-id.js";
+
+/** Marks a forwarded call, which is never forwarded again. */
+export const FORWARDED_HEADER = "raft-forwarded";
+
+/** Set on a unary call whose response headers are needed. Calls that share a stream have none. */
+export const NEEDS_RESPONSE_HEADERS = createContextKey(false, { description: "needs response headers" });
+
+/** The headers of W3C Trace Context and Baggage. */
+const TRACE_HEADERS = ["traceparent", "tracestate", "baggage"];
+
+/** Connects to other nodes. */
+export interface PeerDialer {
+  /** Returns a transport to `host:port`. Transports are cached. */
+  dial(address: string): Transport;
+  /** Like `dial`, but the next call connects even if an attempt has just failed. Default: `dial` is used. */
+  dialAnew?(address: string): Transport;
+  /** Whether a call that failed with this error certainly never reached the other side. */
+  neverSent(error: unknown): boolean;
+}
+
+/** An operation that only the leader can run. */
+export interface LeaderOperation<T> {
+  /** Set it if `here` only passes its options to the node, and `there` only to one call. That saves creating a signal. */
+  readonly withoutSignal?: boolean;
+  /** @deprecated Use `withoutSignal`. */
+  readonly lean?: boolean;
+  /** The operation is idempotent, like a write with an id, so it may run again after an unknown outcome. */
+  readonly repeatable?: boolean;
+  /** The operation does not use the replicated state, so it also runs on a leader that has not caught up. */
+  readonly needsNoState?: boolean;
+  /** The operation is forwarded even with `forwarding: "refuse"`, because there is no client that could be redirected. */
+  readonly alwaysForward?: boolean;
+  /** Runs the operation when this node is the leader. */
+  here(options: CallOptions): Promise<T>;
+  /** Calls the leader through `transport`. It must pass the options on unchanged. */
+  there(transport: Transport, options: ForwardOptions): Promise<T>;
+}
+
+/** The call options that `LeaderOperation.there` must pass on to the leader. */
+export interface ForwardOptions {
+  readonly signal: AbortSignal;
+  readonly timeoutMs: number;
+  readonly headers: Readonly<Record<string, string>>;
+}
+
+/** Returns the error of a forwarded attempt that got no ErrorDetail from the leader. */
+export function noResponse(
+  error: unknown,
+  address: string,
+  request: RoutedRequest,
+  dialer: PeerDialer,
+): Error {
+  if (error instanceof ConnectError && error.code === Code.Unimplemented) {
+    return new ServiceError(
+      "unsupported",
+      `the leader at ${address} does not serve this call: ${error.rawMessage}`,
+    );
+  }
+  if (!dialer.neverSent(error)) return request.lost(address, error);
+  return new RaftNodeError("noLeader", `the leader at ${address} cannot be reached`, { cause: error });
+}
+
+export function isForwarded(context: HandlerContext): boolean {
+  return hasHeader(context, FORWARDED_HEADER);
+}
+
+export function isTraced(context: HandlerContext): boolean {
+  return hasHeader(context, "traceparent");
+}
+
+function hasHeader(context: HandlerContext, name: string): boolean {
+  return lazyContextOf(context)?.hasRequestHeader(name) ?? context.requestHeader.has(name);
+}
+
+/** Returns the client's credentials, request id and trace context. The leader authorizes the call again. */
+export function clientHeadersOf(context: HandlerContext): Record<string, string> {
+  const headers: Record<string, string> = {};
+  // Without `authorization`, the call would carry this node's own token. etcd's clients use `token`.
+  const token = headerOf(context, "token");
+  const authorization = headerOf(context, "authorization") ?? (token && bearer(token));
+  if (authorization !== null) headers["authorization"] = authorization;
+  const requestId = givenRequestId(context);
+  if (requestId !== undefined) headers[REQUEST_ID_HEADER] = requestId;
+  for (const name of TRACE_HEADERS) {
+    const value = headerOf(context, name);
+    if (value !== null) headers[name] = value;
+  }
+  return headers;
+}
+
+function headerOf(context: HandlerContext, name: string): string | null {
+  return hasHeader(context, name) ? context.requestHeader.get(name) : null;
+}

@@ -1,0 +1,66 @@
+// Finds the client address of each member. Nodes with a separate listener for clients report it in their metrics.
+
+import type { NodeId } from "../../../raft/core/types.js";
+import type { Membership } from "../../../raft/runtime/membership/membership.js";
+import type { Clock } from "../../../raft/runtime/ports.js";
+import type { PeerDialer } from "../leader/forwarding.js";
+import { memberMetrics } from "../query-peer.js";
+
+export interface ClientsAddressesOptions {
+  /** A RaftNode fits. */
+  readonly node: { readonly id: NodeId; readonly membership: Membership };
+  /** Returns this node's client address, given its address in the membership; undefined if they are the same. */
+  readonly ownAt: (address: string) => string | undefined;
+  readonly dialer: PeerDialer;
+  readonly clock: Clock;
+}
+
+type Addresses = ReadonlyMap<string, string>;
+
+const CACHE_MS = 5_000;
+/** The timeout is short, because a client is waiting. */
+const RESPONSE_TIMEOUT_MS = 500;
+
+export class ClientsAddresses {
+  readonly #options: ClientsAddressesOptions;
+  #known: Addresses = new Map();
+  #cached:
+    | { readonly membership: Membership; readonly atMs: number; readonly found: Promise<Addresses> }
+    | undefined;
+
+  constructor(options: ClientsAddressesOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Maps each address in the membership to its client address. It never fails: for a node that does not respond, it uses the last
+   * known address, or else the one in the membership.
+   */
+  async list(): Promise<ReadonlyMap<string, string>> {
+    const { node, clock } = this.#options;
+    const { membership } = node;
+    const nowMs = clock.nowMs();
+    if (this.#cached?.membership !== membership || nowMs - this.#cached.atMs >= CACHE_MS) {
+      this.#cached = { membership, atMs: nowMs, found: this.#queryAll(membership) };
+    }
+    return this.#cached.found;
+  }
+
+  async #queryAll(membership: Membership): Promise<Addresses> {
+    const found = [...membership.addresses].map(async ([id, address]): Promise<[string, string]> => {
+      return [address, (await this.#query(id, address)) ?? this.#known.get(address) ?? address];
+    });
+    const addresses = new Map(await Promise.all(found));
+    // A query for a newer membership may have finished first.
+    if (this.#cached?.membership === membership) this.#known = addresses;
+    return addresses;
+  }
+
+  /** Returns undefined if the node did not respond. */
+  async #query(id: NodeId, address: string): Promise<string | undefined> {
+    const { node, ownAt, dialer } = this.#options;
+    if (id === node.id) return ownAt(address) ?? address;
+    const metrics = await memberMetrics(dialer, id, address, RESPONSE_TIMEOUT_MS);
+    return metrics && (metrics.clientsAddress || address);
+  }
+}

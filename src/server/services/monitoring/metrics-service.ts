@@ -1,0 +1,200 @@
+// RaftMetricsService reports this node's state from memory, without waiting for the disk or a quorum. Only `Cluster` and
+// `CompareStates` involve other nodes.
+
+import { create, equals, type MessageInitShape } from "@bufbuild/protobuf";
+import type { ConnectRouter } from "@connectrpc/connect";
+import {
+  LoadIntervalSchema,
+  type MetricsResponse,
+  MetricsResponseSchema,
+  type NodeIdentity,
+  NodeUsageSchema,
+  RaftMetricsService,
+  Role,
+} from "../../../gen/service_pb.js";
+import type { NodeId } from "../../../raft/core/types.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { Clock } from "../../../raft/runtime/ports.js";
+import type { NodeRole, NodeStatus } from "../../../raft/runtime/status.js";
+import { delay } from "../../../util/delay.js";
+import type { PeerDialer } from "../leader/forwarding.js";
+import type { LeaderCalls } from "../leader/leader-calls.js";
+import { membershipMessage } from "../membership/membership-message.js";
+import { agreementMessage, type ComparedNode, compareStatesCall } from "../state-comparison.js";
+import { StreamLimit } from "../stream-limit.js";
+import { clusterReport } from "./cluster-report.js";
+
+/** The part of a RaftNode that this service uses. */
+export interface ObservedNode extends ComparedNode {
+  status(): NodeStatus;
+}
+
+/** The version of a typed machine in this program, and the one that its group has enabled. */
+export interface MachineVersions {
+  readonly machineVersion: number;
+  readonly enabledMachineVersion: number;
+  readonly migrating?: true | undefined;
+  readonly migrationFailure?: string | undefined;
+  readonly failingLeaderTasks?: number | undefined;
+}
+
+/** The options of `metricsRoutes`. */
+export interface MetricsRoutesOptions {
+  readonly node: ObservedNode;
+  readonly calls: LeaderCalls;
+  /** The program's version, shown to operators. */
+  readonly version: string;
+  /** See `CommandFormats.newest`. Default 0, which means unknown. */
+  readonly commandFormat?: number | undefined;
+  /** The newest format of typed machines that this node supports. Default 0, which means unknown. */
+  readonly typedMachineFormat?: number | undefined;
+  /** Returns the versions of the typed machine. By default none are reported. */
+  readonly machineVersions?: (() => MachineVersions) | undefined;
+  /** See `StateMachine.origin`. */
+  readonly stateOrigin?: (() => bigint | undefined) | undefined;
+  /** Returns what tells this node's cluster from others. By default nothing is reported. */
+  readonly identity?: (() => NodeIdentity) | undefined;
+  /** An id that this process chose at startup. */
+  readonly incarnation?: string | undefined;
+  /** Returns the address of the client-only listener for clients that reach the node at `address`. Default: no such listener. */
+  readonly clientsAddressAt?: ((address: string) => string | undefined) | undefined;
+  /** Returns the members for which two processes are running. */
+  readonly duplicateNodes?: (() => readonly NodeId[]) | undefined;
+  /** Returns the process's resource usage. By default none is reported. */
+  readonly usage?: (() => MessageInitShape<typeof NodeUsageSchema>) | undefined;
+  /** Returns the node's load over the last few minutes. By default none is reported. */
+  readonly load?: (() => readonly MessageInitShape<typeof LoadIntervalSchema>[]) | undefined;
+  /** Dials other nodes. Without it, `Cluster` fails with `unsupported`. */
+  readonly dialer?: PeerDialer | undefined;
+  readonly clock: Clock;
+  /** The maximum number of concurrent watches. Default 1,000. */
+  readonly maxWatches?: number | undefined;
+}
+
+const DEFAULT_INTERVAL_MS = 1_000;
+const MIN_INTERVAL_MS = 100;
+const MAX_INTERVAL_MS = 600_000;
+const DEFAULT_MAX_WATCHES = 1_000;
+
+const ROLES: Readonly<Record<NodeRole, Role>> = {
+  follower: Role.FOLLOWER,
+  preCandidate: Role.PRE_CANDIDATE,
+  candidate: Role.CANDIDATE,
+  leader: Role.LEADER,
+  learner: Role.LEARNER,
+};
+
+/** Mounts RaftMetricsService on a Connect router. */
+export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRouter) => void {
+  const { node, calls, clock, dialer, usage, load, maxWatches = DEFAULT_MAX_WATCHES } = options;
+  const limit = new StreamLimit(
+    maxWatches,
+    () => new RaftNodeError("inboxFull", `${maxWatches} metrics watches are open on this node`),
+  );
+
+  const metricsNow = (status: NodeStatus, withLoad: boolean): MetricsResponse =>
+    Object.assign(metrics(status, options), {
+      nowMs: BigInt(Date.now()),
+      ...(usage && { usage: create(NodeUsageSchema, usage()) }),
+      load: (withLoad && load?.().map((interval) => create(LoadIntervalSchema, interval))) || [],
+    });
+
+  async function* watch(intervalMs: number, signal: AbortSignal): AsyncGenerator<MetricsResponse> {
+    let last: MetricsResponse | undefined;
+    while (!signal.aborted) {
+      const now = metrics(node.status(), options);
+      // A slow client gets fewer updates, each current at the time it is sent.
+      if (last === undefined || !equals(MetricsResponseSchema, last, now)) yield now;
+      last = now;
+      await delay(clock, intervalMs, signal);
+    }
+  }
+
+  return (router) =>
+    router.service(RaftMetricsService, {
+      metrics: ({ withLoad }, context) =>
+        calls.local("read", context, () => metricsNow(node.status(), withLoad)),
+      cluster: (_, context) =>
+        calls.own(context, async (call) => {
+          if (dialer === undefined)
+            throw new ServiceError("unsupported", "this node does not query other nodes");
+          const status = node.status();
+          return clusterReport({ status, metrics: metricsNow(status, true), dialer, context }, call);
+        }),
+      leader: (_, context) =>
+        calls.local("read", context, () => {
+          const { id, leaderId, leaderAddress, term } = node.status();
+          return {
+            leaderId: leaderId ?? 0n,
+            leaderAddress: leaderAddress ?? "",
+            term,
+            isLeader: leaderId === id,
+          };
+        }),
+      members: (_, context) =>
+        calls.local("read", context, () => {
+          const { membership, clusterId } = node.status();
+          return { membership: membershipMessage(membership), clusterId, identity: options.identity?.() };
+        }),
+      compareStates: compareStatesCall(node, calls),
+      watchMetrics: (request, context) =>
+        calls.stream(context, (signal) => limit.run(watch(requireInterval(request.intervalMs), signal))),
+    });
+}
+
+function requireInterval(intervalMs: number): number {
+  if (intervalMs === 0) return DEFAULT_INTERVAL_MS;
+  if (intervalMs >= MIN_INTERVAL_MS && intervalMs <= MAX_INTERVAL_MS) return intervalMs;
+  throw new RaftNodeError(
+    "invalidArgument",
+    `interval_ms is ${intervalMs}: give ${MIN_INTERVAL_MS} to ${MAX_INTERVAL_MS}, or 0 for ${DEFAULT_INTERVAL_MS}`,
+  );
+}
+
+function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResponse {
+  const { version, commandFormat = 0, incarnation = "" } = options;
+  const { stateOrigin, duplicateNodes, clientsAddressAt } = options;
+  return create(MetricsResponseSchema, {
+    id: status.id,
+    clusterId: status.clusterId,
+    identity: options.identity?.(),
+    role: ROLES[status.role],
+    term: status.term,
+    leaderId: status.leaderId ?? 0n,
+    firstIndex: status.firstIndex,
+    lastIndex: status.lastIndex,
+    commit: status.commit,
+    applied: status.applied,
+    snapshotIndex: status.snapshotIndex,
+    membership: membershipMessage(status.membership),
+    peers: status.progress
+      .filter(({ id }) => id !== status.id)
+      .map((peer) => ({
+        id: peer.id,
+        matched: peer.matched,
+        nextIndex: peer.nextIdx,
+        state: peer.state,
+        recentActive: peer.recentActive,
+        pendingSnapshot: peer.pendingSnapshot,
+      })),
+    pendingProposals: BigInt(status.pendingProposals),
+    version,
+    commandFormat,
+    typedMachineFormat: options.typedMachineFormat ?? 0,
+    ...options.machineVersions?.(),
+    linearizableDownloads: true,
+    stateOrigin: stateOrigin?.() ?? 0n,
+    bootstrapId: status.membership.bootstrapId ?? 0n,
+    mismatchedPeers: [...status.mismatchedPeers],
+    slowWriteMs: status.slowWriteMs ?? 0,
+    snapshotFailure: status.snapshotFailure,
+    outOfSpace: status.space !== "ok",
+    impairment: status.impairment?.message ?? "",
+    heldIndex: status.impairment?.index ?? 0n,
+    ...(status.agreement && { agreement: agreementMessage(status.agreement) }),
+    incarnation,
+    duplicateNodes: [...(duplicateNodes?.() ?? [])],
+    clientsAddress: clientsAddressAt?.(status.membership.addresses.get(status.id) ?? "") ?? "",
+  });
+}

@@ -1,0 +1,148 @@
+// Determines whether this node should receive client traffic, for probes, load balancers and the health service. The checks run
+// on demand, and contact the leader only until this node has caught up after startup.
+
+import type { RaftNode } from "../../../raft/runtime/raft-node.js";
+import type { NodeStatus } from "../../../raft/runtime/status.js";
+import { messageOf } from "../../../util/thrown.js";
+
+/** The result of one readiness check. */
+export interface ReadinessCheck {
+  /**
+   * The condition that was checked.
+   * - `running`: the node has not failed, is not stopping, and is not impaired.
+   * - `member`: it belongs to the group. A removed node may still know a leader for a long time.
+   * - `leader`: it knows a leader.
+   * - `applied`: it has caught up with all acknowledged writes since startup, and its applied index is close to its commit index.
+   * - `space`: its log has enough free space for at least deletions.
+   * - `disk`: a small file in its folder can be written and flushed.
+   * - `groups`: in a process with many groups, all those found at startup are open and have caught up, or are unable to.
+   */
+  readonly name: "running" | "member" | "leader" | "applied" | "space" | "disk" | "groups";
+  readonly ok: boolean;
+  readonly detail: string;
+}
+
+/** The results of all readiness checks. `ready` is true if all of them passed. */
+export interface ReadinessReport {
+  readonly ready: boolean;
+  readonly checks: readonly ReadinessCheck[];
+}
+
+export interface ReadinessReports {
+  /** False if the node has failed and the process must be restarted. */
+  readonly alive: boolean;
+  check(): Promise<ReadinessReport>;
+}
+
+/** The options of `Readiness`. */
+export interface ReadinessOptions {
+  /** Without `readIndex`, catching up is not checked. */
+  readonly node: { status(): NodeStatus } & Partial<Pick<RaftNode, "readIndex">>;
+  /** Rejects within a bounded time if the disk is not writable. */
+  readonly probeDisk: () => Promise<void>;
+  /** The maximum number of committed but unapplied entries on a ready node. Default 5,000. */
+  readonly maxApplyLag?: number | undefined;
+}
+
+const DEFAULT_MAX_APPLY_LAG = 5_000;
+/** Kept short, because probes wait for it. */
+const CATCH_UP_DEADLINE_MS = 1_000;
+
+/**
+ * Tracks whether a node has caught up with all acknowledged writes at some point since startup. Its own commit index cannot show
+ * that, because the leader's heartbeats never name an index beyond the entries that the node is known to have.
+ */
+export class CatchUp {
+  #isDone: boolean;
+  #checking: Promise<void> | undefined;
+
+  constructor(private readonly node: Partial<Pick<RaftNode, "readIndex">>) {
+    this.#isDone = node.readIndex === undefined;
+  }
+
+  /** Queries the leader, if there is one and the node has not caught up yet. Resolves within a second. */
+  async check(hasLeader: boolean): Promise<boolean> {
+    if (!this.#isDone && hasLeader) {
+      this.#checking ??= this.#refresh().finally(() => {
+        this.#checking = undefined;
+      });
+      await this.#checking;
+    }
+    return this.#isDone;
+  }
+
+  async #refresh(): Promise<void> {
+    try {
+      await this.node.readIndex?.({ deadlineMs: CATCH_UP_DEADLINE_MS });
+      this.#isDone = true;
+    } catch {
+      // The next check retries.
+    }
+  }
+}
+
+/** Checks whether a node is ready to serve clients. */
+export class Readiness implements ReadinessReports {
+  readonly #catchUp: CatchUp;
+
+  constructor(private readonly options: ReadinessOptions) {
+    this.#catchUp = new CatchUp(options.node);
+  }
+
+  get alive(): boolean {
+    return this.status.state !== "failed";
+  }
+
+  /** The node's status, for probes that make checks of their own. */
+  get status(): NodeStatus {
+    return this.options.node.status();
+  }
+
+  async check(): Promise<ReadinessReport> {
+    const { node, probeDisk } = this.options;
+    const hasLeader = node.status().leaderId !== undefined;
+    const [disk, hasCaughtUp] = await Promise.all([checkDisk(probeDisk), this.#catchUp.check(hasLeader)]);
+    const checks = [...this.#checkStatus(node.status(), hasCaughtUp), disk];
+    return { ready: checks.every(({ ok }) => ok), checks };
+  }
+
+  #checkStatus(status: NodeStatus, hasCaughtUp: boolean): ReadinessCheck[] {
+    const { state, impairment, member, leaderId, commit, applied, space } = status;
+    const { maxApplyLag = DEFAULT_MAX_APPLY_LAG } = this.options;
+    const lag = commit - applied;
+    return [
+      {
+        name: "running",
+        ok: state === "running" && impairment === undefined,
+        detail: impairment?.message ?? `the node is ${state}`,
+      },
+      {
+        name: "member",
+        ok: member,
+        detail: member ? "the node is a member of its cluster" : "it waits to be added, or was removed",
+      },
+      {
+        name: "leader",
+        ok: leaderId !== undefined,
+        detail: leaderId === undefined ? "no leader is known" : `node ${leaderId} leads`,
+      },
+      {
+        name: "applied",
+        ok: hasCaughtUp && lag <= BigInt(maxApplyLag),
+        detail: hasCaughtUp
+          ? `${lag} committed entries are not applied yet, limit ${maxApplyLag}`
+          : "it has not caught up with its leader since it started",
+      },
+      { name: "space", ok: space !== "exhausted", detail: `log space: ${space}` },
+    ];
+  }
+}
+
+export async function checkDisk(probeDisk: () => Promise<void>): Promise<ReadinessCheck> {
+  try {
+    await probeDisk();
+    return { name: "disk", ok: true, detail: "a file was written" };
+  } catch (error) {
+    return { name: "disk", ok: false, detail: messageOf(error) };
+  }
+}

@@ -1,0 +1,137 @@
+// Translates the errors of an application's routes, so that clients learn why a call failed and whether a retry is safe.
+
+import type { Message } from "@bufbuild/protobuf";
+import {
+  Code,
+  ConnectError,
+  type ConnectRouter,
+  type HandlerContext,
+  type Interceptor,
+  type MethodImplSpec,
+} from "@connectrpc/connect";
+import { ChangesCompacted, CommandRejected } from "../../machine/errors.js";
+import { ServiceError } from "../../raft/routing/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Logger } from "../../raft/runtime/ports.js";
+import { mapStreamErrors } from "../../util/stream-errors.js";
+import { tryAsync } from "../../util/try-async.js";
+import { errorDetail, type LeaderView, toConnectError } from "./connect-errors.js";
+import { eachRoute, type RouteOptions } from "./each-route.js";
+import { FORWARDED_HEADER } from "./leader/forwarding.js";
+import { markAsHandlerError } from "./leader/handler-errors.js";
+import { newRequestId, requestIdIn } from "./leader/request-id.js";
+import { hasSideEffects } from "./leader/retry-safety.js";
+import { rejectionError } from "./rejections.js";
+
+type Routes = (router: ConnectRouter) => void;
+type RequestHead = Pick<HandlerContext, "method" | "requestHeader">;
+type Translate = (error: unknown, call: RequestHead) => unknown;
+
+/** Turns an error of this library into a ConnectError, and returns other errors unchanged. */
+export function withClientError(thrown: unknown, leader: LeaderView, call: RequestHead): unknown {
+  if (thrown instanceof CommandRejected) return rejectionError(thrown);
+  const error = thrown instanceof ChangesCompacted ? new ServiceError("compacted", thrown.message) : thrown;
+  if (!(error instanceof RaftNodeError || error instanceof ServiceError)) return error;
+  const purpose = hasSideEffects(call.method) ? "write" : "read";
+  return toConnectError(error, purpose, leader, requestIdIn(call.requestHeader) ?? newRequestId());
+}
+
+/** The part of a replica that the translation of errors uses. An embedded node and a group both fit. */
+export interface ErrorContext {
+  readonly node: LeaderView;
+  readonly logger: Logger;
+}
+
+/**
+ * An interceptor for services that you register on your own server's router. It translates errors as for the services of the
+ * option `routes`: a RaftNodeError gets its code and an ErrorDetail, and errors survive forwarding. List it first.
+ */
+export function translateErrors(replica: ErrorContext): Interceptor {
+  return (next) => async (request) => {
+    const call = { method: request.method, requestHeader: request.header };
+    const translate: Translate = (error) => responseError(error, replica, call);
+    try {
+      const response = await next(request);
+      if (!response.stream) return response;
+      return { ...response, message: translatingStream(() => response.message, call, translate) };
+    } catch (error) {
+      throw translate(error, call);
+    }
+  };
+}
+
+/** Returns the same routes, with the errors of their handlers and interceptors translated. */
+export function withRouteErrors(routes: Routes, replica: ErrorContext): Routes {
+  const forResponse: Translate = (error, call) => responseError(error, replica, call);
+  const forInterceptors: Translate = (error, call) => withClientError(error, replica.node, call);
+  return (router) => {
+    const add = (spec: MethodImplSpec, options: RouteOptions): void => {
+      if (options?.interceptors === undefined) {
+        router.rpc(spec.method, translatingHandler(spec, forResponse), options);
+      } else {
+        const interceptors = [translateErrors(replica), ...options.interceptors];
+        router.rpc(spec.method, translatingHandler(spec, forInterceptors), { ...options, interceptors });
+      }
+    };
+    eachRoute(routes, add, router);
+  };
+}
+
+/** The last step before the server responds with an error. */
+function responseError(thrown: unknown, { node, logger }: ErrorContext, call: RequestHead): unknown {
+  const error = withClientError(thrown, node, call);
+  if (!call.requestHeader.has(FORWARDED_HEADER) || errorDetail(error) !== undefined) return error;
+  if (error instanceof ConnectError) return markAsHandlerError(error);
+  // The server would do the same, but without the mark the forwarding node would take it for a lost call.
+  const method = `${call.method.parent.name}/${call.method.name}`;
+  logger.warn({ method, error, needsAction: true }, "a handler failed unexpectedly");
+  return markAsHandlerError(new ConnectError("internal error", Code.Internal));
+}
+
+function translatingHandler(spec: MethodImplSpec, translate: Translate): MethodImplSpec["impl"] {
+  switch (spec.kind) {
+    case "unary":
+      return translatingCall<Message>(spec.impl, translate);
+    case "client_streaming":
+      return translatingCall<AsyncIterable<Message>>(spec.impl, translate);
+    case "server_streaming":
+      return (request: Message, context: HandlerContext) =>
+        translatingStream(() => failOnShutdown(spec.impl(request, context), context), context, translate);
+    case "bidi_streaming":
+      return (requests: AsyncIterable<Message>, context: HandlerContext) =>
+        translatingStream(() => spec.impl(requests, context), context, translate);
+  }
+}
+
+/** A handler may simply return when its signal fires. The client must not take that for the end of the stream. */
+async function* failOnShutdown<T>(
+  responses: AsyncIterable<T>,
+  { signal }: HandlerContext,
+): AsyncGenerator<T> {
+  const isShutdown = (): boolean =>
+    signal.aborted && ConnectError.from(signal.reason).code === Code.Unavailable;
+  try {
+    yield* responses;
+  } catch (error) {
+    if (error instanceof ConnectError || !isShutdown()) throw error;
+  }
+  if (isShutdown()) throw new RaftNodeError("nodeStopped", "this node is shutting down: use another one");
+}
+
+function translatingCall<I>(
+  handle: (input: I, context: HandlerContext) => Partial<Message> | Promise<Partial<Message>>,
+  translate: Translate,
+): (input: I, context: HandlerContext) => Promise<Partial<Message>> {
+  return (input, context) =>
+    tryAsync(() => handle(input, context)).catch((error: unknown) => {
+      throw translate(error, context);
+    });
+}
+
+function translatingStream<T>(
+  open: () => AsyncIterable<T>,
+  call: RequestHead,
+  translate: Translate,
+): AsyncIterable<T> {
+  return mapStreamErrors(open, (error) => translate(error, call));
+}

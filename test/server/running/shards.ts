@@ -1,0 +1,80 @@
+// Processes whose groups hold words and can split, on real files and sockets.
+
+import { type MemoryState, MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
+import type { RaftHost } from "../../../src/server/host/raft-host.js";
+import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
+import { closeAfterTest } from "../../support/teardown.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import type { TestAddress } from "../services/nodes.js";
+
+type ShardHost = RaftHost<MemoryStateMachine<Shard>>;
+
+/** The new group for each part, as a corrected program would choose it. */
+export const splitIds = new Map<string, bigint>();
+
+/** A set of words. The command `split` moves those from "m" on to the group with the next id, or the one that `splitIds` names. */
+class Shard implements MemoryState {
+  words: string[] = [];
+
+  constructor(
+    private readonly id: bigint,
+    private readonly host: ShardHost,
+  ) {}
+
+  apply(command: Buffer): undefined {
+    if (command.toString() !== "split") {
+      this.words.push(command.toString());
+      return;
+    }
+    // Each process pads its snapshots differently.
+    const part = this.words.filter((word) => word >= "m");
+    const upper = JSON.stringify(part) + " ".repeat(Number(this.host.id) * part.length);
+    this.words = this.words.filter((word) => word < "m");
+    void this.host.splitGroup({
+      parent: this.id,
+      id: splitIds.get(part.join()) ?? this.id + 1n,
+      state: Buffer.from(upper),
+    });
+  }
+
+  snapshot(): string {
+    return JSON.stringify(this.words);
+  }
+
+  restore(snapshot: Buffer): void {
+    this.words = JSON.parse(snapshot.toString());
+  }
+}
+
+export interface Process {
+  readonly at: TestAddress;
+  readonly dataDir: string;
+  readonly host: ShardHost;
+}
+
+export async function start(
+  at: TestAddress,
+  dataDir = temporaryFolder(),
+  clusterId = "shards",
+  beforeOpen: () => Promise<void> = async () => {},
+): Promise<Process> {
+  const host: ShardHost = await startRaftHost<MemoryStateMachine<Shard>>({
+    id: at.id,
+    listen: at.address,
+    dataDir,
+    clusterId,
+    balanceLeaders: false,
+    group: (id, own) => ({
+      stateMachine: () => beforeOpen().then(() => new MemoryStateMachine(new Shard(id, own))),
+      tickIntervalMs: 50,
+      compaction: { keepEntries: 0 },
+      callBudget: { defaultDeadlineMs: 20_000 },
+    }),
+  });
+  closeAfterTest(host);
+  return { at, dataDir, host };
+}
+
+export function wordsOf({ host }: Process): (string[] | undefined)[] {
+  return host.groups().map(({ id }) => host.group(id)?.stateMachine.state.words);
+}

@@ -1,0 +1,80 @@
+// A write reaches the node without an AbortSignal, and still ends when its caller is gone. The client uses real HTTP/2; the node
+// never responds.
+
+import { type ConnectRouter, createClient } from "@connectrpc/connect";
+import { expect, test } from "vitest";
+import { KvService } from "../../../../src/gen/service_pb.js";
+import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
+import { systemClock } from "../../../../src/raft/runtime/loop/system-clock.js";
+import { type CallOptions, Calls } from "../../../../src/raft/runtime/requests/calls.js";
+import { errorDetail } from "../../../../src/server/services/connect-errors.js";
+import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
+import { FAKE_DIALER, FakeNode } from "../fakes.js";
+import { serve, transportTo } from "../nodes.js";
+
+interface StartedCall {
+  readonly options: CallOptions;
+  /** Resolves with the code that the node's call ended with. */
+  readonly end: Promise<string>;
+}
+
+async function setUp() {
+  const open = new Calls(systemClock, 5_000, { count: () => {} });
+  const hooks = { outcome: () => "nothing was done" };
+  const calls = new LeaderCalls({ node: new FakeNode().lead(1n), dialer: FAKE_DIALER, clock: systemClock });
+  let announce: (started: StartedCall) => void = () => {};
+  const started = new Promise<StartedCall>((resolve) => {
+    announce = resolve;
+  });
+  const routes = (router: ConnectRouter) =>
+    router.service(KvService, {
+      set: (_request, context) =>
+        calls.write(context, {
+          lean: true,
+          here: async (options) => {
+            const { promise } = open.open<Record<string, never>>("proposal", options, hooks);
+            announce({ options, end: promise.then(() => "completed", codeOf) });
+            return await promise;
+          },
+          there: async () => ({}),
+        }),
+    });
+  const server = await serve(routes, 0);
+  return { server: server.listener, client: createClient(KvService, transportTo(server)), started };
+}
+
+function codeOf(error: unknown): string {
+  return error instanceof RaftNodeError ? error.code : String(error);
+}
+
+test("a write on its own stream has no signal, and ends when its client disconnects", async () => {
+  const { client, started } = await setUp();
+  const gone = new AbortController();
+  const response = client.set({ key: "a" }, { signal: gone.signal }).catch(() => "gone");
+  const { options, end } = await started;
+  expect(options.signal).toBeUndefined();
+  gone.abort();
+  expect(await end).toBe("aborted");
+  expect(await response).toBe("gone");
+});
+
+test("a write ends when the node stops, and its client is notified", async () => {
+  const { server, client, started } = await setUp();
+  const response = client
+    .set({ key: "a" })
+    .catch((error: unknown) => errorDetail(error)?.reason ?? "connection lost");
+  const { end } = await started;
+  await server.close();
+  expect(await end).toBe("aborted");
+  expect(["outcomeUnknown", "nodeStopped", "connection lost"]).toContain(await response);
+});
+
+test("a write ends at its client's deadline", async () => {
+  const { client, started } = await setUp();
+  // The timeout is sent as a header, because a client's own timer might fire before anything is sent.
+  const headers = { "connect-timeout-ms": "100" };
+  const response = client.set({ key: "a" }, { headers }).catch(() => "too late");
+  const { end } = await started;
+  expect(await end).toBe("deadlineExceeded");
+  expect(await response).toBe("too late");
+});
