@@ -22,7 +22,7 @@ const DISK_FAULTS = [
   "test/raft/storage/disk-fault.long.test.ts",
   "test/raft/storage/lmdb/lmdb-durability.cluster.test.ts",
   "test/raft/storage/power-cut.long.test.ts",
-  "test/placement/kv/disk/kv-disk-fault.cluster.test.ts",
+  "test/store/kv/disk/kv-disk-fault.cluster.test.ts",
 ];
 
 const option = (value) => ({ type: "string", default: String(value) });

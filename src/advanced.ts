@@ -1,6 +1,32 @@
 // `raft-node/advanced`: the storage, transport, services and tools that `embedRaftNode` and the command are built from, and the
 // types that programs rarely need to name.
 
+export type { BackupErrorReason } from "./admin/backup/backup-error.js";
+export {
+  type BackupClient,
+  type BackupDescription,
+  type BackupOptions,
+  type BackupReplica,
+  describeBackup,
+  type RestoreOptions,
+  restoreGroups,
+  type SaveBackupOptions,
+} from "./admin/backup/backups.js";
+export {
+  type ClusterAccess,
+  type ClusterBackup,
+  type ClusterBackupOptions,
+  type ClusterBackupProgress,
+  describeClusterBackup,
+  planClusterBackup,
+  type SaveClusterBackupOptions,
+} from "./admin/backup/cluster/cluster-backup.js";
+export type { RestoreIntoClusterOptions } from "./admin/backup/cluster/restore-into-cluster.js";
+export type { GroupRestorePlan } from "./admin/backup/cluster/restore-plan.js";
+export type { ClusterBackupPlan } from "./admin/backup/cluster/save-groups.js";
+export type { EtcdSnapshotDetails } from "./admin/backup/etcd/etcd-survey.js";
+export type { BackupProgress, OnProgress } from "./admin/backup/state-format.js";
+export type { StoreContents } from "./admin/backup/store-format.js";
 export type { HostOperationOptions, HostOperationResult } from "./admin/hosts/executor.js";
 export {
   type GroupChange,
@@ -24,32 +50,6 @@ export {
   reportSurvivor,
 } from "./admin/recovery/recover-node.js";
 export { RecoveryError, type RecoveryErrorReason } from "./admin/recovery/recovery-error.js";
-export type { BackupErrorReason } from "./backup/backup-error.js";
-export {
-  type BackupClient,
-  type BackupDescription,
-  type BackupOptions,
-  type BackupReplica,
-  describeBackup,
-  type RestoreOptions,
-  restoreGroups,
-  type SaveBackupOptions,
-} from "./backup/backups.js";
-export {
-  type ClusterAccess,
-  type ClusterBackup,
-  type ClusterBackupOptions,
-  type ClusterBackupProgress,
-  describeClusterBackup,
-  planClusterBackup,
-  type SaveClusterBackupOptions,
-} from "./backup/cluster/cluster-backup.js";
-export type { RestoreIntoClusterOptions } from "./backup/cluster/restore-into-cluster.js";
-export type { GroupRestorePlan } from "./backup/cluster/restore-plan.js";
-export type { ClusterBackupPlan } from "./backup/cluster/save-groups.js";
-export type { EtcdSnapshotDetails } from "./backup/etcd/etcd-survey.js";
-export type { BackupProgress, OnProgress } from "./backup/state-format.js";
-export type { StoreContents } from "./backup/store-format.js";
 export {
   ConnectDialer,
   type ConnectDialerOptions,
@@ -106,13 +106,6 @@ export {
   type TableRangeOptions,
   type TypedStateMachine,
 } from "./machine/index.js";
-export type { PlacementConfig, PlacementLimits } from "./placement/config.js";
-export type { AutoCompaction } from "./placement/kv/history/kv-auto-compaction.js";
-export type { KvHistoryLimits } from "./placement/kv/history/kv-history.js";
-export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
-export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-state-machine.js";
-export type { IdentifiedStore } from "./placement/kv/kv-store-id.js";
-export type { KvWriter, ProposingNode } from "./placement/kv/kv-writer.js";
 export {
   type ConnectPeerTransport,
   type ConnectTransportOptions,
@@ -301,4 +294,11 @@ export {
 } from "./server/services/monitoring/readiness.js";
 export { type ReflectionRoutesOptions, reflectionRoutes } from "./server/services/reflection-service.js";
 export { type ErrorContext, translateErrors } from "./server/services/route-errors.js";
+export type { PlacementConfig, PlacementLimits } from "./store/config.js";
+export type { AutoCompaction } from "./store/kv/history/kv-auto-compaction.js";
+export type { KvHistoryLimits } from "./store/kv/history/kv-history.js";
+export { type KvRoutesOptions, kvRoutes } from "./store/kv/kv-service.js";
+export { KvStateMachine, type KvStateMachineOptions } from "./store/kv/kv-state-machine.js";
+export type { IdentifiedStore } from "./store/kv/kv-store-id.js";
+export type { KvWriter, ProposingNode } from "./store/kv/kv-writer.js";
 export type { HistogramView } from "./util/histogram.js";

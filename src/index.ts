@@ -1,15 +1,15 @@
 // `raft-node`: the names that most programs need. The parts that they are built from are in `raft-node/advanced`, the whole core
 // is in `raft-node/core`, and all types of the client are in `raft-node/client`.
 
-export { runHostOperation } from "./admin/hosts/executor.js";
-export { BackupError } from "./backup/backup-error.js";
-export { restoreBackup, saveBackup, verifyBackup } from "./backup/backups.js";
+export { BackupError } from "./admin/backup/backup-error.js";
+export { restoreBackup, saveBackup, verifyBackup } from "./admin/backup/backups.js";
 export {
   restoreClusterBackup,
   saveClusterBackup,
   verifyClusterBackup,
-} from "./backup/cluster/cluster-backup.js";
-export { restoreIntoCluster } from "./backup/cluster/restore-into-cluster.js";
+} from "./admin/backup/cluster/cluster-backup.js";
+export { restoreIntoCluster } from "./admin/backup/cluster/restore-into-cluster.js";
+export { runHostOperation } from "./admin/hosts/executor.js";
 export { Lease, Lock, PlacementClient, PlacementError } from "./client.js";
 export * from "./deprecated.js";
 export {
@@ -30,8 +30,6 @@ export {
   table,
   trackHeartbeats,
 } from "./machine/index.js";
-export { parsePeers } from "./placement/config.js";
-export { type PlacementCenter, startPlacementCenter } from "./placement/server.js";
 export { type Entry, MemoryStorage, type Message, RawNode, type Ready } from "./raft/core/index.js";
 export { RaftNodeError } from "./raft/runtime/errors.js";
 export { type MemoryState, MemoryStateMachine } from "./raft/runtime/memory-state-machine.js";
@@ -52,3 +50,5 @@ export type { TlsOptions } from "./server/security/tls.js";
 export { clientRoutes } from "./server/services/client-service.js";
 export { forwardToLeader } from "./server/services/leader/forward-to-leader.js";
 export { leaderOnly } from "./server/services/leader/leader-only.js";
+export { parsePeers } from "./store/config.js";
+export { type PlacementCenter, startPlacementCenter } from "./store/server.js";

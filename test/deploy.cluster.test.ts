@@ -11,7 +11,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 import { parseAllDocuments } from "yaml";
 import { OTHER_VARIABLES } from "../src/cli/config/configuration.js";
 import { environmentName, SETTING_NAMES, SETTINGS } from "../src/cli/config/settings.js";
-import { type PlacementCenter, startPlacementCenter } from "../src/placement/server.js";
+import { type PlacementCenter, startPlacementCenter } from "../src/store/server.js";
 import { runInProcess } from "./cli/recorded-output.js";
 import { freePorts } from "./support/ports.js";
 import { filesUnder, PROJECT_ROOT, readText } from "./support/source-files.js";

@@ -12,8 +12,8 @@ const TOPICS = {
   storage: /^dist\/raft\/storage\//,
   transport: /^dist\/(raft\/(transport|connect-transport|raft-service)|rpc|client)\b/,
   services: /^dist\/(server\/services|raft\/routing|gen)\//,
-  store: /^dist\/placement\//,
-  "backups and operations": /^dist\/(backup|admin)\//,
+  store: /^dist\/store\//,
+  "backups and operations": /^dist\/admin\//,
   other: /./,
 };
 const NOT_EXPORTED = "Types that are not exported";

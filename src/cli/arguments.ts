@@ -2,8 +2,8 @@
 
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { parseAddress } from "../client/endpoints.js";
-import { parseEtcdAddress, parsePeers } from "../placement/config.js";
 import { formatAddress } from "../server/services/address.js";
+import { parseEtcdAddress, parsePeers } from "../store/config.js";
 import { messageOf } from "../util/thrown.js";
 
 export const DEFAULT_ENDPOINTS = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"];

@@ -1,8 +1,8 @@
 // Runs one node in this process until a signal or the supervisor stops it.
 
 import pino from "pino";
-import type { PlacementConfig } from "../placement/config.js";
-import { startPlacementCenter } from "../placement/server.js";
+import type { PlacementConfig } from "../store/config.js";
+import { startPlacementCenter } from "../store/server.js";
 import { paintFor } from "./colours.js";
 import type { LogLevel } from "./config/settings.js";
 import { CommandError, ExitStatus } from "./exit-status.js";

@@ -1,6 +1,6 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
-import { verifyBackup } from "../../src/backup/backups.js";
+import { verifyBackup } from "../../src/admin/backup/backups.js";
 import { ClusterResponseSchema, Role } from "../../src/gen/service_pb.js";
 import { clientOf } from "../support/client.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";

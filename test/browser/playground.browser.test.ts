@@ -4,7 +4,7 @@ import { readFile } from "node:fs/promises";
 import type { Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { transcribe } from "../../src/playground/story/transcript.js";
-import { TestCluster } from "../placement/cluster.js";
+import { TestCluster } from "../store/cluster.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 
 const open = useBrowser();

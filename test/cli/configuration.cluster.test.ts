@@ -8,7 +8,7 @@ import { parseRetention, readAutoCompaction } from "../../src/cli/config/auto-co
 import { gatherSettings, settingValue, withoutSettings } from "../../src/cli/config/configuration.js";
 import { environmentName, SETTINGS } from "../../src/cli/config/settings.js";
 import { closestWord } from "../../src/cli/config/suggestion.js";
-import { MAX_HISTORY_BYTES, MAX_HISTORY_REVISIONS } from "../../src/placement/config.js";
+import { MAX_HISTORY_BYTES, MAX_HISTORY_REVISIONS } from "../../src/store/config.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { type Ran, runInProcess } from "./recorded-output.js";
 import { replace, systemError } from "./surroundings.js";

@@ -4,7 +4,7 @@
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { runProgram } from "../../src/cli/program.js";
-import { startMemoryNode, turnsUntil } from "../placement/memory-node.js";
+import { startMemoryNode, turnsUntil } from "../store/memory-node.js";
 import { inTime } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";

@@ -8,7 +8,7 @@ import { KvService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { transportLimits } from "../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../src/raft/transport/listeners.js";
-import { soon } from "../placement/memory-node.js";
+import { soon } from "../store/memory-node.js";
 import { runInProcess } from "./recorded-output.js";
 
 async function listen(service: Partial<ServiceImpl<typeof KvService>>): Promise<string> {

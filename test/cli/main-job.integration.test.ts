@@ -2,7 +2,7 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
-import { TestCluster } from "../placement/cluster.js";
+import { TestCluster } from "../store/cluster.js";
 import { runInProcess } from "./recorded-output.js";
 
 test("the command writes, reads and deletes keys, and reports on the node", async () => {

@@ -5,7 +5,7 @@ import { Socket } from "node:net";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { OutputClosed, ProcessOutput, toJsonLine } from "../../src/cli/output.js";
-import { soon } from "../placement/memory-node.js";
+import { soon } from "../store/memory-node.js";
 import { recordStream } from "./streams.js";
 import { replace, systemError } from "./surroundings.js";
 

@@ -20,12 +20,12 @@ import {
   Role,
   WatchEvent_Kind,
 } from "../../src/gen/service_pb.js";
-import { MAX_VALUE_BYTES } from "../../src/placement/kv/kv-limits.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { createToken } from "../../src/server/services/access/access-tokens.js";
 import { toConnectError } from "../../src/server/services/connect-errors.js";
-import { turnsUntil } from "../placement/memory-node.js";
+import { MAX_VALUE_BYTES } from "../../src/store/kv/kv-limits.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
+import { turnsUntil } from "../store/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { callInMemory, type Question } from "./called-nodes.js";

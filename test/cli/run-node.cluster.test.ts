@@ -5,12 +5,12 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import type { LogLevel } from "../../src/cli/config/settings.js";
 import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
 import type { runNode } from "../../src/cli/run-node.js";
-import type { PlacementConfig } from "../../src/placement/config.js";
-import { turnsUntil } from "../placement/memory-node.js";
+import type { PlacementConfig } from "../../src/store/config.js";
+import { turnsUntil } from "../store/memory-node.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { emitterOf, replace } from "./surroundings.js";
 
-const SERVER = "../../src/placement/server.js";
+const SERVER = "../../src/store/server.js";
 const LOG_OUTPUT = "../../src/cli/log/log-output.js";
 const RUN_NODE = "../../src/cli/run-node.js";
 const SIGNALS = ["SIGTERM", "SIGINT", "SIGHUP"] as const;

@@ -7,7 +7,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { SETTING_NAMES, SETTINGS, type SettingName } from "../../src/cli/config/settings.js";
 import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
 import type { runNode } from "../../src/cli/run-node.js";
-import type { PlacementConfig } from "../../src/placement/config.js";
+import type { PlacementConfig } from "../../src/store/config.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { runInProcess } from "./recorded-output.js";
 

@@ -22,10 +22,10 @@ import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test
 import { withClient, withDialer } from "../../src/cli/client-session.js";
 import { Auth } from "../../src/gen/etcd/rpc_pb.js";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
-import { type PlacementCenter, startPlacementCenter } from "../../src/placement/server.js";
 import { createToken, parseTokens, tokenLines } from "../../src/server/services/access/access-tokens.js";
-import { freePorts, TestCluster } from "../placement/cluster.js";
+import { type PlacementCenter, startPlacementCenter } from "../../src/store/server.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
+import { freePorts, TestCluster } from "../store/cluster.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";

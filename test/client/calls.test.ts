@@ -11,7 +11,7 @@ import {
 } from "../../src/gen/service_pb.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { toConnectError } from "../../src/server/services/connect-errors.js";
-import { turnsUntil } from "../placement/memory-node.js";
+import { turnsUntil } from "../store/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 

@@ -10,7 +10,7 @@ import { KvService, RaftAdminService, RaftMetricsService } from "../../src/gen/s
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
 import { toConnectError } from "../../src/server/services/connect-errors.js";
-import { NOTHING, soon, startMemoryNode, turnsUntil } from "../placement/memory-node.js";
+import { NOTHING, soon, startMemoryNode, turnsUntil } from "../store/memory-node.js";
 import { kept } from "../support/garbage.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { words } from "../support/words.js";

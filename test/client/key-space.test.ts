@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { KeySpace } from "../../src/client/key-space.js";
 import type { KeySelection } from "../../src/client/kv.js";
 import { KeyRangeSchema } from "../../src/gen/service_pb.js";
-import { keySpan } from "../../src/placement/kv/kv-key-range.js";
+import { keySpan } from "../../src/store/kv/kv-key-range.js";
 import { propertyRuns } from "../support/property.js";
 
 /** Includes the characters after which UTF-8 order has a gap or ends. */

@@ -3,7 +3,7 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../src/client/client.js";
 import type { LockOptions } from "../../src/client/lock.js";
-import { soon, startMemoryNode, turnsUntil } from "../placement/memory-node.js";
+import { soon, startMemoryNode, turnsUntil } from "../store/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 import { failsWith } from "./scripted-nodes.js";

@@ -5,7 +5,7 @@ import { PlacementClient } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
 import type { Txn } from "../../src/client/kv.js";
 import type { Lease } from "../../src/client/lease.js";
-import { startMemoryNode } from "../placement/memory-node.js";
+import { startMemoryNode } from "../store/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 

@@ -6,7 +6,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../src/client/client.js";
 import { type DownloadSnapshotResponseSchema, RaftAdminService } from "../../src/gen/service_pb.js";
 import { crc32 } from "../../src/util/checksum.js";
-import { turnsUntil } from "../placement/memory-node.js";
+import { turnsUntil } from "../store/memory-node.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 import { endOf, scriptedClient } from "./scripted-nodes.js";

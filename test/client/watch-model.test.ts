@@ -16,7 +16,7 @@ import {
 } from "../../src/gen/service_pb.js";
 import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
 import { ERROR_TABLE } from "../../src/server/services/connect-errors.js";
-import { turnsUntil } from "../placement/memory-node.js";
+import { turnsUntil } from "../store/memory-node.js";
 import { propertyRuns } from "../support/property.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";

@@ -4,11 +4,11 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
 import { expect, test, vi } from "vitest";
-import { BackupFile } from "../../src/backup/file/backup-file.js";
+import { BackupFile } from "../../src/admin/backup/file/backup-file.js";
 import { AccessService, RaftAdminService, RaftMetricsService, Role } from "../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
 import { toConnectError } from "../../src/server/services/connect-errors.js";
-import { newBackup } from "../backup/backup-files.js";
+import { newBackup } from "../admin/backup/backup-files.js";
 import { openConsole, openPage } from "./support/console-page.js";
 import { all } from "./support/dom.js";
 

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { NEWEST_FORMAT } from "../../src/machine/formats.js";
-import { formatWith } from "../../src/placement/kv/commands/kv-formats.js";
+import { formatWith } from "../../src/store/kv/commands/kv-formats.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";

@@ -12,7 +12,7 @@ import {
   type WatchRequest,
   WatchRequestSchema,
 } from "../../src/gen/etcd/rpc_pb.js";
-import { Outbox } from "../placement/etcd/outbox.js";
+import { Outbox } from "../store/etcd/outbox.js";
 import { type Difference, shownError } from "./run.js";
 import type { Servers } from "./servers.js";
 

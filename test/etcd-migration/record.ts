@@ -1,9 +1,9 @@
-// Records the files in test/placement/etcd/snapshots: snapshots of the etcd in the PATH, and what that etcd returned to its clients.
+// Records the files in test/store/etcd/snapshots: snapshots of the etcd in the PATH, and what that etcd returned to its clients.
 
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
-import { MAX_KEY_BYTES } from "../../src/placement/kv/kv-limits.js";
+import { MAX_KEY_BYTES } from "../../src/store/kv/kv-limits.js";
 import { COMPACTED, connect, fill, logIn, observe, PASSWORDS } from "./contents.js";
 import { run, Sandbox } from "./processes.js";
 

@@ -10,7 +10,7 @@ import { RaftClientService } from "../../src/gen/service_pb.js";
 import { embedRaftNode } from "../../src/server/embed-raft-node.js";
 import { clientRoutes } from "../../src/server/services/client-service.js";
 import { errorDetail } from "../../src/server/services/connect-errors.js";
-import { freePorts } from "../placement/cluster.js";
+import { freePorts } from "../store/cluster.js";
 import { ForeignMember } from "../support/foreign-member.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 

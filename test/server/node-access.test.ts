@@ -1,5 +1,5 @@
 // Which connections are admitted and which options prevent a start, checked in every combination against simple rules.
-// Connections are fake; real ones are tested in test/placement/access.cluster.test.ts.
+// Connections are fake; real ones are tested in test/store/access.cluster.test.ts.
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,14 +1,14 @@
 // Takes backups continuously while the cluster runs, and restores one into a new cluster when the old one is lost. Uses the code
 // of `placement-center snapshot`, without real files.
 
-import { type RestoredMember, withRestoredLog } from "../../src/backup/file/restore-backup.js";
-import { storeFormat } from "../../src/backup/store-format.js";
+import { type RestoredMember, withRestoredLog } from "../../src/admin/backup/file/restore-backup.js";
+import { storeFormat } from "../../src/admin/backup/store-format.js";
 import type { KvStoreState } from "../../src/gen/records_pb.js";
 import type { SnapshotInfo } from "../../src/gen/service_pb.js";
-import { NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-formats.js";
-import { readSnapshot } from "../../src/placement/kv/disk/kv-snapshot-format.js";
-import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { SnapshotDownloads } from "../../src/server/services/snapshot-download.js";
+import { NEWEST_COMMAND_FORMAT } from "../../src/store/kv/commands/kv-formats.js";
+import { readSnapshot } from "../../src/store/kv/disk/kv-snapshot-format.js";
+import { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";

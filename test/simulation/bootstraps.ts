@@ -2,13 +2,13 @@
 
 import { create } from "@bufbuild/protobuf";
 import { SnapshotMetadataSchema } from "../../src/gen/eraftpb_pb.js";
-import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
-import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { newConfState, newHardState } from "../../src/raft/core/messages.js";
 import type { NodeId } from "../../src/raft/core/types.js";
 import { bootstrapIdOf } from "../../src/raft/runtime/membership/bootstrap-id.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../src/raft/runtime/membership/membership.js";
 import { LmdbStorage } from "../../src/raft/storage/lmdb-storage.js";
+import { encodeSet } from "../../src/store/kv/commands/kv-command.js";
+import { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import { SimulatedSnapshots } from "./disk/snapshots.js";
 import { bootstrapMembership, CLUSTER_ID, type Host } from "./host.js";
 import type { Observation } from "./observation.js";

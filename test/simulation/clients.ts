@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { SessionProblem } from "../../src/gen/records_pb.js";
 import { type WriteId, WriteIdSchema } from "../../src/gen/service_pb.js";
-import { decodeResult } from "../../src/placement/kv/commands/kv-command.js";
+import { decodeResult } from "../../src/store/kv/commands/kv-command.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";

@@ -1,10 +1,10 @@
 // Watch clients. Each keeps a copy of the whole store by watching its changes, and moves from node to node.
 
-import { detectIsolation, watchChanges } from "../../src/placement/kv/history/kv-watch.js";
-import { keySpan } from "../../src/placement/kv/kv-key-range.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
+import { detectIsolation, watchChanges } from "../../src/store/kv/history/kv-watch.js";
+import { keySpan } from "../../src/store/kv/kv-key-range.js";
 import type { Random } from "../../src/testing/time/random.js";
-import { readRange } from "../placement/kv/read-at-once.js";
+import { readRange } from "../store/kv/read-at-once.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import { ALL, type DeliveredChanges, StoreCopy } from "./store-copy.js";

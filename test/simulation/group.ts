@@ -1,12 +1,12 @@
 // One simulated group: its nodes, clients, operator, faults and invariants.
 
-import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import {
   isJoint,
   isMember,
   type Membership,
   memberIds,
 } from "../../src/raft/runtime/membership/membership.js";
+import type { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";

@@ -1,7 +1,7 @@
 // Replaces src/raft/runtime/loop/system-clock.ts for the store's history and watches, and node:timers/promises for the code that copies
 // the log.
 
-import type { KvHistory } from "../../src/placement/kv/history/kv-history.js";
+import type { KvHistory } from "../../src/store/kv/history/kv-history.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 
 let scheduler: Scheduler | undefined;

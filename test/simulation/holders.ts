@@ -3,15 +3,11 @@
 
 import { create } from "@bufbuild/protobuf";
 import { RangeRequestSchema } from "../../src/gen/service_pb.js";
-import {
-  encodeGrantLease,
-  encodeRevokeLease,
-  encodeSet,
-} from "../../src/placement/kv/commands/kv-command.js";
-import type { KvWriter } from "../../src/placement/kv/kv-writer.js";
+import { encodeGrantLease, encodeRevokeLease, encodeSet } from "../../src/store/kv/commands/kv-command.js";
+import type { KvWriter } from "../../src/store/kv/kv-writer.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Trace } from "../../src/testing/time/trace.js";
-import { readRange } from "../placement/kv/read-at-once.js";
+import { readRange } from "../store/kv/read-at-once.js";
 import { type CallResult, type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import type { Observation } from "./observation.js";

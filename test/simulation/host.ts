@@ -2,8 +2,6 @@
 
 import { type ConfState, type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../src/gen/records_pb.js";
-import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { KvWriter } from "../../src/placement/kv/kv-writer.js";
 import type { TraceEvent } from "../../src/raft/core/trace.js";
 import { type LogIndex, maxOf, minOf, type NodeId, type Term } from "../../src/raft/core/types.js";
 import { DataLossDetected, NodeRemoved } from "../../src/raft/runtime/errors.js";
@@ -17,6 +15,8 @@ import { StorageFault } from "../../src/raft/storage/storage-fault.js";
 import { bootstrapIfNew } from "../../src/server/group/bootstrap-log.js";
 import type { GroupBootstrap } from "../../src/server/group/group-startup.js";
 import { MemberIdentities } from "../../src/server/process/peers/member-identities.js";
+import { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
+import { KvWriter } from "../../src/store/kv/kv-writer.js";
 import { ProcessClock } from "../../src/testing/time/process-clock.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../src/testing/time/scheduler.js";

@@ -3,11 +3,11 @@
 import type { ConfState, Entry, HardState } from "../../src/gen/eraftpb_pb.js";
 import type { TxnRequest } from "../../src/gen/etcd/rpc_pb.js";
 import type { KvResult } from "../../src/gen/records_pb.js";
-import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import type { LogIndex, NodeId, Term } from "../../src/raft/core/types.js";
 import type { Membership } from "../../src/raft/runtime/membership/membership.js";
 import type { NodeLimits } from "../../src/raft/runtime/options.js";
 import type { NodeStatus } from "../../src/raft/runtime/status.js";
+import type { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import type { Ledger } from "./ledger.js";
 
 /** One run of a node. `number` increases with every restart. */

@@ -1,8 +1,8 @@
 // Wraps a node's state machine, and reports its inputs, results and state to the invariants.
 
-import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { maxOf } from "../../src/raft/core/types.js";
 import type { Command, StateMachine } from "../../src/raft/runtime/ports.js";
+import type { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import type { Observation, Run } from "./observation.js";
 import { digestAt, digestOf } from "./state-digest.js";
 

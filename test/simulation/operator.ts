@@ -1,8 +1,6 @@
 // The cluster's operator: adds, promotes, removes and replaces members, transfers leadership, and repairs a group after a machine
 // is lost.
 
-import { encodeAllowFormat, encodeCompact } from "../../src/placement/kv/commands/kv-command.js";
-import { hasFeature, NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-formats.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
 import {
   isJoint,
@@ -13,6 +11,8 @@ import {
 } from "../../src/raft/runtime/membership/membership.js";
 import type { MembershipChange } from "../../src/raft/runtime/membership/membership-change.js";
 import type { RaftNode } from "../../src/raft/runtime/raft-node.js";
+import { encodeAllowFormat, encodeCompact } from "../../src/store/kv/commands/kv-command.js";
+import { hasFeature, NEWEST_COMMAND_FORMAT } from "../../src/store/kv/commands/kv-formats.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";

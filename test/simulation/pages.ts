@@ -4,7 +4,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type KeyValue, RangeRequestSchema } from "../../src/gen/service_pb.js";
 import type { Random } from "../../src/testing/time/random.js";
-import { readRange } from "../placement/kv/read-at-once.js";
+import { readRange } from "../store/kv/read-at-once.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host } from "./host.js";
 import { type Held, type Register, TornTransaction } from "./registers.js";

@@ -14,7 +14,7 @@ import {
   encodeDeleteRange,
   encodeSet,
   encodeTxn,
-} from "../../src/placement/kv/commands/kv-command.js";
+} from "../../src/store/kv/commands/kv-command.js";
 
 /** A register's contents. `modRevision` is 0 if it was empty. */
 export interface Held {

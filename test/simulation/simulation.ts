@@ -1,7 +1,7 @@
 // Runs one seed: groups are created and run under faults, and must converge and serve requests once the faults end.
 
-import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
 import type { RaftNode } from "../../src/raft/runtime/raft-node.js";
+import { encodeSet } from "../../src/store/kv/commands/kv-command.js";
 import { Random } from "../../src/testing/time/random.js";
 import { Scheduler } from "../../src/testing/time/scheduler.js";
 import { Trace } from "../../src/testing/time/trace.js";

@@ -1,6 +1,6 @@
 // Digests the state that all members must share. It is line-based, so that differences can be reported.
 
-import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
+import type { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import { crc32 } from "../../src/util/checksum.js";
 import { finish } from "../../src/util/work.js";
 

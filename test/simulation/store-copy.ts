@@ -3,8 +3,8 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type KeyValue, RangeRequestSchema, WatchEvent_Kind } from "../../src/gen/service_pb.js";
-import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { readRange } from "../placement/kv/read-at-once.js";
+import type { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
+import { readRange } from "../store/kv/read-at-once.js";
 
 export const ALL = create(RangeRequestSchema, { range: { range: { case: "prefix", value: "" } } });
 

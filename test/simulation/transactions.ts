@@ -11,10 +11,10 @@ import {
   TxnRequestSchema,
 } from "../../src/gen/etcd/rpc_pb.js";
 import { type KvResult, KvResultSchema } from "../../src/gen/records_pb.js";
-import { encodeEtcdTxn } from "../../src/placement/kv/commands/kv-command.js";
-import { formatWith } from "../../src/placement/kv/commands/kv-formats.js";
+import { encodeEtcdTxn } from "../../src/store/kv/commands/kv-command.js";
+import { formatWith } from "../../src/store/kv/commands/kv-formats.js";
 import type { Random } from "../../src/testing/time/random.js";
-import { readTxn } from "../placement/kv/read-at-once.js";
+import { readTxn } from "../store/kv/read-at-once.js";
 import type { Up } from "./host.js";
 
 /** Few keys, so that transactions conflict. */

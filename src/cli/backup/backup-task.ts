@@ -1,8 +1,8 @@
 // Runs the work of a backup command with a progress line, and turns its errors into exit statuses.
 
-import { BackupError, type BackupErrorReason } from "../../backup/backup-error.js";
-import type { ClusterAccess } from "../../backup/cluster/cluster-access.js";
-import type { OnProgress } from "../../backup/state-format.js";
+import { BackupError, type BackupErrorReason } from "../../admin/backup/backup-error.js";
+import type { ClusterAccess } from "../../admin/backup/cluster/cluster-access.js";
+import type { OnProgress } from "../../admin/backup/state-format.js";
 import { remedyOf } from "../../raft/remedies/remedy.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import type { ClientOptions } from "../arguments.js";

@@ -1,8 +1,5 @@
 // The `snapshot` commands for a backup of all groups of a cluster.
 
-import { countOf } from "../../admin/diagnosis/finding.js";
-import { groupBy } from "../../admin/diagnosis/group-by.js";
-import { someOf } from "../../admin/diagnosis/group-view.js";
 import {
   type ClusterBackup,
   type ClusterBackupOptions,
@@ -12,8 +9,11 @@ import {
   type SaveClusterBackupOptions,
   saveClusterBackup,
   verifyClusterBackup,
-} from "../../backup/cluster/cluster-backup.js";
-import type { ClusterBackupPlan } from "../../backup/cluster/save-groups.js";
+} from "../../admin/backup/cluster/cluster-backup.js";
+import type { ClusterBackupPlan } from "../../admin/backup/cluster/save-groups.js";
+import { countOf } from "../../admin/diagnosis/finding.js";
+import { groupBy } from "../../admin/diagnosis/group-by.js";
+import { someOf } from "../../admin/diagnosis/group-view.js";
 import type { ClientOptions } from "../arguments.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { announce, scopeOf } from "../groups/scope.js";

@@ -1,6 +1,6 @@
 // The lines that the `snapshot` commands print about a snapshot of etcd.
 
-import type { BackupDescription } from "../../backup/backups.js";
+import type { BackupDescription } from "../../admin/backup/backups.js";
 
 /** Lists what a restore cannot carry over. Empty for any other backup. */
 export function etcdNotes({ etcd }: BackupDescription): readonly string[] {

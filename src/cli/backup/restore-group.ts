@@ -3,7 +3,7 @@
 import {
   type RestoreIntoClusterOptions,
   restoreIntoCluster,
-} from "../../backup/cluster/restore-into-cluster.js";
+} from "../../admin/backup/cluster/restore-into-cluster.js";
 import type { GroupId } from "../../raft/core/types.js";
 import type { ClientOptions } from "../arguments.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

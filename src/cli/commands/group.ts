@@ -2,11 +2,11 @@
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { Command } from "commander";
+import { MAX_RESTORED_BEFORE } from "../../admin/backup/state-format.js";
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { spanClusters } from "../../admin/diagnosis/clusters.js";
 import { recipientOf } from "../../admin/hosts/cluster-state.js";
 import { problemOf } from "../../admin/hosts/survey.js";
-import { MAX_RESTORED_BEFORE } from "../../backup/state-format.js";
 import { type ProcessReport, RaftHostService } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";

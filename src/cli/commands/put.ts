@@ -2,7 +2,7 @@
 
 import { createReadStream } from "node:fs";
 import { Command, Option } from "commander";
-import { MAX_VALUE_BYTES } from "../../placement/kv/kv-limits.js";
+import { MAX_VALUE_BYTES } from "../../store/kv/kv-limits.js";
 import { messageOf } from "../../util/thrown.js";
 import { addClientOptions, type ClientOptions, parseLeaseId } from "../arguments.js";
 import { withClient } from "../client-session.js";

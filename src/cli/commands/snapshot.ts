@@ -2,10 +2,10 @@
 
 import { existsSync, statSync } from "node:fs";
 import { Command, InvalidArgumentError, Option } from "commander";
+import type * as Backups from "../../admin/backup/backups.js";
+import type { BackupDescription } from "../../admin/backup/backups.js";
+import { MAX_RESTORED_BEFORE, type OnProgress } from "../../admin/backup/state-format.js";
 import { MAX_PARALLEL } from "../../admin/hosts/executor.js";
-import type * as Backups from "../../backup/backups.js";
-import type { BackupDescription } from "../../backup/backups.js";
-import { MAX_RESTORED_BEFORE, type OnProgress } from "../../backup/state-format.js";
 import {
   addClientOptions,
   type ClientOptions,
@@ -288,7 +288,7 @@ function takeCommand(output: Output, end: (status: ExitStatus) => void): Command
 /** Loads the backup code, which needs LMDB. */
 function withBackups<T>(work: (backups: typeof Backups, onProgress: OnProgress) => Promise<T>): Promise<T> {
   return runBackupTask(async (progress) =>
-    work(await import("../../backup/backups.js"), showBytes(progress)),
+    work(await import("../../admin/backup/backups.js"), showBytes(progress)),
   );
 }
 

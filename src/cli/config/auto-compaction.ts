@@ -1,7 +1,7 @@
 // Parses the two settings that control which old revisions are kept. They accept the same values as in etcd.
 
 import { InvalidArgumentError } from "commander";
-import type { AutoCompaction } from "../../placement/kv/history/kv-auto-compaction.js";
+import type { AutoCompaction } from "../../store/kv/history/kv-auto-compaction.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 export const COMPACTION_MODES = ["periodic", "revision"] as const;

@@ -2,7 +2,7 @@
 
 import { stat } from "node:fs/promises";
 import { isIPv4 } from "node:net";
-import { checkPlacementConfig, type PlacementConfig } from "../../placement/config.js";
+import { checkPlacementConfig, type PlacementConfig } from "../../store/config.js";
 import { messageOf } from "../../util/thrown.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import type { Output } from "../output.js";
@@ -12,7 +12,7 @@ const LISTENERS = ["listen", "http", "etcd", "probes"] as const;
 
 /** @throws CommandError with the status that the node would exit with */
 export async function checkStart(config: PlacementConfig, output: Output): Promise<void> {
-  const { findPlacementProblems } = await import("../../placement/server.js");
+  const { findPlacementProblems } = await import("../../store/server.js");
   for (const problem of await findPlacementProblems(config)) {
     // A missing or unreadable file may be available on another machine or to another user.
     if (!isFileOutOfReach(problem)) throw describeStartFailure(problem);

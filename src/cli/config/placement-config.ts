@@ -1,7 +1,7 @@
 // Turns the settings into a node's configuration, and checks the rules that involve several of them.
 
 import { PlacementConfigInvalid } from "../../client/endpoints.js";
-import { checkPlacementConfig, type PlacementConfig } from "../../placement/config.js";
+import { checkPlacementConfig, type PlacementConfig } from "../../store/config.js";
 import { readAutoCompaction } from "./auto-compaction.js";
 import {
   type ConfiguredSettings,

@@ -1,7 +1,7 @@
 // What describes a setting, and the kinds of value that settings have.
 
 import { InvalidArgumentError } from "commander";
-import type { IntegerRange, PlacementConfig } from "../../placement/config.js";
+import type { IntegerRange, PlacementConfig } from "../../store/config.js";
 import { parseCount } from "../arguments.js";
 
 interface Kind<Value> {

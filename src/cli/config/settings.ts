@@ -2,13 +2,13 @@
 // `PlacementConfig` all follow from this table.
 
 import { InvalidArgumentError } from "commander";
-import { MEMBER_NAME, MEMBER_NAME_RULE, OPTION_RANGES } from "../../placement/config.js";
-import { MAX_VALUE_BYTES } from "../../placement/kv/kv-limits.js";
 import { FORWARDING } from "../../raft/routing/leader-router.js";
 import { COMPARISON_MODES, DEFAULT_COMPARISON } from "../../raft/runtime/comparison/options.js";
 import { DEFAULT_COMPACTION, DEFAULT_TICK_INTERVAL_MS } from "../../raft/runtime/options.js";
 import { DEFAULT_SPACE_LIMITS } from "../../raft/storage/space-guard.js";
 import { CONSOLE_MODES } from "../../server/http/console-files.js";
+import { MEMBER_NAME, MEMBER_NAME_RULE, OPTION_RANGES } from "../../store/config.js";
+import { MAX_VALUE_BYTES } from "../../store/kv/kv-limits.js";
 import { parseClusterId, parseEtcdHostPort, parseHostPort, parseMembers, parseNodeId } from "../arguments.js";
 import { COMPACTION_MODES, parseRetention } from "./auto-compaction.js";
 import { choice, integer, matching, parsed, REQUIRED, setting, toggle } from "./setting.js";

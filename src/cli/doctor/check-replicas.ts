@@ -6,7 +6,6 @@ import { countOf, type Finding, ok, problem, warning } from "../../admin/diagnos
 import { verifyMachineFile } from "../../machine/durable/lmdb-record-store.js";
 import { MACHINE_FILE } from "../../machine/durable/record-store.js";
 import { PROGRAM_FILE } from "../../machine/required-program.js";
-import { checkStoreFile } from "../../placement/kv/disk/kv-store-check.js";
 import type { GroupId, LogIndex } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { fromRecord, wasRemoved } from "../../raft/runtime/membership/membership.js";
@@ -21,6 +20,7 @@ import { LOG_FILE } from "../../raft/storage/storage-files.js";
 import { openDivergenceFile } from "../../server/group/divergence-file.js";
 import { requireOwnState } from "../../server/group/state-owner.js";
 import { groupFolder, logFolder } from "../../server/process/host-folder.js";
+import { checkStoreFile } from "../../store/kv/disk/kv-store-check.js";
 import { faultFinding } from "./fault-finding.js";
 
 export interface CheckedFolder {

@@ -3,8 +3,8 @@
 import { existsSync } from "node:fs";
 import { cp, readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
-import { BackupFile } from "../../backup/file/backup-file.js";
-import { withUnpacked } from "../../backup/file/stored-forms.js";
+import { BackupFile } from "../../admin/backup/file/backup-file.js";
+import { withUnpacked } from "../../admin/backup/file/stored-forms.js";
 import { EntryType } from "../../gen/eraftpb_pb.js";
 import { MACHINE_FILE } from "../../machine/durable/record-store.js";
 import type { Machine } from "../../machine/machine.js";

@@ -1,5 +1,5 @@
-import type { PlacementConfig } from "../../../src/placement/config.js";
-import { TestCluster } from "../../placement/cluster.js";
+import type { PlacementConfig } from "../../../src/store/config.js";
+import { TestCluster } from "../../store/cluster.js";
 
 export interface ConsoleCluster {
   readonly cluster: TestCluster;

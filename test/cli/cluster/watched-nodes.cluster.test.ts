@@ -8,7 +8,7 @@ import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { LocalCluster, watchCluster } from "../../../src/cli/cluster/local-cluster.js";
 import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
-import { soon } from "../../placement/memory-node.js";
+import { soon } from "../../store/memory-node.js";
 import { inTime } from "../../support/simulated-time.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { words } from "../../support/words.js";

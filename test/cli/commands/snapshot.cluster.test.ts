@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { afterEach, expect, test, vi } from "vitest";
-import { BackupFile } from "../../../src/backup/file/backup-file.js";
+import { BackupFile } from "../../../src/admin/backup/file/backup-file.js";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import {
   GroupState,
@@ -14,10 +14,10 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../../src/gen/service_pb.js";
-import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { StorageFault } from "../../../src/raft/storage/storage-fault.js";
-import { newBackup } from "../../backup/backup-files.js";
-import { applyAll, setCommand, snapshotBytes } from "../../placement/kv/support.js";
+import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
+import { newBackup } from "../../admin/backup/backup-files.js";
+import { applyAll, setCommand, snapshotBytes } from "../../store/kv/support.js";
 import { openFiles } from "../../support/open-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { callInMemory } from "../called-nodes.js";

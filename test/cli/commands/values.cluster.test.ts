@@ -8,7 +8,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { MAX_VALUE_BYTES } from "../../../src/placement/kv/kv-limits.js";
+import { MAX_VALUE_BYTES } from "../../../src/store/kv/kv-limits.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";

@@ -2,7 +2,7 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { runProgram } from "../../../src/cli/program.js";
-import { TestCluster } from "../../placement/cluster.js";
+import { TestCluster } from "../../store/cluster.js";
 import { type Ran, runInProcess } from "../recorded-output.js";
 
 type Command = (...args: readonly string[]) => Promise<Ran>;

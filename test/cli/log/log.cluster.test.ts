@@ -20,9 +20,9 @@ import {
   MembershipContextSchema,
   MembershipRecordSchema,
 } from "../../../src/gen/records_pb.js";
-import { encodeDelete, encodeSet } from "../../../src/placement/kv/commands/kv-command.js";
 import { newNormalEntry } from "../../../src/raft/core/messages.js";
 import { membersOf } from "../../../src/raft/storage/tools/member-roles.js";
+import { encodeDelete, encodeSet } from "../../../src/store/kv/commands/kv-command.js";
 import { MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../raft/storage/support.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { runInProcess } from "../recorded-output.js";

@@ -14,7 +14,7 @@ import {
 import { dirname, join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { NodeProcess } from "../../../src/cli/processes/node-process.js";
-import { soon } from "../../placement/memory-node.js";
+import { soon } from "../../store/memory-node.js";
 import { openFiles } from "../../support/open-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { type Behaviour, standInForNodes } from "../stand-ins.js";

@@ -3,8 +3,8 @@
 import { type Client, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished } from "vitest";
 import { AccessService, KvService } from "../../../src/gen/service_pb.js";
-import { kvRoutes } from "../../../src/placement/kv/kv-service.js";
-import { NOTHING, startMemoryNode } from "../../placement/memory-node.js";
+import { kvRoutes } from "../../../src/store/kv/kv-service.js";
+import { NOTHING, startMemoryNode } from "../../store/memory-node.js";
 
 export interface ConsoleStore {
   /** Routes that give every caller the client role. */

@@ -3,7 +3,7 @@
 import { readFileSync, renameSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
+import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { openLog } from "./support.js";
 

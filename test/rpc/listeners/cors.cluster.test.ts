@@ -5,10 +5,10 @@ import { connect, type IncomingHttpHeaders } from "node:http2";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { ETCD_GATEWAY } from "../../../src/placement/etcd/etcd-gateway.js";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
 import { originPolicy } from "../../../src/server/security/allowed-origins.js";
+import { ETCD_GATEWAY } from "../../../src/store/etcd/etcd-gateway.js";
 import { Topics } from "../../server/services/own-service.js";
 import { onLoopback } from "../support/loopback.js";
 

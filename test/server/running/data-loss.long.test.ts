@@ -10,7 +10,7 @@ import type { EmbedOptions } from "../../../src/server/embed-options.js";
 import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/server/embedded-node.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { freePorts } from "../../placement/cluster.js";
+import { freePorts } from "../../store/cluster.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 

@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import { startCounter } from "../../../examples/counter.js";
 import { PlacementClient, startPlacementCenter, startRaftHost } from "../../../src/index.js";
-import { MemoryPlacementCenter } from "../../../src/placement/memory-center.js";
+import { MemoryPlacementCenter } from "../../../src/store/memory-center.js";
 import { openFiles } from "../../support/open-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";

@@ -4,8 +4,8 @@ import { Code, ConnectError, createClient, type Interceptor } from "@connectrpc/
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../../src/client/client.js";
 import { forwardToLeader } from "../../../src/index.js";
-import { type PlacementCenter, startPlacementCenter } from "../../../src/placement/server.js";
 import type { RunningProcess } from "../../../src/server/embedded-node.js";
+import { type PlacementCenter, startPlacementCenter } from "../../../src/store/server.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import {

@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { RaftAdminService } from "../../../src/gen/service_pb.js";
 import { NodeRemoved } from "../../../src/raft/runtime/errors.js";
 import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
-import { freePorts } from "../../placement/cluster.js";
+import { freePorts } from "../../store/cluster.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";

@@ -4,14 +4,14 @@ import { chmodSync, chownSync, mkdirSync, readdirSync, writeFileSync } from "nod
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { restoreBackup, saveBackup, verifyBackup } from "../../../src/backup/backups.js";
+import { restoreBackup, saveBackup, verifyBackup } from "../../../src/admin/backup/backups.js";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { defineDurableMachine, table } from "../../../src/machine/index.js";
-import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
 import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { DEFAULT_LOGGER } from "../../../src/util/default-logger.js";
 import { copyState, standalone } from "../../machine/support.js";
 import { MEMBERS, openLog } from "../../raft/storage/support.js";

@@ -20,9 +20,9 @@ import {
 import { clientsAddressAt } from "../../../src/server/process/addresses.js";
 import { Certificates, requireLoopback, type TlsOptions } from "../../../src/server/security/tls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { freePorts, TestCluster } from "../../placement/cluster.js";
 import { type Authority, createAuthority, type Identity } from "../../raft/transport/support/certificates.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
+import { freePorts, TestCluster } from "../../store/cluster.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { embed } from "../host.js";
 

@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { restoreBackup, saveBackup } from "../../../src/backup/backups.js";
+import { restoreBackup, saveBackup } from "../../../src/admin/backup/backups.js";
 import { PlacementClient } from "../../../src/client/client.js";
 import { clusterTransport } from "../../../src/client/cluster/node.js";
 import { resumeStream } from "../../../src/client/cluster/resume-stream.js";

@@ -12,7 +12,7 @@ import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/server/embedded-node.js";
 import { formatAddress } from "../../../src/server/services/address.js";
 import { errorDetail } from "../../../src/server/services/connect-errors.js";
-import { freePorts } from "../../placement/cluster.js";
+import { freePorts } from "../../store/cluster.js";
 import { failureOf } from "../../support/failure.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

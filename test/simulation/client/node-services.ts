@@ -10,10 +10,10 @@ import {
   type MethodImplSpec,
 } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
-import { kvRoutes } from "../../../src/placement/kv/kv-service.js";
 import type { PeerDialer } from "../../../src/server/services/leader/forwarding.js";
 import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
 import { metricsRoutes } from "../../../src/server/services/monitoring/metrics-service.js";
+import { kvRoutes } from "../../../src/store/kv/kv-service.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Up } from "../host.js";
 

@@ -3,7 +3,7 @@
 // a torn batch, which the node must reject.
 
 import type { Snapshot } from "../../../src/gen/eraftpb_pb.js";
-import type { TableName } from "../../../src/placement/kv/tables/rows.js";
+import type { TableName } from "../../../src/store/kv/tables/rows.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Process, Scheduler } from "../../../src/testing/time/scheduler.js";
 import type { Trace } from "../../../src/testing/time/trace.js";

@@ -1,18 +1,18 @@
-// Replaces src/placement/kv/disk/kv-store.ts. Keeps the store's tables on a simulated disk, with the same rows as in LMDB, and
+// Replaces src/store/kv/disk/kv-store.ts. Keeps the store's tables on a simulated disk, with the same rows as in LMDB, and
 // verifies them like a real file.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../src/gen/records_pb.js";
-import { fileFormatOf, STATE_KEY } from "../../../src/placement/kv/disk/kv-file-format.js";
-import { decodeRecord, encodeRecord, RecordArena } from "../../../src/placement/kv/disk/kv-record-codec.js";
-import type { KvPin, PinnedRow } from "../../../src/placement/kv/disk/kv-store.js";
-import { StoreFileCheck } from "../../../src/placement/kv/disk/kv-store-check.js";
+import { fileFormatOf, STATE_KEY } from "../../../src/store/kv/disk/kv-file-format.js";
+import { decodeRecord, encodeRecord, RecordArena } from "../../../src/store/kv/disk/kv-record-codec.js";
+import type { KvPin, PinnedRow } from "../../../src/store/kv/disk/kv-store.js";
+import { StoreFileCheck } from "../../../src/store/kv/disk/kv-store-check.js";
 import {
   type StoredRow,
   TABLE_NAMES,
   type TableFile,
   type TableName,
-} from "../../../src/placement/kv/tables/rows.js";
+} from "../../../src/store/kv/tables/rows.js";
 import { type Bounds, binaryString, bytesOf, type Chunk } from "../../../src/util/rows.js";
 import { copyOfStore, type Disk, diskOf, type StoreImage } from "./disk.js";
 import { TableImage } from "./table-image.js";

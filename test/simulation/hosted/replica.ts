@@ -3,8 +3,6 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Tombstone, TombstoneSchema } from "../../../src/gen/records_pb.js";
-import { encodeSet } from "../../../src/placement/kv/commands/kv-command.js";
-import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { NodeRemoved } from "../../../src/raft/runtime/errors.js";
 import {
   BOOTSTRAP_INDEX,
@@ -18,6 +16,8 @@ import { tombstoneFor } from "../../../src/raft/storage/group-logs.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { loadLogFile } from "../../../src/raft/storage/log/loading/load-log.js";
 import type { GroupBootstrap } from "../../../src/server/group/group-startup.js";
+import { encodeSet } from "../../../src/store/kv/commands/kv-command.js";
+import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import type { ProcessClock } from "../../../src/testing/time/process-clock.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Process } from "../../../src/testing/time/scheduler.js";

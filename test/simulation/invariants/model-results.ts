@@ -4,13 +4,13 @@
 import { create, fromBinary, toBinary, toJsonString } from "@bufbuild/protobuf";
 import { KvCommandSchema, KvResultSchema, SessionProblem } from "../../../src/gen/records_pb.js";
 import { RangeRequestSchema } from "../../../src/gen/service_pb.js";
-import { decodeResult } from "../../../src/placement/kv/commands/kv-command.js";
-import { hasFeature } from "../../../src/placement/kv/commands/kv-formats.js";
-import { SKIPPED_REVISIONS } from "../../../src/placement/kv/commands/kv-restores.js";
-import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import type { LogIndex } from "../../../src/raft/core/types.js";
-import { PlainStore } from "../../placement/kv/plain-store.js";
-import { readRange } from "../../placement/kv/read-at-once.js";
+import { decodeResult } from "../../../src/store/kv/commands/kv-command.js";
+import { hasFeature } from "../../../src/store/kv/commands/kv-formats.js";
+import { SKIPPED_REVISIONS } from "../../../src/store/kv/commands/kv-restores.js";
+import type { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
+import { PlainStore } from "../../store/kv/plain-store.js";
+import { readRange } from "../../store/kv/read-at-once.js";
 import type { Invariant, Observation } from "../observation.js";
 
 type Applied = Extract<Observation, { type: "applied" }>;

@@ -3,7 +3,7 @@
 import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
+import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { contents, entriesOf, MEMBERS, numbered, openLog, writeOf } from "../support.js";
 

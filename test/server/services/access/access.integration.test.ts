@@ -1,5 +1,5 @@
 // Tests the access rules in isolation: roles, caller identity, the tokens file, metrics and logging. The callers are fake;
-// test/placement/access.cluster.test.ts uses real ones.
+// test/store/access.cluster.test.ts uses real ones.
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import { Code, type ConnectError } from "@connectrpc/connect";

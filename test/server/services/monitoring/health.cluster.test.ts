@@ -12,7 +12,7 @@ import type { NodeStatus } from "../../../../src/raft/runtime/status.js";
 import { formatAddress } from "../../../../src/server/services/address.js";
 import { PrometheusText } from "../../../../src/server/services/monitoring/prometheus-text.js";
 import { Readiness } from "../../../../src/server/services/monitoring/readiness.js";
-import { TestCluster } from "../../../placement/cluster.js";
+import { TestCluster } from "../../../store/cluster.js";
 import { nodeStatus } from "../../../support/node-status.js";
 import { BlockedTextStateMachine } from "../../../support/text-state-machine.js";
 import { addressesFor, startWords } from "../nodes.js";

@@ -1,0 +1,312 @@
+// Backups of any state machine, for programs and for the command: save, describe, verify and restore.
+
+import { resolve } from "node:path";
+import type { PlacementClient } from "../../client/client.js";
+import { PlacementError } from "../../client/error.js";
+import { withJson } from "../../raft/core/json-view.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import type { GroupId, LogIndex, NodeId, Term } from "../../raft/core/types.js";
+import type { StateCallOptions } from "../../raft/routing/local-client.js";
+import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import {
+  checkMembers,
+  type IdOption,
+  type MembersOption,
+  readGroupId,
+  readId,
+  readMembers,
+} from "../../server/process/node-options.js";
+import { SnapshotDownloads } from "../../server/services/snapshot-download.js";
+import { delay } from "../../util/delay.js";
+import { checkedSignal } from "../../util/shared-signal.js";
+import { BackupError } from "./backup-error.js";
+import { DEFAULT_DEADLINE_MS } from "./cluster/cluster-access.js";
+import { isEtcdSnapshot, restoreEtcdSnapshot, verifyEtcdSnapshot } from "./etcd/etcd-import.js";
+import type { EtcdSnapshotDetails } from "./etcd/etcd-survey.js";
+import { restoreFiles } from "./file/restore-backup.js";
+import { type SnapshotPart, type SnapshotSource, saveFile } from "./file/save-backup.js";
+import { withAllUnpacked, withUnpacked } from "./file/stored-forms.js";
+import { type BackupSummary, describeFile, verifyFile } from "./file/verify-backup.js";
+import type { OnProgress } from "./state-format.js";
+import { type StoreContents, storeFormat } from "./store-format.js";
+
+const LEADER_POLL_MS = 100;
+
+/** Describes a backup file. */
+export interface BackupDescription {
+  /** Empty for a file from a node's own `snapshots` folder, and for a snapshot of etcd. */
+  readonly clusterId: string;
+  /** The index of the last log entry that the state contains. */
+  readonly index: LogIndex;
+  readonly term: Term;
+  /** The size of the state. */
+  readonly sizeBytes: bigint;
+  /** The CRC-32 of the state. For a snapshot of etcd, the first four bytes of its SHA-256. */
+  readonly checksum: number;
+  /** The members when the backup was made. */
+  readonly members: readonly { readonly id: NodeId; readonly address: string; readonly learner: boolean }[];
+  /** Undefined unless the state machine is the built-in store. */
+  readonly store: StoreContents | undefined;
+  /** Present if etcd wrote the file. */
+  readonly etcd?: EtcdSnapshotDetails;
+}
+
+/** Options that all backup functions share. */
+export interface BackupOptions {
+  /** Called repeatedly with the progress so far. */
+  readonly onProgress?: OnProgress | undefined;
+}
+
+/** An embedded node, or a group of a host. */
+export interface BackupReplica {
+  readonly node: RaftNode;
+  read(reader: () => void, options: StateCallOptions): Promise<void>;
+}
+
+/** A client of the cluster. It needs the role `admin`. */
+export type BackupClient = Pick<PlacementClient, "range" | "leader" | "metrics" | "downloadSnapshot">;
+
+/** Options of `saveBackup`. */
+export interface SaveBackupOptions extends BackupOptions {
+  /** Replace the file if it exists. Default false. */
+  readonly overwrite?: boolean | undefined;
+  /** With a client: the address of the node to ask. Default: the leader. */
+  readonly endpoint?: string | undefined;
+  /** Save what the node has applied, which needs no leader but may lack recent writes. Default: true if `endpoint` is set. */
+  readonly allowStale?: boolean | undefined;
+  /** How long to wait for a leader. It does not limit the transfer. */
+  readonly deadlineMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Options for restoring a backup. */
+export interface RestoreOptions extends BackupOptions {
+  /** The new data folder. It must be missing or empty. */
+  readonly dataDir: string;
+  /** The id of the member that will use the folder. */
+  readonly id: IdOption;
+  /** The id of the new cluster. */
+  readonly clusterId: string;
+  /** All members of the new cluster, the same for each of them. They all become voters. */
+  readonly members: MembersOption;
+  /** Allow the id of the cluster that the backup came from, because all its nodes are gone for good. Default false. */
+  readonly reuseClusterId?: boolean | undefined;
+  /** The new cluster is only a copy, such as for a test or for staging, so clients of the old one never switch to it. Default false. */
+  readonly rehearsal?: boolean | undefined;
+  /** The number of restores since the backup was made. It keeps revisions and feed positions from being used twice. Default 0. */
+  readonly restoredBefore?: number | undefined;
+  /** Check the backups and the folder, but write nothing. Default false. */
+  readonly dryRun?: boolean | undefined;
+  /**
+   * Set this for a snapshot of etcd if etcd served clients after it was saved. Revisions are then skipped and leases end, as they
+   * do after every other restore. Default false.
+   */
+  readonly outdated?: boolean | undefined;
+}
+
+const NO_PROGRESS: OnProgress = () => {};
+
+/**
+ * Saves a backup that contains every write that was acknowledged before the call. When the promise resolves, the file is complete,
+ * verified and on disk; otherwise there is no file.
+ * @throws BackupError; RaftNodeError from a replica; PlacementError from a client
+ */
+export async function saveBackup(
+  source: BackupReplica | BackupClient,
+  file: string,
+  options: SaveBackupOptions = {},
+): Promise<BackupDescription & { readonly endpoint: string }> {
+  const { overwrite = false, onProgress = NO_PROGRESS } = options;
+  const signal = checkedSignal(options.signal, usage);
+  const findSource = () =>
+    "node" in source
+      ? fromReplica(source, { ...plainOptions(options), signal })
+      : fromClient(source, options);
+  const saved = await saveFile({ file, overwrite, format: storeFormat(), findSource, signal, onProgress });
+  return withJson({ ...descriptionOf(saved), endpoint: saved.endpoint });
+}
+
+/**
+ * Reads the description of a backup without checking its state. A snapshot of etcd has no description, so it is read completely.
+ * @throws BackupError
+ */
+export async function describeBackup(file: string, options: BackupOptions = {}): Promise<BackupDescription> {
+  return withUnpacked(file, options.onProgress ?? NO_PROGRESS, async (path) =>
+    (await isEtcdSnapshot(path))
+      ? verifyBackup(path, options)
+      : descriptionOf(await describeFile(path, storeFormat())),
+  );
+}
+
+/** Reads a whole backup and checks its checksums; for the built-in store, also every record. @throws BackupError */
+export async function verifyBackup(file: string, options: BackupOptions = {}): Promise<BackupDescription> {
+  const { onProgress = NO_PROGRESS } = options;
+  return withUnpacked(file, onProgress, async (path) => {
+    if (await isEtcdSnapshot(path)) return descriptionOf(await verifyEtcdSnapshot(path, onProgress));
+    return descriptionOf(await verifyFile(path, storeFormat(), onProgress));
+  });
+}
+
+/**
+ * Creates the data folder of one node of a new cluster. Call it for each member with the same file, then start them.
+ * @throws BackupError, StorageFault. The folder is unchanged.
+ */
+export async function restoreBackup(file: string, options: RestoreOptions): Promise<BackupDescription> {
+  const [description] = (await restoreGroups(new Map([[0, file]]), options)).values();
+  if (description === undefined) throw new TypeError("no group was restored");
+  return description;
+}
+
+/**
+ * Like `restoreBackup`, for a node of `startRaftHost`.
+ * @param files the backup of each group, by the group's id
+ * @param voters the voters of each group, which must be among `members` and include this one. Default: all members
+ */
+export async function restoreGroups(
+  files: ReadonlyMap<IdOption, string>,
+  options: RestoreOptions,
+  voters?: ReadonlyMap<GroupId, readonly NodeId[]>,
+): Promise<ReadonlyMap<GroupId, BackupDescription>> {
+  const {
+    dataDir,
+    clusterId,
+    reuseClusterId = false,
+    rehearsal = false,
+    restoredBefore = 0,
+    dryRun = false,
+    outdated = false,
+    onProgress = NO_PROGRESS,
+  } = options;
+  const nodeId = readId(options.id, "id", usage);
+  const members = readMembers(options.members, usage);
+  if (!members.has(nodeId)) {
+    throw usage(`members lists ${[...members.keys()].join(", ") || "no node"} but not this node, ${nodeId}`);
+  }
+  checkMembers(nodeId, members, usage);
+  if (!dataDir || !clusterId) throw usage("dataDir and clusterId must not be empty");
+  if (typeof rehearsal !== "boolean") throw usage("rehearsal must be true or false");
+  if (rehearsal && reuseClusterId)
+    throw usage(
+      "a rehearsal needs a cluster id of its own: choose one, and omit reuseClusterId (--reuse-cluster-id)",
+    );
+  const format = storeFormat(restoredBefore);
+  const byGroup = new Map([...files].map(([id, file]) => [readGroupId(id, usage), file]));
+  if (byGroup.size === 0 || byGroup.size < files.size) throw usage("name exactly one backup for each group");
+  for (const id of byGroup.keys()) {
+    const own = voters?.get(id) ?? [nodeId];
+    if (!own.includes(nodeId) || own.some((voter) => !members.has(voter)))
+      throw usage(`the voters of group ${id} must be among the members, and include node ${nodeId}`);
+  }
+  const request = {
+    dataDir: resolve(dataDir),
+    nodeId,
+    clusterId,
+    members,
+    voters,
+    restoredBefore,
+    dryRun,
+    onProgress,
+  };
+  return withAllUnpacked(byGroup, onProgress, async (paths) => {
+    for (const [id, file] of paths) {
+      if (!(await isEtcdSnapshot(file))) continue;
+      if (id !== 0n || byGroup.size > 1)
+        throw usage(`${file} is a snapshot of etcd: restore it without groups`);
+      return new Map([[id, descriptionOf(await restoreEtcdSnapshot(file, { ...request, outdated }))]]);
+    }
+    const summaries = await restoreFiles({ ...request, files: paths, reuseClusterId, rehearsal, format });
+    return new Map([...summaries].map(([id, summary]) => [id, descriptionOf(summary)]));
+  });
+}
+
+async function fromReplica(
+  replica: BackupReplica,
+  { endpoint, allowStale = false, deadlineMs, signal = new AbortController().signal }: SaveBackupOptions,
+): Promise<SnapshotSource<StoreContents>> {
+  if (endpoint !== undefined) throw usage("endpoint needs a client: a replica saves its own state");
+  if (!allowStale) await replica.read(() => {}, { deadlineMs, signal });
+  const { node } = replica;
+  return {
+    endpoint: node.membership.addresses.get(node.id) ?? "",
+    async *download(): AsyncGenerator<SnapshotPart> {
+      for await (const { part } of new SnapshotDownloads(node).download(true, signal)) {
+        if (part.case === "snapshot") yield { kind: "info", info: part.value };
+        else if (part.case === "chunk") yield { kind: "body", data: part.value.data };
+      }
+    },
+  };
+}
+
+async function fromClient(
+  client: BackupClient,
+  options: SaveBackupOptions,
+): Promise<SnapshotSource<StoreContents>> {
+  const { allowStale = options.endpoint !== undefined, deadlineMs, signal } = options;
+  const endpoint = options.endpoint ?? (await leaderAddress(client, { deadlineMs, signal }));
+  const leastRevision = allowStale ? 0n : await requiredRevision(client, endpoint, { deadlineMs, signal });
+  return {
+    endpoint,
+    download: () => client.downloadSnapshot(endpoint, { take: true, linearizable: !allowStale, signal }),
+    check: (contents) => {
+      if (contents === undefined || contents.revision >= leastRevision) return;
+      throw new BackupError(
+        "behind",
+        `${endpoint} is behind: its snapshot is of revision ${contents.revision}, the store was at ${leastRevision}; try again`,
+      );
+    },
+  };
+}
+
+/** Older nodes ignore `linearizable`, so their backup of the store is compared with its current revision. */
+async function requiredRevision(
+  client: BackupClient,
+  endpoint: string,
+  options: StateCallOptions,
+): Promise<bigint> {
+  if ((await client.metrics(endpoint, options)).linearizableDownloads) return 0n;
+  try {
+    return (await client.range({ prefix: "" }, { limit: 1, keysOnly: true, ...plainOptions(options) }))
+      .revision;
+  } catch (error) {
+    if (error instanceof PlacementError && error.reason === "unimplemented") return 0n;
+    throw error;
+  }
+}
+
+/** Waits for an election, as a write does. */
+async function leaderAddress(client: BackupClient, options: StateCallOptions): Promise<string> {
+  const untilMs = systemClock.nowMs() + (options.deadlineMs ?? DEFAULT_DEADLINE_MS);
+  do {
+    const { id, address } = await client.leader(options);
+    if (id !== undefined && address !== "") return address;
+    await delay(systemClock, LEADER_POLL_MS, options.signal);
+  } while (systemClock.nowMs() < untilMs);
+  throw new BackupError(
+    "noLeader",
+    "no leader is known: wait until there is one, or name a node (endpoint; --from)",
+  );
+}
+
+function descriptionOf({
+  info,
+  contents,
+  etcd,
+}: BackupSummary<StoreContents> & Pick<BackupDescription, "etcd">): BackupDescription {
+  const { clusterId, index, term, sizeBytes, checksum, membership } = info;
+  const members = (membership?.members ?? []).map(({ id, address, learner }) => ({ id, address, learner }));
+  return withJson({
+    clusterId,
+    index,
+    term,
+    sizeBytes,
+    checksum,
+    members,
+    store: contents,
+    ...(etcd && { etcd }),
+  });
+}
+
+function usage(message: string): BackupError {
+  return new BackupError("usage", message);
+}

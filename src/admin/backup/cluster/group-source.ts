@@ -1,0 +1,107 @@
+// Lists the groups of a running cluster and downloads their backups, over one connection to each process.
+
+import { createClient } from "@connectrpc/connect";
+import { PlacementClient } from "../../../client/client.js";
+import { parseEndpoints } from "../../../client/endpoints.js";
+import { RaftHostService } from "../../../gen/service_pb.js";
+import type { NodeId } from "../../../raft/core/types.js";
+import { systemClock } from "../../../raft/runtime/loop/system-clock.js";
+import { deletedGroups } from "../../../server/host/directory/entries.js";
+import type { PeerDialer } from "../../../server/services/leader/forwarding.js";
+import { delay } from "../../../util/delay.js";
+import { isSameAddress } from "../../../util/same-address.js";
+import { problemOf } from "../../hosts/survey.js";
+import { BackupError } from "../backup-error.js";
+import { type SaveBackupOptions, saveBackup } from "../backups.js";
+import { type ClusterAccess, DEFAULT_DEADLINE_MS, surveyCluster, withConnections } from "./cluster-access.js";
+import { type GroupListing, type GroupSource, openingGroups } from "./save-groups.js";
+
+type SourceOptions = Pick<SaveBackupOptions, "endpoint" | "signal">;
+
+const POLL_MS = 100;
+
+export function withGroupSource<T>(
+  cluster: ClusterAccess,
+  options: SourceOptions,
+  work: (source: GroupSource) => Promise<T>,
+): Promise<T> {
+  return withConnections(cluster, async (dialer) => work(groupSource(dialer, cluster, options)));
+}
+
+function groupSource(
+  shared: PeerDialer,
+  cluster: ClusterAccess,
+  { endpoint, signal }: SourceOptions,
+): GroupSource {
+  const endpoints = endpoint === undefined ? parseEndpoints(cluster.endpoints) : [endpoint];
+  const { deadlineMs = DEFAULT_DEADLINE_MS } = cluster;
+  const addresses = new Map<NodeId, string>();
+
+  const listNow = async (): Promise<GroupListing> => {
+    const { clusterId, survey } = await surveyCluster(shared, endpoints, "all", deadlineMs);
+    const responding = survey.processes.filter(({ metrics }) => metrics !== undefined);
+    for (const { id, address } of responding) addresses.set(id, address);
+    const deleted = deletedGroups(survey.directory?.deletions);
+    if (endpoint === undefined) {
+      const unreachable = survey.processes.flatMap(({ id, metrics }) =>
+        metrics === undefined && id !== 0n ? id : [],
+      );
+      return { clusterId, replicas: survey.groups, deleted, unreachable };
+    }
+    const only = responding.find(({ address }) => isSameAddress(address, endpoint));
+    if (only === undefined)
+      throw new BackupError("usage", `no node has the address ${endpoint} in its groups`);
+    const replicas = survey.groups.filter(({ processId }) => processId === only.id);
+    return { clusterId, replicas, deleted, unreachable: [] };
+  };
+
+  const list = async (): Promise<GroupListing> => {
+    const untilMs = systemClock.nowMs() + deadlineMs;
+    for (;;) {
+      const listing = await listNow();
+      if (openingGroups(listing.replicas).length === 0 || systemClock.nowMs() >= untilMs) return listing;
+      await delay(systemClock, POLL_MS, signal);
+    }
+  };
+
+  const save: GroupSource["save"] = async (group, replicas, file) => {
+    const members = replicas.flatMap(({ processId }) => addresses.get(processId) ?? []);
+    if (members.length === 0) throw new BackupError("unreachable", "no node with a replica responds");
+    // Closing the client must not close the shared connections.
+    const dialer = { ...shared, close: async () => {} };
+    const client = new PlacementClient({ endpoints: members, group, deadlineMs, dialer });
+    try {
+      if (endpoint === undefined) await awaitLeader(client, deadlineMs, signal);
+      await saveBackup(client, file, { endpoint, signal });
+    } finally {
+      await client.close();
+    }
+  };
+
+  const wasDeleted: GroupSource["wasDeleted"] = async (clusterId, group, processes) => {
+    const probes = processes.map(async (processId) => {
+      const address = addresses.get(processId);
+      if (address === undefined) return undefined;
+      return createClient(RaftHostService, shared.dial(address))
+        .probeGroup({ recipient: { clusterId, processId }, group }, { timeoutMs: deadlineMs })
+        .catch((error: unknown) => {
+          throw new BackupError("unreachable", problemOf(error, address));
+        });
+    });
+    const found = (await Promise.all(probes)).filter((probe) => probe?.exists);
+    return found.length > 0 && found.every((probe) => probe?.deleted);
+  };
+
+  return { list, save, wasDeleted };
+}
+
+/** A group that has just been created, or has just lost its leader, needs a moment to elect one. */
+async function awaitLeader(
+  client: PlacementClient,
+  deadlineMs: number,
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  const untilMs = systemClock.nowMs() + deadlineMs;
+  while ((await client.leader({ signal })).id === undefined && systemClock.nowMs() < untilMs)
+    await delay(systemClock, POLL_MS, signal);
+}

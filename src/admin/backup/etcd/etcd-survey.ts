@@ -1,0 +1,200 @@
+// Checks a whole etcd snapshot, and finds out what the store will hold and what it cannot take over.
+
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { create } from "@bufbuild/protobuf";
+import { type StoredLease, StoredLeaseSchema } from "../../../gen/etcd/backend_pb.js";
+import { AlarmMemberSchema, AlarmType } from "../../../gen/etcd/rpc_pb.js";
+import type { KvAuth } from "../../../gen/records_pb.js";
+import { type SnapshotInfo, SnapshotInfoSchema } from "../../../gen/service_pb.js";
+import { maxOf } from "../../../raft/core/types.js";
+import { DEFAULT_HISTORY_LIMITS } from "../../../store/kv/history/kv-history.js";
+import {
+  DEFAULT_MAX_VALUE_BYTES,
+  MAX_KEY_BYTES,
+  MAX_LEASED_KEYS,
+  MAX_VALUE_BYTES,
+} from "../../../store/kv/kv-limits.js";
+import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../../../store/kv/leases/kv-lease-limits.js";
+import { unreadableBackup } from "../backup-error.js";
+import type { BackupProgress } from "../state-format.js";
+import type { BoltFile } from "./bolt-file.js";
+import { type IndexedKeys, indexKeys, isOversized, readVersion } from "./etcd-keys.js";
+import { readUsers } from "./etcd-users.js";
+import { Findings, quoted, type Report } from "./findings.js";
+import type { KeyIndex } from "./key-index.js";
+
+/** Describes a snapshot that etcd wrote, and what a restore does not carry over. */
+export interface EtcdSnapshotDetails {
+  /** The version of etcd's cluster, such as "3.5.0". Empty if the file does not record it. */
+  readonly version: string;
+  /** True if the file ends with a SHA-256, as those of `etcdctl snapshot save` do. */
+  readonly hasChecksum: boolean;
+  /** A watch can resume after this revision. It is 0n if the whole history is carried over. */
+  readonly compactedRevision: bigint;
+  readonly leases: number;
+  readonly users: number;
+  readonly roles: number;
+  readonly authEnabled: boolean;
+  /** Data that the store cannot hold. A restore is refused until it is changed in etcd. */
+  readonly obstacles: readonly string[];
+  /** Things that a restore leaves behind, or that behave differently afterwards. */
+  readonly notes: readonly string[];
+}
+
+export interface Survey {
+  /** Its size and checksum are those of etcd's file. */
+  readonly info: SnapshotInfo;
+  readonly details: EtcdSnapshotDetails;
+  readonly digest: Buffer;
+  readonly revision: bigint;
+  readonly keys: number;
+  readonly changes: number;
+  readonly auth: KvAuth;
+}
+
+export type OnStep = (step: BackupProgress["step"]) => (doneBytes: number) => void;
+
+const NEWEST_MINOR_VERSION = 7;
+const KNOWN_BUCKETS = "alarm auth authRoles authUsers cluster key lease members members_removed meta".split(
+  " ",
+);
+const KEYS_PER_TURN = 50_000;
+
+/** @throws BackupError */
+export async function surveySnapshot(file: BoltFile, index: KeyIndex, onStep: OnStep): Promise<Survey> {
+  const digest = await file.digest(onStep("checked"));
+  const version = readVersionOfEtcd(file);
+  const report = { obstacles: new Findings(), notes: new Findings() };
+  noteClusterState(file, report);
+  const indexed = await indexKeys(file, index, onStep("indexed"));
+  const compactedRevision = surveyHistory(indexed, report);
+  const auth = readUsers(file, report);
+  const { keys, leases } = await surveyKeys(file, index, report);
+  const info = create(SnapshotInfoSchema, {
+    index: readCounter(file, "consistent_index"),
+    term: readCounter(file, "term"),
+    sizeBytes: BigInt(file.size),
+    checksum: digest.readUInt32BE(),
+  });
+  const details = {
+    version,
+    hasChecksum: file.hasChecksum,
+    compactedRevision,
+    leases,
+    users: auth.users.length,
+    roles: auth.roles.length,
+    authEnabled: auth.enabled,
+    obstacles: report.obstacles.list(),
+    notes: report.notes.list(),
+  };
+  return { info, details, digest, revision: indexed.revision, keys, changes: indexed.changes, auth };
+}
+
+/** Yields the leases in the order of their unsigned ids. @throws BackupError */
+export function* readLeases(file: BoltFile): Generator<StoredLease> {
+  for (const entry of file.entries("lease")) {
+    const lease = file.decode(StoredLeaseSchema, entry);
+    const { id, ttl, remainingTtl } = lease;
+    const hasValidId = id !== 0n && entry.key.length === 8 && entry.key.readBigInt64BE() === id;
+    if (!hasValidId || ttl <= 0n || ttl * 1_000n > MAX_LEASE_TTL_MS || remainingTtl < 0n) {
+      throw file.damaged(`its lease at byte ${entry.offset} is invalid`);
+    }
+    yield lease;
+  }
+}
+
+function readVersionOfEtcd(file: BoltFile): string {
+  if (!["key", "meta"].every((name) => file.bucketNames.includes(name))) {
+    throw unreadableBackup(`${file.path} is a bbolt database, but not one of etcd`);
+  }
+  const text = file.get("cluster", "clusterVersion") ?? file.get("meta", "storageVersion");
+  if (text === undefined) return "";
+  const [version, major, minor] = /^(\d{1,3})\.(\d{1,3})\.\d{1,3}/.exec(text.toString("latin1")) ?? [];
+  if (version !== undefined && major === "3" && Number(minor) <= NEWEST_MINOR_VERSION) return version;
+  throw unreadableBackup(
+    `${file.path} is from etcd ${quoted(text)}, and this version reads those up to 3.${NEWEST_MINOR_VERSION}`,
+  );
+}
+
+/** The log of the new cluster continues etcd's. etcd 3.4 stores no term, and a restored etcd may store 0. */
+function readCounter(file: BoltFile, name: string): bigint {
+  const value = file.get("meta", name);
+  if (value === undefined) return 1n;
+  if (value.length === 8 && value.readBigInt64BE() >= 0n) return value.readBigInt64BE() || 1n;
+  throw file.damaged(`its ${name} is invalid`);
+}
+
+function noteClusterState(file: BoltFile, { notes }: Report): void {
+  notes.add("etcd's members, cluster id and settings are not carried over, nor are keys of the v2 API");
+  if (!file.hasChecksum) notes.add("the file has no SHA-256, so damage inside a value cannot be detected");
+  for (const { key, offset } of file.entries("alarm")) {
+    const { alarm, memberID } = file.decode(AlarmMemberSchema, { value: key, offset });
+    const advice = alarm === AlarmType.CORRUPT ? ": do not use the file of this node" : "";
+    notes.add(
+      `the alarm ${AlarmType[alarm]} of member ${memberID.toString(16)} is not carried over${advice}`,
+    );
+  }
+  for (const name of file.bucketNames) {
+    if (!KNOWN_BUCKETS.includes(name)) notes.add(`the unknown bucket ${quoted(name)} is not carried over`);
+  }
+}
+
+/** Returns the revision after which the history is carried over. */
+function surveyHistory({ revision, compacted, lastOversized }: IndexedKeys, { notes }: Report): bigint {
+  const start = maxOf(lastOversized, compacted);
+  if (start > compacted) {
+    notes.add(
+      `the history up to revision ${start} is not carried over, because it has a key or value that is too large`,
+    );
+  }
+  const { maxRevisions } = DEFAULT_HISTORY_LIMITS;
+  if (revision - start > maxRevisions) {
+    notes.add(
+      `the history has ${revision - start} revisions, and a node keeps ${maxRevisions} by default: see --history-revisions`,
+    );
+  }
+  return start;
+}
+
+async function surveyKeys(
+  file: BoltFile,
+  index: KeyIndex,
+  { obstacles, notes }: Report,
+): Promise<{ readonly keys: number; readonly leases: number }> {
+  const leases = new Set<bigint>();
+  for (const { id } of readLeases(file)) leases.add(id);
+  let keys = 0;
+  let leasedKeys = 0;
+  let largestValue = 0;
+  for (const ref of index.newest()) {
+    keys += 1;
+    if (keys % KEYS_PER_TURN === 0) await nextTurn();
+    if (leases.has(ref.lease)) leasedKeys += 1;
+    else if (ref.lease !== 0n) {
+      const { key } = readVersion(file, ref);
+      notes.add(`key ${quoted(key)} never expires, because its lease ${leaseName(ref.lease)} does not exist`);
+    }
+    if (ref.length <= MAX_KEY_BYTES) continue;
+    const kv = readVersion(file, ref);
+    if (!isOversized(kv)) largestValue = Math.max(largestValue, kv.value.length);
+    else {
+      obstacles.add(
+        `key ${quoted(kv.key)} has ${kv.key.length} bytes and its value ${kv.value.length}, but the limits are ${MAX_KEY_BYTES} and ${MAX_VALUE_BYTES}: delete it`,
+      );
+    }
+  }
+  if (largestValue > DEFAULT_MAX_VALUE_BYTES) {
+    notes.add(`the largest value has ${largestValue} bytes: to write such values, set --max-value-bytes`);
+  }
+  const noteExcess = (what: string, count: number, limit: number): void => {
+    if (count >= limit) notes.add(`there are ${count} ${what}: all are kept, but no more can be added`);
+  };
+  noteExcess("leases", leases.size, MAX_LEASES);
+  noteExcess("keys with a lease", leasedKeys, MAX_LEASED_KEYS);
+  return { keys, leases: leases.size };
+}
+
+/** Formats an id as etcdctl does. */
+function leaseName(id: bigint): string {
+  return id.toString(16).padStart(16, "0");
+}
