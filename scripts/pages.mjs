@@ -1,11 +1,11 @@
-// Bundles the browser apps. Each folder of src/ with a page (`index.html`, `main.tsx`) becomes a self-contained folder of dist/
+// Bundles the browser apps. Each folder of src/web/ with a page (`index.html`, `main.tsx`) becomes a self-contained folder of dist/
 // with that page, `main.js` and `main.css`.
 
 import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { licenses } from "./licenses.mjs";
 
-/** Folders of src/ that hold code for browsers. */
+/** Folders of src/web/ that hold code for browsers. */
 export const PAGES = ["console", "playground"];
 /** Static assets, which are copied unchanged. */
 const COPIED = /\.(html|svg)$/;
@@ -13,19 +13,19 @@ const COPIED = /\.(html|svg)$/;
 /** @param {string} root the project root */
 export async function buildPages(root) {
   for (const name of PAGES) {
-    if (existsSync(join(root, "src", name, "index.html")))
+    if (existsSync(join(root, "src", "web", name, "index.html")))
       await buildPage(root, name, join(root, "dist", name));
   }
 }
 
 /**
  * @param {string} root the project root
- * @param {string} name the folder in src/
+ * @param {string} name the folder in src/web/
  * @param {string} to the output folder
  */
 export async function buildPage(root, name, to) {
   const { build } = await import("esbuild");
-  const from = join(root, "src", name);
+  const from = join(root, "src", "web", name);
   mkdirSync(to, { recursive: true });
   const { metafile } = await build({
     absWorkingDir: root,

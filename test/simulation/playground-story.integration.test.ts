@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { MAX_STEPS } from "../../src/playground/session/session.js";
+import { MAX_STEPS } from "../../src/web/playground/session/session.js";
 import { howToOpen } from "./playground-story.js";
 
 test("prints the command that opens a story, or the step limit if it is too long", () => {

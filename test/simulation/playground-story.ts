@@ -1,12 +1,6 @@
 // Converts the recorded inputs of a simulation's cores into a playground story. The playground has different disks, snapshots and
 // runtime, so a message is sometimes missing, and the story may diverge from there.
 
-import { MAX_STEPS } from "../../src/playground/session/session.js";
-import { parseCommand } from "../../src/playground/story/cases.js";
-import { type Line, writeShort } from "../../src/playground/story/lines.js";
-import { Stage } from "../../src/playground/story/stage.js";
-import { runVerb } from "../../src/playground/story/verbs.js";
-import { type Flight, selectorOf } from "../../src/playground/story/wire.js";
 import {
   asV2,
   ConfChangeType,
@@ -16,6 +10,12 @@ import {
   type RawNode,
 } from "../../src/raft/core/index.js";
 import { messageOf } from "../../src/util/thrown.js";
+import { MAX_STEPS } from "../../src/web/playground/session/session.js";
+import { parseCommand } from "../../src/web/playground/story/cases.js";
+import { type Line, writeShort } from "../../src/web/playground/story/lines.js";
+import { Stage } from "../../src/web/playground/story/stage.js";
+import { runVerb } from "../../src/web/playground/story/verbs.js";
+import { type Flight, selectorOf } from "../../src/web/playground/story/wire.js";
 import type { CoreInput } from "./core-inputs.js";
 import { withLateWrites } from "./late-writes.js";
 

@@ -2,8 +2,8 @@
 
 import { readFileSync, rmSync } from "node:fs";
 import { expect, test, vi } from "vitest";
-import { Session } from "../../src/playground/session/session.js";
-import { readStory } from "../../src/playground/story/lines.js";
+import { Session } from "../../src/web/playground/session/session.js";
+import { readStory } from "../../src/web/playground/story/lines.js";
 import { builtSimulator, expectInvariantsHold, SEED_TIMEOUT_MS } from "./built-simulator.js";
 import type { Outcome } from "./simulation.js";
 

@@ -2,7 +2,11 @@
 
 import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { basename, join } from "node:path";
-import { type DatadrivenCase, DatadrivenSyntaxError, parseCases } from "../../src/playground/story/cases.js";
+import {
+  type DatadrivenCase,
+  DatadrivenSyntaxError,
+  parseCases,
+} from "../../src/web/playground/story/cases.js";
 
 /** Returns the actual output of one case. A new handler is created for each file, so it can keep state between cases. */
 export type DatadrivenHandler = (current: DatadrivenCase) => string;

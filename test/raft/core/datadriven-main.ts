@@ -2,7 +2,7 @@
 // pass, 1 if some differ, 2 if nothing could be run.
 
 import { resolve } from "node:path";
-import { DatadrivenSyntaxError } from "../../../src/playground/story/cases.js";
+import { DatadrivenSyntaxError } from "../../../src/web/playground/story/cases.js";
 import { type DatadrivenHandler, describeFailure, runPath } from "../../support/datadriven.js";
 import { CONFCHANGE_COMMANDS, newConfChangeHandler } from "./confchange/confchange-commands.js";
 import { QUORUM_COMMANDS, quorumCommand } from "./quorum/quorum-commands.js";

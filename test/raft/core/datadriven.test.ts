@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { DatadrivenSyntaxError, parseCases } from "../../../src/playground/story/cases.js";
+import { DatadrivenSyntaxError, parseCases } from "../../../src/web/playground/story/cases.js";
 import { runText } from "../../support/datadriven.js";
 import { main } from "./datadriven-main.js";
 

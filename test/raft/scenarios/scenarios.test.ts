@@ -4,7 +4,7 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { transcribe } from "../../../src/playground/story/transcript.js";
+import { transcribe } from "../../../src/web/playground/story/transcript.js";
 
 const FOLDER = import.meta.dirname;
 const REWRITE = process.env["REWRITE"] === "1";

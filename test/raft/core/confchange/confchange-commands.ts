@@ -7,7 +7,6 @@ import {
   ConfChangeSingleSchema,
   ConfChangeType,
 } from "../../../../src/gen/eraftpb_pb.js";
-import type { DatadrivenCase } from "../../../../src/playground/story/cases.js";
 import {
   enterJoint,
   leaveJoint,
@@ -18,6 +17,7 @@ import { ConfChangeError } from "../../../../src/raft/core/errors.js";
 import type { Configuration } from "../../../../src/raft/core/tracker/configuration.js";
 import { ProgressTracker } from "../../../../src/raft/core/tracker/progress-tracker.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
+import type { DatadrivenCase } from "../../../../src/web/playground/story/cases.js";
 import type { DatadrivenHandler } from "../../../support/datadriven.js";
 
 export const CONFCHANGE_COMMANDS: ReadonlySet<string> = new Set(["simple", "enter-joint", "leave-joint"]);

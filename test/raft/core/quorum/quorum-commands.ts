@@ -1,7 +1,6 @@
 // The commands of the quorum case files: committed, group_committed, vote. Every result is also computed in other ways, and any
 // difference is printed.
 
-import type { DatadrivenCase } from "../../../../src/playground/story/cases.js";
 import { JointConfig } from "../../../../src/raft/core/quorum/joint.js";
 import {
   type AckedIndex,
@@ -11,6 +10,7 @@ import {
 } from "../../../../src/raft/core/quorum/majority.js";
 import type { VoteResult } from "../../../../src/raft/core/quorum/vote-result.js";
 import { minOf, type NodeId } from "../../../../src/raft/core/types.js";
+import type { DatadrivenCase } from "../../../../src/web/playground/story/cases.js";
 import { naiveCommittedIndex } from "./naive-quorum.js";
 
 export const QUORUM_COMMANDS: ReadonlySet<string> = new Set(["committed", "group_committed", "vote"]);

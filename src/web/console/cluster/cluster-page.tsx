@@ -1,0 +1,34 @@
+// The Cluster page: health checks, the list of nodes, and the load.
+
+import { checkCluster } from "../../../admin/diagnosis/check-cluster.js";
+import { AsOf } from "../parts/as-of.js";
+import { Findings } from "./findings.js";
+import { LoadGraphs } from "./load-graphs.js";
+import { NodeTable } from "./node-table.js";
+import { type ClusterState, leaderOf, nodeResultsOf } from "./reports.js";
+
+export function ClusterPage({ cluster }: { readonly cluster: ClusterState }) {
+  const { response, problem } = cluster;
+  if (response === undefined) {
+    return problem === undefined ? (
+      <p class="loading">Querying the nodes …</p>
+    ) : (
+      <p class="notice bad">{problem}</p>
+    );
+  }
+  const leader = leaderOf(response);
+  return (
+    <div class={problem === undefined ? "stack" : "stack stale"}>
+      <AsOf polled={cluster} />
+      {problem === undefined && leader === undefined && (
+        <p class="notice bad">
+          <strong>The cluster has no leader.</strong> Nothing can be written until one is elected. The
+          findings below say why.
+        </p>
+      )}
+      <Findings findings={checkCluster(nodeResultsOf(response))} />
+      <NodeTable response={response} />
+      <LoadGraphs response={response} />
+    </div>
+  );
+}

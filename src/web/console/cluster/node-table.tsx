@@ -1,0 +1,115 @@
+// A table of the nodes and their main figures. On a phone, each row becomes a card.
+
+import { type ClusterResponse, type NodeReport, Role } from "../../../gen/service_pb.js";
+import { count, duration } from "../parts/format.js";
+import { UsageCells } from "../parts/usage-cells.js";
+import { leaderOf, membersOf } from "./reports.js";
+
+const ROLE_NAMES: Readonly<Record<Role, string>> = {
+  [Role.UNSPECIFIED]: "unknown",
+  [Role.FOLLOWER]: "follower",
+  [Role.PRE_CANDIDATE]: "candidate",
+  [Role.CANDIDATE]: "candidate",
+  [Role.LEADER]: "leader",
+  [Role.LEARNER]: "learner",
+};
+
+const DAY_MS = 86_400_000;
+const SOON_MS = 14 * DAY_MS;
+
+export function NodeTable({ response }: { readonly response: ClusterResponse }) {
+  const commit = leaderOf(response)?.commit;
+  const members = new Set(membersOf(response).map(({ id }) => id));
+  return (
+    <section class="panel">
+      <table class="cards">
+        <thead>
+          <tr>
+            <th>Node</th>
+            <th>Role</th>
+            <th class="number">Term</th>
+            <th class="number">Lag</th>
+            <th class="number">Log</th>
+            <th class="number">Disk free</th>
+            <th>Version</th>
+            <th>Certificates</th>
+          </tr>
+        </thead>
+        <tbody>
+          {response.nodes.map((node) => (
+            <NodeRow
+              key={`${node.id}`}
+              node={node}
+              commit={commit}
+              isServing={node.id === response.id}
+              isMember={members.has(node.id)}
+            />
+          ))}
+        </tbody>
+      </table>
+    </section>
+  );
+}
+
+interface RowProps {
+  readonly node: NodeReport;
+  /** The leader's commit index. Undefined if there is no leader. */
+  readonly commit: bigint | undefined;
+  readonly isServing: boolean;
+  readonly isMember: boolean;
+}
+
+function NodeRow({ node, commit, isServing, isMember }: RowProps) {
+  const { id, address, metrics, problem } = node;
+  const name = (
+    <th scope="row">
+      <span class="node-name">Node {`${id}`}</span>
+      {isServing && <span class="hint"> this page</span>}
+      <span class="address mono">{address}</span>
+    </th>
+  );
+  if (metrics === undefined) {
+    return (
+      <tr class="silent">
+        {name}
+        <td data-name="Role">
+          <span class="badge bad">no response</span>
+        </td>
+        <td colSpan={6} class="why">
+          {problem}
+        </td>
+      </tr>
+    );
+  }
+  const { usage } = metrics;
+  const lag = commit === undefined ? undefined : commit - metrics.applied;
+  const role = isMember ? ROLE_NAMES[metrics.role] : "not a member";
+  return (
+    <tr>
+      {name}
+      <td data-name="Role">
+        <span class={`badge ${role === "leader" ? "accent" : role === "candidate" ? "warning" : ""}`}>
+          {role}
+        </span>
+      </td>
+      <td data-name="Term" class="number">
+        {count(metrics.term)}
+      </td>
+      <td data-name="Lag" class="number">
+        {lag === undefined ? "–" : count(lag < 0n ? 0n : lag)}
+      </td>
+      <UsageCells metrics={metrics} />
+      <td data-name="Certificates">
+        <Certificates endMs={Number(usage?.certificatesEndMs ?? 0n)} nowMs={Number(metrics.nowMs)} />
+      </td>
+    </tr>
+  );
+}
+
+function Certificates({ endMs, nowMs }: { readonly endMs: number; readonly nowMs: number }) {
+  if (endMs === 0) return <span class="muted">none</span>;
+  const leftMs = endMs - nowMs;
+  if (leftMs <= 0) return <span class="bad-text">expired</span>;
+  const words = `expire in ${duration(leftMs)}`;
+  return leftMs < SOON_MS ? <span class="warning-text">{words}</span> : <span>{words}</span>;
+}

@@ -1,0 +1,35 @@
+// The metrics of all nodes of a group.
+
+import { hasResponded, type NodeResult } from "../../../admin/diagnosis/node-result.js";
+import { type ClusterResponse, type Member, type MetricsResponse, Role } from "../../../gen/service_pb.js";
+import { metrics } from "../calls.js";
+import { type Polled, usePolled } from "../parts/use-polled.js";
+
+export type ClusterState = Polled<ClusterResponse>;
+
+export function useCluster(isOpen: boolean): ClusterState {
+  return usePolled((call) => metrics.cluster({}, call), [], { isOpen });
+}
+
+/** Converts the reports to the form that the checks of `doctor` take. */
+export function nodeResultsOf({ nodes }: ClusterResponse): NodeResult[] {
+  return nodes.map(({ address: endpoint, metrics: response, clockAheadMs, problem }) =>
+    response === undefined
+      ? { endpoint, why: problem }
+      : { endpoint, metrics: response, clockAheadMs: Number(clockAheadMs) },
+  );
+}
+
+/** Returns the members of the newest membership that any node knows. */
+export function membersOf({ nodes }: ClusterResponse): readonly Member[] {
+  const known = nodes.flatMap(({ metrics: response }) => (response?.membership ? [response.membership] : []));
+  return known.reduce((a, b) => (b.index > a.index ? b : a), known[0] ?? { index: 0n, members: [] }).members;
+}
+
+export function leaderOf(response: ClusterResponse): MetricsResponse | undefined {
+  return nodeResultsOf(response)
+    .filter(hasResponded)
+    .map(({ metrics: response }) => response)
+    .filter(({ role }) => role === Role.LEADER)
+    .sort((a, b) => Number(b.term - a.term))[0];
+}

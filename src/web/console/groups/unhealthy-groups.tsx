@@ -1,0 +1,111 @@
+// The unhealthy groups, a page at a time.
+
+import { useState } from "preact/hooks";
+import { groupBy } from "../../../admin/diagnosis/group-by.js";
+import type { GroupReport } from "../../../gen/service_pb.js";
+import { host } from "../calls.js";
+import { AsOf } from "../parts/as-of.js";
+import { count } from "../parts/format.js";
+import { usePolled } from "../parts/use-polled.js";
+import { linkTo } from "../router.js";
+import { StateBadge } from "./state-badge.js";
+
+const PAGE_SIZE = 20;
+
+export interface UnhealthyGroupsProps {
+  /** How many groups have a leader. */
+  readonly led: number;
+  /** True if the node that served the page is not responding, which is already shown elsewhere. */
+  readonly isUnreachable: boolean;
+}
+
+export function UnhealthyGroups({ led, isUnreachable }: UnhealthyGroupsProps) {
+  /** The start ids of the previous pages. */
+  const [before, setBefore] = useState<readonly bigint[]>([]);
+  const [fromId, setFromId] = useState(0n);
+  const polled = usePolled(
+    async (call) => {
+      const page = await host.groups({ fromId, limit: PAGE_SIZE, unhealthy: true, allProcesses: true }, call);
+      return { page, from: fromId };
+    },
+    [fromId],
+  );
+  const { response, problem } = polled;
+  if (response === undefined)
+    return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
+  const { page, from } = response;
+  const groups = [...groupBy(page.groups, ({ id }) => id)];
+  if (groups.length === 0 && from === 0n) {
+    return (
+      <section class="panel findings">
+        {!isUnreachable && <AsOf polled={polled} />}
+        <p class="all-well">
+          <strong class="verdict">{count(led)} groups have a leader, and none is unhealthy</strong>
+        </p>
+      </section>
+    );
+  }
+  // The old page stays on display until the requested one has loaded.
+  const nextId = from === fromId ? page.nextId : 0n;
+  const goForward = () => {
+    setBefore([...before, fromId]);
+    setFromId(nextId);
+  };
+  const goBack = () => {
+    setFromId(before.at(-1) ?? 0n);
+    setBefore(before.slice(0, -1));
+  };
+  return (
+    <section class="panel section">
+      <h2>Unhealthy groups</h2>
+      {!isUnreachable && <AsOf polled={polled} />}
+      <p class="muted">{count(led)} groups have a leader.</p>
+      <table class="cards">
+        <tbody>
+          {groups.map(([id, reports]) => (
+            <GroupRow key={`${id}`} id={id} reports={reports} />
+          ))}
+        </tbody>
+      </table>
+      {(fromId > 0n || nextId > 0n) && (
+        <div class="actions pages">
+          <button type="button" disabled={fromId === 0n} onClick={goBack}>
+            Back
+          </button>
+          <button type="button" disabled={nextId === 0n} onClick={goForward}>
+            More
+          </button>
+        </div>
+      )}
+    </section>
+  );
+}
+
+interface RowProps {
+  readonly id: bigint;
+  readonly reports: readonly GroupReport[];
+}
+
+function GroupRow({ id, reports }: RowProps) {
+  const alike = groupBy(reports, ({ state, leaderId, problem }) => `${state} ${leaderId} ${problem}`);
+  return (
+    <tr>
+      <th scope="row">
+        <a class="group-name" href={linkTo("groups", `${id}`)}>
+          Group {`${id}`}
+        </a>
+      </th>
+      <td class="wide">
+        <ul class="troubles">
+          {[...alike].map(([key, [report, ...more]]) => (
+            <li key={key}>
+              {more.length === 0 ? "Node" : "Nodes"}{" "}
+              {[report, ...more].map((each) => `${each?.processId}`).join(", ")}{" "}
+              {report && <StateBadge report={report} />} <span class="muted">{report?.problem}</span>
+            </li>
+          ))}
+        </ul>
+      </td>
+    </tr>
+  );
+}

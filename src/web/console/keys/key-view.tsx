@@ -1,0 +1,171 @@
+// Shows one key: its value, metadata, history and actions.
+
+import { useState } from "preact/hooks";
+import type { GetResponse } from "../../../gen/service_pb.js";
+import { kv } from "../calls.js";
+import { type ActionContext, Dialog } from "../parts/dialog.js";
+import { download } from "../parts/download.js";
+import { useFocusBeside } from "../parts/focus.js";
+import { bytes, count } from "../parts/format.js";
+import { useLoaded } from "../parts/use-loaded.js";
+import { draftOf, type SeenEntry } from "./drafts.js";
+import { KeyChanges } from "./key-changes.js";
+import { KeyEditor } from "./key-editor.js";
+import { visibleName } from "./key-names.js";
+import { leaderHasResponded, readFresh } from "./read-fresh.js";
+import { editableOf } from "./value-forms.js";
+import { ValueView } from "./value-view.js";
+
+const LARGEST_EDITED_BYTES = 256 * 1024;
+
+export interface KeyViewProps {
+  readonly name: string;
+  readonly mayWrite: boolean;
+  readonly onDeleted: () => void;
+}
+
+export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
+  const view = useFocusBeside<HTMLElement>();
+  const [version, setVersion] = useState(0);
+  const [mode, setMode] = useState<"view" | "edit" | "delete">(draftOf(name) === undefined ? "view" : "edit");
+  const [isUnfolded, setUnfolded] = useState(false);
+  /** True if a refused delete has shown that another client changed the key. */
+  const [isChanged, setChanged] = useState(false);
+  const entry = useLoaded(
+    (signal) =>
+      readFresh((consistency, timeoutMs) => kv.get({ key: name, consistency }, { signal, timeoutMs })),
+    [name, version],
+  );
+  // Also reload after a cancelled edit, because another client may have changed the key.
+  const reload = () => {
+    setMode("view");
+    setChanged(false);
+    setVersion((before) => before + 1);
+  };
+  const found = entry.value;
+  // A draft can be shown without a response from the node, even if its key has since been deleted.
+  const edited = draftOf(name)?.entry ?? editableEntry(found);
+  if (mode === "edit" && edited !== undefined) {
+    return <KeyEditor name={name} entry={edited} onSaved={reload} onCancel={reload} />;
+  }
+  const failure = entry.kind === "failed" && <p class="notice bad">{entry.why}</p>;
+  if (found === undefined) return failure || <p class="loading">Loading …</p>;
+  if (!found.found) {
+    return (
+      <section class="panel key">
+        {failure}
+        <KeyName name={name} />
+        <p class="muted">There is no such key. It may have been deleted, or its lease may have expired.</p>
+      </section>
+    );
+  }
+  const { modRevision } = found;
+  // The displayed entry may be stale, so editing and deleting are disabled until it has reloaded.
+  const isStale = entry.kind !== "ready";
+  const remove = async ({ signal }: ActionContext) => {
+    const { refused } = await kv.delete({ key: name, ifModRevision: modRevision }, { signal });
+    leaderHasResponded();
+    // An earlier attempt may have deleted the key without getting a response.
+    if (refused && (await kv.get({ key: name }, { signal })).found) {
+      setChanged(true);
+      throw new Error("Another client has changed this key since you opened it. Nothing was deleted.");
+    }
+    onDeleted();
+  };
+  return (
+    <section ref={view} class="panel key" aria-busy={isStale}>
+      {failure}
+      <header>
+        <KeyName name={name} />
+        <div class="actions">
+          <button type="button" class="quiet" onClick={reload}>
+            Reload
+          </button>
+          <button
+            type="button"
+            class="quiet"
+            onClick={() => download(fileNameOf(name), [new Uint8Array(found.value)])}
+          >
+            Download
+          </button>
+          {mayWrite && editableEntry(found) !== undefined && (
+            <button type="button" disabled={isStale} onClick={() => setMode("edit")}>
+              Edit
+            </button>
+          )}
+          {mayWrite && (
+            <button type="button" class="danger" disabled={isStale} onClick={() => setMode("delete")}>
+              Delete
+            </button>
+          )}
+        </div>
+      </header>
+      <ValueView key={name} value={found.value} />
+      <Facts entry={found} />
+      <details open={isUnfolded} onToggle={(event) => setUnfolded(event.currentTarget.open)}>
+        <summary>Recent changes</summary>
+        {/* Loaded on demand, because the history may be large. */}
+        {isUnfolded && <KeyChanges name={name} modRevision={modRevision} />}
+      </details>
+      {mode === "delete" && (
+        <Dialog
+          title="Delete this key?"
+          action="Delete"
+          isDangerous
+          onConfirm={remove}
+          onClose={isChanged ? reload : () => setMode("view")}
+        >
+          <p class="mono">
+            <bdi>{visibleName(name)}</bdi>
+          </p>
+          <p class="muted">It is deleted only if it has not changed since you opened it.</p>
+        </Dialog>
+      )}
+    </section>
+  );
+}
+
+/** Returns undefined if the key is missing, or if its value is too large or would be corrupted by a text field. */
+function editableEntry(entry: GetResponse | undefined): SeenEntry | undefined {
+  if (entry?.found !== true || entry.value.length > LARGEST_EDITED_BYTES) return undefined;
+  const { value, modRevision, leaseId } = entry;
+  const editable = editableOf(value);
+  return editable && { ...editable, modRevision, leaseId };
+}
+
+function KeyName({ name }: { readonly name: string }) {
+  return (
+    <h2 class="key-name mono">
+      <bdi>{visibleName(name)}</bdi>
+    </h2>
+  );
+}
+
+function Facts({ entry }: { readonly entry: GetResponse }) {
+  const facts = [
+    ["Size", bytes(entry.value.length)],
+    ["Written at revision", count(entry.modRevision)],
+    ["Created at revision", count(entry.createRevision)],
+    ["Version", count(entry.version)],
+    ...(entry.leaseId === 0n ? [] : [["Attached to lease", entry.leaseId.toString(16)]]),
+  ];
+  return (
+    <dl class="facts">
+      {facts.map(([name, value]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+function fileNameOf(key: string): string {
+  return (
+    key
+      .split("/")
+      .at(-1)
+      ?.replaceAll(/[^\w.-]+/g, "_") || "value"
+  );
+}

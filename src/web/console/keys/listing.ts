@@ -1,0 +1,81 @@
+// Lists keys by folder, one page at a time. The contents of subfolders are skipped rather than loaded.
+
+import type { KeyValue } from "../../../gen/service_pb.js";
+import { kv } from "../calls.js";
+import { endOf } from "./key-names.js";
+import { readFresh } from "./read-fresh.js";
+
+export type Row = { readonly kind: "folder" | "key"; readonly name: string };
+
+export interface Level {
+  readonly rows: readonly Row[];
+  /** The first key of the next page. Undefined on the last page. */
+  readonly next: string | undefined;
+}
+
+const ROWS = 100;
+const KEYS_PER_PAGE = 200;
+const KEYS_PER_REQUEST = 5_000;
+const MAX_FOUND_KEYS = 200;
+
+/** Lists the keys and folders directly below a prefix, beginning at the key `start`. */
+export async function listLevel(prefix: string, start: string, signal: AbortSignal): Promise<Level> {
+  const rows: Row[] = [];
+  const end = endOf(prefix);
+  for (let from = start; ; ) {
+    const range = { range: { case: "interval", value: { start: from, end } } } as const;
+    const page = await readFresh((consistency, timeoutMs) =>
+      kv.range({ range, limit: KEYS_PER_PAGE, keysOnly: true, consistency }, { signal, timeoutMs }),
+    );
+    for (const { key } of page.entries) {
+      const row = rowOf(key, prefix);
+      if (row.name === rows.at(-1)?.name && row.kind === "folder") continue;
+      if (rows.length === ROWS) return { rows, next: key };
+      rows.push(row);
+    }
+    const [last, lastKey] = [rows.at(-1), page.entries.at(-1)?.key];
+    if (page.nextPageToken.length === 0 || last === undefined || lastKey === undefined)
+      return { rows, next: undefined };
+    from = last.kind === "folder" ? endOf(last.name) : `${lastKey}\0`;
+    if (from === "") return { rows, next: undefined };
+  }
+}
+
+function rowOf(key: string, prefix: string): Row {
+  const slash = key.indexOf("/", prefix.length);
+  return slash < 0 ? { kind: "key", name: key } : { kind: "folder", name: key.slice(0, slash + 1) };
+}
+
+export interface Found {
+  readonly keys: readonly string[];
+  readonly searched: number;
+  readonly isDone: boolean;
+  /** True if the search stopped because it found too many keys. */
+  readonly isCut: boolean;
+}
+
+/** Finds keys that contain the text, ignoring case. Yields its progress after each page. */
+export async function* search(prefix: string, text: string, signal: AbortSignal): AsyncGenerator<Found> {
+  const wanted = text.toLowerCase();
+  const keys: string[] = [];
+  let searched = 0;
+  for (let pageToken: Uint8Array = new Uint8Array(); ; ) {
+    const range = { range: { case: "prefix", value: prefix } } as const;
+    const page = await readFresh((consistency, timeoutMs) =>
+      kv.range(
+        { range, limit: KEYS_PER_REQUEST, keysOnly: true, pageToken, consistency },
+        { signal, timeoutMs },
+      ),
+    );
+    const found = page.entries
+      .map(({ key }: KeyValue) => key)
+      .filter((key) => key.toLowerCase().includes(wanted));
+    keys.push(...found.slice(0, MAX_FOUND_KEYS - keys.length));
+    searched += page.entries.length;
+    const isCut = keys.length === MAX_FOUND_KEYS;
+    const isDone = page.nextPageToken.length === 0 || isCut;
+    yield { keys: [...keys], searched, isDone, isCut };
+    if (isDone) return;
+    pageToken = page.nextPageToken;
+  }
+}

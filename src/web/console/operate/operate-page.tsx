@@ -1,0 +1,165 @@
+// The Operate page, for administering a cluster. Each action first explains its effect and its requirements.
+
+import type { ComponentChildren } from "preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+import type { Member } from "../../../gen/service_pb.js";
+import { type ClusterState, leaderOf, membersOf } from "../cluster/reports.js";
+import { LogLevel } from "./log-level.js";
+import { AddDialog, PromoteDialog, RemoveDialog, ReplaceDialog } from "./member-dialogs.js";
+import { BackupDialog, CompactDialog, TransferDialog } from "./node-dialogs.js";
+
+type DialogState =
+  | { readonly kind: "add" | "backup" | "compact" }
+  /** Remembers the leader from when the dialog opened, because there is no leader during the transfer. */
+  | { readonly kind: "transfer"; readonly leaderId: bigint }
+  | { readonly kind: "promote" | "remove" | "replace"; readonly member: Member };
+
+export function OperatePage({ cluster: { response, problem } }: { readonly cluster: ClusterState }) {
+  const [dialog, setDialog] = useState<DialogState>();
+  const [done, setDone] = useState<string>();
+  const notice = useRef<HTMLParagraphElement>(null);
+  useEffect(() => {
+    // On a phone, the notice is above the button that was just pressed and may be off screen.
+    if (done !== undefined) notice.current?.scrollIntoView({ block: "nearest" });
+  }, [done]);
+  // The error is already shown above every page.
+  if (response === undefined)
+    return problem === undefined ? <p class="loading">Querying the nodes …</p> : null;
+  const members = membersOf(response);
+  const leaderId = leaderOf(response)?.id;
+  const openDialog = (next: DialogState) => () => {
+    setDone(undefined);
+    setDialog(next);
+  };
+  const common = { onDone: setDone, onClose: () => setDialog(undefined) };
+  return (
+    <div class="stack">
+      <p ref={notice} class={done === undefined ? "visually-hidden" : "notice good done"} role="status">
+        {done}
+      </p>
+      <section class="panel section">
+        <header>
+          <h2>Members</h2>
+          <button type="button" onClick={openDialog({ kind: "add" })}>
+            Add a node
+          </button>
+        </header>
+        <table class="cards">
+          <tbody>
+            {members.map((member) => (
+              <MemberRow
+                key={`${member.id}`}
+                member={member}
+                isLeader={member.id === leaderId}
+                isSilent={response.nodes.some(({ id, metrics }) => id === member.id && metrics === undefined)}
+                openDialog={openDialog}
+              />
+            ))}
+          </tbody>
+        </table>
+      </section>
+      <section class="panel section">
+        <h2>Cluster</h2>
+        <Task
+          name="Leadership"
+          says={leaderId === undefined ? "There is no leader." : `Node ${leaderId} leads.`}
+        >
+          <button
+            type="button"
+            disabled={leaderId === undefined}
+            onClick={openDialog({ kind: "transfer", leaderId: leaderId ?? 0n })}
+          >
+            Transfer
+          </button>
+        </Task>
+        <Task name="Backup" says="Save the whole state in one file.">
+          <button type="button" onClick={openDialog({ kind: "backup" })}>
+            Download
+          </button>
+        </Task>
+      </section>
+      <section class="panel section">
+        <h2>
+          Node {`${response.id}`}
+          <span class="hint"> this page</span>
+        </h2>
+        <Task name="Log" says="Remove entries that the state has on disk, to free space.">
+          <button type="button" onClick={openDialog({ kind: "compact" })}>
+            Compact
+          </button>
+        </Task>
+        <Task name="Log level" says="Set this node's log level until it is restarted.">
+          <LogLevel onDone={setDone} />
+        </Task>
+      </section>
+      {dialog?.kind === "transfer" && (
+        <TransferDialog members={members} leaderId={dialog.leaderId} {...common} />
+      )}
+      {dialog?.kind === "add" && <AddDialog {...common} />}
+      {dialog?.kind === "backup" && <BackupDialog {...common} />}
+      {dialog?.kind === "compact" && <CompactDialog {...common} />}
+      {dialog?.kind === "promote" && <PromoteDialog member={dialog.member} {...common} />}
+      {dialog?.kind === "remove" && <RemoveDialog member={dialog.member} {...common} />}
+      {dialog?.kind === "replace" && <ReplaceDialog member={dialog.member} {...common} />}
+    </div>
+  );
+}
+
+interface MemberRowProps {
+  readonly member: Member;
+  readonly isLeader: boolean;
+  /** True if the member does not respond. */
+  readonly isSilent: boolean;
+  readonly openDialog: (dialog: DialogState) => () => void;
+}
+
+function MemberRow({ member, isLeader, isSilent, openDialog }: MemberRowProps) {
+  const { id, address, learner } = member;
+  return (
+    <tr>
+      <th scope="row">
+        <span class="node-name">Node {`${id}`}</span>
+        <span class="address mono">{address}</span>
+      </th>
+      <td class="whole" data-name="Role">
+        <span>
+          <span class={isLeader ? "badge accent" : "badge"}>
+            {isLeader ? "leader" : learner ? "learner" : "voter"}
+          </span>{" "}
+          {isSilent && <span class="badge bad">no response</span>}
+        </span>
+      </td>
+      <td class="number wide">
+        {learner && (
+          <button type="button" class="quiet" onClick={openDialog({ kind: "promote", member })}>
+            Promote
+          </button>
+        )}
+        <button type="button" class="quiet" onClick={openDialog({ kind: "replace", member })}>
+          Replace
+        </button>
+        <button type="button" class="quiet" onClick={openDialog({ kind: "remove", member })}>
+          Remove
+        </button>
+      </td>
+    </tr>
+  );
+}
+
+interface TaskProps {
+  readonly name: string;
+  readonly says: string;
+  readonly children: ComponentChildren;
+}
+
+function Task({ name, says, children }: TaskProps) {
+  return (
+    <div class="task">
+      <div>
+        <h3>{name}</h3>
+        <p class="muted">{says}</p>
+      </div>
+      {children}
+    </div>
+  );
+}

@@ -1,0 +1,16 @@
+// Shows the version of a node's typed machine beside the enabled one. They differ during an upgrade.
+
+import type { MetricsResponse } from "../../../gen/service_pb.js";
+
+export function MachineVersion({ metrics }: { readonly metrics: MetricsResponse }) {
+  const { machineVersion, enabledMachineVersion } = metrics;
+  if (machineVersion === undefined) return null;
+  return (
+    <>
+      {" "}
+      <span class={machineVersion === enabledMachineVersion ? "badge" : "badge warning"}>
+        machine {machineVersion}, enabled {enabledMachineVersion}
+      </span>
+    </>
+  );
+}

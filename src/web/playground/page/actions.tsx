@@ -1,0 +1,163 @@
+// The manual actions for the selected message or node, or for the whole cluster if nothing is selected.
+
+import { useState } from "preact/hooks";
+import type { NodeId } from "../../../raft/core/index.js";
+import { nameOf } from "../narration/messages.js";
+import { renderMessage } from "../story/render.js";
+import type { Flight } from "../story/wire.js";
+import { Close } from "./close.js";
+import type { Playground } from "./controller.js";
+import { NodeActions } from "./node-actions.js";
+
+export function Actions({ playground }: { playground: Playground }) {
+  const { choice, view } = playground;
+  const flight =
+    choice?.kind === "message" ? view.flights.find(({ number }) => number === choice.number) : undefined;
+  const node = choice?.kind === "node" ? view.nodes.find(({ id }) => id === choice.id) : undefined;
+  const chosen =
+    flight !== undefined ? (
+      <MessageActions playground={playground} flight={flight} />
+    ) : node !== undefined ? (
+      <NodeActions playground={playground} node={node} />
+    ) : undefined;
+  return (
+    <section class="actions" aria-label="What you can do">
+      {chosen ?? <GroupActions playground={playground} />}
+      {playground.problem !== undefined && (
+        <p class="problem" role="alert">
+          {`Error: ${playground.problem}.`}
+        </p>
+      )}
+    </section>
+  );
+}
+
+function MessageActions({ playground, flight }: { playground: Playground; flight: Flight }) {
+  const { message, isHeld } = flight;
+  const act = (verb: "deliver" | "drop" | "duplicate" | "hold" | "release") => () =>
+    playground.do(playground.commandFor(verb, flight));
+  return (
+    <>
+      <h2>{`Node ${message.from} to node ${message.to}: “${nameOf(message)}”`}</h2>
+      <p class="buttons">
+        <button type="button" class="primary" onClick={act("deliver")} aria-keyshortcuts="D" title="Key: d">
+          Deliver
+        </button>
+        <button type="button" onClick={act("drop")} aria-keyshortcuts="L" title="Key: l">
+          Drop
+        </button>
+        <button type="button" onClick={act(isHeld ? "release" : "hold")} aria-keyshortcuts="H" title="Key: h">
+          {isHeld ? "Release" : "Hold"}
+        </button>
+        <button type="button" onClick={act("duplicate")}>
+          Duplicate
+        </button>
+        <Close playground={playground} />
+      </p>
+      <p class="hint">
+        <code>{renderMessage(message)}</code>
+      </p>
+    </>
+  );
+}
+
+function GroupActions({ playground }: { playground: Playground }) {
+  const { view, leader } = playground;
+  const [isSplitting, setSplitting] = useState(false);
+  const ids = view.nodes.map(({ id }) => id);
+  const isBroken = ids.some((from) => ids.some((to) => view.isCut(from, to)));
+  return (
+    <>
+      <div class="buttons">
+        <Write playground={playground} />
+        <button
+          type="button"
+          onClick={() => playground.addNode()}
+          disabled={leader === undefined || playground.freeId === undefined}
+        >
+          Add a node
+        </button>
+        <button type="button" aria-expanded={isSplitting} onClick={() => setSplitting(!isSplitting)}>
+          Split the network
+        </button>
+        {isBroken && (
+          <button type="button" onClick={() => playground.do("heal")}>
+            Heal the network
+          </button>
+        )}
+      </div>
+      {isSplitting && (
+        <Split
+          key={ids.join()}
+          ids={ids}
+          split={(side) => {
+            setSplitting(false);
+            playground.do(`partition ${side.join(" ")}`);
+          }}
+        />
+      )}
+      <p class="hint">
+        {leader === undefined
+          ? "There is no leader, so nothing can be written. Let time run, and a node will stand for election."
+          : "Select a node or a message to act on it."}
+      </p>
+    </>
+  );
+}
+
+function Write({ playground }: { playground: Playground }) {
+  const { leader, steps } = playground;
+  const written = steps.filter(({ command }) => command.startsWith("propose ")).length;
+  const [text, setText] = useState("");
+  const next = String.fromCodePoint(97 + (written % 26));
+  return (
+    <form
+      class="write"
+      onSubmit={(event) => {
+        event.preventDefault();
+        if (leader !== undefined) playground.do(`propose ${leader.id} ${wordOf(text) || next}`);
+        setText("");
+      }}
+    >
+      <input
+        aria-label="Value to write"
+        placeholder={next}
+        maxLength={12}
+        value={text}
+        onInput={({ currentTarget }) => setText(currentTarget.value)}
+      />
+      <button type="submit" disabled={leader === undefined}>
+        Write
+      </button>
+    </form>
+  );
+}
+
+/** Turns a text into a single word that is valid in a story command. */
+function wordOf(text: string): string {
+  return text.trim().replaceAll(/[^\p{L}\p{M}\p{N}_.-]+/gu, "-");
+}
+
+function Split({ ids, split }: { ids: readonly NodeId[]; split: (side: readonly NodeId[]) => void }) {
+  const [side, setSide] = useState<readonly NodeId[]>(ids.slice(0, Math.floor(ids.length / 2)));
+  const toggle = (id: NodeId) =>
+    setSide(side.includes(id) ? side.filter((one) => one !== id) : [...side, id]);
+  return (
+    <fieldset class="split">
+      <legend>Nodes on one side of the partition</legend>
+      {ids.map((id) => (
+        <label key={id}>
+          <input type="checkbox" checked={side.includes(id)} onChange={() => toggle(id)} />
+          {`${id}`}
+        </label>
+      ))}
+      <button
+        type="button"
+        disabled={side.length === 0 || side.length === ids.length}
+        onClick={() => split(side)}
+      >
+        Split
+      </button>
+    </fieldset>
+  );
+}

@@ -1,0 +1,207 @@
+import type { Page } from "playwright-core";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { PlacementClient } from "../../../src/client/client.js";
+import { clientOf } from "../../support/client.js";
+import { hasBrowser, useBrowser } from "./support/browser.js";
+import { type ConsoleCluster, startConsoles } from "./support/console-cluster.js";
+
+const open = useBrowser();
+
+const link = (page: Page, name: string) => page.getByRole("link", { name, exact: true });
+const button = (page: Page, name: string) => page.getByRole("button", { name, exact: true });
+
+describe.runIf(hasBrowser)("the keys page", () => {
+  let client: PlacementClient;
+  let url: ConsoleCluster["url"];
+
+  /** The tests share one cluster and tolerate each other's keys. */
+  beforeAll(async () => {
+    const started = await startConsoles(afterAll);
+    url = started.url;
+    client = new PlacementClient({ endpoints: started.cluster.endpoints, deadlineMs: 15_000 });
+  });
+  afterAll(() => client.close());
+
+  test("creates, edits and deletes a key by keyboard, and detects a conflicting edit", async () => {
+    const page = await open(url(1n, "keys"));
+    // The list of recent changes also shows values once it has loaded.
+    const value = (text: string) => page.locator("pre").getByText(text);
+    await page.getByText("The store is empty.").waitFor();
+    await button(page, "New").press("Enter");
+    await page.keyboard.type("config/shop");
+    await page.keyboard.press("Tab");
+    await page.keyboard.type('{"vat":19}');
+    await button(page, "Save").press("Enter");
+    await value('"vat": 19').waitFor();
+    expect((await client.get("config/shop"))?.text).toBe('{"vat":19}');
+
+    await button(page, "Edit").press("Enter");
+    await client.set("config/shop", "from another client\r\n");
+    await page.keyboard.type("mine");
+    await button(page, "Save").press("Enter");
+    await page.getByText("Another client has changed or deleted this key").waitFor();
+    expect((await client.get("config/shop"))?.text).toBe("from another client\r\n");
+    await button(page, "Cancel").press("Enter");
+    await value("from another client").waitFor();
+    await button(page, "Edit").press("Enter");
+    await page.keyboard.press("Control+Home");
+    await page.keyboard.type("Now ");
+    await button(page, "Save").press("Enter");
+    await value("Now from another client").waitFor();
+    expect((await client.get("config/shop"))?.text).toBe("Now from another client\r\n");
+    await page.getByText("Recent changes").press("Enter");
+    await page.getByText('{"vat":19}').waitFor();
+
+    await button(page, "Delete").press("Enter");
+    await page.getByRole("dialog").getByRole("button", { name: "Cancel" }).press("Enter");
+    // Focus returns to the button that opened the dialog.
+    await page.locator("button:focus", { hasText: "Delete" }).press("Enter");
+    await page.getByRole("dialog").getByRole("button", { name: "Delete" }).press("Enter");
+    await page.getByText("The store is empty.").waitFor();
+    expect(await client.get("config/shop")).toBeUndefined();
+  });
+
+  test("renders markup in keys and values as text", async () => {
+    const markup = `<img src=x onerror="alert('key')">`;
+    await client.set(markup, `<script>alert("value")</script>${markup}`);
+    await client.set("turned\u202egnp.exe", new Uint8Array([0, 255]));
+    await client.set(" ", "blank key");
+    const page = await open(url(2n, "keys"));
+    await link(page, markup).click();
+    await page.getByText(`<script>alert("value")</script>`).waitFor();
+    await link(page, "turned\\u{202e}gnp.exe").click();
+    await page.getByText("00000000  00 ff").waitFor();
+    await link(page, "\\u{20}").click();
+    await page.locator("pre").getByText("blank key").waitFor();
+    expect(await page.locator("#page img[src=x]").count()).toBe(0);
+  });
+
+  test("shows changes live", async () => {
+    const page = await open(url(1n, "keys"));
+    await page.getByText("listening").waitFor();
+    await client.set("a/b", "here it is");
+    await page.getByText("here it is").waitFor();
+    await client.delete("a/b");
+    await page.getByText("deleted").waitFor();
+  });
+
+  test("resumes the watch after the node ends the stream", async () => {
+    const page = await open(url(1n, "cluster"));
+    // A node that shuts down ends its streams without an error.
+    const ended = { contentType: "application/connect+proto", body: Buffer.from("\x02\0\0\0\x02{}") };
+    await page.route("**/*KvService/Watch", (route) => route.fulfill(ended), { times: 1 });
+    await link(page, "Keys").click();
+    await page.getByText("listening").waitFor();
+    await client.set("a/b", "after that");
+    await page.getByText("after that").waitFor();
+  });
+
+  test("retries loading keys after a failed request", async () => {
+    await client.set("one", "there again");
+    const page = await open(url(1n, "cluster"));
+    for (const call of ["Range", "Get"])
+      await page.route(`**/*KvService/${call}`, (route) => route.abort(), { times: 1 });
+    await link(page, "Keys").click();
+    await link(page, "one").click();
+    await page.locator("pre").getByText("there again").waitFor();
+  });
+
+  test("keeps unsaved edits while another key is viewed", async () => {
+    await client.set("one", "first");
+    await client.set("two", "second");
+    const page = await open(url(1n, "keys"));
+    const value = page.getByRole("textbox", { name: "Value" });
+    await link(page, "one").click();
+    await button(page, "Edit").click();
+    await value.fill("first of all");
+    await link(page, "two").click();
+    await page.locator("pre").getByText("second").waitFor();
+    await link(page, "one").click();
+    await expect.poll(() => value.inputValue()).toBe("first of all");
+    await button(page, "Save").click();
+    await page.locator("pre").getByText("first of all").waitFor();
+
+    await button(page, "New").click();
+    await page.getByRole("textbox", { name: "Key" }).fill("three");
+    await value.fill("third");
+    await link(page, "one").click();
+    await page.locator("pre").getByText("first of all").waitFor();
+    await button(page, "New").click();
+    await button(page, "Save").click();
+    await page.locator("pre").getByText("third").waitFor();
+    expect((await client.get("three"))?.text).toBe("third");
+  });
+
+  test("a save or delete can be retried after its response was lost", async () => {
+    await client.set("doubt", "old");
+    const page = await open(url(1n, "keys/doubt"));
+    const loseResponse = (call: string) =>
+      page.route(
+        `**/*KvService/${call}`,
+        async (route) => {
+          await route.fetch();
+          await route.abort();
+        },
+        { times: 1 },
+      );
+    const lost = page.getByText("The node does not respond.");
+    await loseResponse("Set");
+    await button(page, "Edit").click();
+    await page.getByRole("textbox", { name: "Value" }).fill("new");
+    await button(page, "Save").click();
+    await lost.waitFor();
+    expect((await client.get("doubt"))?.text).toBe("new");
+    await page.getByRole("textbox", { name: "Value" }).fill("newer");
+    await button(page, "Save").click();
+    await page.locator("pre").getByText("newer").waitFor();
+
+    await loseResponse("Delete");
+    await button(page, "Delete").click();
+    const sure = page.getByRole("dialog").getByRole("button", { name: "Delete" });
+    await sure.click();
+    await lost.waitFor();
+    await sure.click();
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    await page.getByText("listening").waitFor();
+    expect(await client.get("doubt")).toBeUndefined();
+  });
+
+  test("paginates a large store and searches keys by substring", async () => {
+    const { cluster, url } = await startConsoles(onTestFinished, { nodes: 1 });
+    const client = clientOf(cluster.endpoints);
+    const folders = Array.from({ length: 300 }, (_, at) => `users/${String(at).padStart(4, "0")}`);
+    const fill = async () => {
+      for (let folder = folders.pop(); folder !== undefined; folder = folders.pop()) {
+        const keys = Array.from({ length: 100 }, (_, at) => `${folder}/${at}`);
+        await client.txn({ success: keys.map((key) => ({ kind: "set", key, value: "" })) });
+      }
+    };
+    await Promise.all(Array.from({ length: 16 }, fill));
+    const page = await open(url(1n, "keys"), { phone: true });
+    let requests = 0;
+    page.on("request", (request) => {
+      if (request.url().endsWith("KvService/Range")) requests += 1;
+    });
+    await button(page, "users/").click();
+    await button(page, "0099/").waitFor();
+    expect(await button(page, "0100/").count()).toBe(0);
+    await button(page, "Show more").click();
+    await button(page, "0100/").click();
+    await link(page, "42").click();
+    await page.getByText("The value is empty.").waitFor();
+    await link(page, "← All keys").click();
+    const isOnScreen = () =>
+      link(page, "42").evaluate((element) => {
+        const { top, bottom } = element.getBoundingClientRect();
+        return top > 0 && bottom <= innerHeight;
+      });
+    await expect.poll(isOnScreen).toBe(true);
+    // Each request returns at most 200 keys.
+    expect(requests).toBeLessThan(150);
+    await page.getByRole("searchbox").fill("users");
+    await page.getByText("There may be more").waitFor();
+    await page.getByRole("searchbox").fill("0277/55");
+    await link(page, "users/0277/55").click();
+    await page.getByText("The value is empty.").waitFor();
+  });
+});

@@ -1,0 +1,189 @@
+// Tests the playground as a node serves it, under a content security policy that forbids external resources.
+
+import { readFile } from "node:fs/promises";
+import type { Page } from "playwright-core";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { transcribe } from "../../../src/web/playground/story/transcript.js";
+import { TestCluster } from "../../store/cluster.js";
+import { hasBrowser, useBrowser } from "./support/browser.js";
+
+const open = useBrowser();
+const cleanups: (() => Promise<void>)[] = [];
+let url = "";
+
+beforeAll(async () => {
+  const options = { overrides: { http: "127.0.0.1:0" } };
+  const cluster = await TestCluster.start((run) => cleanups.push(run), 1, options);
+  url = `http://127.0.0.1:${cluster.node(1n).httpAddress?.port}/playground/`;
+});
+afterAll(async () => {
+  for (const run of cleanups.reverse()) await run();
+});
+
+function node(page: Page, id: number) {
+  return page.getByRole("button", { name: new RegExp(`^Node ${id} term`) });
+}
+
+/** Fast-forwards the page's clock until `words` appear. */
+async function runUntil(page: Page, words: string): Promise<void> {
+  await page.clock.install();
+  await page.getByRole("button", { name: "Run", exact: true }).click();
+  const expected = page.getByText(words).first();
+  for (let seconds = 0; seconds < 60 && !(await expected.isVisible()); seconds += 1)
+    await page.clock.runFor(1_000);
+  await expected.waitFor();
+  await page.getByRole("button", { name: "Pause" }).click();
+}
+
+describe.runIf(hasBrowser)("the playground", () => {
+  test("elects a leader, commits a write and fails over when the leader loses power", async () => {
+    const page = await open(url);
+    await runUntil(page, "Node 2 leads term 2");
+    await page.getByLabel("Value to write").fill("hello world");
+    await page.getByRole("button", { name: "Write" }).click();
+    await runUntil(page, "Entry 3 is committed");
+    await page.getByTitle("Entry 3 of term 2: hello-world, committed applied").first().waitFor();
+
+    await node(page, 2).click();
+    await page.getByRole("button", { name: "Cut its power" }).click();
+    await node(page, 2).getByText("No power").waitFor();
+    await runUntil(page, "leads term 3");
+    expect(await page.getByText("What Raft promises").locator("..").locator(".kept").count()).toBe(4);
+  });
+
+  test("is linked from the console", async () => {
+    const page = await open(new URL("/", url).href);
+    await page.getByRole("link", { name: "Playground" }).click();
+    await page.getByRole("heading", { name: "Raft playground" }).waitFor();
+  });
+
+  test("drops and delivers messages by hand, and undoes a step", async () => {
+    const page = await open(`${url}#story=election`);
+    await page.getByLabel("One step forward").click();
+    await page.getByLabel("One step forward").click();
+    await page.getByRole("button", { name: "From node 1 to node 3: Would you vote for me?" }).click();
+    await page.getByRole("button", { name: "Drop", exact: true }).click();
+    await page.getByRole("button", { name: "From node 1 to node 2: Would you vote for me?" }).click();
+    await page.getByRole("button", { name: "Deliver" }).click();
+    // The message finishes its animation, no longer clickable, and the response is sent.
+    await page.locator(".message[aria-hidden]").waitFor({ state: "attached" });
+    await page.getByText("Node 2 would vote for node 1").waitFor();
+    await page.getByRole("button", { name: /^From node 2 to node 1/ }).click();
+    await page.getByLabel("One step back").click();
+    await page.getByRole("button", { name: "From node 1 to node 2: Would you vote for me?" }).waitFor();
+  });
+
+  test("shares a session as a link and as a test", async () => {
+    const page = await open(`${url}#story=split-network`, { acceptDownloads: true });
+    await page.getByLabel("Step", { exact: true }).fill("30");
+    await page.getByRole("button", { name: "Share" }).click();
+    const [download] = await Promise.all([
+      page.waitForEvent("download"),
+      page.getByRole("button", { name: "Save as a test" }).click(),
+    ]);
+    const story = await readFile(await download.path(), "utf8");
+    expect(story).toContain("partition 1 2\n----\nok\n");
+    expect(transcribe(story, "downloaded")).toBe(story);
+
+    const link = await page.getByLabel("Link").inputValue();
+    await page.goto("about:blank");
+    await page.goto(link);
+    await page.getByText("1 / 30").waitFor();
+  });
+
+  test("restores the previous session after opening a story or reloading", async () => {
+    const page = await open(url);
+    await page.getByLabel("One step forward").click();
+    await page.getByRole("button", { name: "Stories" }).click();
+    await page.getByRole("link", { name: "Split network" }).click();
+    await page.getByRole("heading", { name: "Split network" }).waitFor();
+    await page.getByRole("button", { name: "Back to your own cluster, step 3 of 3" }).click();
+    await page.getByText("3 / 3").waitFor();
+    await page.reload();
+    await page.getByText("2 / 2").waitFor();
+    await page.getByRole("button", { name: "Back to your own cluster, step 3 of 3" }).click();
+    await page.getByText("3 / 3").waitFor();
+  });
+
+  test("opens a story file at its first step and reports the line of an error", async () => {
+    const page = await open(url);
+    const choose = async (story: string) => {
+      await page.getByRole("button", { name: "Stories" }).click();
+      const file = { name: "lesson.txt", mimeType: "text/plain", buffer: Buffer.from(story) };
+      await page.getByLabel("Open a file").setInputFiles(file);
+    };
+    await choose("# <b>Once</b> upon a time.\ncluster 1 2 3\nautomatic\nrun ticks=5\n");
+    await page.getByText("1 / 7").waitFor();
+    await page.getByText("<b>Once</b> upon a time.").waitFor();
+    await choose("cluster 1 2 3\n\ncampain 1\n");
+    await page.getByText('Error: lesson.txt:3: there is no command "campain".').waitFor();
+    await page.getByText("1 / 7").waitFor();
+  });
+
+  test("works by touch on a phone without horizontal overflow", async () => {
+    const page = await open(`${url}#story=election`, { phone: true });
+    for (let step = 0; step < 2; step += 1) await page.getByLabel("One step forward").tap();
+    const message = page.getByRole("button", { name: "From node 1 to node 3: Would you vote for me?" });
+    // The touch target extends slightly beyond the message.
+    const beside = async () => {
+      const { x, y, height } = (await message.boundingBox()) ?? { x: 0, y: 0, height: 0 };
+      const at = `${x - 3}, ${y + height / 2}`;
+      return page.evaluate(`document.elementFromPoint(${at})?.getAttribute("aria-label")`);
+    };
+    await expect.poll(beside).toContain("From node 1 to node 3");
+
+    await page.evaluate("location.hash = '#story=first-steps'");
+    await page.getByRole("heading", { name: "First steps" }).waitFor();
+    await page.getByLabel("Step", { exact: true }).fill("20");
+    await node(page, 5).tap();
+    await page.getByRole("button", { name: "Make it leader" }).tap();
+    await runUntil(page, "Node 5 leads term 3");
+    expect(await page.evaluate("document.documentElement.scrollWidth")).toBe(390);
+    await page.setViewportSize({ width: 320, height: 640 });
+    await expect.poll(() => page.evaluate("document.documentElement.scrollWidth")).toBe(320);
+  });
+
+  test("works by keyboard and respects reduced motion", async () => {
+    const page = await open(url, { reducedMotion: "reduce" });
+    await node(page, 3).waitFor();
+    await page.keyboard.press("3");
+    await page.getByRole("heading", { name: "Node 3: No leader" }).waitFor();
+    await page.keyboard.press("Escape");
+    await page.keyboard.press("Space");
+    await page.keyboard.press("Space");
+    await page.getByRole("button", { name: "Run", exact: true }).waitFor();
+    for (let step = 0; step < 15; step += 1) await page.keyboard.press("ArrowRight");
+    await page.getByText("Node 2 has heard from no leader").waitFor();
+    expect(await page.evaluate("document.getAnimations().length")).toBe(0);
+  });
+
+  test("closes a dialog on Escape after a click inside it", async () => {
+    const page = await open(url);
+    await page.getByRole("button", { name: "Stories" }).click();
+    await page.getByRole("heading", { name: "Begin here" }).click();
+    await page.keyboard.press("Escape");
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+  });
+
+  test("preserves focus and leaves arrow keys to scrollable elements", async () => {
+    const page = await open(`${url}#story=first-steps`);
+    await page.getByLabel("Step", { exact: true }).fill("30");
+    await page.getByLabel("Step", { exact: true }).press("3");
+    await page.getByRole("heading", { name: /^Node 3:/ }).waitFor();
+    await page.getByLabel("Step", { exact: true }).press("Escape");
+    await page.getByRole("heading", { name: /^Node 3:/ }).waitFor({ state: "detached" });
+    await page.getByRole("button", { name: "Share" }).press("Enter");
+    await page.getByRole("button", { name: "Close" }).press("Enter");
+    await page.locator("button:focus", { hasText: "Share" }).waitFor();
+    await page.locator(".scroller").press("ArrowLeft");
+    expect(await page.locator(".count").textContent()).toMatch(/^30 /);
+    await page.getByRole("heading", { name: "Logs" }).click();
+    await page.keyboard.press("ArrowLeft");
+    await page.getByText(/^29 /).waitFor();
+  });
+
+  test("reports a link that contains no story", async () => {
+    const page = await open(`${url}#play=nothing`);
+    await page.getByText("Error: the link contains no complete story").waitFor();
+  });
+});
