@@ -94,7 +94,7 @@ function placesOf(mutants) {
     try {
       places.set(mutant, patch(sources, mutant));
     } catch (error) {
-      console.error(`${mutant.name}: ${error.message}; update it in test/simulation/mutants.ts`);
+      console.error(`${mutant.name}: ${error.message}; update it in test/programs/simulation/mutants.ts`);
     }
   }
   return places;

@@ -1,7 +1,7 @@
 // Types of simulator-bundle.mjs, for the tests of the simulator.
 
 export function bundleSimulator(options: {
-  /** A file of test/simulation. */
+  /** A file of test/programs/simulation. */
   entry: string;
   /** Its name among the caches of this package. */
   outfile: string;

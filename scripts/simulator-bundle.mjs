@@ -67,7 +67,7 @@ function simulatedModules() {
           ? inProject(join(dirname(importer), path)).replace(/\.js$/, ".ts")
           : path;
         const found = SIMULATED.find(([importers, name]) => from.startsWith(importers) && name === imported);
-        return found && { path: join(root, "test", "simulation", found[2]) };
+        return found && { path: join(root, "test", "programs", "simulation", found[2]) };
       });
     },
   };
@@ -80,7 +80,7 @@ function inProject(path) {
 /** The product's client has no injectable clock, and uses these globals. */
 const CLIENT = "src/client/";
 const CLIENT_GLOBALS = `import { clearTimeout, Date, performance, setTimeout } from ${JSON.stringify(
-  join(root, "test", "simulation", "client", "environment.ts"),
+  join(root, "test", "programs", "simulation", "client", "environment.ts"),
 )};`;
 
 /** Applies the optional file replacement, and injects simulated globals into the client's files. */
@@ -99,7 +99,7 @@ function changedFiles(replaced) {
 }
 
 /**
- * Bundles `entry` of test/simulation and returns the path of the bundle.
+ * Bundles `entry` of test/programs/simulation and returns the path of the bundle.
  * @param {{ entry: string, outfile: string, replaced?: { path: string, contents: string } }} options
  */
 export async function bundleSimulator({ entry, outfile, replaced }) {
@@ -108,7 +108,7 @@ export async function bundleSimulator({ entry, outfile, replaced }) {
   mkdirSync(folder, { recursive: true });
   const path = join(folder, outfile);
   await build({
-    entryPoints: [join(root, "test", "simulation", entry)],
+    entryPoints: [join(root, "test", "programs", "simulation", entry)],
     outfile: path,
     bundle: true,
     packages: "external",

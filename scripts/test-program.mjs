@@ -1,5 +1,5 @@
 // `node scripts/test-program.mjs NAME [ARGS]` runs a search or a comparison. NAME is `datadriven`, one of vitest-runs.mjs, or a
-// folder of test/ whose main.ts exports `main(args, commandMain)`. Each returns its exit status.
+// folder of test/programs/ whose main.ts exports `main(args, commandMain)`. Each returns its exit status.
 
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -35,10 +35,10 @@ if (Object.hasOwn(VITEST_RUNS, name)) {
     return 2;
   });
 } else if (name === "datadriven") {
-  const { main } = await load("core/datadriven-main.ts");
+  const { main } = await load("raft/core/datadriven-main.ts");
   process.exitCode = main(args, process.env.INIT_CWD ?? process.cwd(), console.log);
 } else {
   await ensureBuilt();
-  const { main } = await load(`${name}/main.ts`);
+  const { main } = await load(`programs/${name}/main.ts`);
   process.exitCode = await main(args, join(root, "dist", "cli", "main.js"));
 }

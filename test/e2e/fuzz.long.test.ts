@@ -2,7 +2,7 @@
 // growth, and unauthorized callers must change nothing. `npm run fuzz` runs for any duration and seed.
 
 import { expect, test } from "vitest";
-import { fuzz } from "../fuzz/run.js";
+import { fuzz } from "../programs/fuzz/run.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { MAIN } from "./support.js";
 

@@ -3,8 +3,8 @@
 // shows which node opened a connection. `npm run test:jepsen` runs longer, with any seed.
 
 import { expect, test } from "vitest";
-import { runOnce } from "../jepsen/run.js";
-import { canFindOwners } from "../jepsen/socket-owner.js";
+import { runOnce } from "../programs/jepsen/run.js";
+import { canFindOwners } from "../programs/jepsen/socket-owner.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { MAIN } from "./support.js";
 

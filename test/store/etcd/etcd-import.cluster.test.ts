@@ -1,5 +1,5 @@
 // Restores snapshots that real etcd servers wrote, and compares the result with what those servers returned to their clients. To
-// record the files, see test/etcd-migration/record.ts.
+// record the files, see test/programs/etcd-migration/record.ts.
 
 import { readdirSync, readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -21,7 +21,7 @@ import {
   logIn,
   observe,
   watchFrom,
-} from "../../etcd-migration/contents.js";
+} from "../../programs/etcd-migration/contents.js";
 import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 

@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test } from "vitest";
 import type { PlacementCenter } from "../../../src/store/server.js";
-import { connect, watchFrom } from "../../etcd-migration/contents.js";
+import { connect, watchFrom } from "../../programs/etcd-migration/contents.js";
 import { TestCluster } from "../cluster.js";
 
 /** Returns the samples by name and labels. */

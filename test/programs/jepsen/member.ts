@@ -1,0 +1,158 @@
+import { execFileSync } from "node:child_process";
+import { mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { pathToFileURL } from "node:url";
+import { TestProcess } from "../../support/test-process.js";
+import { POOL_THREADS } from "./guest.mjs";
+
+export interface MemberOptions {
+  readonly id: number;
+  /** The path of the built command. */
+  readonly main: string;
+  readonly dir: string;
+  readonly args: readonly string[];
+  readonly listenPort: number;
+  readonly httpPort: number;
+  /** `host:port` of its proxy. */
+  readonly address: string;
+  readonly namesFile: string;
+}
+
+export type MemberState = "down" | "up" | "frozen";
+
+const STOP_MS = 15_000;
+const FILE_BLOCK_BYTES = 512;
+
+export class Member {
+  readonly id: number;
+  readonly address: string;
+  readonly listenPort: number;
+  readonly httpPort: number;
+  state: MemberState = "down";
+  /** Set by the node's first IPC message. Until then, the node is starting or has exited. */
+  isListening = false;
+  readonly #options: MemberOptions;
+  #process: TestProcess | undefined;
+  /** How often the process ended unexpectedly. */
+  unforeseenEnds = 0;
+  #isEndForeseen = false;
+  #isLeaving = false;
+
+  constructor(options: MemberOptions) {
+    this.id = options.id;
+    this.address = options.address;
+    this.listenPort = options.listenPort;
+    this.httpPort = options.httpPort;
+    this.#options = options;
+  }
+
+  get pid(): number | undefined {
+    return this.state === "down" ? undefined : this.#process?.child.pid;
+  }
+
+  get logFile(): string {
+    return `${this.#options.dir}.log`;
+  }
+
+  get #pipe(): string {
+    return `${this.#options.dir}.pipe`;
+  }
+
+  /** With `freeBytes`, no file may exceed the largest existing one by more than that many bytes, which simulates a nearly full disk. */
+  start(freeBytes?: number): void {
+    if (this.state !== "down") return;
+    const { dir, main, args, namesFile } = this.#options;
+    mkdirSync(dir, { recursive: true });
+    rmSync(this.#pipe, { force: true });
+    execFileSync("mkfifo", [this.#pipe]);
+    const guest = pathToFileURL(join(main, "../../../test/jepsen/guest.mjs"));
+    const command = [process.execPath, `--import=${guest}`, main, "start", ...args];
+    // SIGXFSZ is ignored, so the limit causes a write error like a full disk instead of killing the process.
+    const limited = [
+      "sh",
+      "-c",
+      `trap '' XFSZ; ulimit -f "$0"; exec "$@"`,
+      String(Math.ceil((largestFile([dir, this.logFile]) + (freeBytes ?? 0)) / FILE_BLOCK_BYTES)),
+      ...command,
+    ];
+    const [program = "", ...rest] = freeBytes === undefined ? command : limited;
+    this.#process = new TestProcess(program, rest, {
+      logFile: this.logFile,
+      ipc: true,
+      env: { JEPSEN_NAMES: namesFile, JEPSEN_PIPE: this.#pipe, UV_THREADPOOL_SIZE: String(POOL_THREADS) },
+    });
+    const { child } = this.#process;
+    this.state = "up";
+    this.isListening = false;
+    this.#isEndForeseen = this.#isLeaving || freeBytes !== undefined;
+    child.on("message", () => {
+      this.isListening = true;
+    });
+    child.once("exit", () => {
+      if (!this.#isEndForeseen) this.unforeseenEnds += 1;
+      this.state = "down";
+    });
+  }
+
+  /** Simulates a power loss, except that the kernel's page cache survives. */
+  async kill(): Promise<void> {
+    await this.#end("SIGKILL");
+  }
+
+  /** Stops the node cleanly, and kills it if that takes too long. */
+  async stop(): Promise<void> {
+    const late = setTimeout(() => this.#process?.signal("SIGKILL"), STOP_MS);
+    await this.#end("SIGTERM");
+    clearTimeout(late);
+  }
+
+  freeze(): void {
+    if (this.state !== "up") return;
+    this.#process?.signal("SIGSTOP");
+    this.state = "frozen";
+  }
+
+  resume(): void {
+    if (this.state !== "frozen") return;
+    this.#process?.signal("SIGCONT");
+    this.state = "up";
+  }
+
+  /** Blocks all threads of the node's pool. Returns a function that releases them. */
+  occupyPool(): () => void {
+    const { pid } = this;
+    // The signal would end a process that has not installed its handler yet.
+    if (pid === undefined || !this.isListening) return () => {};
+    this.#process?.signal("SIGUSR2");
+    return () => {
+      if (this.pid === pid) writeFileSync(this.#pipe, Buffer.alloc(POOL_THREADS), { flag: "r+" });
+    };
+  }
+
+  /** Allows the process to exit from now on, as a removed node does by itself. */
+  expectItsEnd(): void {
+    this.#isLeaving = true;
+    this.#isEndForeseen = true;
+  }
+
+  /** Deletes the data of a member that has left permanently. */
+  removeFolder(): void {
+    rmSync(this.#options.dir, { recursive: true, force: true, maxRetries: 10 });
+  }
+
+  async #end(signal: "SIGKILL" | "SIGTERM"): Promise<void> {
+    if (this.state === "down") return;
+    this.#isEndForeseen = true;
+    if (signal === "SIGTERM") this.resume();
+    await this.#process?.stop(signal);
+  }
+}
+
+function largestFile(paths: readonly string[]): number {
+  const sizes = paths.map((path) => {
+    const stat = statSync(path, { throwIfNoEntry: false });
+    if (stat === undefined) return 0;
+    return stat.isDirectory() ? largestFile(readdirSync(path).map((name) => join(path, name))) : stat.size;
+  });
+  return Math.max(0, ...sizes);
+}

@@ -1,0 +1,122 @@
+// One node of the search, with its folder, its address and the real process that runs there.
+
+import type { GroupId, NodeId } from "../../../src/raft/core/types.js";
+import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
+import type { Logger } from "../../../src/raft/runtime/ports.js";
+import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
+import type { EmbeddedNode, RaftGroup } from "../../../src/server/embedded-node.js";
+import type { GroupOptions } from "../../../src/server/group/group-options.js";
+import type { RaftHost } from "../../../src/server/host/raft-host.js";
+import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
+import type { MembersOption } from "../../../src/server/process/node-options.js";
+import { HOST, Link } from "./link.js";
+import { Shard } from "./shard.js";
+
+type ShardMachine = MemoryStateMachine<Shard>;
+export type Replica = RaftGroup<ShardMachine>;
+
+/** What a machine needs from its cluster. */
+export interface Surroundings {
+  readonly clusterId: string;
+  /** Whether the nodes run `embedRaftNode` instead of `startRaftHost`. */
+  readonly isSingleGroup: boolean;
+  loggerOf(id: NodeId): Logger | undefined;
+  onTraffic(): void;
+  onFatal(id: NodeId, error: Error): void;
+}
+
+/** Time is simulated, so long ticks cost nothing, and need the fewest messages. */
+const TICK_MS = 400;
+const ELECTION_TIMEOUT_MS = 2_000;
+
+export class Machine {
+  /** Set once the node is lost or was given up. It never runs again. */
+  isGone = false;
+  /** Whether the operator names it in --endpoints. */
+  isEndpoint = false;
+  /** Whether it has been down or slow since this was last reset. */
+  wasTroubled = false;
+  host: RaftHost<ShardMachine> | undefined;
+  link: Link | undefined;
+  #single: EmbeddedNode<ShardMachine> | undefined;
+  #lastReplicas: readonly Replica[] = [];
+
+  constructor(
+    readonly id: NodeId,
+    public port: number,
+    readonly folder: string,
+    private readonly around: Surroundings,
+  ) {}
+
+  get address(): string {
+    return `${HOST}:${this.port}`;
+  }
+
+  get isUp(): boolean {
+    return this.link !== undefined;
+  }
+
+  /** The open replicas, or those that were open when the node stopped. */
+  get replicas(): readonly Replica[] {
+    const { host } = this;
+    if (host !== undefined) return host.groups().flatMap(({ id }) => host.group(id) ?? []);
+    return this.#single === undefined ? this.#lastReplicas : [this.#single];
+  }
+
+  replicaOf(group: GroupId): Replica | undefined {
+    return this.replicas.find(({ groupId }) => groupId === group);
+  }
+
+  /** @param members the initial nodes, if this is one of them */
+  async start(members?: MembersOption): Promise<void> {
+    const { id, address: advertise, folder: dataDir, around } = this;
+    const common = {
+      id,
+      dataDir,
+      advertise,
+      listen: `${HOST}:0`,
+      clusterId: around.clusterId,
+      logger: around.loggerOf(id),
+      log: { freeBytes: async () => Number.MAX_SAFE_INTEGER },
+    };
+    let running: RaftHost<ShardMachine> | EmbeddedNode<ShardMachine>;
+    if (around.isSingleGroup) {
+      this.#single = await embedRaftNode({ ...common, ...groupOptions(() => {}), members });
+      running = this.#single;
+    } else {
+      this.host = await startRaftHost<ShardMachine>({
+        ...common,
+        peers: members,
+        electionTimeoutMs: ELECTION_TIMEOUT_MS,
+        group: (parent, host) =>
+          groupOptions((child, state) => void host.splitGroup({ parent, id: child, state })),
+      });
+      running = this.host;
+    }
+    void ("fatal" in running ? running : running.node).fatal.then((error) => around.onFatal(id, error));
+    const link = new Link(running.address.port, () => around.onTraffic());
+    await link.listen(this.port);
+    this.link = link;
+  }
+
+  /** A killed node hears nothing from its peers while it closes, so it cannot hand anything over. */
+  async stop(isKilled = false): Promise<void> {
+    const { link, replicas } = this;
+    const running = this.host ?? this.#single;
+    this.#lastReplicas = replicas;
+    this.wasTroubled = true;
+    this.link = this.host = this.#single = undefined;
+    if (isKilled) link?.close();
+    await running?.close();
+    link?.close();
+  }
+}
+
+function groupOptions(splitOff: (id: GroupId, state: Buffer) => void): GroupOptions<ShardMachine> {
+  return {
+    stateMachine: () => new MemoryStateMachine(new Shard(splitOff)),
+    tickIntervalMs: TICK_MS,
+    raft: { electionTick: ELECTION_TIMEOUT_MS / TICK_MS, heartbeatTick: 1 },
+    callBudget: { defaultDeadlineMs: 5_000 },
+  };
+}

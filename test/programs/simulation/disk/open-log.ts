@@ -1,0 +1,35 @@
+// Replaces src/raft/storage/log/loading/open-log.ts. The log is on a simulated disk, and is verified like a real one.
+
+import {
+  initialRecords,
+  type LoadedFile,
+  loadLogFile,
+} from "../../../../src/raft/storage/log/loading/load-log.js";
+import type { LogFolder } from "../../../../src/raft/storage/log/loading/open-log.js";
+import { sealRecord } from "../../../../src/raft/storage/log/records/record-codec.js";
+import type { LogIdentity } from "../../../../src/raft/storage/log/records/record-values.js";
+import { blankLog, diskOf } from "./disk.js";
+import { LogEnvironment } from "./environment.js";
+
+interface OpenedLog {
+  readonly identity: LogIdentity;
+  readonly environment: LogEnvironment;
+  readonly lock: { release(): Promise<void> };
+  readonly loaded: LoadedFile;
+}
+
+export async function openLogFolder({ dir, clusterId, nodeId }: LogFolder): Promise<OpenedLog> {
+  const identity = { clusterId, nodeId };
+  const file = `${dir}/raft.mdb`;
+  const disk = diskOf(dir);
+  if (disk.log === undefined) {
+    const log = blankLog();
+    for (const [key, payload] of initialRecords(identity)) log.records.set(key, sealRecord(key, payload));
+    await disk.write("a new log", () => {
+      disk.log = log;
+    });
+  }
+  const loaded = await loadLogFile(file, identity);
+  const environment = new LogEnvironment(file, disk, disk.log ?? blankLog());
+  return { identity, environment, lock: { release: async () => {} }, loaded };
+}

@@ -1,0 +1,155 @@
+// `npm run simulate` runs one seed, several, or as many as fit into a time limit. Prints how to replay each failure.
+
+import { writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { parseArgs } from "node:util";
+import { messageOf } from "../../../src/util/thrown.js";
+import { type CoreInput, recordCoreInputs } from "./core-inputs.js";
+import { MUTANTS } from "./mutants.js";
+import { howToOpen, playgroundStory } from "./playground-story.js";
+import { type Outcome, simulate } from "./simulation.js";
+import { THEME_NAMES } from "./swarm.js";
+
+export { MUTANTS, simulate };
+
+const USAGE = `usage: npm run simulate -- [--seed N | --seeds N [--from N] | --minutes N [--from N]] [--mutants [NAME]] [--theme NAME] [--tail LINES] [--quiet] [--first]`;
+
+const OPTIONS = {
+  seed: { type: "string" },
+  seeds: { type: "string" },
+  from: { type: "string" },
+  minutes: { type: "string" },
+  tail: { type: "string" },
+  /** The directed or unsurvivable theme that every seed follows. */
+  theme: { type: "string" },
+  /** Prints only failures. */
+  quiet: { type: "boolean" },
+  /** Stops at the first failure. */
+  first: { type: "boolean" },
+} as const;
+
+interface Arguments {
+  readonly firstSeed: number;
+  readonly seeds: number;
+  readonly minutes: number;
+  readonly tail: number;
+  readonly quiet: boolean;
+  readonly first: boolean;
+  readonly theme: string | undefined;
+}
+
+/** Returns a message if the arguments are invalid. */
+function parse(args: readonly string[]): Arguments | string {
+  try {
+    const { values } = parseArgs({ args: [...args], options: OPTIONS });
+    const { quiet = false, first = false, theme } = values;
+    if (theme !== undefined && !THEME_NAMES.includes(theme))
+      return `--theme must be one of: ${THEME_NAMES.join(", ")}`;
+    const number = (name: keyof typeof OPTIONS, fallback: number): number => {
+      if (values[name] === undefined) return fallback;
+      const value = Number(values[name]);
+      if (Number.isFinite(value) && value >= 0) return value;
+      throw new RangeError(`--${name} needs a number`);
+    };
+    const minutes = number("minutes", 0);
+    const seeds = number(
+      "seeds",
+      minutes > 0 ? Number.POSITIVE_INFINITY : values.seed === undefined ? 20 : 1,
+    );
+    return {
+      firstSeed: number("seed", number("from", 1)),
+      seeds,
+      minutes,
+      tail: number("tail", 60),
+      quiet,
+      first,
+      theme,
+    };
+  } catch (error) {
+    return messageOf(error);
+  }
+}
+
+/** Returns the exit status, which is 0 if no seed failed. */
+export async function main(args: readonly string[]): Promise<number> {
+  const parsed = parse(args);
+  if (typeof parsed === "string") {
+    console.error(`${parsed}\n${USAGE}`);
+    return 2;
+  }
+  const { firstSeed, seeds, minutes, tail, quiet, first, theme } = parsed;
+  const startedMs = performance.now();
+  let simulatedMs = 0;
+  let done = 0;
+  const failed: number[] = [];
+  const outcomes = new Map<string, number>();
+  for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1) {
+    if (minutes > 0 && performance.now() - startedMs > minutes * 60_000) break;
+    const outcome = await simulate(seed, tail, theme);
+    done += 1;
+    simulatedMs += outcome.simulatedMs;
+    for (const [what, times] of outcome.outcomes) outcomes.set(what, (outcomes.get(what) ?? 0) + times);
+    if (outcome.violation !== undefined) failed.push(seed);
+    if (outcome.violation !== undefined || !quiet) console.log(lineOf(outcome));
+    if (outcome.violation === undefined) continue;
+    console.log(storyOf(outcome, theme));
+    if (tail > 0) console.log(await writePlaygroundStory(outcome, theme));
+    if (first) break;
+  }
+  const wallMinutes = (performance.now() - startedMs) / 60_000;
+  const hours = simulatedMs / 3_600_000;
+  console.log(
+    `${done} seeds, ${hours.toFixed(2)} simulated hours in ${wallMinutes.toFixed(2)} minutes: ` +
+      `${(hours / wallMinutes).toFixed(2)} simulated hours per minute; ${failed.length} failed ${failed.join(" ")}`,
+  );
+  console.log(
+    [...outcomes]
+      .sort()
+      .map(([what, times]) => `${what} ${times}`)
+      .join(", "),
+  );
+  return failed.length === 0 ? 0 : 1;
+}
+
+/** Reruns the seed to record the inputs of its nodes. */
+async function writePlaygroundStory(
+  { seed, violation }: Outcome,
+  theme: string | undefined,
+): Promise<string> {
+  const inputs: CoreInput[] = [];
+  const stop = recordCoreInputs(inputs);
+  const { swarm } = await simulate(seed, 0, theme).finally(stop);
+  const title = `Seed ${seed} of the simulator. Violated: ${violation?.invariant}.`;
+  const story = playgroundStory(title, swarm.voters, inputs);
+  const path = join(tmpdir(), `raft-node-seed-${seed}.txt`);
+  writeFileSync(path, story.text);
+  return howToOpen(story, path);
+}
+
+function lineOf({
+  seed,
+  violation,
+  traceHash,
+  simulatedMs,
+  events,
+  outcomes,
+  faults,
+  undecided,
+}: Outcome): string {
+  const calls = ["read", "write", "compareAndSet"].reduce((sum, kind) => sum + (outcomes.get(kind) ?? 0), 0);
+  return (
+    `seed ${seed}: ${violation === undefined ? "ok" : "FAILED"}, hash ${traceHash}, ${(simulatedMs / 1_000).toFixed(0)} s, ` +
+    `${events} events, ${calls} calls${undecided > 0 ? `, ${undecided} keys undecided` : ""}; ${faults.join(" ")}`
+  );
+}
+
+function storyOf({ seed, violation, tail, swarm }: Outcome, theme: string | undefined): string {
+  const { faults, ...setting } = swarm;
+  return [
+    ...tail,
+    `settings: ${JSON.stringify({ ...setting, faults: [...faults] })}`,
+    `violated: ${violation?.invariant}: ${violation?.what}`,
+    `replay: npm run simulate -- --seed ${seed}${theme === undefined ? "" : ` --theme "${theme}"`}`,
+  ].join("\n");
+}

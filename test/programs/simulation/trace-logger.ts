@@ -1,0 +1,21 @@
+// Writes the warnings and errors of a simulated node into the trace. No fault may make the members' digests differ.
+
+import type { Logger } from "../../../src/raft/runtime/ports.js";
+import type { Trace } from "../../../src/testing/time/trace.js";
+import { messageOf } from "../../../src/util/thrown.js";
+
+interface LoggedWorld {
+  readonly trace: Trace;
+  violated(property: string, details: string): void;
+}
+
+export function traceLogger(world: LoggedWorld, name: string): Logger {
+  const log = (fields: object, message: string): void => {
+    const error: unknown = Reflect.get(fields, "error");
+    const words = messageOf(error);
+    world.trace.add(name, `${message}${error === undefined ? "" : `: ${words}`}`);
+    if (message.includes("state diff"))
+      world.violated("equal states have equal digests", `${name}: ${message}`);
+  };
+  return { debug: () => {}, info: () => {}, warn: log, error: log };
+}
