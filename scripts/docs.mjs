@@ -45,8 +45,8 @@ function load(path) {
 async function namesToExplain() {
   const [services, errors, faults] = await Promise.all([
     load("gen/service_pb.js"),
-    load("services/connect-errors.js"),
-    load("storage/storage-fault.js"),
+    load("server/services/connect-errors.js"),
+    load("raft/storage/storage-fault.js"),
   ]);
   const called = [
     services.KvService,
@@ -84,7 +84,7 @@ async function commands() {
 }
 
 async function remediesTable() {
-  const { REMEDIES } = await load("util/remedies/remedy.js");
+  const { REMEDIES } = await load("raft/remedies/remedy.js");
   return Object.entries(REMEDIES)
     .map(([name, { when, see }]) => `- \`${name}\`: ${see === undefined ? when : `[${when}](${see})`}`)
     .join("\n");

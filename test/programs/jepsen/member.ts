@@ -65,7 +65,7 @@ export class Member {
     mkdirSync(dir, { recursive: true });
     rmSync(this.#pipe, { force: true });
     execFileSync("mkfifo", [this.#pipe]);
-    const guest = pathToFileURL(join(main, "../../../test/jepsen/guest.mjs"));
+    const guest = pathToFileURL(join(main, "../../../test/programs/jepsen/guest.mjs"));
     const command = [process.execPath, `--import=${guest}`, main, "start", ...args];
     // SIGXFSZ is ignored, so the limit causes a write error like a full disk instead of killing the process.
     const limited = [
