@@ -15,3 +15,6 @@ lint:
     # Names as in etcd.
     FIELD_LOWER_SNAKE_CASE:
       - proto/etcd
+    # Programs import all records through this file.
+    IMPORT_NO_PUBLIC:
+      - proto/records.proto

@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { MembershipRecordSchema } from "../src/gen/records_pb.js";
+import { MembershipRecordSchema } from "../src/gen/records/raft_pb.js";
 import { newConfState, newHardState, newNormalEntry } from "../src/raft/core/messages.js";
 import type { GroupLog } from "../src/raft/storage/group-log.js";
 import { GroupLogs } from "../src/raft/storage/group-logs.js";

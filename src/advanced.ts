@@ -62,7 +62,7 @@ export {
   type MembershipRecord,
   type SnapshotDescriptor,
   SnapshotDescriptorSchema,
-} from "./gen/records_pb.js";
+} from "./gen/records/raft_pb.js";
 export {
   type ErrorDetail,
   ErrorDetail_Outcome,

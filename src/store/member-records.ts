@@ -1,7 +1,7 @@
 // Keeps the store's records of the members up to date. Each node publishes its own name and client address. The leader records
 // alarms, promotes the learners that were added as future voters, and deletes the records of former members.
 
-import type { KvMember, KvMemberProfile } from "../gen/records_pb.js";
+import type { KvMember, KvMemberProfile } from "../gen/records/store_pb.js";
 import type { NodeId } from "../raft/core/types.js";
 import { isMember, isVoter } from "../raft/runtime/membership/membership.js";
 import type { Clock } from "../raft/runtime/ports.js";

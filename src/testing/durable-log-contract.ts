@@ -3,7 +3,7 @@
 
 import assert from "node:assert/strict";
 import { create, equals } from "@bufbuild/protobuf";
-import { MembershipRecordSchema } from "../gen/records_pb.js";
+import { MembershipRecordSchema } from "../gen/records/raft_pb.js";
 import { newConfState, newHardState, newNormalEntry, newSnapshot } from "../raft/core/messages.js";
 import type { DurableLog, Entry, LogWrite } from "../raft/runtime/ports.js";
 import type { ContractCase } from "./contract-case.js";

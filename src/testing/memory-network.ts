@@ -3,7 +3,7 @@
 
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Message, MessageSchema, MessageType } from "../gen/eraftpb_pb.js";
-import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../gen/records_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../gen/records/raft_pb.js";
 import type { NodeId } from "../raft/core/types.js";
 import type { Clock, PeerInbox, PeerTransport, SnapshotStore } from "../raft/runtime/ports.js";
 import { Partitions } from "./partitions.js";

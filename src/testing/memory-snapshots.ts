@@ -2,7 +2,7 @@
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { SnapshotSchema } from "../gen/eraftpb_pb.js";
-import { SnapshotDescriptorSchema } from "../gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../gen/records/raft_pb.js";
 import { snapshotPosition } from "../raft/core/messages.js";
 import type { LogIndex } from "../raft/core/types.js";
 import type {

@@ -4,7 +4,7 @@
 import assert from "node:assert/strict";
 import { create } from "@bufbuild/protobuf";
 import { type Snapshot, SnapshotMetadataSchema } from "../gen/eraftpb_pb.js";
-import { type MembershipRecord, MembershipRecordSchema } from "../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../gen/records/raft_pb.js";
 import { newConfState } from "../raft/core/messages.js";
 import type { SnapshotReader, SnapshotStore } from "../raft/runtime/ports.js";
 import { descriptorOf } from "../raft/runtime/snapshots/snapshot-bodies.js";

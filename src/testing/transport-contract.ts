@@ -10,7 +10,7 @@ import {
   SnapshotMetadataSchema,
   SnapshotSchema,
 } from "../gen/eraftpb_pb.js";
-import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../gen/records_pb.js";
+import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../gen/records/raft_pb.js";
 import { newConfState, newMessage, newNormalEntry } from "../raft/core/messages.js";
 import type { NodeId } from "../raft/core/types.js";
 import type { PeerInbox, PeerTransport, SnapshotStore } from "../raft/runtime/ports.js";

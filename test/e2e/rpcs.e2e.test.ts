@@ -9,7 +9,7 @@ import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect
 import { expect, onTestFinished, test } from "vitest";
 import { ConfChangeType, ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
 import { Health, HealthCheckResponse_ServingStatus } from "../../src/gen/grpc/health/v1/health_pb.js";
-import { MembershipContextSchema } from "../../src/gen/records_pb.js";
+import { MembershipContextSchema } from "../../src/gen/records/raft_pb.js";
 import {
   AccessService,
   CallService,

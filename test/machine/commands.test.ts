@@ -2,7 +2,7 @@ import { fromJson } from "@bufbuild/protobuf";
 import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
-import { MemberAddressSchema } from "../../src/gen/records_pb.js";
+import { MemberAddressSchema } from "../../src/gen/records/raft_pb.js";
 import {
   type CommandContext,
   defineDurableMachine,

@@ -6,7 +6,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { KvCommandSchema } from "../../src/gen/records_pb.js";
+import { KvCommandSchema } from "../../src/gen/records/store_pb.js";
 import { KvService, ReadConsistency } from "../../src/gen/service_pb.js";
 import { runInProcess } from "../cli/recorded-output.js";
 import { clientOf } from "../support/client.js";

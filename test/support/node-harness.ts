@@ -1,7 +1,7 @@
 // A group of real RaftNodes on in-memory ports, with a manual clock.
 
 import { create } from "@bufbuild/protobuf";
-import { type MembershipRecord, MembershipRecordSchema } from "../../src/gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../src/gen/records/raft_pb.js";
 import { newConfState } from "../../src/raft/core/messages.js";
 import type { NodeId } from "../../src/raft/core/types.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../src/raft/runtime/errors.js";

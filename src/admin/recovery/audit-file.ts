@@ -2,7 +2,7 @@
 
 import { hostname, userInfo } from "node:os";
 import { join } from "node:path";
-import type { MembershipRecord } from "../../gen/records_pb.js";
+import type { MembershipRecord } from "../../gen/records/raft_pb.js";
 import { toJson } from "../../raft/core/json-view.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";

@@ -2,7 +2,8 @@
 
 import { create, equals } from "@bufbuild/protobuf";
 import { ConfStateSchema } from "../../gen/eraftpb_pb.js";
-import { type MembershipRecord, MembershipRecordSchema, type SurvivorReport } from "../../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records/raft_pb.js";
+import type { SurvivorReport } from "../../gen/records/recovery_pb.js";
 import { newConfState } from "../../raft/core/messages.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";

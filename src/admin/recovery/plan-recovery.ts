@@ -2,12 +2,8 @@
 // every survivor computes the same one. See docs/decisions/0030.
 
 import { create } from "@bufbuild/protobuf";
-import {
-  type MembershipRecord,
-  MembershipRecordSchema,
-  type SurvivingReplica,
-  type SurvivorReport,
-} from "../../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records/raft_pb.js";
+import type { SurvivingReplica, SurvivorReport } from "../../gen/records/recovery_pb.js";
 import { newConfState } from "../../raft/core/messages.js";
 import { type GroupId, type NodeId, sortedIds } from "../../raft/core/types.js";
 import { hasInitialState } from "../../raft/runtime/membership/bootstrap-id.js";

@@ -2,7 +2,7 @@
 
 import { dirname, resolve } from "node:path";
 import { toJsonString } from "@bufbuild/protobuf";
-import { SurvivorReportSchema } from "../../gen/records_pb.js";
+import { SurvivorReportSchema } from "../../gen/records/recovery_pb.js";
 import { withJson } from "../../raft/core/json-view.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";

@@ -1,7 +1,11 @@
 // Creates and validates the reports in which the survivors of a lost quorum describe their replicas to each other.
 
 import { create, fromJsonString } from "@bufbuild/protobuf";
-import { SurvivingReplicaSchema, type SurvivorReport, SurvivorReportSchema } from "../../gen/records_pb.js";
+import {
+  SurvivingReplicaSchema,
+  type SurvivorReport,
+  SurvivorReportSchema,
+} from "../../gen/records/recovery_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import type { MembershipRewrite } from "../../raft/storage/tools/membership-rewrite.js";

@@ -2,7 +2,7 @@
 
 import { countOf } from "../../admin/diagnosis/finding.js";
 import type { HardState } from "../../gen/eraftpb_pb.js";
-import type { MembershipRecord } from "../../gen/records_pb.js";
+import type { MembershipRecord } from "../../gen/records/raft_pb.js";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import type { LogInspector } from "../../raft/storage/tools/inspect-log.js";
 import type { LogItem } from "../../raft/storage/tools/log-items.js";

@@ -2,7 +2,8 @@
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { ConfChangeType, type Entry, EntryType } from "../../gen/eraftpb_pb.js";
-import { KvCommandSchema, MembershipContextSchema } from "../../gen/records_pb.js";
+import { MembershipContextSchema } from "../../gen/records/raft_pb.js";
+import { KvCommandSchema } from "../../gen/records/store_pb.js";
 import type { KeyRange } from "../../gen/service_pb.js";
 import { decodeEntry } from "../../machine/entry-format.js";
 import { decodeConfChange } from "../../raft/core/confchange/conf-change.js";

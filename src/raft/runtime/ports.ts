@@ -2,7 +2,7 @@
 // real in production and simulated in tests.
 
 import type { Entry, HardState, Message, Snapshot, SnapshotMetadata } from "../../gen/eraftpb_pb.js";
-import type { MembershipRecord, SnapshotDescriptor } from "../../gen/records_pb.js";
+import type { MembershipRecord, SnapshotDescriptor } from "../../gen/records/raft_pb.js";
 import type { GroupQueue } from "../../util/group-queue.js";
 import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";

@@ -3,7 +3,7 @@
 
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
-import { type ComparisonSignal, ComparisonSignalSchema } from "../../gen/records_pb.js";
+import { type ComparisonSignal, ComparisonSignalSchema } from "../../gen/records/raft_pb.js";
 import { newMessage } from "../core/messages.js";
 import type { LogIndex, NodeId } from "../core/types.js";
 import { BOOTSTRAP_TERM } from "./membership/membership.js";

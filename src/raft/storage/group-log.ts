@@ -10,7 +10,7 @@ import {
   type Snapshot,
   SnapshotSchema,
 } from "../../gen/eraftpb_pb.js";
-import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records/raft_pb.js";
 import { toError } from "../../util/thrown.js";
 import { requireMembership } from "../core/confchange/restore.js";
 import { InvariantViolation, StorageError } from "../core/errors.js";

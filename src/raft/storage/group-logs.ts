@@ -6,7 +6,7 @@ import {
   MembershipRecordSchema,
   type Tombstone,
   TombstoneSchema,
-} from "../../gen/records_pb.js";
+} from "../../gen/records/raft_pb.js";
 import { newHardState } from "../core/messages.js";
 import type { GroupId } from "../core/types.js";
 import type { SpaceState } from "../runtime/ports.js";

@@ -2,7 +2,7 @@
 
 import { clone } from "@bufbuild/protobuf";
 import type { ConfState, Snapshot } from "../../gen/eraftpb_pb.js";
-import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records/raft_pb.js";
 import { wrongType } from "../core/input/values.js";
 import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId } from "../core/types.js";

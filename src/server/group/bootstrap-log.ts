@@ -3,7 +3,7 @@
 import { createHash } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
-import type { MembershipRecord } from "../../gen/records_pb.js";
+import type { MembershipRecord } from "../../gen/records/raft_pb.js";
 import type { EntryId } from "../../raft/core/log/raft-log.js";
 import { newConfState, newHardState } from "../../raft/core/messages.js";
 import { type GroupId, maxOf } from "../../raft/core/types.js";

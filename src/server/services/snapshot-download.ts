@@ -1,7 +1,7 @@
 // Streams this node's snapshots to clients, for backups.
 
 import { create, fromBinary, type MessageInitShape } from "@bufbuild/protobuf";
-import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../gen/records_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../gen/records/raft_pb.js";
 import {
   type DownloadSnapshotResponse,
   DownloadSnapshotResponseSchema,

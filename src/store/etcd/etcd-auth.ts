@@ -4,7 +4,7 @@
 import type { DescMessage, DescMethodUnary, MessageShape } from "@bufbuild/protobuf";
 import { Code, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import { Auth, type AuthenticateRequest, type AuthenticateResponse } from "../../gen/etcd/rpc_pb.js";
-import type { AuthCommand } from "../../gen/records_pb.js";
+import type { AuthCommand } from "../../gen/records/store_pb.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
 import type { AuthorizedOptions } from "../../server/services/leader/current-rules.js";

@@ -1,6 +1,6 @@
 // Builds the store's records, and converts them to the messages of its services.
 
-import type { KvRecord } from "../../gen/records_pb.js";
+import type { KvRecord } from "../../gen/records/store_pb.js";
 import type { KeyValue } from "../../gen/service_pb.js";
 import type { KeyRecord } from "./tables/key-record.js";
 

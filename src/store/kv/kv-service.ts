@@ -3,7 +3,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
-import type { KvResult } from "../../gen/records_pb.js";
+import type { KvResult } from "../../gen/records/store_pb.js";
 import {
   DeleteRangeResponseSchema,
   type DeleteResponse,

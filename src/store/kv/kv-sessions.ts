@@ -2,7 +2,12 @@
 // limits and stored format to the sessions that all state machines share.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import { KvResultSchema, KvSessionSchema, type KvStoreState, SessionProblem } from "../../gen/records_pb.js";
+import {
+  KvResultSchema,
+  KvSessionSchema,
+  type KvStoreState,
+  SessionProblem,
+} from "../../gen/records/store_pb.js";
 import type { WriteId } from "../../gen/service_pb.js";
 import {
   type Session,

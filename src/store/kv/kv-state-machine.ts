@@ -8,7 +8,7 @@ import { rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { ConnectError } from "@connectrpc/connect";
 import type { TxnRequest, TxnResponse } from "../../gen/etcd/rpc_pb.js";
-import type { KvRecord, KvRevisionTime } from "../../gen/records_pb.js";
+import type { KvRecord, KvRevisionTime } from "../../gen/records/store_pb.js";
 import { InvariantViolation } from "../../raft/core/errors.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { type LogIndex, minOf } from "../../raft/core/types.js";

@@ -1,7 +1,7 @@
 // The replicated state: the versions of all keys, leases, users and sessions. It applies commands, and serves reads. The state
 // machine gives it a file; without one, everything stays in memory.
 
-import type { KvRecord } from "../../gen/records_pb.js";
+import type { KvRecord } from "../../gen/records/store_pb.js";
 import type { KeyValue } from "../../gen/service_pb.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";

@@ -7,7 +7,7 @@ import {
   type KvResult,
   KvResultSchema,
   SessionProblem,
-} from "../../gen/records_pb.js";
+} from "../../gen/records/store_pb.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";

@@ -11,7 +11,7 @@ import {
   KvRoleSchema,
   type KvUser,
   KvUserSchema,
-} from "../../gen/records_pb.js";
+} from "../../gen/records/store_pb.js";
 import { assertNever } from "../../raft/core/errors.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import type { Cancel } from "../../raft/runtime/ports.js";

@@ -9,7 +9,7 @@ import {
   KvCallerSchema,
   type KvCommand,
   KvCommandSchema,
-} from "../../gen/records_pb.js";
+} from "../../gen/records/store_pb.js";
 import { assertNever } from "../../raft/core/errors.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import type { Identity } from "../../server/services/access/authenticator.js";

@@ -10,7 +10,7 @@ import {
   KvLoginKeySchema,
   KvLoginSchema,
   type KvUser,
-} from "../../gen/records_pb.js";
+} from "../../gen/records/store_pb.js";
 
 /** The lifetime of a token. Clients log in again automatically when it expires. */
 const LOGIN_MS = 12 * 60 * 60 * 1_000;

@@ -4,7 +4,7 @@
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import { isMessage } from "@bufbuild/protobuf";
 import { AuthRoleGetRequestSchema, AuthUserGetRequestSchema } from "../../gen/etcd/rpc_pb.js";
-import type { KvAuth as AuthState, KvUser } from "../../gen/records_pb.js";
+import type { KvAuth as AuthState, KvUser } from "../../gen/records/store_pb.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
 import type { StoreUser, StoreUsers } from "../../server/services/access/authenticator.js";
 import type { KeySpan } from "../kv/kv-key-range.js";

@@ -23,7 +23,7 @@ import {
   saveBackup,
 } from "../../../src/admin/backup/backups.js";
 import type { BackupProgress } from "../../../src/admin/backup/state-format.js";
-import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";

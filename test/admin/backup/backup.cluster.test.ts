@@ -14,7 +14,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { BackupError } from "../../../src/admin/backup/backup-error.js";
 import { describeBackup, restoreBackup, verifyBackup } from "../../../src/admin/backup/backups.js";
 import { BackupFile } from "../../../src/admin/backup/file/backup-file.js";
-import { KvSnapshotHeaderSchema } from "../../../src/gen/records_pb.js";
+import { KvSnapshotHeaderSchema } from "../../../src/gen/records/store_pb.js";
 import { MembershipSchema, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { READ_BYTES } from "../../../src/raft/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";

@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { planRecovery } from "../../../src/admin/recovery/plan-recovery.js";
 import { requireAllNodes } from "../../../src/admin/recovery/survivor-report.js";
-import { SurvivorReportSchema } from "../../../src/gen/records_pb.js";
+import { SurvivorReportSchema } from "../../../src/gen/records/recovery_pb.js";
 
 /** The replica of group 7 in one surviving process. Members are written as digits. */
 type Survivor =

@@ -19,7 +19,7 @@ import { restoreBackup } from "../../../src/admin/backup/backups.js";
 import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
+import { MembershipRecordSchema } from "../../../src/gen/records/raft_pb.js";
 import { newConfState, newNormalEntry } from "../../../src/raft/core/messages.js";
 import type { StateOwner } from "../../../src/raft/runtime/ports.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";

@@ -12,7 +12,7 @@ import {
   reportToText,
 } from "../../../src/cli/log/format.js";
 import { SnapshotSchema } from "../../../src/gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
+import { MembershipRecordSchema } from "../../../src/gen/records/raft_pb.js";
 import { newHardState, newNormalEntry } from "../../../src/raft/core/messages.js";
 import { LogInspector } from "../../../src/raft/storage/tools/inspect-log.js";
 import type { LogItem, LogProblem, LogRecords } from "../../../src/raft/storage/tools/log-items.js";

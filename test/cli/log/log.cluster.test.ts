@@ -15,11 +15,8 @@ import {
   EntrySchema,
   EntryType,
 } from "../../../src/gen/eraftpb_pb.js";
-import {
-  KvCommandSchema,
-  MembershipContextSchema,
-  MembershipRecordSchema,
-} from "../../../src/gen/records_pb.js";
+import { MembershipContextSchema, MembershipRecordSchema } from "../../../src/gen/records/raft_pb.js";
+import { KvCommandSchema } from "../../../src/gen/records/store_pb.js";
 import { newNormalEntry } from "../../../src/raft/core/messages.js";
 import { membersOf } from "../../../src/raft/storage/tools/member-roles.js";
 import { encodeDelete, encodeSet } from "../../../src/store/kv/commands/kv-command.js";

@@ -5,7 +5,7 @@ import { type ClientHttp2Session, connect as connectHttp2 } from "node:http2";
 import { gzipSync } from "node:zlib";
 import type { DescMessage, DescMethod } from "@bufbuild/protobuf";
 import { ConfChangeV2Schema, MessageSchema } from "../../../src/gen/eraftpb_pb.js";
-import { MembershipContextSchema, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
+import { MembershipContextSchema, SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
 import {
   CallService,
   file_service,

@@ -3,7 +3,7 @@
 
 import { type RestoredMember, withRestoredLog } from "../../../src/admin/backup/file/restore-backup.js";
 import { storeFormat } from "../../../src/admin/backup/store-format.js";
-import type { KvStoreState } from "../../../src/gen/records_pb.js";
+import type { KvStoreState } from "../../../src/gen/records/store_pb.js";
 import type { SnapshotInfo } from "../../../src/gen/service_pb.js";
 import { SnapshotDownloads } from "../../../src/server/services/snapshot-download.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";

@@ -1,7 +1,7 @@
 // One member of a group on one machine: a persistent disk, and a restartable process that runs the production node.
 
 import { type ConfState, type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
-import type { MembershipRecord } from "../../../src/gen/records_pb.js";
+import type { MembershipRecord } from "../../../src/gen/records/raft_pb.js";
 import type { TraceEvent } from "../../../src/raft/core/trace.js";
 import { type LogIndex, maxOf, minOf, type NodeId, type Term } from "../../../src/raft/core/types.js";
 import { DataLossDetected, NodeRemoved } from "../../../src/raft/runtime/errors.js";

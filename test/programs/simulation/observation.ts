@@ -2,7 +2,7 @@
 
 import type { ConfState, Entry, HardState } from "../../../src/gen/eraftpb_pb.js";
 import type { TxnRequest } from "../../../src/gen/etcd/rpc_pb.js";
-import type { KvResult } from "../../../src/gen/records_pb.js";
+import type { KvResult } from "../../../src/gen/records/store_pb.js";
 import type { LogIndex, NodeId, Term } from "../../../src/raft/core/types.js";
 import type { Membership } from "../../../src/raft/runtime/membership/membership.js";
 import type { NodeLimits } from "../../../src/raft/runtime/options.js";

@@ -2,7 +2,7 @@
 // write together.
 
 import { create } from "@bufbuild/protobuf";
-import type { KvRecord, KvResult } from "../../../src/gen/records_pb.js";
+import type { KvRecord, KvResult } from "../../../src/gen/records/store_pb.js";
 import {
   Compare_Relation,
   DeleteRangeRequestSchema,

@@ -10,7 +10,7 @@ import {
   type TxnRequest,
   TxnRequestSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import { type KvResult, KvResultSchema } from "../../../src/gen/records_pb.js";
+import { type KvResult, KvResultSchema } from "../../../src/gen/records/store_pb.js";
 import { encodeEtcdTxn } from "../../../src/store/kv/commands/kv-command.js";
 import { formatWith } from "../../../src/store/kv/commands/kv-formats.js";
 import type { Random } from "../../../src/testing/time/random.js";

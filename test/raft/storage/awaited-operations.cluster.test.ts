@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { type Snapshot, SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
-import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
 import type { SnapshotReceiver } from "../../../src/raft/runtime/ports.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import type { GroupLog } from "../../../src/raft/storage/group-log.js";

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
 import { type Entry, EntryType, type Snapshot } from "../../../src/gen/eraftpb_pb.js";
-import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
+import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
 import { InvariantViolation, StorageError } from "../../../src/raft/core/errors.js";
 import { newConfState, newHardState, newSnapshot } from "../../../src/raft/core/messages.js";
 import type { LogWrite } from "../../../src/raft/runtime/ports.js";

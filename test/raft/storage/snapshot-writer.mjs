@@ -4,7 +4,7 @@
 import { writeSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fromBinary } from "@bufbuild/protobuf";
-import { SnapshotDescriptorSchema } from "../../../dist/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../dist/gen/records/raft_pb.js";
 import { newConfState, newSnapshot } from "../../../dist/raft/core/messages.js";
 import { SnapshotFiles } from "../../../dist/raft/storage/snapshots/snapshot-files.js";
 

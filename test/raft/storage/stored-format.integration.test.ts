@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { type Entry, EntryType, HardStateSchema, SnapshotSchema } from "../../../src/gen/eraftpb_pb.js";
-import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
+import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
 import { newConfState, newHardState, newNormalEntry, newSnapshot } from "../../../src/raft/core/messages.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { crc32ByTable } from "../../../src/util/crc32.js";

@@ -6,7 +6,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { type Mock, onTestFinished, vi } from "vitest";
 import type { Entry } from "../../../src/gen/eraftpb_pb.js";
-import { type MembershipRecord, MembershipRecordSchema } from "../../../src/gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../../src/gen/records/raft_pb.js";
 import { newConfState, newHardState, newNormalEntry } from "../../../src/raft/core/messages.js";
 import { systemClock } from "../../../src/raft/runtime/loop/system-clock.js";
 import type { Clock, DurableLog, Logger, LogWrite } from "../../../src/raft/runtime/ports.js";

@@ -1,7 +1,7 @@
 // A durable job queue on a single node, for the tests of what operators see of a typed machine.
 
 import { z } from "zod";
-import { MembershipContextSchema } from "../../../src/gen/records_pb.js";
+import { MembershipContextSchema } from "../../../src/gen/records/raft_pb.js";
 import { defineDurableMachine, table } from "../../../src/index.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { addressesFor } from "../services/nodes.js";

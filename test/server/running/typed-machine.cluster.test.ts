@@ -3,7 +3,7 @@
 import * as v from "valibot";
 import { describe, expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
-import { MemberAddressSchema } from "../../../src/gen/records_pb.js";
+import { MemberAddressSchema } from "../../../src/gen/records/raft_pb.js";
 import {
   defineDurableMachine,
   defineMachine,

@@ -4,7 +4,7 @@
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { type Client, createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
 import {
   type ChangeMembershipRequestSchema,
   RaftAdminService,

@@ -8,7 +8,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { failureOf } from "../../../src/client/error.js";
 import { Auth, KV } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvLoginSchema } from "../../../src/gen/records_pb.js";
+import { KvLoginSchema } from "../../../src/gen/records/store_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { createToken, TokenTable } from "../../../src/server/services/access/access-tokens.js";

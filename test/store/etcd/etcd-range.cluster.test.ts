@@ -20,7 +20,7 @@ import {
   ResponseHeaderSchema,
   TxnRequestSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvRecordSchema } from "../../../src/gen/records_pb.js";
+import { KvRecordSchema } from "../../../src/gen/records/store_pb.js";
 import { joined } from "../../../src/rpc/wire/byte-chain.js";
 import { encodeEtcdRange, readEtcdRange } from "../../../src/store/etcd/etcd-reads.js";
 import { encodeAllowFormat } from "../../../src/store/kv/commands/kv-command.js";

@@ -22,7 +22,7 @@ import {
   Maintenance,
   Watch,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvCommandSchema } from "../../../src/gen/records_pb.js";
+import { KvCommandSchema } from "../../../src/gen/records/store_pb.js";
 import { callUnary } from "../../../src/server/services/unary.js";
 import { Passwords } from "../../../src/store/users/passwords.js";
 import { startMemoryNode } from "../memory-node.js";

@@ -5,7 +5,7 @@ import { create, toJson } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
-import { KvStoreStateSchema } from "../../../src/gen/records_pb.js";
+import { KvStoreStateSchema } from "../../../src/gen/records/store_pb.js";
 import { DeleteRangeRequestSchema, TxnRequestSchema, WriteIdSchema } from "../../../src/gen/service_pb.js";
 import {
   decodeResult,

@@ -3,7 +3,7 @@
 import { create, fromBinary, toBinary, toJson } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { type KvCommand, KvCommandSchema, KvResultSchema } from "../../../src/gen/records_pb.js";
+import { type KvCommand, KvCommandSchema, KvResultSchema } from "../../../src/gen/records/store_pb.js";
 import { keyBytes } from "../../../src/store/kv/kv-key.js";
 import { prefixSpan } from "../../../src/store/kv/kv-key-range.js";
 import type { KvState } from "../../../src/store/kv/kv-state.js";

@@ -4,7 +4,7 @@
 import { create, fromBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { KvSessionSchema, KvStoreStateSchema, SessionProblem } from "../../../src/gen/records_pb.js";
+import { KvSessionSchema, KvStoreStateSchema, SessionProblem } from "../../../src/gen/records/store_pb.js";
 import {
   type TxnRequest,
   TxnRequestSchema,

@@ -3,7 +3,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { expect, test, vi } from "vitest";
-import { KvResultSchema, SessionProblem } from "../../../src/gen/records_pb.js";
+import { KvResultSchema, SessionProblem } from "../../../src/gen/records/store_pb.js";
 import { encodeCompact } from "../../../src/store/kv/commands/kv-command.js";
 import { KvWriter, type KvWriterOptions } from "../../../src/store/kv/kv-writer.js";
 import { KvLeases } from "../../../src/store/kv/leases/kv-leases.js";

@@ -10,7 +10,7 @@ import type {
   RequestOp,
   ResponseOpSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import type { KvCommand, KvResultSchema } from "../../../src/gen/records_pb.js";
+import type { KvCommand, KvResultSchema } from "../../../src/gen/records/store_pb.js";
 import type {
   Compare,
   KeyRange,

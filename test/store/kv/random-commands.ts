@@ -4,7 +4,11 @@
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { TxnRequestSchema as EtcdTxnRequestSchema, RequestOpSchema } from "../../../src/gen/etcd/rpc_pb.js";
-import { type AuthCommandSchema, type KvCommand, KvCommandSchema } from "../../../src/gen/records_pb.js";
+import {
+  type AuthCommandSchema,
+  type KvCommand,
+  KvCommandSchema,
+} from "../../../src/gen/records/store_pb.js";
 import {
   CompareSchema,
   type KeyRangeSchema,

@@ -1,7 +1,7 @@
 // Shared helpers for the key-value store's tests: commands, temporary folders and snapshots as bytes.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { AuthCommandSchema, type KvRecord, KvRecordSchema } from "../../../src/gen/records_pb.js";
+import { AuthCommandSchema, type KvRecord, KvRecordSchema } from "../../../src/gen/records/store_pb.js";
 import type { Command } from "../../../src/raft/runtime/ports.js";
 import {
   decodeResult,

@@ -4,7 +4,7 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
-import { Denial, KvCallerSchema, type KvResult } from "../../../src/gen/records_pb.js";
+import { Denial, KvCallerSchema, type KvResult } from "../../../src/gen/records/store_pb.js";
 import { TxnRequestSchema, WriteIdSchema } from "../../../src/gen/service_pb.js";
 import {
   decodeResult,

@@ -4,7 +4,7 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Auth } from "../../../src/gen/etcd/rpc_pb.js";
-import { AuthCommandSchema, KvAuthSchema, type KvLoginKeySchema } from "../../../src/gen/records_pb.js";
+import { AuthCommandSchema, KvAuthSchema, type KvLoginKeySchema } from "../../../src/gen/records/store_pb.js";
 import { MAX_LOGIN_KEYS } from "../../../src/store/kv/kv-limits.js";
 import { AUTH_PROBLEMS, KvAuth } from "../../../src/store/users/auth.js";
 import { LoginKey, Logins } from "../../../src/store/users/logins.js";

@@ -1,6 +1,6 @@
 // A reference model of etcd's rules for users and roles, built from plain sets.
 
-import type { AuthCommand, KvAuth } from "../../../src/gen/records_pb.js";
+import type { AuthCommand, KvAuth } from "../../../src/gen/records/store_pb.js";
 
 type Change = AuthCommand["change"];
 

@@ -15,7 +15,7 @@ import {
   RangeRequestSchema,
   Watch,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import { AuthCommandSchema } from "../../../src/gen/records_pb.js";
+import { AuthCommandSchema } from "../../../src/gen/records/store_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { encodeAuthChange } from "../../../src/store/kv/commands/kv-command.js";
 import { bodyForNewStore } from "../../../src/store/kv/disk/kv-snapshot-format.js";

@@ -3,7 +3,7 @@
 import { isUtf8 } from "node:buffer";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { StoredRoleSchema, type StoredUser, StoredUserSchema } from "../../../gen/etcd/backend_pb.js";
-import { type KvAuth, KvAuthSchema, KvRoleSchema, KvUserSchema } from "../../../gen/records_pb.js";
+import { type KvAuth, KvAuthSchema, KvRoleSchema, KvUserSchema } from "../../../gen/records/store_pb.js";
 import { LOGIN_KEYS_BYTES, MAX_AUTH_BYTES } from "../../../store/kv/kv-limits.js";
 import { bcryptCost } from "../../../store/users/bcrypt.js";
 import type { BoltFile } from "./bolt-file.js";

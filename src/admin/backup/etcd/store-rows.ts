@@ -3,7 +3,12 @@
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { KeyValue } from "../../../gen/etcd/kv_pb.js";
-import { KvAuthSchema, KvLeaseSchema, type KvRecord, KvStoreStateSchema } from "../../../gen/records_pb.js";
+import {
+  KvAuthSchema,
+  KvLeaseSchema,
+  type KvRecord,
+  KvStoreStateSchema,
+} from "../../../gen/records/store_pb.js";
 import { formatWith } from "../../../store/kv/commands/kv-formats.js";
 import { metadataKey } from "../../../store/kv/disk/kv-metadata.js";
 import { encodeRecord, encodeRecordWith, RecordArena } from "../../../store/kv/disk/kv-record-codec.js";

@@ -4,7 +4,7 @@
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { SnapshotMetadataSchema } from "../../../gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../../gen/records_pb.js";
+import { MembershipRecordSchema } from "../../../gen/records/raft_pb.js";
 import { newConfState, newHardState } from "../../../raft/core/messages.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import { bootstrapIdOf } from "../../../raft/runtime/membership/bootstrap-id.js";

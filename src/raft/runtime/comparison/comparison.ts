@@ -8,7 +8,7 @@ import {
   ComparisonSignalSchema,
   type StateDigest,
   ComparisonSignal_Step as Step,
-} from "../../../gen/records_pb.js";
+} from "../../../gen/records/raft_pb.js";
 import type { GroupQueue, Turn } from "../../../util/group-queue.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, NodeId, Term } from "../../core/types.js";

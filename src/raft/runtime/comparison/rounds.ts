@@ -1,7 +1,11 @@
 // The leader's side of comparing states. It announces the end of its log as the index of a round, which no member can have passed,
 // collects the digests, and sends the result. The state at a committed index never changes, so a late digest is still valid.
 
-import { type ComparisonSignal, ComparisonSignal_Step, type StateDigest } from "../../../gen/records_pb.js";
+import {
+  type ComparisonSignal,
+  ComparisonSignal_Step,
+  type StateDigest,
+} from "../../../gen/records/raft_pb.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
 import type { Clock } from "../ports.js";

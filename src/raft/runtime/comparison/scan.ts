@@ -1,7 +1,7 @@
 // Computes the digest of a state in slices: the sum of the hashes of its records, which does not depend on their order.
 
 import { create } from "@bufbuild/protobuf";
-import { type StateDigest, StateDigestSchema } from "../../../gen/records_pb.js";
+import { type StateDigest, StateDigestSchema } from "../../../gen/records/raft_pb.js";
 import { hash32 } from "../../../util/hash32.js";
 import { Turns } from "../../../util/turns.js";
 import { runInBackground, type Work } from "../../../util/work.js";

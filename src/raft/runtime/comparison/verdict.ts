@@ -1,6 +1,6 @@
 // Decides from the members' digests at one index which of them agree.
 
-import type { StateDigest } from "../../../gen/records_pb.js";
+import type { StateDigest } from "../../../gen/records/raft_pb.js";
 import { type LogIndex, type NodeId, sortedIds } from "../../core/types.js";
 
 /** The result of a comparison of states. A member in neither list did not take part, or had nobody to compare with. */

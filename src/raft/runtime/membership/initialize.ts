@@ -3,7 +3,7 @@
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { ConfStateSchema, SnapshotMetadataSchema, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
-import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../gen/records_pb.js";
+import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../gen/records/raft_pb.js";
 import { canonicalAddress, isSameAddress } from "../../../util/same-address.js";
 import { toError } from "../../../util/thrown.js";
 import type { Status } from "../../core/status.js";

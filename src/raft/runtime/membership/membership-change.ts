@@ -7,7 +7,7 @@ import {
   type ConfChangeV2,
   ConfChangeV2Schema,
 } from "../../../gen/eraftpb_pb.js";
-import { MembershipContextSchema } from "../../../gen/records_pb.js";
+import { MembershipContextSchema } from "../../../gen/records/raft_pb.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { assertNever } from "../../core/errors.js";
 import type { ProgressStatus } from "../../core/status.js";

@@ -3,12 +3,12 @@
 import { create, fromBinary } from "@bufbuild/protobuf";
 import type { ConfState } from "../../../gen/eraftpb_pb.js";
 import { ConfStateSchema } from "../../../gen/eraftpb_pb.js";
-import type { MemberAddress, MembershipRecord } from "../../../gen/records_pb.js";
+import type { MemberAddress, MembershipRecord } from "../../../gen/records/raft_pb.js";
 import {
   MemberAddressSchema,
   MembershipContextSchema,
   MembershipRecordSchema,
-} from "../../../gen/records_pb.js";
+} from "../../../gen/records/raft_pb.js";
 import { withJson } from "../../core/json-view.js";
 import { type LogIndex, type NodeId, sortedIds } from "../../core/types.js";
 

@@ -3,7 +3,11 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type HardState, type Message, MessageType } from "../../../gen/eraftpb_pb.js";
-import { type MembershipRecord, MembershipRecordSchema, type Tombstone } from "../../../gen/records_pb.js";
+import {
+  type MembershipRecord,
+  MembershipRecordSchema,
+  type Tombstone,
+} from "../../../gen/records/raft_pb.js";
 import { newHardState, snapshotPosition } from "../../core/messages.js";
 import { hasPendingConfChange } from "../../core/raft/membership/proposed-changes.js";
 import type { RawNode } from "../../core/raw-node.js";

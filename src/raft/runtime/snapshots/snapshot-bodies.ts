@@ -2,7 +2,7 @@
 
 import { fromBinary } from "@bufbuild/protobuf";
 import type { Message, Snapshot } from "../../../gen/eraftpb_pb.js";
-import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../gen/records_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../gen/records/raft_pb.js";
 import { requireMembership } from "../../core/confchange/restore.js";
 import { InvariantViolation } from "../../core/errors.js";
 import { snapshotPosition } from "../../core/messages.js";

@@ -3,7 +3,7 @@
 
 import { create, equals } from "@bufbuild/protobuf";
 import { type Snapshot, type SnapshotMetadata, SnapshotMetadataSchema } from "../../../gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../../gen/records_pb.js";
+import { MembershipRecordSchema } from "../../../gen/records/raft_pb.js";
 import { toError } from "../../../util/thrown.js";
 import { tryAsync } from "../../../util/try-async.js";
 import { summaryOf } from "../../../util/visible-text.js";

@@ -1,7 +1,7 @@
 // Merges one group's changes in a batch into puts and deletes, keeping only the last write to each key.
 
 import { type Entry, type HardState, HardStateSchema } from "../../../gen/eraftpb_pb.js";
-import { type MembershipRecord, MembershipRecordSchema } from "../../../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../../gen/records/raft_pb.js";
 import { encodeMessage } from "../../../util/protobuf/codec.js";
 import { newHardState } from "../../core/messages.js";
 import { type GroupId, type LogIndex, minOf } from "../../core/types.js";

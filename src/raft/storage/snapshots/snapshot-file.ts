@@ -4,7 +4,7 @@
 import { type FileHandle, rm } from "node:fs/promises";
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Snapshot, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
-import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../gen/records_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
 import { StorageFault } from "../storage-fault.js";
 

@@ -10,7 +10,7 @@ import {
   type MembershipRecord,
   type SnapshotDescriptor,
   SnapshotDescriptorSchema,
-} from "../../../gen/records_pb.js";
+} from "../../../gen/records/raft_pb.js";
 import { isBytes } from "../../../util/bytes.js";
 import { crc32 } from "../../../util/checksum.js";
 import { snapshotPosition } from "../../core/messages.js";

@@ -1,7 +1,7 @@
 // Reads the body of one snapshot, and verifies its checksum if it is read in full and in order.
 
 import { type FileHandle, open } from "node:fs/promises";
-import type { SnapshotDescriptor } from "../../../gen/records_pb.js";
+import type { SnapshotDescriptor } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
 import type { SnapshotReader } from "../../runtime/ports.js";
 import { StorageFault } from "../storage-fault.js";

@@ -2,7 +2,7 @@
 
 import { constants, type FileHandle, open, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
-import type { SnapshotDescriptor } from "../../../gen/records_pb.js";
+import type { SnapshotDescriptor } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
 import type { SnapshotReceiver } from "../../runtime/ports.js";
 import { StorageFault } from "../storage-fault.js";

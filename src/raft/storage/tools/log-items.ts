@@ -1,7 +1,7 @@
 // The items that inspection tools find in a log.
 
 import type { Entry, HardState, Snapshot } from "../../../gen/eraftpb_pb.js";
-import type { MembershipRecord } from "../../../gen/records_pb.js";
+import type { MembershipRecord } from "../../../gen/records/raft_pb.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
 import { groupKeyName } from "../log/records/group-keys.js";
 import { entryKeyName, type GroupRecordKey, RECORD_KEYS, type RecordKey } from "../log/records/keys.js";

@@ -1,6 +1,6 @@
 // Lists the members of a stored membership with their roles, for tools that show or record it.
 
-import type { MembershipRecord } from "../../../gen/records_pb.js";
+import type { MembershipRecord } from "../../../gen/records/raft_pb.js";
 
 export interface MemberView {
   readonly id: bigint;

@@ -4,7 +4,7 @@
 import { dirname } from "node:path";
 import { toBinary } from "@bufbuild/protobuf";
 import { EntryType, HardStateSchema } from "../../../gen/eraftpb_pb.js";
-import { type MembershipRecord, MembershipRecordSchema } from "../../../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../../gen/records/raft_pb.js";
 import { newHardState } from "../../core/messages.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
 import { FolderLock } from "../folder-lock.js";

@@ -3,7 +3,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
-import type { SnapshotDescriptor } from "../../../gen/records_pb.js";
+import type { SnapshotDescriptor } from "../../../gen/records/raft_pb.js";
 import {
   type InstallSnapshotRequest,
   type InstallSnapshotResponse,

@@ -4,7 +4,7 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type Message, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
-import type { SnapshotDescriptor } from "../../../gen/records_pb.js";
+import type { SnapshotDescriptor } from "../../../gen/records/raft_pb.js";
 import {
   InstallSnapshotRequestSchema,
   InstallSnapshotResponseSchema,

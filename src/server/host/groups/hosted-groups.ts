@@ -4,7 +4,7 @@ import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { MembershipRecordSchema } from "../../../gen/records_pb.js";
+import { MembershipRecordSchema } from "../../../gen/records/raft_pb.js";
 import { newHardState } from "../../../raft/core/messages.js";
 import { type GroupId, sortedIds } from "../../../raft/core/types.js";
 import { NodeRemoved, RaftNodeError } from "../../../raft/runtime/errors.js";

@@ -9,7 +9,7 @@ import {
   type KvResult,
   KvResultSchema,
   SessionProblem,
-} from "../../../gen/records_pb.js";
+} from "../../../gen/records/store_pb.js";
 import { assertNever } from "../../../raft/core/errors.js";
 import type { Command } from "../../../raft/runtime/ports.js";
 import type { Work } from "../../../util/work.js";

@@ -1,7 +1,7 @@
 // Validates a command against the limits of a format, independently of the store's contents. Every node must reach the same
 // result. Pure.
 
-import type { KvCommand } from "../../../gen/records_pb.js";
+import type { KvCommand } from "../../../gen/records/store_pb.js";
 import { assertNever } from "../../../raft/core/errors.js";
 import { keyRangeProblem } from "../kv-key-range.js";
 import { keyLengthProblem, keyProblem, leasedValueProblem } from "../kv-limits.js";

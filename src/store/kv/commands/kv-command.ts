@@ -10,7 +10,7 @@ import {
   KvResultSchema,
   type LeaseCheckpointSchema,
   type MemberCommandSchema,
-} from "../../../gen/records_pb.js";
+} from "../../../gen/records/store_pb.js";
 import type { DeleteRangeRequest, TxnRequest, WriteId } from "../../../gen/service_pb.js";
 import { decodeMessage, encodeMessage } from "../../../util/protobuf/codec.js";
 

@@ -1,6 +1,6 @@
 // The comparisons of a transaction. Pure.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import type { Work } from "../../../util/work.js";
 import type { KeySpan } from "../kv-key-range.js";
 import type { KvReader } from "../tables/kv-reader.js";

@@ -7,7 +7,7 @@ import {
   RangeRequest_SortTarget,
   type RangeResponse,
 } from "../../../gen/etcd/rpc_pb.js";
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { mapInSlices, type Work } from "../../../util/work.js";
 import { keyBytes, keyText } from "../kv-key.js";
 import { intervalSpan, type KeySpan, singleSpan } from "../kv-key-range.js";

@@ -7,7 +7,7 @@ import {
   type KvResult,
   KvResultSchema,
   type SetCommand,
-} from "../../../gen/records_pb.js";
+} from "../../../gen/records/store_pb.js";
 import type { Work } from "../../../util/work.js";
 import { keyText } from "../kv-key.js";
 import { keySpan } from "../kv-key-range.js";

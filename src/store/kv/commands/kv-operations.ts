@@ -1,6 +1,6 @@
 // The form of transactions and their results into which both APIs translate.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
 import type { RangeQuery, RangeResult } from "../ranges/kv-range.js";

@@ -1,6 +1,6 @@
 // Builds and encodes the results of commands. Pure.
 
-import { Denial, type KvResult, KvResultSchema, SessionProblem } from "../../../gen/records_pb.js";
+import { Denial, type KvResult, KvResultSchema, SessionProblem } from "../../../gen/records/store_pb.js";
 import { encodeMessage } from "../../../util/protobuf/codec.js";
 import type { Work } from "../../../util/work.js";
 import { encodeInSlices, entriesOfResult, MANY_ENTRIES } from "./sliced-protobuf.js";

@@ -1,7 +1,7 @@
 // Estimates the result of a transaction from the state before it, as command formats before 7 do. It misses what a transaction
 // reads of its own writes, but old entries must be applied with the same outcome. Pure.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import type { Work } from "../../../util/work.js";
 import { keyLength } from "../kv-key.js";
 import { readRange } from "../ranges/kv-range.js";

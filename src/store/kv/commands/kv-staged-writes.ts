@@ -1,7 +1,7 @@
 // Shows the store as a transaction's writes would leave it, without changing it. Its memory follows the size of the request:
 // it keeps puts and deleted spans, and no records.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { type Bounds, binaryString } from "../../../util/rows.js";
 import { SortedRows } from "../../../util/sorted-rows.js";
 import { binaryKey, keyOfBinary } from "../kv-key.js";

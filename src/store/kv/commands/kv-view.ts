@@ -1,6 +1,6 @@
 // The store as a command sees it while it is applied.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import type { KvAuth } from "../../users/auth.js";
 import type { RevisionTimes } from "../history/revision-times.js";
 import type { CommandLimits } from "../kv-limits.js";

@@ -2,7 +2,7 @@
 // and need no intermediate messages.
 
 import { BinaryReader } from "@bufbuild/protobuf/wire";
-import { KvPastPageSchema, type KvRecord, KvRecordSchema } from "../../../gen/records_pb.js";
+import { KvPastPageSchema, type KvRecord, KvRecordSchema } from "../../../gen/records/store_pb.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";
 import { decodeMessage } from "../../../util/protobuf/codec.js";
 import { binaryKey, keyLength, keyText } from "../kv-key.js";

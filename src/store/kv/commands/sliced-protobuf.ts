@@ -15,7 +15,7 @@ import { BinaryReader, BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import { EmptySchema } from "@bufbuild/protobuf/wkt";
 import type { Transport } from "@connectrpc/connect";
 import type { TxnResponse } from "../../../gen/etcd/rpc_pb.js";
-import type { KvResult } from "../../../gen/records_pb.js";
+import type { KvResult } from "../../../gen/records/store_pb.js";
 import type { TxnResponse as OwnTxnResponse } from "../../../gen/service_pb.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
 import { withEncoder } from "../../../rpc/protocols/shared-encoding.js";

@@ -3,7 +3,7 @@
 // between versions.
 
 import { fromBinary } from "@bufbuild/protobuf";
-import { KvAuthSchema, KvLeaseSchema, type KvStoreState } from "../../../gen/records_pb.js";
+import { KvAuthSchema, KvLeaseSchema, type KvStoreState } from "../../../gen/records/store_pb.js";
 import { shortText } from "../../../raft/runtime/comparison/inspection.js";
 import type { ContentRecord } from "../../../raft/runtime/ports.js";
 import { readRecord } from "../commands/kv-wire.js";

@@ -2,7 +2,7 @@
 // that changed meanwhile are copied, and the files are swapped.
 
 import { create } from "@bufbuild/protobuf";
-import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
+import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records/store_pb.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { canReplaceOpenFiles, copyAndSwap } from "../../../raft/storage/lmdb/copy-and-swap.js";
 import { freeSpaceIn } from "../../../raft/storage/space-guard.js";

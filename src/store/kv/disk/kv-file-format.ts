@@ -1,7 +1,7 @@
 // The formats of the store's file. A file has the oldest format that its state allows, so that a node can return to its
 // earlier version until all members are upgraded.
 
-import type { KvStoreState } from "../../../gen/records_pb.js";
+import type { KvStoreState } from "../../../gen/records/store_pb.js";
 import { REBUILD_REMEDY, StorageFault, type StorageFaultCode } from "../../../raft/storage/storage-fault.js";
 import { hasFeature } from "../commands/kv-formats.js";
 import type { PersistentTables } from "../tables/kv-versions.js";

@@ -15,7 +15,7 @@ import {
   KvSnapshotHeaderSchema,
   KvSnapshotTrailerSchema,
   type KvStoreState,
-} from "../../../gen/records_pb.js";
+} from "../../../gen/records/store_pb.js";
 import type { SnapshotSink } from "../../../raft/runtime/ports.js";
 import { crc32 } from "../../../util/checksum.js";
 import { binaryString } from "../../../util/rows.js";

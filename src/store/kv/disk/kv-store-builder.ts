@@ -1,7 +1,7 @@
 // Builds the store's file, blank or from a snapshot.
 
 import { create } from "@bufbuild/protobuf";
-import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
+import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records/store_pb.js";
 import { copyAndSwap } from "../../../raft/storage/lmdb/copy-and-swap.js";
 import { encodeRow } from "../tables/buffered-table.js";
 import { type ChangePage, PAGE_CODEC, positionKey } from "../tables/change-pages.js";

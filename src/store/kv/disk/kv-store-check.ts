@@ -1,7 +1,7 @@
 // Checks every page and row of the store's file before LMDB opens it, and collects the data that the store keeps in memory.
 
 import { create, fromBinary } from "@bufbuild/protobuf";
-import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
+import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records/store_pb.js";
 import { verifyLmdbFile } from "../../../raft/storage/lmdb/lmdb-verify.js";
 import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import { binaryString } from "../../../util/rows.js";

@@ -1,7 +1,7 @@
 // The tables of the key-value store in one LMDB file. This is the only module of the store that uses LMDB.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import { KvOwnerSchema, type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
+import { KvOwnerSchema, type KvStoreState, KvStoreStateSchema } from "../../../gen/records/store_pb.js";
 import type { StateOwner } from "../../../raft/runtime/ports.js";
 import type { FileUsage } from "../../../raft/storage/lmdb/file-usage.js";
 import { inTransaction } from "../../../raft/storage/state/commit-batch.js";

@@ -2,7 +2,7 @@
 // in the log.
 
 import { create } from "@bufbuild/protobuf";
-import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
+import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records/store_pb.js";
 import type { LogIndex } from "../../../raft/core/types.js";
 import { Histogram } from "../../../util/histogram.js";
 import type { KvState } from "../kv-state.js";

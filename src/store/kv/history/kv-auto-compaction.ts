@@ -1,7 +1,7 @@
 // Compacts old revisions automatically on every node, like etcd's `--auto-compaction-retention`. Only the leader proposes
 // compactions. To know the age of revisions, it records the time in the store now and then.
 
-import type { KvRevisionTime } from "../../../gen/records_pb.js";
+import type { KvRevisionTime } from "../../../gen/records/store_pb.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import { hasFeature } from "../commands/kv-formats.js";
 import { RevisionTimes } from "./revision-times.js";

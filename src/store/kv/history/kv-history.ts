@@ -1,7 +1,7 @@
 // The changes of the store by revision, from the oldest one that is kept. They are stored in the tables. While there are watches, the
 // newest are also cached here.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { defined } from "../../../raft/core/defined.js";
 import { maxOf, minOf } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";

@@ -2,7 +2,7 @@
 // restarts and the replacement of members.
 
 import { create } from "@bufbuild/protobuf";
-import { type KvRevisionTime, KvRevisionTimeSchema } from "../../../gen/records_pb.js";
+import { type KvRevisionTime, KvRevisionTimeSchema } from "../../../gen/records/store_pb.js";
 
 /** Part of the replicated state machine. Automatic compaction needs about a dozen. */
 const MAX_MARKS = 64;

@@ -7,7 +7,7 @@ import {
   type KvResult,
   KvResultSchema,
   type RevokeLeaseCommand,
-} from "../../../gen/records_pb.js";
+} from "../../../gen/records/store_pb.js";
 import type { Work } from "../../../util/work.js";
 import { hasFeature } from "../commands/kv-formats.js";
 import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";

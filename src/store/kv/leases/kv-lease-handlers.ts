@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import {
   type GrantLeaseRequest,
   type GrantLeaseResponse,

@@ -2,7 +2,7 @@
 // expired (kv-lessor.ts), and proposes its revocation.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import { KvLeaseSchema } from "../../../gen/records_pb.js";
+import { KvLeaseSchema } from "../../../gen/records/store_pb.js";
 import type { Cancel } from "../../../raft/runtime/ports.js";
 import type { MetadataChange } from "../disk/kv-metadata.js";
 import { type CommandLimits, MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../kv-limits.js";

@@ -1,7 +1,7 @@
 // Reads a range for either API. The cost follows the size of the result, unless it is filtered or sorted by something other
 // than the key.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";
 import { sortInSlices } from "../../../util/sliced-sort.js";
 import { mapInSlices, type Work } from "../../../util/work.js";

@@ -1,7 +1,7 @@
 // The format of the change log. Changes are stored in pages of a few kilobytes, because a row for each would cost as much
 // as the write itself. The key of a page is the position of its first change.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { bytesOf } from "../../../util/rows.js";
 import { historyChangeBytes, putHistoryChange, readHistoryChanges } from "../commands/kv-wire.js";
 import type { RowCodec } from "./buffered-table.js";

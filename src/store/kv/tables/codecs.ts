@@ -1,6 +1,6 @@
 // The rows of the records and of the two indexes into the change log.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { putRecord, readRecord, recordBytes } from "../commands/kv-wire.js";
 import type { RowCodec } from "./buffered-table.js";
 import { type LogPosition, positionKey } from "./change-pages.js";

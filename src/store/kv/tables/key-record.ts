@@ -1,6 +1,6 @@
 // A key together with its record.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 
 export interface KeyRecord {
   readonly key: string;

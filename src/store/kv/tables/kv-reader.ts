@@ -1,6 +1,6 @@
 // The keys and records of one revision.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { type Bounds, binaryString, boundsAfter } from "../../../util/rows.js";
 import type { Work } from "../../../util/work.js";
 import { binaryKey, keyOfBinary } from "../kv-key.js";

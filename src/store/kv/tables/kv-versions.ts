@@ -1,7 +1,7 @@
 // Every version of every key. The newest records have a table of their own. An earlier record is in the change log, at
 // the change that replaced it, and an index leads from a key to those changes.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { type Bounds, type Chunk, mergeChunks, type Row } from "../../../util/rows.js";
 import { keyBytes } from "../kv-key.js";
 import { BufferedTable, type TableBatch } from "./buffered-table.js";

@@ -2,7 +2,7 @@
 // beginning and a hash, and its record holds the whole key. Long keys with the same beginning are adjacent, but not in order.
 
 import { createHash } from "node:crypto";
-import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { type Bounds, binaryString } from "../../../util/rows.js";
 import { binaryKey, keyOfBinary, keyText } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";

@@ -2,7 +2,7 @@
 // verifies them like a real file.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import { type KvStoreState, KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
+import { type KvStoreState, KvStoreStateSchema } from "../../../../src/gen/records/store_pb.js";
 import { fileFormatOf, STATE_KEY } from "../../../../src/store/kv/disk/kv-file-format.js";
 import { decodeRecord, encodeRecord, RecordArena } from "../../../../src/store/kv/disk/kv-record-codec.js";
 import type { KvPin, PinnedRow } from "../../../../src/store/kv/disk/kv-store.js";

@@ -2,7 +2,7 @@
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Snapshot, SnapshotSchema } from "../../../../src/gen/eraftpb_pb.js";
-import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { snapshotPosition } from "../../../../src/raft/core/messages.js";
 import type {
   MembershipRecord,

@@ -2,7 +2,7 @@
 // so this replaces the part of `GroupLogs` that keeps tombstones.
 
 import { create } from "@bufbuild/protobuf";
-import { type Tombstone, TombstoneSchema } from "../../../../src/gen/records_pb.js";
+import { type Tombstone, TombstoneSchema } from "../../../../src/gen/records/raft_pb.js";
 import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
 import {
   BOOTSTRAP_INDEX,

@@ -3,7 +3,7 @@
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import { SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../../src/gen/service_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import type {

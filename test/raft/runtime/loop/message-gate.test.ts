@@ -3,7 +3,7 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import { SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import type { RawNode } from "../../../../src/raft/core/index.js";
 import { newConfState, newMessage, newNormalEntry, newSnapshot } from "../../../../src/raft/core/messages.js";
 import { DataLossDetected } from "../../../../src/raft/runtime/errors.js";

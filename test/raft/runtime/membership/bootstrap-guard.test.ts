@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
 import { SnapshotMetadataSchema } from "../../../../src/gen/eraftpb_pb.js";
-import type { MembershipRecord } from "../../../../src/gen/records_pb.js";
+import type { MembershipRecord } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState } from "../../../../src/raft/core/messages.js";
 import { BootstrapMismatch } from "../../../../src/raft/runtime/errors.js";
 import { bootstrapIdOf } from "../../../../src/raft/runtime/membership/bootstrap-id.js";

@@ -9,7 +9,7 @@ import {
   ConfChangeV2Schema,
   MessageType,
 } from "../../../../src/gen/eraftpb_pb.js";
-import { MembershipContextSchema } from "../../../../src/gen/records_pb.js";
+import { MembershipContextSchema } from "../../../../src/gen/records/raft_pb.js";
 import { MemoryStorage } from "../../../../src/raft/core/log/memory-storage.js";
 import { newConfState } from "../../../../src/raft/core/messages.js";
 import { RawNode } from "../../../../src/raft/core/raw-node.js";

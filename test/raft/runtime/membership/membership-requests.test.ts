@@ -4,7 +4,7 @@
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { ConfChangeV2Schema, EntryType, MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import { MembershipContextSchema } from "../../../../src/gen/records_pb.js";
+import { MembershipContextSchema } from "../../../../src/gen/records/raft_pb.js";
 import type { MembershipOptions } from "../../../../src/raft/runtime/membership/membership-change.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { change } from "../../../support/conf-changes.js";

@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
-import { TombstoneSchema } from "../../../../src/gen/records_pb.js";
+import { TombstoneSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newHardState, newMessage } from "../../../../src/raft/core/messages.js";
 import {
   acceptInvitation,

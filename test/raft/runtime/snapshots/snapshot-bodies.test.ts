@@ -7,7 +7,7 @@ import { setImmediate } from "node:timers/promises";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { MessageType, type Snapshot } from "../../../../src/gen/eraftpb_pb.js";
-import { SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState, newMessage, newSnapshot } from "../../../../src/raft/core/messages.js";
 import {
   installBody,

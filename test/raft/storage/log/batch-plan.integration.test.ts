@@ -2,7 +2,7 @@
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { MembershipRecordSchema } from "../../../../src/gen/records_pb.js";
+import { MembershipRecordSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newHardState } from "../../../../src/raft/core/messages.js";
 import { type LogChange, planBatch } from "../../../../src/raft/storage/log/batch-plan.js";
 import { Garbage } from "../../../../src/raft/storage/log/garbage.js";

@@ -4,7 +4,7 @@
 import { join } from "node:path";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, test, vi } from "vitest";
-import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { InvariantViolation } from "../../../../src/raft/core/errors.js";
 import { entrySize, newConfState, newHardState, newSnapshot } from "../../../../src/raft/core/messages.js";
 import type { LogWrite } from "../../../../src/raft/runtime/ports.js";

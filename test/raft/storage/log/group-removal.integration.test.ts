@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { MembershipRecordSchema } from "../../../../src/gen/records_pb.js";
+import { MembershipRecordSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState, newHardState, newSnapshot } from "../../../../src/raft/core/messages.js";
 import type { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { LogEnvironment } from "../../../../src/raft/storage/lmdb/environment.js";

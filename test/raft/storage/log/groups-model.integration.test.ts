@@ -5,7 +5,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import type { MembershipRecord } from "../../../../src/gen/records_pb.js";
+import type { MembershipRecord } from "../../../../src/gen/records/raft_pb.js";
 import type { GroupLog } from "../../../../src/raft/storage/group-log.js";
 import type { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";

@@ -8,7 +8,7 @@ import { dirname, join } from "node:path";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { SnapshotMetadataSchema } from "../../../../src/gen/eraftpb_pb.js";
-import { SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { entriesOf, fileHandles, MEMBERS, openLog, writeOf } from "../support.js";

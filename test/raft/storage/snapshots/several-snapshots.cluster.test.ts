@@ -7,7 +7,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { type Snapshot, SnapshotMetadataSchema } from "../../../../src/gen/eraftpb_pb.js";
-import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { SnapshotFiles, SnapshotNotFound } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";

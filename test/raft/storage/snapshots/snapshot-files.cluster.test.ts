@@ -8,7 +8,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { clone, create, fromBinary } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { type Snapshot, type SnapshotMetadata, SnapshotSchema } from "../../../../src/gen/eraftpb_pb.js";
-import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState, newSnapshot } from "../../../../src/raft/core/messages.js";
 import type { SnapshotReader, SnapshotReceiver } from "../../../../src/raft/runtime/ports.js";
 import { writeUnlessFull } from "../../../../src/raft/storage/snapshots/snapshot-file.js";

@@ -6,7 +6,7 @@ import { create, fromBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { SnapshotMetadataSchema } from "../../../../src/gen/eraftpb_pb.js";
-import { SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState } from "../../../../src/raft/core/messages.js";
 import type { SnapshotReader } from "../../../../src/raft/runtime/ports.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";

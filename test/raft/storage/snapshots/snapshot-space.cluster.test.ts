@@ -8,7 +8,7 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test, vi } from "vitest";
 import { type Snapshot, SnapshotMetadataSchema } from "../../../../src/gen/eraftpb_pb.js";
-import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState, newSnapshot } from "../../../../src/raft/core/messages.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { SnapshotSpace } from "../../../../src/raft/storage/snapshots/snapshot-space.js";

@@ -6,7 +6,7 @@ import { dirname, join } from "node:path";
 import { toBinary } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { SnapshotSchema } from "../../../../src/gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../../../src/gen/records_pb.js";
+import { MembershipRecordSchema } from "../../../../src/gen/records/raft_pb.js";
 import {
   newConfState,
   newHardState,

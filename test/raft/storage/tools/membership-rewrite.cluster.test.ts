@@ -10,7 +10,7 @@ import {
   reportSurvivor,
 } from "../../../../src/admin/recovery/recover-node.js";
 import { EntryType, SnapshotMetadataSchema } from "../../../../src/gen/eraftpb_pb.js";
-import type { MembershipRecord } from "../../../../src/gen/records_pb.js";
+import type { MembershipRecord } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState, newHardState, newNormalEntry } from "../../../../src/raft/core/messages.js";
 import { findHolder } from "../../../../src/raft/storage/folder-lock.js";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";

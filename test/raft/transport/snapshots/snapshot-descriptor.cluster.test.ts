@@ -3,7 +3,7 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { MessageSchema } from "../../../../src/gen/eraftpb_pb.js";
-import { SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import { bodyOf, isSmall } from "../../../../src/raft/transport/snapshots/snapshot-descriptor.js";
 import { snapshotMessage } from "../support/doubles.js";
 

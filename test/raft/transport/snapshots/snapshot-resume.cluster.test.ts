@@ -5,7 +5,7 @@ import { appendFile, type FileHandle, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { fromBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
-import { SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import type { SnapshotReceiver } from "../../../../src/raft/runtime/ports.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";

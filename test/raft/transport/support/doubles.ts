@@ -11,7 +11,7 @@ import {
   SnapshotMetadataSchema,
   SnapshotSchema,
 } from "../../../../src/gen/eraftpb_pb.js";
-import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../../src/gen/records_pb.js";
+import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../../src/gen/records/raft_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import type { Logger } from "../../../../src/raft/runtime/ports.js";
 

@@ -11,7 +11,7 @@ import {
   type RangeResponse,
   RangeResponseSchema,
 } from "../../../../src/gen/etcd/rpc_pb.js";
-import { type KvRecord, KvRecordSchema } from "../../../../src/gen/records_pb.js";
+import { type KvRecord, KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { KeyValueSchema } from "../../../../src/gen/service_pb.js";
 import { readEtcdRange } from "../../../../src/store/etcd/etcd-reads.js";
 import { etcdRangeQuery, etcdSpan, isPlainGet } from "../../../../src/store/kv/commands/kv-etcd-range.js";

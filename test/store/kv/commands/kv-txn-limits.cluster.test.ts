@@ -12,7 +12,7 @@ import {
   RangeRequest_SortTarget,
   type RequestOpSchema,
 } from "../../../../src/gen/etcd/rpc_pb.js";
-import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
+import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { Compare_Relation, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import {
   decodeResult,

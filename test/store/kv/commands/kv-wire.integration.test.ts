@@ -3,7 +3,7 @@
 import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { TxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
-import { KvPastPageSchema, KvRecordSchema } from "../../../../src/gen/records_pb.js";
+import { KvPastPageSchema, KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { encodeEtcdTxn } from "../../../../src/store/kv/commands/kv-command.js";
 import {
   historyChangeBytes,

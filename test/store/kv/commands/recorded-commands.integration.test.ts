@@ -9,7 +9,7 @@ import { gunzipSync, gzipSync } from "node:zlib";
 import { fromBinary, toBinary, toJson } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { KvCommandSchema, KvRecordSchema } from "../../../../src/gen/records_pb.js";
+import { KvCommandSchema, KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { encodeAllowFormat } from "../../../../src/store/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";
 import { encodeRandom, randomCommand } from "../random-commands.js";

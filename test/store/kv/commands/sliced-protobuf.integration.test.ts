@@ -2,7 +2,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { KV, Lease, TxnResponseSchema } from "../../../../src/gen/etcd/rpc_pb.js";
-import { KvResultSchema } from "../../../../src/gen/records_pb.js";
+import { KvResultSchema } from "../../../../src/gen/records/store_pb.js";
 import { encodeAllowFormat } from "../../../../src/store/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";
 import { decodeInSlices, encodeInSlices } from "../../../../src/store/kv/commands/sliced-protobuf.js";

@@ -6,7 +6,7 @@ import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
+import { KvStoreStateSchema } from "../../../../src/gen/records/store_pb.js";
 import { KvFileCompaction } from "../../../../src/store/kv/disk/kv-file-compaction.js";
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
 import { openFiles } from "../../../support/open-files.js";

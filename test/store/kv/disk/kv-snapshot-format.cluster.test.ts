@@ -9,7 +9,7 @@ import {
   KvSnapshotHeaderSchema,
   KvSnapshotTrailerSchema,
   KvStoreStateSchema,
-} from "../../../../src/gen/records_pb.js";
+} from "../../../../src/gen/records/store_pb.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";
 import {
   bodyForNewStore,

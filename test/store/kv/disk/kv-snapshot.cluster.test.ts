@@ -7,7 +7,7 @@ import { setImmediate } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { AuthUserAddRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
-import { type KvRecord, KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
+import { type KvRecord, KvStoreStateSchema } from "../../../../src/gen/records/store_pb.js";
 import type { Command } from "../../../../src/raft/runtime/ports.js";
 import { encodeAllowFormat, encodeAuthChange } from "../../../../src/store/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";

@@ -4,7 +4,7 @@ import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
-import { KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
+import { KvStoreStateSchema } from "../../../../src/gen/records/store_pb.js";
 import { metadataRow, readMetadata } from "../../../../src/store/kv/disk/kv-metadata.js";
 import { decodeRecord, RecordArena } from "../../../../src/store/kv/disk/kv-record-codec.js";
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { open } from "lmdb";
 import { expect, onTestFinished, test } from "vitest";
-import { type KvStoreState, KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
+import { type KvStoreState, KvStoreStateSchema } from "../../../../src/gen/records/store_pb.js";
 import { WriteIdSchema } from "../../../../src/gen/service_pb.js";
 import { environmentOptions } from "../../../../src/raft/storage/lmdb/environment-options.js";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";

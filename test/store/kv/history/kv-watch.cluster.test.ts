@@ -4,7 +4,7 @@ import { getEventListeners } from "node:events";
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test, vi } from "vitest";
-import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
+import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import {
   KeyRangeSchema,
   type WatchEvent,

@@ -5,7 +5,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
-import { KvLeaseSchema } from "../../../../src/gen/records_pb.js";
+import { KvLeaseSchema } from "../../../../src/gen/records/store_pb.js";
 import { TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import {
   decodeResult,

@@ -3,7 +3,7 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
-import { KvLeaseSchema } from "../../../../src/gen/records_pb.js";
+import { KvLeaseSchema } from "../../../../src/gen/records/store_pb.js";
 import { ServiceError } from "../../../../src/raft/routing/errors.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import type { CallOptions } from "../../../../src/raft/runtime/requests/calls.js";

@@ -3,7 +3,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
-import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
+import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { RangeRequestSchema } from "../../../../src/gen/service_pb.js";
 import { encodeDelete, encodeSet } from "../../../../src/store/kv/commands/kv-command.js";
 import { keyText } from "../../../../src/store/kv/kv-key.js";

@@ -3,7 +3,7 @@
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { HardStateSchema } from "../../../../gen/eraftpb_pb.js";
-import { MembershipRecordSchema, type Tombstone, TombstoneSchema } from "../../../../gen/records_pb.js";
+import { MembershipRecordSchema, type Tombstone, TombstoneSchema } from "../../../../gen/records/raft_pb.js";
 import { newHardState } from "../../../core/messages.js";
 import type { GroupId } from "../../../core/types.js";
 import { LmdbFile } from "../../lmdb/lmdb-file.js";

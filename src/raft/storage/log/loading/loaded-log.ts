@@ -2,7 +2,7 @@
 // consecutive.
 
 import type { HardState, Snapshot } from "../../../../gen/eraftpb_pb.js";
-import type { MembershipRecord } from "../../../../gen/records_pb.js";
+import type { MembershipRecord } from "../../../../gen/records/raft_pb.js";
 import type { GroupId, LogIndex, Term } from "../../../core/types.js";
 import { damagedRecord, inconsistentRecord, missingEntry, type StorageFault } from "../../storage-fault.js";
 import type { Garbage } from "../garbage.js";

@@ -7,7 +7,7 @@ import {
   type Snapshot,
   SnapshotSchema,
 } from "../../../../gen/eraftpb_pb.js";
-import { type MembershipRecord, MembershipRecordSchema } from "../../../../gen/records_pb.js";
+import { type MembershipRecord, MembershipRecordSchema } from "../../../../gen/records/raft_pb.js";
 import { newHardState } from "../../../core/messages.js";
 import type { LogIndex, NodeId, Term } from "../../../core/types.js";
 
