@@ -11,13 +11,13 @@ import {
   SendRaftMessageRequestSchema,
   SendRaftMessageResponseSchema,
 } from "../src/gen/service_pb.js";
-import { systemClock } from "../src/raft/runtime/loop/system-clock.js";
 import { SILENT } from "../src/raft/runtime/options.js";
 import { SEND_RAFT_MESSAGE_PATH } from "../src/raft/transport/carriers/carrier.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../src/raft/transport/limits.js";
 import { listenHttp2 } from "../src/raft/transport/listeners.js";
 import { ExchangeClient } from "../src/rpc/exchange/exchange-client.js";
 import { Http2Session } from "../src/rpc/sessions/http2-session.js";
+import { systemClock } from "../src/util/system-clock.js";
 import type { Benchmark, Options, Report } from "./report.js";
 
 const DEPTHS = [1, 64, 1_024];

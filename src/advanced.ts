@@ -50,11 +50,6 @@ export {
   reportSurvivor,
 } from "./admin/recovery/recover-node.js";
 export { RecoveryError, type RecoveryErrorReason } from "./admin/recovery/recovery-error.js";
-export {
-  ConnectDialer,
-  type ConnectDialerOptions,
-  type DialledRpcView,
-} from "./client/connections/peer-dialer.js";
 export { parseAddress } from "./client/endpoints.js";
 export {
   type MembershipContext,
@@ -107,6 +102,13 @@ export {
   type TypedStateMachine,
 } from "./machine/index.js";
 export {
+  type CallPurpose,
+  ERROR_TABLE,
+  type ErrorRow,
+  RETRY_ADVICE,
+  toConnectError,
+} from "./protocol/connect-errors.js";
+export {
   type ConnectPeerTransport,
   type ConnectTransportOptions,
   createConnectTransport,
@@ -129,7 +131,6 @@ export {
 export type { EventStream, EventStreamOptions } from "./raft/runtime/event-stream.js";
 export type { NodeEvents } from "./raft/runtime/events.js";
 export type { Impairment, ImpairmentKind } from "./raft/runtime/health/impairment.js";
-export { systemClock } from "./raft/runtime/loop/system-clock.js";
 export type { InitialMember } from "./raft/runtime/membership/initialize.js";
 export type { Membership } from "./raft/runtime/membership/membership.js";
 export type {
@@ -205,6 +206,12 @@ export {
 export type { NodeHandler } from "./rpc/adapters/pages.js";
 export type { CallGuard } from "./rpc/calls/call-guard.js";
 export type { Routes } from "./rpc/calls/routing.js";
+export type { HostAndPort } from "./rpc/dialing/address.js";
+export {
+  ConnectDialer,
+  type ConnectDialerOptions,
+  type DialledRpcView,
+} from "./rpc/dialing/http2-dialer.js";
 export type { RpcLimits } from "./rpc/limits.js";
 export type { Http1Listener, SharedPortHttp1 } from "./rpc/listeners/http1-server.js";
 export type { Http2Listener } from "./rpc/listeners/http2-server.js";
@@ -250,7 +257,6 @@ export type { AccessRole, ServiceRoles } from "./server/services/access/access-p
 export { AccessConfigInvalid, type TokenTable } from "./server/services/access/access-tokens.js";
 export type { Identity, StoreUsers } from "./server/services/access/authenticator.js";
 export type { KeyUses } from "./server/services/access/key-limits.js";
-export type { HostAndPort } from "./server/services/address.js";
 export {
   type AdministeredNode,
   type AdminRoutesOptions,
@@ -259,13 +265,6 @@ export {
 } from "./server/services/admin-service.js";
 export type { ClientRoutesOptions, WritableNode } from "./server/services/client-service.js";
 export type { CommandFormatMonitor } from "./server/services/command-formats.js";
-export {
-  type CallPurpose,
-  ERROR_TABLE,
-  type ErrorRow,
-  RETRY_ADVICE,
-  toConnectError,
-} from "./server/services/connect-errors.js";
 export type { ForwardingReplica } from "./server/services/leader/forward-to-leader.js";
 export type { ForwardOptions, LeaderOperation, PeerDialer } from "./server/services/leader/forwarding.js";
 export {
@@ -302,3 +301,4 @@ export { KvStateMachine, type KvStateMachineOptions } from "./store/kv/kv-state-
 export type { IdentifiedStore } from "./store/kv/kv-store-id.js";
 export type { KvWriter, ProposingNode } from "./store/kv/kv-writer.js";
 export type { HistogramView } from "./util/histogram.js";
+export { systemClock } from "./util/system-clock.js";

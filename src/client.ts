@@ -25,7 +25,6 @@ export {
 export { clusterTransport } from "./client/cluster/node.js";
 export type { ClusterTransport, ClusterTransportOptions } from "./client/cluster/options.js";
 export { resumeStream } from "./client/cluster/resume-stream.js";
-export { type ClientTls, TlsConfigInvalid } from "./client/connections/tls.js";
 export { PlacementConfigInvalid } from "./client/endpoints.js";
 export { PlacementError } from "./client/error.js";
 export type {
@@ -51,7 +50,8 @@ export {
   type SnapshotInfo,
   SnapshotInfoSchema,
 } from "./gen/service_pb.js";
+export { errorDetail } from "./protocol/connect-errors.js";
+export { rejectionOf } from "./protocol/rejections.js";
 export type { NodeId } from "./raft/core/types.js";
 export type { WriteOutcome } from "./raft/runtime/outcomes.js";
-export { errorDetail } from "./server/services/connect-errors.js";
-export { rejectionOf } from "./server/services/rejections.js";
+export { type ClientTls, TlsConfigInvalid } from "./rpc/dialing/tls.js";

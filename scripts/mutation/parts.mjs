@@ -18,10 +18,10 @@ export const PARTS = [
   },
   {
     sources: "src/raft/runtime",
-    notMutated: ["src/raft/runtime/loop/system-clock.ts"],
+    notMutated: ["src/util/system-clock.ts"],
     tests: ["test/raft/runtime"],
     // The first needs Vitest's timers. The second covers all code, so it would slow down every survivor.
-    notRun: ["test/raft/runtime/loop/system-clock.test.ts", "test/raft/runtime/storm.cluster.test.ts"],
+    notRun: ["test/util/system-clock.test.ts", "test/raft/runtime/storm.cluster.test.ts"],
     minScore: 0.87,
   },
   {

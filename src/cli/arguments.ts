@@ -2,7 +2,7 @@
 
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { parseAddress } from "../client/endpoints.js";
-import { formatAddress } from "../server/services/address.js";
+import { formatAddress } from "../rpc/dialing/address.js";
 import { parseEtcdAddress, parsePeers } from "../store/config.js";
 import { messageOf } from "../util/thrown.js";
 

@@ -2,7 +2,7 @@
 
 import { X509Certificate } from "node:crypto";
 import { statSync } from "node:fs";
-import { type ClientTls, clientTls, TlsConfigInvalid } from "../client/connections/tls.js";
+import { type ClientTls, clientTls, TlsConfigInvalid } from "../rpc/dialing/tls.js";
 import { readPemSync, readTextFileSync } from "../server/files/text-file.js";
 import { AccessConfigInvalid, parseTokenFile } from "../server/services/access/access-tokens.js";
 import { messageOf } from "../util/thrown.js";

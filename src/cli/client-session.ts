@@ -1,11 +1,11 @@
 // Runs a command with a client, and turns each failure into a message and an exit status.
 
 import { PlacementClient } from "../client/client.js";
-import { authorizationHeader } from "../client/connections/client-dialer.js";
-import { ConnectDialer } from "../client/connections/peer-dialer.js";
+import { authorizationHeader } from "../client/client-dialer.js";
 import { PlacementConfigInvalid } from "../client/endpoints.js";
 import { PlacementError } from "../client/error.js";
 import { adviceOf, type Remedy, remedy } from "../raft/remedies/remedy.js";
+import { ConnectDialer } from "../rpc/dialing/http2-dialer.js";
 import { isTlsMismatch } from "../rpc/transport-errors.js";
 import type { ClientOptions } from "./arguments.js";
 import { certificateProblem, readAgain, readClientTls, readToken } from "./client-files.js";

@@ -11,7 +11,7 @@ import type { GenMessage } from "@bufbuild/protobuf/codegenv2";
 import type { Transport, UnaryResponse } from "@connectrpc/connect";
 import { KvService, ReadConsistency } from "../gen/service_pb.js";
 import { plainOptions } from "../raft/core/plain-options.js";
-import { clientDialer } from "./connections/client-dialer.js";
+import { clientDialer } from "./client-dialer.js";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "./endpoints.js";
 import { clientError, failureOf, PlacementError } from "./error.js";
 import { type CallLimits, type CallPlan, Failover } from "./failover.js";

@@ -1,6 +1,6 @@
 // Parses the addresses that users give to a client.
 
-import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../server/services/address.js";
+import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../rpc/dialing/address.js";
 
 /** Thrown for an invalid placement center or client configuration. The message names the wrong value and what is allowed. */
 export class PlacementConfigInvalid extends Error {

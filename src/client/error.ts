@@ -1,6 +1,7 @@
 // The error that a PlacementClient throws, and the classification of failed attempts.
 
 import { Code, ConnectError } from "@connectrpc/connect";
+import { errorDetail, statedOutcome } from "../protocol/connect-errors.js";
 import {
   type Failure,
   isKnownReason,
@@ -9,7 +10,6 @@ import {
   type WriteOutcome,
 } from "../raft/runtime/outcomes.js";
 import { isTlsMismatch, TransportError } from "../rpc/transport-errors.js";
-import { errorDetail, statedOutcome } from "../server/services/connect-errors.js";
 
 /** The error that a `PlacementClient` call throws. `reason` gives the cause, and `outcome` says whether a write took effect. */
 export class PlacementError extends Error {

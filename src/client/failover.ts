@@ -1,11 +1,11 @@
 // The only loop in which a client retries a call. It tries other nodes, while the deadline allows it and a retry is safe.
 
 import type { Transport } from "@connectrpc/connect";
-import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import { Attempts } from "../raft/runtime/outcomes.js";
 import { type Backoff, backoffMs } from "../util/backoff.js";
 import { delay } from "../util/delay.js";
 import { checkedSignal } from "../util/shared-signal.js";
+import { systemClock } from "../util/system-clock.js";
 import { abortedWith } from "./abort.js";
 import { type AttemptFailure, clientError, failureOf, invalidArgument, PlacementError } from "./error.js";
 import type { KnownNodes } from "./known-nodes.js";

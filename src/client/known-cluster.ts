@@ -1,8 +1,8 @@
 // The cluster that a client has been using, and the rule by which it moves on to a successor. See docs/decisions/0016.
 
 import type { MembersResponse, NodeIdentity } from "../gen/service_pb.js";
-import { addressProblem } from "../server/services/address.js";
-import { type Folders, parseRecords, shareFolder } from "../util/folder-records.js";
+import { type Folders, parseRecords, shareFolder } from "../protocol/folder-records.js";
+import { addressProblem } from "../rpc/dialing/address.js";
 
 /** What one node has said about its cluster. */
 export interface KnownCluster {

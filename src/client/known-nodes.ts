@@ -3,11 +3,11 @@
 import { create, type DescMessage, type DescMethodUnary, type MessageShape } from "@bufbuild/protobuf";
 import type { Transport } from "@connectrpc/connect";
 import { RaftMetricsService } from "../gen/service_pb.js";
+import { errorDetail } from "../protocol/connect-errors.js";
+import { EXPECTED_CLUSTER_HEADER } from "../protocol/folder-records.js";
 import type { GroupId } from "../raft/core/types.js";
 import { GROUP_HEADER } from "../raft/transport/headers.js";
-import { errorDetail } from "../server/services/connect-errors.js";
-import { callUnary } from "../server/services/unary.js";
-import { EXPECTED_CLUSTER_HEADER } from "../util/folder-records.js";
+import { callUnary } from "../rpc/dialing/unary.js";
 import { expectationOf, type KnownCluster, knownCluster, verdictOn } from "./known-cluster.js";
 import type { ClientDialer } from "./options.js";
 

@@ -2,10 +2,10 @@
 // documented on PlacementClient.
 
 import { KvService } from "../gen/service_pb.js";
+import { durationMs, longMs, shortMs } from "../protocol/long-duration.js";
 import { withJson } from "../raft/core/json-view.js";
 import { plainOptions } from "../raft/core/plain-options.js";
-import { callUnary } from "../server/services/unary.js";
-import { durationMs, longMs, shortMs } from "../util/long-duration.js";
+import { callUnary } from "../rpc/dialing/unary.js";
 import type { ClientChannel } from "./channel.js";
 import { PlacementError } from "./error.js";
 import { elapsedMs, Lease, type LeaseTerm, MIN_RENEWAL_SHARE, readClocks, reliableMs } from "./lease.js";

@@ -2,9 +2,9 @@
 // lock. Every other candidate waits for the key before its own, so a release wakes only one waiter.
 
 import { randomBytes } from "node:crypto";
-import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import { delay } from "../util/delay.js";
 import { checkedSignal } from "../util/shared-signal.js";
+import { systemClock } from "../util/system-clock.js";
 import { abortedWith } from "./abort.js";
 import { invalidArgument, PlacementError } from "./error.js";
 import { requireText } from "./key-space.js";

@@ -10,11 +10,11 @@ import {
   type WatchResponse,
 } from "../gen/service_pb.js";
 import { withShallowJson } from "../raft/core/json-view.js";
-import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import { isTlsMismatch } from "../rpc/transport-errors.js";
 import { encodeInput } from "../rpc/wire/encode-input.js";
 import { type Backoff, backoffMs } from "../util/backoff.js";
 import { delay } from "../util/delay.js";
+import { systemClock } from "../util/system-clock.js";
 import { abortedWith } from "./abort.js";
 import { type AttemptFailure, failureOf, PlacementError } from "./error.js";
 import type { KeySpace } from "./key-space.js";

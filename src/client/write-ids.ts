@@ -2,7 +2,7 @@
 
 import { randomBytes } from "node:crypto";
 import type { WriteId } from "../gen/service_pb.js";
-import { WriteSequence } from "../util/write-sequence.js";
+import { WriteSequence } from "../protocol/write-sequence.js";
 
 const CLIENT_ID_BYTES = 16;
 

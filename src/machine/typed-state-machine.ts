@@ -3,7 +3,6 @@
 import { resolve } from "node:path";
 import type { LogIndex } from "../raft/core/types.js";
 import { invalid, RaftNodeError } from "../raft/runtime/errors.js";
-import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import type {
   Command,
   CommandFormats,
@@ -14,7 +13,8 @@ import type {
   StateOwner,
 } from "../raft/runtime/ports.js";
 import { safeLogger } from "../raft/runtime/safe-logger.js";
-import { DEFAULT_LOGGER } from "../util/default-logger.js";
+import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
+import { systemClock } from "../util/system-clock.js";
 import { messageOf } from "../util/thrown.js";
 import { Turns } from "../util/turns.js";
 import { runInSlices, type Work } from "../util/work.js";

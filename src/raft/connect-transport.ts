@@ -1,10 +1,10 @@
 // The sending side of the network for a process with one group.
 
 import { randomBytes } from "node:crypto";
-import { DEFAULT_LOGGER } from "../util/default-logger.js";
+import { systemClock } from "../util/system-clock.js";
 import { plainOptions } from "./core/plain-options.js";
-import { systemClock } from "./runtime/loop/system-clock.js";
 import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "./runtime/ports.js";
+import { DEFAULT_LOGGER } from "./shared/default-logger.js";
 import { addressProblem } from "./transport/headers.js";
 import {
   createHostTransport,

@@ -1,11 +1,11 @@
 // The receiving side of the network for a process with one group.
 
 import type { ConnectError, ConnectRouter } from "@connectrpc/connect";
-import { DEFAULT_LOGGER } from "../util/default-logger.js";
+import { systemClock } from "../util/system-clock.js";
 import { plainOptions } from "./core/plain-options.js";
 import type { NodeId } from "./core/types.js";
-import { systemClock } from "./runtime/loop/system-clock.js";
 import type { Clock, Logger, SnapshotStore } from "./runtime/ports.js";
+import { DEFAULT_LOGGER } from "./shared/default-logger.js";
 import { type GroupRoutesOptions, groupRoutes } from "./transport/group-calls.js";
 import { type HostServiceOptions, hostRoutes } from "./transport/host-service.js";
 import type { OpenGroup } from "./transport/peers/open-groups.js";

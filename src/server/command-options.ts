@@ -3,7 +3,7 @@
 import type { HandlerContext } from "@connectrpc/connect";
 import { CALL_KEYS, CallKeys, type OptionsWithKeys } from "../machine/replica/call-keys.js";
 import type { CommandOptions } from "../machine/replica/command-sender.js";
-import { IDEMPOTENCY_KEY_HEADER } from "./services/leader/retry-safety.js";
+import { IDEMPOTENCY_KEY_HEADER } from "../protocol/retry-safety.js";
 
 /** Each run of a handler has its own request headers, which copies of its context share. */
 const keysOfRun = new WeakMap<Headers, CallKeys>();

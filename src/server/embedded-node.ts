@@ -2,7 +2,6 @@
 
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import type { DialledRpcView } from "../client/connections/peer-dialer.js";
 import type { GroupId, LogIndex } from "../raft/core/types.js";
 import type { GroupWriteOptions, StateReadOptions } from "../raft/routing/local-client.js";
 import type { NodeMetricsView } from "../raft/runtime/metrics.js";
@@ -10,13 +9,14 @@ import type { Logger, StateMachine } from "../raft/runtime/ports.js";
 import type { RaftNode } from "../raft/runtime/raft-node.js";
 import type { LmdbStorageStats } from "../raft/storage/lmdb-storage.js";
 import type { TransportMetricsView } from "../raft/transport/transport-metrics.js";
+import type { HostAndPort } from "../rpc/dialing/address.js";
+import type { DialledRpcView } from "../rpc/dialing/http2-dialer.js";
 import type { HistogramView } from "../util/histogram.js";
 import type { OpenFilesView } from "./monitoring/open-files.js";
 import type { AdapterOptions, MountOptions } from "./mount/adapter-options.js";
 import type { CertificateExpiry } from "./security/expiry.js";
 import type { TokenTable } from "./services/access/access-tokens.js";
 import type { Identity } from "./services/access/authenticator.js";
-import type { HostAndPort } from "./services/address.js";
 import type { CommandFormatMonitor } from "./services/command-formats.js";
 import type { LeaderCalls } from "./services/leader/leader-calls.js";
 import type { MembershipCalls } from "./services/membership/membership-calls.js";

@@ -9,6 +9,7 @@ import type { ComparisonOptions } from "../raft/runtime/comparison/options.js";
 import type { Logger } from "../raft/runtime/ports.js";
 import type { CompactionOptions } from "../raft/runtime/snapshots/snapshotting.js";
 import type { SpaceLimits } from "../raft/storage/space-guard.js";
+import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../rpc/dialing/address.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../server/http/console-files.js";
 import {
   type AddressOption,
@@ -22,7 +23,6 @@ import {
 } from "../server/process/node-options.js";
 import type { AccessOptions } from "../server/security/access.js";
 import type { TlsOptions } from "../server/security/tls.js";
-import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../server/services/address.js";
 import type { LogLevelControl } from "../server/services/admin-service.js";
 import type { AutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { DEFAULT_HISTORY_LIMITS } from "./kv/history/kv-history.js";

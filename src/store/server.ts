@@ -1,14 +1,14 @@
 // A node of the placement center: the key-value store on an embedded raft node, with its services.
 
 import type { ConnectRouter } from "@connectrpc/connect";
-import { systemClock } from "../raft/runtime/loop/system-clock.js";
+import type { HostAndPort } from "../rpc/dialing/address.js";
 import { embedRaftNode } from "../server/embed-raft-node.js";
 import type { EmbeddedNode, RaftGroup } from "../server/embedded-node.js";
 import { consoleFiles } from "../server/http/console-files.js";
 import { clientsAddressAt } from "../server/process/addresses.js";
 import { findStartProblems } from "../server/process/host-process.js";
-import type { HostAndPort } from "../server/services/address.js";
 import { memoryShare } from "../util/memory-limit.js";
+import { systemClock } from "../util/system-clock.js";
 import { type CheckedPlacementConfig, checkPlacementConfig, type PlacementConfig } from "./config.js";
 import { EtcdCallMetrics } from "./etcd/etcd-call-metrics.js";
 import { etcdRefusal } from "./etcd/etcd-errors.js";

@@ -5,11 +5,11 @@ import { MemoryStorage } from "../raft/core/log/memory-storage.js";
 import type { Storage } from "../raft/core/log/storage.js";
 import { newSnapshot } from "../raft/core/messages.js";
 import type { LogIndex } from "../raft/core/types.js";
-import { systemClock } from "../raft/runtime/loop/system-clock.js";
 import { bootstrapRecord, type InitialMember } from "../raft/runtime/membership/initialize.js";
 import { NO_MEMBERSHIP, toRecord } from "../raft/runtime/membership/membership.js";
 import type { Clock, DurableLog, LogWrite, MembershipRecord, Snapshot } from "../raft/runtime/ports.js";
 import { descriptorOf } from "../raft/runtime/snapshots/snapshot-bodies.js";
+import { systemClock } from "../util/system-clock.js";
 
 /** The options of `MemoryLog`. */
 export interface MemoryLogOptions {

@@ -6,11 +6,11 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { describeFailure, partlyDone, withClient, withDialer } from "../../src/cli/client-session.js";
 import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
-import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { PlacementError } from "../../src/client/error.js";
+import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import type { WriteOutcome } from "../../src/raft/runtime/outcomes.js";
-import { toConnectError } from "../../src/server/services/connect-errors.js";
+import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 

@@ -6,8 +6,8 @@ import { removeLoadKeys, writeLoadKeys } from "../../src/cli/load/load-keys.js";
 import { loadKey, OPERATION_KINDS, type OperationKind, runOperation } from "../../src/cli/load/operations.js";
 import { PlacementClient } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
-import { systemClock } from "../../src/raft/runtime/loop/system-clock.js";
 import { delay } from "../../src/util/delay.js";
+import { systemClock } from "../../src/util/system-clock.js";
 import { replace, simulateTime } from "./surroundings.js";
 
 const CALL_MS = 5;

@@ -6,8 +6,8 @@ import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "../../src/cli/exit-s
 import { formatTable, toJsonLine } from "../../src/cli/output.js";
 import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
 import { PlacementError } from "../../src/client/error.js";
+import { ERROR_TABLE, toConnectError } from "../../src/protocol/connect-errors.js";
 import type { WriteOutcome } from "../../src/raft/runtime/outcomes.js";
-import { ERROR_TABLE, toConnectError } from "../../src/server/services/connect-errors.js";
 import { words } from "../support/words.js";
 
 test("64-bit numbers keep all their digits in JSON", () => {

@@ -12,7 +12,6 @@ import { allCommands, commandTree } from "../../src/cli/completion/command-tree.
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { STOP_SIGNALS } from "../../src/cli/processes/stop-signals.js";
 import { createProgram } from "../../src/cli/program.js";
-import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import {
   KvService,
   RaftAdminService,
@@ -20,9 +19,10 @@ import {
   Role,
   WatchEvent_Kind,
 } from "../../src/gen/service_pb.js";
+import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
+import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
 import { createToken } from "../../src/server/services/access/access-tokens.js";
-import { toConnectError } from "../../src/server/services/connect-errors.js";
 import { MAX_VALUE_BYTES } from "../../src/store/kv/kv-limits.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { turnsUntil } from "../store/memory-node.js";

@@ -4,8 +4,8 @@ import dns from "node:dns";
 import { syncBuiltinESMExports } from "node:module";
 import timers from "node:timers/promises";
 import { afterEach, beforeEach, onTestFinished, vi } from "vitest";
-import { systemClock } from "../../src/raft/runtime/loop/system-clock.js";
 import { delay } from "../../src/util/delay.js";
+import { systemClock } from "../../src/util/system-clock.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
 
 /** Replaces a property, including for modules that import it by name. */

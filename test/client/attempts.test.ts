@@ -5,8 +5,8 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest"
 import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
 import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
 import { ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
+import { ERROR_TABLE, toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
-import { ERROR_TABLE, toConnectError } from "../../src/server/services/connect-errors.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 

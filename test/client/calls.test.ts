@@ -9,8 +9,8 @@ import {
   RaftMetricsService,
   ReadConsistency,
 } from "../../src/gen/service_pb.js";
+import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
-import { toConnectError } from "../../src/server/services/connect-errors.js";
 import { turnsUntil } from "../store/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";

@@ -7,9 +7,9 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest"
 import { PlacementClient } from "../../src/client/client.js";
 import type { Lease } from "../../src/client/lease.js";
 import { KvService, RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
+import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
-import { toConnectError } from "../../src/server/services/connect-errors.js";
 import { NOTHING, soon, startMemoryNode, turnsUntil } from "../store/memory-node.js";
 import { kept } from "../support/garbage.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";

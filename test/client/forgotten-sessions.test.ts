@@ -5,11 +5,11 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
 import { ErrorDetailSchema, type ExistsRequest, KvService } from "../../src/gen/service_pb.js";
+import { ERROR_TABLE, toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
-import { systemClock } from "../../src/raft/runtime/loop/system-clock.js";
-import { ERROR_TABLE, toConnectError } from "../../src/server/services/connect-errors.js";
 import { LeaderCalls } from "../../src/server/services/leader/leader-calls.js";
 import { KvSessions } from "../../src/store/kv/kv-sessions.js";
+import { systemClock } from "../../src/util/system-clock.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { type Fault, FaultyNetwork } from "./faulty-network.js";
 

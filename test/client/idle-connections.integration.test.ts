@@ -2,10 +2,10 @@
 
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { clientDialer } from "../../src/client/connections/client-dialer.js";
+import { clientDialer } from "../../src/client/client-dialer.js";
 import { KvService } from "../../src/gen/service_pb.js";
-import { systemClock } from "../../src/raft/runtime/loop/system-clock.js";
 import type { Clock } from "../../src/raft/runtime/ports.js";
+import { systemClock } from "../../src/util/system-clock.js";
 import { serve } from "../server/services/nodes.js";
 
 const CHECK_INTERVAL_MS = 300_000;

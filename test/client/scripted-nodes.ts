@@ -13,8 +13,8 @@ import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { onTestFinished, vi } from "vitest";
 import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
 import { ErrorDetailSchema } from "../../src/gen/service_pb.js";
+import { ERROR_TABLE } from "../../src/protocol/connect-errors.js";
 import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
-import { ERROR_TABLE } from "../../src/server/services/connect-errors.js";
 import { SIMULATED_TIMERS } from "../support/simulated-time.js";
 
 export interface SentCall {

@@ -14,8 +14,8 @@ import {
   type WatchResponse,
   WatchResponseSchema,
 } from "../../src/gen/service_pb.js";
+import { ERROR_TABLE } from "../../src/protocol/connect-errors.js";
 import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";
-import { ERROR_TABLE } from "../../src/server/services/connect-errors.js";
 import { turnsUntil } from "../store/memory-node.js";
 import { propertyRuns } from "../support/property.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";

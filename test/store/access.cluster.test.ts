@@ -15,7 +15,6 @@ import {
 } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../src/client/client.js";
-import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
 import {
   ExistsRequestSchema,
@@ -24,6 +23,7 @@ import {
   RaftAdminService,
   RaftMetricsService,
 } from "../../src/gen/service_pb.js";
+import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
 import { WatchedFile } from "../../src/server/files/watched-file.js";
 import { ACCESS_ROLES, type AccessRole } from "../../src/server/services/access/access-policy.js";
 import { createToken, type TokenEntry, tokenLines } from "../../src/server/services/access/access-tokens.js";

@@ -5,7 +5,7 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { KV } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../src/gen/service_pb.js";
-import { errorDetail } from "../../src/server/services/connect-errors.js";
+import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { TestCluster } from "./cluster.js";
 
 const MIB = 1024 * 1024;

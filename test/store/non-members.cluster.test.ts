@@ -4,10 +4,10 @@
 import { create } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import { KV, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, ReadConsistency } from "../../src/gen/service_pb.js";
-import { errorDetail } from "../../src/server/services/connect-errors.js";
+import { errorDetail } from "../../src/protocol/connect-errors.js";
+import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
 import { onceAllRespond } from "../server/services/nodes.js";
 import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";

@@ -3,14 +3,14 @@
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../src/client/connections/peer-dialer.js";
 import {
   ErrorDetail_Outcome,
   KvService,
   RaftMetricsService,
   ReadConsistency,
 } from "../../src/gen/service_pb.js";
-import { errorDetail } from "../../src/server/services/connect-errors.js";
+import { errorDetail } from "../../src/protocol/connect-errors.js";
+import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
 import { clientOf } from "../support/client.js";
 import { failureOf } from "../support/failure.js";
 import { TestCluster } from "./cluster.js";

@@ -7,7 +7,6 @@ import { withJson } from "../../raft/core/json-view.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { GroupId, LogIndex, NodeId, Term } from "../../raft/core/types.js";
 import type { StateCallOptions } from "../../raft/routing/local-client.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import {
   checkMembers,
@@ -20,6 +19,7 @@ import {
 import { SnapshotDownloads } from "../../server/services/snapshot-download.js";
 import { delay } from "../../util/delay.js";
 import { checkedSignal } from "../../util/shared-signal.js";
+import { systemClock } from "../../util/system-clock.js";
 import { BackupError } from "./backup-error.js";
 import { DEFAULT_DEADLINE_MS } from "./cluster/cluster-access.js";
 import { isEtcdSnapshot, restoreEtcdSnapshot, verifyEtcdSnapshot } from "./etcd/etcd-import.js";

@@ -7,8 +7,8 @@ import {
   type ProcessReport,
   ProcessState,
 } from "../../gen/service_pb.js";
+import { isRunningAt } from "../../protocol/operation-lease.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import { isRunningAt } from "../../util/operation-lease.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { HostFacts } from "./check-groups.js";
 import { countOf, type Finding, passing, problem, warning } from "./finding.js";

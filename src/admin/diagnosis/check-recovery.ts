@@ -3,8 +3,8 @@
 
 import { type GroupReport, GroupState, ProcessState } from "../../gen/service_pb.js";
 import { sortedIds } from "../../raft/core/types.js";
+import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { adviceOf, type Remedy, remedy } from "../../raft/remedies/remedy.js";
-import { nodesNamed } from "../../util/nodes-named.js";
 import type { HostFacts } from "./check-groups.js";
 import { presenceOf } from "./check-processes.js";
 import { type Finding, ok, problem, warning } from "./finding.js";

@@ -6,7 +6,7 @@ import {
   type Folders,
   hasSeenElection,
   parseRecords,
-} from "../../util/folder-records.js";
+} from "../../protocol/folder-records.js";
 
 export type IdentifiedNode = Pick<MetricsResponse, "id" | "clusterId" | "identity">;
 

@@ -3,10 +3,10 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
-import { groupDialer } from "../../client/connections/group-dialer.js";
 import { type MembershipResponse, RaftAdminService, RaftMetricsService, Role } from "../../gen/service_pb.js";
+import { errorDetail } from "../../protocol/connect-errors.js";
+import { groupDialer } from "../../protocol/group-dialer.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
-import { errorDetail } from "../../server/services/connect-errors.js";
 import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import { type GroupMembers, type MemberAdmin, promoteWhenReady, replaceMember } from "../replace-member.js";
 import type { GroupTask } from "./operation-plan.js";

@@ -3,8 +3,8 @@
 
 import { ProcessState } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import { nodesNamed } from "../../util/nodes-named.js";
 import { groupBy } from "../diagnosis/group-by.js";
 import { groupsNamed } from "../diagnosis/group-view.js";
 import {

@@ -5,9 +5,9 @@ import { type DirectoryEntry, ProcessState, RaftHostService } from "../../gen/se
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
+import { requireDialable } from "../../rpc/dialing/address.js";
 import { firstEntry } from "../../server/host/directory/directory.js";
 import { type IdOption, readGroupId, readId } from "../../server/process/node-options.js";
-import { requireDialable } from "../../server/services/address.js";
 import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";

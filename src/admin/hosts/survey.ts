@@ -11,9 +11,9 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../gen/service_pb.js";
+import { errorDetail } from "../../protocol/connect-errors.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { deletedGroups } from "../../server/host/directory/entries.js";
-import { errorDetail } from "../../server/services/connect-errors.js";
 import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";

@@ -5,12 +5,14 @@ import { toJsonString } from "@bufbuild/protobuf";
 import { SurvivorReportSchema } from "../../gen/records/recovery_pb.js";
 import { withJson } from "../../raft/core/json-view.js";
 import { type GroupId, type LogIndex, type NodeId, sortedIds, type Term } from "../../raft/core/types.js";
+import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { fromRecord, type Membership } from "../../raft/runtime/membership/membership.js";
 import { FolderLock } from "../../raft/storage/folder-lock.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { findLogFile } from "../../raft/storage/tools/inspect-log.js";
 import { MembershipRewrite } from "../../raft/storage/tools/membership-rewrite.js";
+import { requireDialable } from "../../rpc/dialing/address.js";
 import { isMarkedDiverged } from "../../server/group/divergence-file.js";
 import { doubtAppliedMark } from "../../server/group/poison/applied-mark.js";
 import { forgetDataLoss, mayHaveLostData } from "../../server/process/data-loss.js";
@@ -23,8 +25,6 @@ import {
   readMembers,
   requireDistinct,
 } from "../../server/process/node-options.js";
-import { requireDialable } from "../../server/services/address.js";
-import { nodesNamed } from "../../util/nodes-named.js";
 import { messageOf } from "../../util/thrown.js";
 import { someOf } from "../diagnosis/group-view.js";
 import { auditFileFor } from "./audit-file.js";

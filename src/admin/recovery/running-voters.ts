@@ -3,11 +3,11 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
-import { ConnectDialer } from "../../client/connections/peer-dialer.js";
 import { GroupState, RaftHostService, RaftMetricsService } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import type { Membership } from "../../raft/runtime/membership/membership.js";
-import { splitAddress } from "../../server/services/address.js";
+import { splitAddress } from "../../rpc/dialing/address.js";
+import { ConnectDialer } from "../../rpc/dialing/http2-dialer.js";
 import { hasMajority } from "./plan-recovery.js";
 
 interface Change {

@@ -2,9 +2,9 @@
 
 import { Command, Option } from "commander";
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
-import { authorizationHeader } from "../../client/connections/client-dialer.js";
+import { authorizationHeader } from "../../client/client-dialer.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import { systemClock } from "../../util/system-clock.js";
 import {
   addClientOptions,
   type ClientOptions,

@@ -2,8 +2,8 @@
 
 import { Command, Option } from "commander";
 import type { PlacementClient } from "../../client/client.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { delay } from "../../util/delay.js";
+import { systemClock } from "../../util/system-clock.js";
 import { messageOf } from "../../util/thrown.js";
 import { addClientOptions, type ClientOptions, groupOption, parseCount } from "../arguments.js";
 import { toCommandError, withClient } from "../client-session.js";

@@ -5,7 +5,7 @@ import type { GroupId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import { readAppliedMark } from "../../server/group/poison/applied-mark.js";
-import { poisonOf, readSuspects } from "../../server/group/poison/attempts.js";
+import { poisonOf, readSuspects } from "../../server/group/poison/replay-marker.js";
 import { SkipRecords } from "../../server/group/poison/skip-records.js";
 import { groupFolder } from "../../server/process/host-folder.js";
 

@@ -7,7 +7,6 @@ import { suspendedNode } from "../../admin/diagnosis/check-identity.js";
 import { countOf, type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import { FolderLock, findHolder } from "../../raft/storage/folder-lock.js";
 import { findForeignData } from "../../raft/storage/foreign-data.js";
@@ -24,6 +23,7 @@ import { groupFolder, groupsWithFolder, logFolder } from "../../server/process/h
 import { FolderEpoch } from "../../server/process/peers/folder-epoch.js";
 import { readIdentities } from "../../server/process/peers/member-identities.js";
 import { Suspension } from "../../server/process/peers/suspension.js";
+import { systemClock } from "../../util/system-clock.js";
 import { messageOf } from "../../util/thrown.js";
 import { checkEntries } from "./check-entries.js";
 import { checkReplicas } from "./check-replicas.js";

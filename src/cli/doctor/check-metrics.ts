@@ -2,9 +2,9 @@
 
 import { type Finding, ok, problem, warning } from "../../admin/diagnosis/finding.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { describeError } from "../../rpc/transport-errors.js";
 import { delay } from "../../util/delay.js";
+import { systemClock } from "../../util/system-clock.js";
 import { getPage, type PageOptions } from "./get-page.js";
 
 const TIMEOUT_MS = 2_000;

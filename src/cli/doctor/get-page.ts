@@ -2,7 +2,7 @@
 
 import { request as requestHttp } from "node:http";
 import { request as requestHttps } from "node:https";
-import { type ClientTls, clientTls } from "../../client/connections/tls.js";
+import { type ClientTls, clientTls } from "../../rpc/dialing/tls.js";
 
 export interface PageOptions {
   readonly tls: ClientTls | undefined;

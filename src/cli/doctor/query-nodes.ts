@@ -2,9 +2,9 @@
 
 import { createClient } from "@connectrpc/connect";
 import { hasResponded, type NodeResult } from "../../admin/diagnosis/node-result.js";
-import { groupDialer } from "../../client/connections/group-dialer.js";
 import { failureOf } from "../../client/error.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
+import { groupDialer } from "../../protocol/group-dialer.js";
 import type { GroupId } from "../../raft/core/types.js";
 import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import type { ClientOptions } from "../arguments.js";

@@ -3,12 +3,12 @@
 import { ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import { hasResponded, leadersAmong, type NodeResponse } from "../../admin/diagnosis/node-result.js";
 import { diffStates, type StateDiff } from "../../admin/diff-states.js";
-import { groupDialer } from "../../client/connections/group-dialer.js";
 import { failureOf, PlacementError } from "../../client/error.js";
 import { RaftAdminService } from "../../gen/service_pb.js";
+import { groupDialer } from "../../protocol/group-dialer.js";
 import type { NodeId } from "../../raft/core/types.js";
+import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import { nodesNamed } from "../../util/nodes-named.js";
 import type { ClientOptions } from "../arguments.js";
 import { describeFailure, withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

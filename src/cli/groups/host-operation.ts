@@ -16,8 +16,8 @@ import {
 import { problemOf } from "../../admin/hosts/survey.js";
 import { RaftHostService } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { adviceOf, type Remedy, remedy, remedyOf } from "../../raft/remedies/remedy.js";
-import { nodesNamed } from "../../util/nodes-named.js";
 import { type ClientOptions, parseCount } from "../arguments.js";
 import { readClientTls, readToken } from "../client-files.js";
 import { withDialer } from "../client-session.js";

@@ -3,8 +3,8 @@
 
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import { PlacementError } from "../../client/error.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { delay } from "../../util/delay.js";
+import { systemClock } from "../../util/system-clock.js";
 import { type OperationKind, type OperationTarget, runOperation } from "./operations.js";
 
 export interface LoadOptions extends OperationTarget {

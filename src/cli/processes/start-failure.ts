@@ -1,11 +1,11 @@
 // Turns a node's startup and fatal errors into actionable messages. An unrecognized startup error is a bug, and keeps its stack
 // trace.
 
-import { TlsConfigInvalid } from "../../client/connections/tls.js";
 import { PlacementConfigInvalid } from "../../client/endpoints.js";
 import { remedy, remedyOf } from "../../raft/remedies/remedy.js";
 import { DataLossDetected, NodeRemoved } from "../../raft/runtime/errors.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
+import { TlsConfigInvalid } from "../../rpc/dialing/tls.js";
 import { ListenError } from "../../rpc/listeners/listen.js";
 import { AccessConfigInvalid } from "../../server/services/access/access-tokens.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

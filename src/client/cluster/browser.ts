@@ -7,8 +7,8 @@ import { FailoverTransport } from "./failover-transport.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 
 export { ErrorDetail_Outcome } from "../../gen/service_pb.js";
-export { errorDetail } from "../../server/services/connect-errors.js";
-export { rejectionOf } from "../../server/services/rejections.js";
+export { errorDetail } from "../../protocol/connect-errors.js";
+export { rejectionOf } from "../../protocol/rejections.js";
 export { resumeStream } from "./resume-stream.js";
 
 /** @throws TypeError for an invalid option */

@@ -27,11 +27,11 @@ import {
   runUnaryCall,
 } from "@connectrpc/connect/protocol";
 import { RaftMetricsService } from "../../gen/service_pb.js";
-import { MAX_DELAY_MS, systemClock } from "../../raft/runtime/loop/system-clock.js";
+import { ensureIdempotencyKey, isIdempotent, mayBeRetry } from "../../protocol/retry-safety.js";
 import { GROUP_HEADER, parseGroupId } from "../../raft/transport/headers.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
-import { ensureIdempotencyKey, isIdempotent, mayBeRetry } from "../../server/services/leader/retry-safety.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
+import { MAX_DELAY_MS, systemClock } from "../../util/system-clock.js";
 import { abortedWith } from "../abort.js";
 import { type AttemptFailure, clientError, PlacementError } from "../error.js";
 import { type CallLimits, type CallPlan, Failover } from "../failover.js";

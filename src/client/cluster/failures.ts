@@ -3,11 +3,11 @@
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { errorDetail, NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
+import { rejectionOf } from "../../protocol/rejections.js";
+import { hasSideEffects, isIdempotent, wasNotStarted } from "../../protocol/retry-safety.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
-import { errorDetail, NO_LEADER, toConnectError } from "../../server/services/connect-errors.js";
-import { hasSideEffects, isIdempotent, wasNotStarted } from "../../server/services/leader/retry-safety.js";
-import { rejectionOf } from "../../server/services/rejections.js";
 import { type AttemptFailure, failureOf, type PlacementError } from "../error.js";
 import { RetriesExhausted } from "../failover.js";
 

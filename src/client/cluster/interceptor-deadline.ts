@@ -2,8 +2,8 @@
 // because it knows why the attempts have failed.
 
 import type { Interceptor } from "@connectrpc/connect";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
+import { systemClock } from "../../util/system-clock.js";
 import { untilAborted } from "../../util/until-aborted.js";
 import { interceptorTimeout } from "./failures.js";
 

@@ -2,10 +2,10 @@
 // Nodes are compared with each other, not with a timeout, so that a slow handler or a slow network is not taken for a failure.
 
 import type { LeaderResponse } from "../../gen/service_pb.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import { errorDetail } from "../../protocol/connect-errors.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
-import { errorDetail } from "../../server/services/connect-errors.js";
 import { endsWithin } from "../../util/delay.js";
+import { systemClock } from "../../util/system-clock.js";
 import { isResponse, NotSent } from "./failures.js";
 
 /** The result of a probe is used for this long, and an attempt waits at most this long for one. */

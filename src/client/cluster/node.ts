@@ -1,6 +1,6 @@
 // `clusterTransport` for Node.js, over HTTP/2.
 
-import { clientDialer } from "../connections/client-dialer.js";
+import { clientDialer } from "../client-dialer.js";
 import { parseEndpoints } from "../endpoints.js";
 import { FailoverTransport } from "./failover-transport.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";

@@ -2,10 +2,10 @@
 
 import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
 import { plainOptions } from "../../raft/core/plain-options.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { checkedSignal } from "../../util/shared-signal.js";
+import { systemClock } from "../../util/system-clock.js";
 import { cancellable } from "../abort.js";
 import { invalidCall } from "./failures.js";
 import { StreamOrigin } from "./stream-origin.js";

@@ -2,10 +2,10 @@
 // together with the ledger and the applied index. After a crash, the log supplies the commands that the store lacks.
 
 import type { LogIndex } from "../../raft/core/types.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import type { Cancel, StateContents, StateOwner } from "../../raft/runtime/ports.js";
 import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/rows.js";
+import { systemClock } from "../../util/system-clock.js";
 import { toError } from "../../util/thrown.js";
 import { finish, runInBackground, type Work, type WorkClock } from "../../util/work.js";
 import type { PinnedRecords, StateBackend } from "../backend.js";

@@ -1,7 +1,7 @@
 // Reads one page of a typed machine's state for an administrator. It changes nothing, and runs none of the application's code.
 
 import { invalid } from "../../raft/runtime/errors.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
+import { systemClock } from "../../util/system-clock.js";
 import { Turns } from "../../util/turns.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Child, containerOf, typeOf } from "./containers.js";

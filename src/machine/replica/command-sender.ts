@@ -1,12 +1,12 @@
 // Sends typed commands from one node. All attempts of a command carry the same ID, so it can be retried when its outcome is unknown.
 
+import { WriteSequence } from "../../protocol/write-sequence.js";
 import { maxOf } from "../../raft/core/types.js";
 import type { StateCallOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../raft/runtime/outcomes.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import { tryAsync } from "../../util/try-async.js";
-import { WriteSequence } from "../../util/write-sequence.js";
 import {
   type CommandId,
   encodeCommand,

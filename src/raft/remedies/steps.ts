@@ -1,6 +1,6 @@
 // The steps that remedies consist of. A remedy is written once, as a sentence with steps in it, so its text and its data agree.
 
-import { nodesNamed } from "../../util/nodes-named.js";
+import { nodesNamed } from "./nodes-named.js";
 
 /** An id, or a placeholder such as `ID` where it is not known. */
 export type Id = bigint | string;

@@ -3,9 +3,9 @@
 
 import type { Entry, HardState, Message, Snapshot, SnapshotMetadata } from "../../gen/eraftpb_pb.js";
 import type { MembershipRecord, SnapshotDescriptor } from "../../gen/records/raft_pb.js";
-import type { GroupQueue } from "../../util/group-queue.js";
 import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
+import type { GroupQueue } from "../shared/group-queue.js";
 
 /**
  * A structured logger, compatible with `pino`. Fields may contain bigints, and an Error under `error`. If the logger throws, the

@@ -2,10 +2,11 @@
 
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type ConfChangeV2, ConfChangeV2Schema, ConfStateSchema } from "../../gen/eraftpb_pb.js";
-import { DEFAULT_LOGGER } from "../../util/default-logger.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { systemClock } from "../../util/system-clock.js";
 import { withJson } from "../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
+import { DEFAULT_LOGGER } from "../shared/default-logger.js";
 import type { Comparison } from "./comparison/comparison.js";
 import type { Inspector } from "./comparison/inspection.js";
 import { type RebuildOptions, type RebuildResult, rebuildState } from "./comparison/rebuild.js";
@@ -15,7 +16,6 @@ import { invalid, NodeRemoved, RaftNodeError } from "./errors.js";
 import type { EventStream, EventStreamOptions } from "./event-stream.js";
 import type { NodeEvents } from "./events.js";
 import type { Impairment } from "./health/impairment.js";
-import { systemClock } from "./loop/system-clock.js";
 import { type InitialMember, initialize } from "./membership/initialize.js";
 import { confStateOf, isLearner, isMember, type Membership, wasRemoved } from "./membership/membership.js";
 import {

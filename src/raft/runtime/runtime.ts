@@ -1,19 +1,19 @@
 // Wires a node's parts together and runs its turns. Outside input is only queued, and wakes the node. In its next turn the node
 // passes all of it to the core, and the Ready loop processes the output.
 
-import { GroupQueue } from "../../util/group-queue.js";
 import { toError } from "../../util/thrown.js";
 import { RawNode } from "../core/raw-node.js";
 import type { Status } from "../core/status.js";
 import type { LogIndex, NodeId, StepOutcome, Term } from "../core/types.js";
+import { GroupQueue } from "../shared/group-queue.js";
 import { Comparison } from "./comparison/comparison.js";
 import { completeComparison } from "./comparison/options.js";
 import { Standing } from "./comparison/standing.js";
 import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
-import { createFailover, type Failover } from "./failover.js";
 import { Health } from "./health/health.js";
 import type { Impairment } from "./health/impairment.js";
+import { createFailover, type Failover } from "./leader-loss.js";
 import { Leadership } from "./leadership.js";
 import { Applier } from "./loop/applier.js";
 import { ApplyHandler } from "./loop/apply-handler.js";

@@ -1,10 +1,10 @@
 // A node's options after validation, with the defaults filled in.
 
 import { randomInt as cryptoRandomInt } from "node:crypto";
-import { DEFAULT_LOGGER } from "../../util/default-logger.js";
+import { systemClock } from "../../util/system-clock.js";
 import type { Config } from "../core/config.js";
 import { maxOf, minOf } from "../core/types.js";
-import { systemClock } from "./loop/system-clock.js";
+import { DEFAULT_LOGGER } from "../shared/default-logger.js";
 import {
   completeLimits,
   completeTickInterval,

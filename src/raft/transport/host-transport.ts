@@ -4,7 +4,6 @@ import type { SecureClientSessionOptions } from "node:http2";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { classifyFailure, TransportError } from "../../rpc/transport-errors.js";
 import { endsWithin } from "../../util/delay.js";
-import type { GroupQueue } from "../../util/group-queue.js";
 import type { GroupId, NodeId } from "../core/types.js";
 import type {
   Clock,
@@ -14,6 +13,7 @@ import type {
   PeerTransport,
   SnapshotStore,
 } from "../runtime/ports.js";
+import type { GroupQueue } from "../shared/group-queue.js";
 import { isAddress } from "./headers.js";
 import { type TransportLimits, transportLimits } from "./limits.js";
 import { CrashDetector, type InboundConnection } from "./liveness/crash-detector.js";

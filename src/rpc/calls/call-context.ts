@@ -4,9 +4,9 @@
 import type { IncomingHttpHeaders } from "node:http2";
 import type { DescMethod, DescService } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ContextValues, type HandlerContext } from "@connectrpc/connect";
+import { EXPECTED_CLUSTER_HEADER } from "../../protocol/folder-records.js";
 import type { CallEnding, Cancel, LazyCallContext } from "../../raft/runtime/ports.js";
 import { EndListeners } from "../../util/end-listeners.js";
-import { EXPECTED_CLUSTER_HEADER } from "../../util/folder-records.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
 import type { Reservation } from "../memory/reservation.js";

@@ -5,7 +5,6 @@ import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import type { Logger } from "../../raft/runtime/ports.js";
-import { NOT_STARTED_HEADER } from "../../util/not-started.js";
 import { HeaderList, type HttpStream } from "../adapters/http-stream.js";
 import type { NodeHandler } from "../adapters/pages.js";
 import {
@@ -25,6 +24,7 @@ import {
 } from "../protocols/json-gateway.js";
 import type { Protocol } from "../protocols/protocol.js";
 import { describeError } from "../transport-errors.js";
+import { NOT_STARTED_HEADER } from "../wire/headers.js";
 import { type OriginPolicy, serveCors } from "./cors.js";
 import { HttpResponder, takesRequestStream } from "./http-responder.js";
 import type { Route } from "./route-table.js";

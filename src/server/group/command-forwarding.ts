@@ -8,14 +8,15 @@ import {
   type WriteResponse,
   WriteResponseSchema,
 } from "../../gen/service_pb.js";
+import { fromConnectError } from "../../protocol/connect-errors.js";
 import type { LocalClientOptions, Proposal } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import type { TracePropagation } from "../../raft/runtime/tracing.js";
 import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../raft/transport/headers.js";
+import { callUnary } from "../../rpc/dialing/unary.js";
 import { tryAsync } from "../../util/try-async.js";
-import { fromConnectError } from "../services/connect-errors.js";
 import {
   FORWARDED_HEADER,
   type ForwardOptions,
@@ -23,7 +24,6 @@ import {
   type PeerDialer,
 } from "../services/leader/forwarding.js";
 import type { LeaderCalls } from "../services/leader/leader-calls.js";
-import { callUnary } from "../services/unary.js";
 
 type Sender = Pick<RaftNode, "id" | "clusterId">;
 

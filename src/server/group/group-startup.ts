@@ -3,7 +3,7 @@
 import type { GroupId, LogIndex, Term } from "../../raft/core/types.js";
 import type { InitialMember } from "../../raft/runtime/membership/initialize.js";
 import type { Logger, StateMachine } from "../../raft/runtime/ports.js";
-import type { Cleanup } from "../process/cleanup.js";
+import type { Cleanup } from "../../util/cleanup.js";
 import type { HostProcess } from "../process/host-process.js";
 import type { GroupSettings } from "./group-options.js";
 

@@ -1,5 +1,6 @@
 // The routes that a process serves to its peers: Raft messages for all groups, and each group's forwarded calls.
 
+import { toConnectError } from "../../protocol/connect-errors.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { DataLossDetected } from "../../raft/runtime/errors.js";
 import { groupRoutes } from "../../raft/transport/group-calls.js";
@@ -9,7 +10,6 @@ import type { SenderChecksOptions } from "../../raft/transport/peers/sender-chec
 import type { OpenUnknownGroup } from "../../raft/transport/peers/unknown-groups.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import type { HostProcess } from "../process/host-process.js";
-import { toConnectError } from "../services/connect-errors.js";
 import { takeCommand } from "./command-forwarding.js";
 import type { StartedNode } from "./start-node.js";
 

@@ -1,6 +1,6 @@
 // The second step of opening a group: starts its node and sets up forwarding to the leader.
 
-import { groupDialer } from "../../client/connections/group-dialer.js";
+import { groupDialer } from "../../protocol/group-dialer.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { LocalClient } from "../../raft/routing/local-client.js";
 import { DataLossDetected } from "../../raft/runtime/errors.js";

@@ -16,13 +16,13 @@ import {
   type Recipient,
   type UpdateDirectoryRequest,
 } from "../../gen/service_pb.js";
+import { NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import type { HostProcess } from "../process/host-process.js";
 import { callerView } from "../services/access/access-service.js";
 import { changeLogLevel } from "../services/admin-service.js";
-import { NO_LEADER, toConnectError } from "../services/connect-errors.js";
 import { queryPeer } from "../services/query-peer.js";
 import type { Directory } from "./directory/directory.js";
 import { type CompactedGroups, compactGroups } from "./groups/compact-groups.js";

@@ -1,6 +1,7 @@
 // Starts a process for many groups, with one listener, one log and one connection to each peer.
 
 import type { Machine } from "../../machine/machine.js";
+import { isRunningAt } from "../../protocol/operation-lease.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { invalid, NodeRemoved } from "../../raft/runtime/errors.js";
@@ -9,7 +10,7 @@ import { readInvitation } from "../../raft/runtime/membership/readmission.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
 import { isMemberCall } from "../../raft/transport/group-calls.js";
 import type { Routes } from "../../rpc/calls/routing.js";
-import { isRunningAt } from "../../util/operation-lease.js";
+import { requireDialable } from "../../rpc/dialing/address.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 import type { RaftGroup } from "../embedded-node.js";
@@ -30,7 +31,6 @@ import {
   readGroupId,
   readMembers,
 } from "../process/node-options.js";
-import { requireDialable } from "../services/address.js";
 import { Directory } from "./directory/directory.js";
 import { MAX_ZONE_LENGTH } from "./directory/entries.js";
 import { GroupDeletions } from "./groups/group-deletions.js";

@@ -1,13 +1,13 @@
 // Renders the metrics of an embedded node for Prometheus. Metrics that etcd also has use etcd's names with a different prefix.
 // docs/metrics.md lists them all.
 
-import type { DialledRpcView } from "../../client/connections/peer-dialer.js";
 import { differs } from "../../raft/runtime/comparison/standing.js";
 import type { NodeMetricsView } from "../../raft/runtime/metrics.js";
 import type { SpaceState } from "../../raft/runtime/ports.js";
 import type { NodeStatus } from "../../raft/runtime/status.js";
 import type { LogFileStats } from "../../raft/storage/log/log-file.js";
 import type { PeerMetricsView, ReceivedMetricsView } from "../../raft/transport/transport-metrics.js";
+import type { DialledRpcView } from "../../rpc/dialing/http2-dialer.js";
 import type { MemoryBudget } from "../../rpc/memory/memory-budget.js";
 import type { EmbedMetricsView } from "../embedded-node.js";
 import type { OpenFilesView } from "../monitoring/open-files.js";

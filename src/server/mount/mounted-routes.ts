@@ -20,6 +20,8 @@ import {
 } from "@connectrpc/connect/protocol";
 import { compressionBrotli, compressionGzip } from "@connectrpc/connect-node";
 import { CallService } from "../../gen/service_pb.js";
+import { NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
+import { markAsNotStarted } from "../../protocol/retry-safety.js";
 import { ShuttingDown } from "../../raft/routing/errors.js";
 import type { RoutesOfGroup } from "../../raft/transport/group-routing.js";
 import { unknownGroup } from "../../raft/transport/group-routing.js";
@@ -27,11 +29,9 @@ import { GROUP_HEADER, parseGroupId } from "../../raft/transport/headers.js";
 import type { CallGuard } from "../../rpc/calls/call-guard.js";
 import { type Connection, connectionKey } from "../../rpc/calls/connection.js";
 import type { Routes } from "../../rpc/calls/routing.js";
+import { guardedCall, guardInterceptor } from "../security/guard-interceptor.js";
 import type { TlsOptions } from "../security/tls.js";
-import { NO_LEADER, toConnectError } from "../services/connect-errors.js";
 import { eachRoute, type RouteOptions } from "../services/each-route.js";
-import { markAsNotStarted } from "../services/leader/retry-safety.js";
-import { guardedCall, guardInterceptor } from "./guard-interceptor.js";
 
 export interface MountedRoutesOptions {
   /** The routes of the process, which serve calls that name no group or group 0. */

@@ -2,8 +2,8 @@
 
 import { hostname } from "node:os";
 import { invalid } from "../../raft/runtime/errors.js";
+import { formatAddress, type HostAndPort, splitAddress } from "../../rpc/dialing/address.js";
 import { isLoopbackHost } from "../security/tls.js";
-import { formatAddress, type HostAndPort, splitAddress } from "../services/address.js";
 import type { CheckedHostOptions } from "./host-options.js";
 
 type AddressOptions = Pick<CheckedHostOptions, "advertise" | "listen" | "http" | "clients">;

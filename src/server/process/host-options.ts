@@ -4,11 +4,11 @@ import type { NodeId } from "../../raft/core/types.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { LmdbStorageOptions } from "../../raft/storage/lmdb-storage.js";
 import type { TransportLimits } from "../../raft/transport/limits.js";
+import type { HostAndPort } from "../../rpc/dialing/address.js";
 import type { ListenTarget } from "../../rpc/listeners/listen.js";
 import type { ConsoleMode } from "../http/console-files.js";
 import type { AccessOptions } from "../security/access.js";
 import type { TlsOptions } from "../security/tls.js";
-import type { HostAndPort } from "../services/address.js";
 import type { LogLevelControl } from "../services/admin-service.js";
 import type { AddressOption, IdOption } from "./node-options.js";
 

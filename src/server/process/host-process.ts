@@ -2,22 +2,24 @@
 // other processes.
 
 import { randomBytes } from "node:crypto";
-import { ConnectDialer } from "../../client/connections/peer-dialer.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { DataLossDetected } from "../../raft/runtime/errors.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import type { Clock, Logger } from "../../raft/runtime/ports.js";
 import { safeLogger } from "../../raft/runtime/safe-logger.js";
+import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import { FolderLock } from "../../raft/storage/folder-lock.js";
 import { GroupLogs } from "../../raft/storage/group-logs.js";
 import { SnapshotSpace } from "../../raft/storage/snapshots/snapshot-space.js";
 import { DEFAULT_SPACE_LIMITS } from "../../raft/storage/space-guard.js";
 import { makeFolderDurable } from "../../raft/storage/storage-files.js";
 import { createMemoryBudget } from "../../raft/transport/listeners.js";
+import type { HostAndPort } from "../../rpc/dialing/address.js";
+import { ConnectDialer } from "../../rpc/dialing/http2-dialer.js";
 import { type ListenTarget, reserveAddress } from "../../rpc/listeners/listen.js";
 import type { MemoryBudget } from "../../rpc/memory/memory-budget.js";
-import { DEFAULT_LOGGER } from "../../util/default-logger.js";
+import { Cleanup } from "../../util/cleanup.js";
+import { systemClock } from "../../util/system-clock.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 import { DiskProbe } from "../monitoring/disk-probe.js";
@@ -32,9 +34,7 @@ import { packageVersion } from "../package-files.js";
 import { NodeAccess, type StoreRules } from "../security/access.js";
 import { NodeCertificates } from "../security/node-certificates.js";
 import { requireLoopback } from "../security/tls.js";
-import type { HostAndPort } from "../services/address.js";
 import { addressesOf } from "./addresses.js";
-import { Cleanup } from "./cleanup.js";
 import { readDataLoss, recordDataLoss } from "./data-loss.js";
 import { explainDeniedAccess } from "./denied-access.js";
 import { logFolder, rehearsalFile, requireOwnFolder, restoredFromFile } from "./host-folder.js";

@@ -1,7 +1,6 @@
 // Opens the listeners of a process, which makes it reachable.
 
 import { invalid } from "../../raft/runtime/errors.js";
-import { MAX_DELAY_MS } from "../../raft/runtime/loop/system-clock.js";
 import type { RoutesOfGroup } from "../../raft/transport/group-routing.js";
 import { maxRequestBytes, transportLimits } from "../../raft/transport/limits.js";
 import {
@@ -12,9 +11,12 @@ import {
 } from "../../raft/transport/listeners.js";
 import type { NodeHandler } from "../../rpc/adapters/pages.js";
 import type { Routes } from "../../rpc/calls/routing.js";
+import type { HostAndPort } from "../../rpc/dialing/address.js";
+import { readAddress } from "../../rpc/dialing/address.js";
 import type { Http1Listener } from "../../rpc/listeners/http1-server.js";
 import type { Http2Listener } from "../../rpc/listeners/http2-server.js";
 import type { GatewayPaths } from "../../rpc/protocols/json-gateway.js";
+import { MAX_DELAY_MS } from "../../util/system-clock.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { probesOnly } from "../http/operator-http.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";
@@ -23,8 +25,6 @@ import { MountedRoutes } from "../mount/mounted-routes.js";
 import { originPolicy } from "../security/allowed-origins.js";
 import { peerTls } from "../security/node-certificates.js";
 import type { Certificates, ServerTls } from "../security/tls.js";
-import type { HostAndPort } from "../services/address.js";
-import { readAddress } from "../services/address.js";
 import { advertisedAddress } from "./addresses.js";
 import type { HostProcess } from "./host-process.js";
 

@@ -22,19 +22,19 @@ import {
 import type { CompactionOptions } from "../../raft/runtime/snapshots/snapshotting.js";
 import { completeSpaceLimits, type SpaceLimits } from "../../raft/storage/space-guard.js";
 import { type TransportLimits, transportLimits } from "../../raft/transport/limits.js";
-import { canonicalAddress } from "../../util/same-address.js";
-import { shown } from "../../util/shown.js";
-import { CONSOLE_MODES, type ConsoleMode } from "../http/console-files.js";
-import { plainAccessOptions } from "../security/access.js";
-import { originPolicy } from "../security/allowed-origins.js";
-import { TLS_OPTION_NAMES } from "../security/tls.js";
 import {
   type CreateError,
   formatAddress,
   type HostAndPort,
   readAddress,
   requireDialable,
-} from "../services/address.js";
+} from "../../rpc/dialing/address.js";
+import { canonicalAddress } from "../../util/same-address.js";
+import { shown } from "../../util/shown.js";
+import { CONSOLE_MODES, type ConsoleMode } from "../http/console-files.js";
+import { plainAccessOptions } from "../security/access.js";
+import { originPolicy } from "../security/allowed-origins.js";
+import { TLS_OPTION_NAMES } from "../security/tls.js";
 
 /** An id, as a bigint or safe integer. Node ids start at 1, and group ids at 0. */
 export type IdOption = NodeId | number;

@@ -16,9 +16,9 @@ import {
   UNAUTHENTICATED,
 } from "../../rpc/calls/call-guard.js";
 import { type Connection, isLoopback } from "../../rpc/calls/connection.js";
+import { formatAddress, type HostAndPort } from "../../rpc/dialing/address.js";
 import { messageOf } from "../../util/thrown.js";
 import { WatchedFile } from "../files/watched-file.js";
-import { guardedCall } from "../mount/guard-interceptor.js";
 import { AccessControl, type ErrorTranslator, type RequestFilter } from "../services/access/access.js";
 import { ACCESS_ROLES, needsNoAuthentication, type ServiceRoles } from "../services/access/access-policy.js";
 import {
@@ -30,8 +30,8 @@ import {
 } from "../services/access/access-tokens.js";
 import type { Caller, Identity, StoreUsers } from "../services/access/authenticator.js";
 import type { KeyUses } from "../services/access/key-limits.js";
-import { formatAddress, type HostAndPort } from "../services/address.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
+import { guardedCall } from "./guard-interceptor.js";
 import { isLoopbackHost, type TlsOptions } from "./tls.js";
 
 /** Options for authentication and authorization. See docs/security.md. */

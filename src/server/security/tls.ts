@@ -3,6 +3,8 @@
 
 import { X509Certificate } from "node:crypto";
 import { isIPv6 } from "node:net";
+import type { Cancel, Clock, Logger } from "../../raft/runtime/ports.js";
+import { formatAddress, type HostAndPort } from "../../rpc/dialing/address.js";
 import {
   type ConnectionTls,
   requireCertificate,
@@ -10,13 +12,11 @@ import {
   TlsConfigInvalid,
   type TlsMaterial,
   trustOf,
-} from "../../client/connections/tls.js";
-import type { Cancel, Clock, Logger } from "../../raft/runtime/ports.js";
+} from "../../rpc/dialing/tls.js";
 import { rootlessAuthorities, withTrustAnchors } from "../../util/pem.js";
 import { messageOf } from "../../util/thrown.js";
 import { Reloader } from "../files/reloader.js";
 import { readPem } from "../files/text-file.js";
-import { formatAddress, type HostAndPort } from "../services/address.js";
 import { type CertificateExpiry, ExpiryWarnings, expiryOf } from "./expiry.js";
 import { tryHandshake } from "./trial-handshake.js";
 

@@ -16,6 +16,7 @@ import type { InitialMember } from "../../raft/runtime/membership/initialize.js"
 import type { Membership } from "../../raft/runtime/membership/membership.js";
 import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import type { CompactedLog, CompactLogOptions } from "../../raft/runtime/requests/maintenance.js";
+import { callUnary } from "../../rpc/dialing/unary.js";
 import {
   type ChangedNode,
   type MembershipCallsOptions,
@@ -33,7 +34,6 @@ import {
   snapshotInfo,
 } from "./snapshot-download.js";
 import { type ComparedNode, stateRepairCalls } from "./state-comparison.js";
-import { callUnary } from "./unary.js";
 
 /** The part of a RaftNode that this service uses. */
 export interface AdministeredNode extends SnapshottedNode, ChangedNode, ComparedNode {

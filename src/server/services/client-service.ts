@@ -8,8 +8,8 @@ import type { LogIndex } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
 import type { CallOptions } from "../../raft/runtime/requests/calls.js";
+import { callUnary } from "../../rpc/dialing/unary.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
-import { callUnary } from "./unary.js";
 
 /** The part of a RaftNode that this service uses. */
 export interface WritableNode {

@@ -9,7 +9,7 @@ import type { NodeEvents } from "../../raft/runtime/events.js";
 import { type Membership, memberIds } from "../../raft/runtime/membership/membership.js";
 import type { Cancel, Clock, CommandFormats, FormatProposer, Logger } from "../../raft/runtime/ports.js";
 import type { ProposeOptions } from "../../raft/runtime/requests/proposals.js";
-import type { GroupQueue } from "../../util/group-queue.js";
+import type { GroupQueue } from "../../raft/shared/group-queue.js";
 import type { PeerDialer } from "./leader/forwarding.js";
 import { memberMetrics } from "./query-peer.js";
 

@@ -10,18 +10,18 @@ import {
   type MethodImplSpec,
 } from "@connectrpc/connect";
 import { ChangesCompacted, CommandRejected } from "../../machine/errors.js";
+import { errorDetail, type LeaderView, toConnectError } from "../../protocol/connect-errors.js";
+import { rejectionError } from "../../protocol/rejections.js";
+import { hasSideEffects } from "../../protocol/retry-safety.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import { mapStreamErrors } from "../../util/stream-errors.js";
 import { tryAsync } from "../../util/try-async.js";
-import { errorDetail, type LeaderView, toConnectError } from "./connect-errors.js";
 import { eachRoute, type RouteOptions } from "./each-route.js";
 import { FORWARDED_HEADER } from "./leader/forwarding.js";
 import { markAsHandlerError } from "./leader/handler-errors.js";
 import { newRequestId, requestIdIn } from "./leader/request-id.js";
-import { hasSideEffects } from "./leader/retry-safety.js";
-import { rejectionError } from "./rejections.js";
 
 type Routes = (router: ConnectRouter) => void;
 type RequestHead = Pick<HandlerContext, "method" | "requestHeader">;

@@ -7,9 +7,9 @@ import { Auth, type AuthenticateRequest, type AuthenticateResponse } from "../..
 import type { AuthCommand } from "../../gen/records/store_pb.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
+import { callUnary } from "../../rpc/dialing/unary.js";
 import type { AuthorizedOptions } from "../../server/services/leader/current-rules.js";
 import { FORWARDED_HEADER } from "../../server/services/leader/forwarding.js";
-import { callUnary } from "../../server/services/unary.js";
 import { encodeAuthChange } from "../kv/commands/kv-command.js";
 import { formatWith } from "../kv/commands/kv-formats.js";
 import { AUTH_PROBLEMS, ROOT } from "../users/auth.js";

@@ -12,10 +12,10 @@ import {
   RemoveNodeRequestSchema,
   UpdateAddressRequestSchema,
 } from "../../gen/service_pb.js";
+import { errorDetail } from "../../protocol/connect-errors.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { isMember, isVoter } from "../../raft/runtime/membership/membership.js";
-import { addressProblem } from "../../server/services/address.js";
-import { errorDetail } from "../../server/services/connect-errors.js";
+import { addressProblem } from "../../rpc/dialing/address.js";
 import { membershipMessage } from "../../server/services/membership/membership-message.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { messageOf } from "../../util/thrown.js";

@@ -4,8 +4,8 @@ import type { DescMethod } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { Watch } from "../../gen/etcd/rpc_pb.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import { errorDetail, RulesChanged } from "../../protocol/connect-errors.js";
 import { type ErrorReason, isKnownReason } from "../../raft/runtime/outcomes.js";
-import { errorDetail, RulesChanged } from "../../server/services/connect-errors.js";
 import { mapStreamErrors } from "../../util/stream-errors.js";
 import { AUTH_PROBLEMS } from "../users/auth.js";
 

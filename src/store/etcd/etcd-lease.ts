@@ -16,8 +16,8 @@ import {
   KeepLeaseRequestSchema,
   RevokeLeaseRequestSchema,
 } from "../../gen/service_pb.js";
-import { errorDetail } from "../../server/services/connect-errors.js";
-import { durationMs, longMs, shortMs } from "../../util/long-duration.js";
+import { errorDetail } from "../../protocol/connect-errors.js";
+import { durationMs, longMs, shortMs } from "../../protocol/long-duration.js";
 import { sortInSlices } from "../../util/sliced-sort.js";
 import { mapInSlices, runInTurns, type Work } from "../../util/work.js";
 import { forwardInSlices, preEncoded } from "../kv/commands/sliced-protobuf.js";

@@ -2,21 +2,21 @@
 
 import { create } from "@bufbuild/protobuf";
 import { Code, type ServiceImpl } from "@connectrpc/connect";
-import { encodeBackupTrailerForEtcd } from "../../admin/backup-format.js";
 import {
   AlarmType,
   Maintenance,
   MoveLeaderResponseSchema,
   SnapshotResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
+import { encodeBackupTrailerForEtcd } from "../../protocol/backup-format.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import { isVoter } from "../../raft/runtime/membership/membership.js";
+import { callUnary } from "../../rpc/dialing/unary.js";
 import {
   LONG_WORK_BUDGET,
   requireState,
   SnapshotDownloads,
 } from "../../server/services/snapshot-download.js";
-import { callUnary } from "../../server/services/unary.js";
 import { membersWithoutSpace } from "./etcd-alarms.js";
 import { etcdError, streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";

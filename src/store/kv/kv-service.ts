@@ -16,16 +16,16 @@ import {
   type WatchRequest,
   type WatchResponse,
 } from "../../gen/service_pb.js";
+import { reasonOf } from "../../protocol/connect-errors.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import type { Clock } from "../../raft/runtime/ports.js";
+import { callUnary } from "../../rpc/dialing/unary.js";
 import { responseMemoryOf } from "../../rpc/memory/reservation.js";
 import type { CommandFormatMonitor } from "../../server/services/command-formats.js";
-import { reasonOf } from "../../server/services/connect-errors.js";
 import type { LeaderOperation } from "../../server/services/leader/forwarding.js";
 import type { LeaderCalls } from "../../server/services/leader/leader-calls.js";
-import { callUnary } from "../../server/services/unary.js";
+import { systemClock } from "../../util/system-clock.js";
 import { runInTurns } from "../../util/work.js";
 import { encodeDelete, encodeDeleteRange, encodeSet, encodeTxn } from "./commands/kv-command.js";
 import { formatWith } from "./commands/kv-formats.js";

@@ -14,7 +14,6 @@ import { plainOptions } from "../../raft/core/plain-options.js";
 import { type LogIndex, minOf } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import type {
   Command,
   CommandFormats,
@@ -29,6 +28,7 @@ import { removeCopies } from "../../raft/storage/lmdb/copy-and-swap.js";
 import { isMissing, makeFolderDurable } from "../../raft/storage/storage-files.js";
 import { delay } from "../../util/delay.js";
 import type { HistogramView } from "../../util/histogram.js";
+import { systemClock } from "../../util/system-clock.js";
 import { toError } from "../../util/thrown.js";
 import { finish, runInSlices, type SliceOptions, type Work } from "../../util/work.js";
 import { readEtcdTxn } from "../etcd/etcd-reads.js";

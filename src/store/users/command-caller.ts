@@ -10,10 +10,10 @@ import {
   type KvCommand,
   KvCommandSchema,
 } from "../../gen/records/store_pb.js";
+import { RulesChanged } from "../../protocol/connect-errors.js";
 import { assertNever } from "../../raft/core/errors.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import type { Identity } from "../../server/services/access/authenticator.js";
-import { RulesChanged } from "../../server/services/connect-errors.js";
 import { prefixSpan } from "../kv/kv-key-range.js";
 import type { KvLeases } from "../kv/leases/kv-leases.js";
 import type { KvAuth } from "./auth.js";

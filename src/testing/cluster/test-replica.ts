@@ -15,7 +15,7 @@ import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../raft/runtime/errors.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { CallOptions } from "../../raft/runtime/requests/calls.js";
-import { DEFAULT_LOGGER } from "../../util/default-logger.js";
+import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import { messageOf } from "../../util/thrown.js";
 import type { NodeProcess } from "./node-process.js";
 import { TestNode } from "./test-node.js";

@@ -12,7 +12,7 @@ import { PROGRAM_FILE, type ProgramFile } from "../../machine/required-program.j
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import { safeLogger } from "../../raft/runtime/safe-logger.js";
-import { DEFAULT_LOGGER } from "../../util/default-logger.js";
+import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import { STOPPED_CLOCK } from "../time/stopped-clock.js";
 import { describeBytes, type MachineDriver } from "./machine-driver.js";
 import { TestReplica } from "./test-replica.js";

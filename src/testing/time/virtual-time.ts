@@ -1,8 +1,8 @@
 // A scheduler that drives itself. Work that needs no time runs at once. Time advances only while a test is waiting for something,
 // and stops at the instant the wait ends, so the test continues at the same point in every run.
 
-import { systemClock } from "../../raft/runtime/loop/system-clock.js";
 import { endsWithin } from "../../util/delay.js";
+import { systemClock } from "../../util/system-clock.js";
 import { drainMicrotasks } from "./microtasks.js";
 import { type Event, type Process, Scheduler } from "./scheduler.js";
 

@@ -3,12 +3,12 @@
 import { crc32 } from "node:zlib";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
+import { SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
 import {
   BACKUP_FOOTER_BYTES,
   encodeBackupTrailer,
   encodeBackupTrailerForEtcd,
-} from "../../../src/admin/backup-format.js";
-import { SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
+} from "../../../src/protocol/backup-format.js";
 
 const SECTOR_BYTES = 512;
 const CHECKSUM_BYTES = 32;

@@ -18,7 +18,7 @@ import { KvSnapshotHeaderSchema } from "../../../src/gen/records/store_pb.js";
 import { MembershipSchema, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { READ_BYTES } from "../../../src/raft/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
-import { formatAddress } from "../../../src/server/services/address.js";
+import { formatAddress } from "../../../src/rpc/dialing/address.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../../src/store/server.js";

@@ -11,8 +11,8 @@ import {
   ReadConsistency,
   Role,
 } from "../../../src/gen/service_pb.js";
-import { systemClock } from "../../../src/raft/runtime/loop/system-clock.js";
 import { delay } from "../../../src/util/delay.js";
+import { systemClock } from "../../../src/util/system-clock.js";
 import { callInMemory } from "../called-nodes.js";
 import { type StandIn, standInForNodes, standInForPorts } from "../stand-ins.js";
 import { simulateTime } from "../surroundings.js";

@@ -8,8 +8,8 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../../src/gen/service_pb.js";
+import { NO_LEADER, toConnectError } from "../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
-import { NO_LEADER, toConnectError } from "../../../src/server/services/connect-errors.js";
 import { inTime } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";

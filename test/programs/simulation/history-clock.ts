@@ -1,4 +1,4 @@
-// Replaces src/raft/runtime/loop/system-clock.ts for the store's history and watches, and node:timers/promises for the code that copies
+// Replaces src/util/system-clock.ts for the store's history and watches, and node:timers/promises for the code that copies
 // the log.
 
 import type { KvHistory } from "../../../src/store/kv/history/kv-history.js";

@@ -7,13 +7,13 @@ import { maxElectionTick, minElectionTick } from "../../../src/raft/core/config.
 import { newConfState, newMessage, newNormalEntry, newSnapshot } from "../../../src/raft/core/messages.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { Inbox } from "../../../src/raft/runtime/loop/inbox.js";
-import { systemClock } from "../../../src/raft/runtime/loop/system-clock.js";
 import { Ticker } from "../../../src/raft/runtime/loop/ticker.js";
 import { NodeMetrics } from "../../../src/raft/runtime/metrics.js";
 import { raftConfig } from "../../../src/raft/runtime/options.js";
 import { type Call, Calls } from "../../../src/raft/runtime/requests/calls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { Histogram } from "../../../src/util/histogram.js";
+import { systemClock } from "../../../src/util/system-clock.js";
 import { propertyRuns } from "../../support/property.js";
 
 const beat = () => newMessage(MessageType.MsgHeartbeat, 1n);

@@ -6,13 +6,13 @@ import { createServer, type ServerHttp2Session, type ServerHttp2Stream } from "n
 import { type AddressInfo, createServer as createTcpServer, type Socket } from "node:net";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { failureOf } from "../../../src/client/error.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/raft/runtime/ports.js";
+import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
+import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { EXCHANGE_PATH, encodeResponse, readRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { FRAME_PREFIX_BYTES, FrameReader, framed } from "../../../src/rpc/wire/message-frames.js";
-import { callUnary } from "../../../src/server/services/unary.js";
 import { systemClock } from "../../raft/transport/support/doubles.js";
 import { exchangeOn, sessionTo } from "../support/loopback.js";
 

@@ -5,7 +5,6 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
-import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { RaftAdminService, SkipEntryStepRequest_Step as Step } from "../../../src/gen/service_pb.js";
 import {
   defineDurableMachine,
@@ -15,8 +14,9 @@ import {
   startRaftHost,
   table,
 } from "../../../src/index.js";
+import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
+import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
-import { callUnary } from "../../../src/server/services/unary.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { closeAfterTest } from "../../support/teardown.js";

@@ -6,12 +6,12 @@ import { type AddressInfo, connect, createServer as createProxy, type Socket } f
 import { createClient, type HandlerContext, type Transport } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { transportLimits } from "../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
-import { callUnary } from "../../../src/server/services/unary.js";
+import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
+import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { ManualClock } from "../../../src/testing.js";
 import { wireTo } from "../../raft/transport/support/sockets.js";
 import { freePorts } from "../../support/ports.js";

@@ -5,18 +5,18 @@ import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
-import { groupDialer } from "../../../src/client/connections/group-dialer.js";
-import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import {
   EntryStanding,
   RaftAdminService,
   SkipEntryStepRequest_Step as Step,
 } from "../../../src/gen/service_pb.js";
 import { defineMachine, embedRaftNode } from "../../../src/index.js";
+import { groupDialer } from "../../../src/protocol/group-dialer.js";
 import type { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { Command } from "../../../src/raft/runtime/ports.js";
+import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
+import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import type { RaftHost } from "../../../src/server/host/raft-host.js";
-import { callUnary } from "../../../src/server/services/unary.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

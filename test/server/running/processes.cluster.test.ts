@@ -11,13 +11,13 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../../src/gen/service_pb.js";
+import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { GROUP_HEADER } from "../../../src/raft/transport/headers.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
 import { LeaderBalance } from "../../../src/server/host/groups/leader-balance.js";
 import type { RaftHostOptions } from "../../../src/server/host/raft-host.js";
 import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
 import { DuplicateNodeDetector } from "../../../src/server/process/peers/duplicate-node-detector.js";
-import { errorDetail } from "../../../src/server/services/connect-errors.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

@@ -10,13 +10,13 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { PlacementClient } from "../../../src/client/client.js";
-import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
-import { type ClientTls, TlsConfigInvalid } from "../../../src/client/connections/tls.js";
 import {
   PlacementCenterService,
   RaftMetricsService,
   SendRaftMessageRequestSchema,
 } from "../../../src/gen/service_pb.js";
+import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
+import { type ClientTls, TlsConfigInvalid } from "../../../src/rpc/dialing/tls.js";
 import { clientsAddressAt } from "../../../src/server/process/addresses.js";
 import { Certificates, requireLoopback, type TlsOptions } from "../../../src/server/security/tls.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";

@@ -7,11 +7,11 @@ import { restoreBackup, saveBackup } from "../../../src/admin/backup/backups.js"
 import { PlacementClient } from "../../../src/client/client.js";
 import { clusterTransport } from "../../../src/client/cluster/node.js";
 import { resumeStream } from "../../../src/client/cluster/resume-stream.js";
-import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { expectationOf } from "../../../src/client/known-cluster.js";
 import { RaftClientService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { errorDetail } from "../../../src/protocol/connect-errors.js";
+import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
 import { clientRoutes } from "../../../src/server/services/client-service.js";
-import { errorDetail } from "../../../src/server/services/connect-errors.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { addressesFor, leaderOf, startWords, type TestAddress } from "../services/nodes.js";

@@ -3,9 +3,9 @@
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftClientService, ReadConsistency } from "../../../src/gen/service_pb.js";
+import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
 import { clientRoutes } from "../../../src/server/services/client-service.js";
-import { errorDetail } from "../../../src/server/services/connect-errors.js";
 import { Tally } from "../../support/tally.js";
 import { addressesFor, serve, startNode, transportTo } from "./nodes.js";
 

@@ -12,12 +12,12 @@ import {
   type Transport,
 } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../../src/client/connections/peer-dialer.js";
 import { Health } from "../../../src/gen/grpc/health/v1/health_pb.js";
 import { ServerReflection } from "../../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as Alpha } from "../../../src/gen/grpc/reflection/v1alpha/reflection_pb.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
-import { errorDetail } from "../../../src/server/services/connect-errors.js";
+import { errorDetail } from "../../../src/protocol/connect-errors.js";
+import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
 import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
 import { healthRoutes } from "../../../src/server/services/monitoring/health-service.js";
 import { metricsRoutes } from "../../../src/server/services/monitoring/metrics-service.js";

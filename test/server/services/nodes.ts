@@ -4,14 +4,14 @@
 import { ConnectError, type ConnectRouter, type Transport } from "@connectrpc/connect";
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished } from "vitest";
+import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
+import { formatAddress } from "../../../src/rpc/dialing/address.js";
 import type { EmbedOptions } from "../../../src/server/embed-options.js";
 import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/server/embedded-node.js";
-import { formatAddress } from "../../../src/server/services/address.js";
-import { errorDetail } from "../../../src/server/services/connect-errors.js";
 import { freePorts } from "../../store/cluster.js";
 import { failureOf } from "../../support/failure.js";
 import { closeAfterTest } from "../../support/teardown.js";

@@ -22,8 +22,8 @@ import { Code, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ServerReflection } from "../../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as ServerReflectionAlpha } from "../../../src/gen/grpc/reflection/v1alpha/reflection_pb.js";
+import { errorDetail } from "../../../src/protocol/connect-errors.js";
 import type { EmbeddedNode } from "../../../src/server/embedded-node.js";
-import { errorDetail } from "../../../src/server/services/connect-errors.js";
 import type { TextStateMachine } from "../../support/text-state-machine.js";
 import { errorOf, PROTOCOLS, type Protocol, startGroup, transportTo } from "./nodes.js";
 

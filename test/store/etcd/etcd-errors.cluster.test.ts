@@ -7,15 +7,15 @@ import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Watch } from "../../../src/gen/etcd/rpc_pb.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
-import { ServiceError } from "../../../src/raft/routing/errors.js";
-import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import type { ErrorReason } from "../../../src/raft/runtime/outcomes.js";
 import {
   ERROR_TABLE,
   errorDetail,
   RulesChanged,
   toConnectError,
-} from "../../../src/server/services/connect-errors.js";
+} from "../../../src/protocol/connect-errors.js";
+import { ServiceError } from "../../../src/raft/routing/errors.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
+import type { ErrorReason } from "../../../src/raft/runtime/outcomes.js";
 import { etcdRefusal, withEtcdErrors } from "../../../src/store/etcd/etcd-errors.js";
 import { AUTH_PROBLEMS } from "../../../src/store/users/auth.js";
 

@@ -23,7 +23,7 @@ import {
   Watch,
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvCommandSchema } from "../../../src/gen/records/store_pb.js";
-import { callUnary } from "../../../src/server/services/unary.js";
+import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { Passwords } from "../../../src/store/users/passwords.js";
 import { startMemoryNode } from "../memory-node.js";
 import { followerOf } from "./follower.js";

@@ -1,7 +1,7 @@
 import { createRouterTransport, type Transport } from "@connectrpc/connect";
-import { systemClock } from "../../../src/raft/runtime/loop/system-clock.js";
 import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
 import { etcdRoutes } from "../../../src/store/etcd/etcd-routes.js";
+import { systemClock } from "../../../src/util/system-clock.js";
 import type { MemoryNode } from "../memory-node.js";
 
 /** Serves etcd's API from an in-memory follower that uses these parts and forwards its writes to the leader. */

@@ -8,7 +8,7 @@ import type {
   MessageShape,
 } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { errorDetail } from "../../../src/server/services/connect-errors.js";
+import { errorDetail } from "../../../src/protocol/connect-errors.js";
 
 export interface Target {
   /** The node's `--listen` address, as host:port. */

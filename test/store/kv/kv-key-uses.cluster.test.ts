@@ -34,9 +34,9 @@ import {
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService, type TxnOperation, TxnOperationSchema } from "../../../src/gen/service_pb.js";
 import type { RoutedNode } from "../../../src/raft/routing/leader-router.js";
+import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { tokenLimits } from "../../../src/server/services/access/key-limits.js";
 import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
-import { callUnary } from "../../../src/server/services/unary.js";
 import type { EtcdParts } from "../../../src/store/etcd/etcd-parts.js";
 import { etcdRoutes } from "../../../src/store/etcd/etcd-routes.js";
 import { kvKeyUses, type SpanUse } from "../../../src/store/kv/kv-key-uses.js";

@@ -2,8 +2,8 @@
 
 import { expect, test } from "vitest";
 import { AccessService, KvService } from "../../../src/gen/service_pb.js";
+import { toConnectError } from "../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
-import { toConnectError } from "../../../src/server/services/connect-errors.js";
 import { type ConsolePage, openConsole, outOfReach } from "./support/console-page.js";
 import { type ConsoleStore, startStore } from "./support/console-store.js";
 import { all, nameOf, textOf } from "./support/dom.js";

@@ -6,8 +6,8 @@ import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@conne
 import { expect, test, vi } from "vitest";
 import { BackupFile } from "../../../src/admin/backup/file/backup-file.js";
 import { AccessService, RaftAdminService, RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
+import { toConnectError } from "../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import { toConnectError } from "../../../src/server/services/connect-errors.js";
 import { newBackup } from "../../admin/backup/backup-files.js";
 import { openConsole, openPage } from "./support/console-page.js";
 import { all } from "./support/dom.js";

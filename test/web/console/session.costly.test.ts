@@ -12,8 +12,8 @@ import {
   Role,
   WhoAmIResponseSchema,
 } from "../../../src/gen/service_pb.js";
+import { toConnectError } from "../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import { toConnectError } from "../../../src/server/services/connect-errors.js";
 import { openConsole, openPage, outOfReach } from "./support/console-page.js";
 import { all } from "./support/dom.js";
 

@@ -1,6 +1,6 @@
 // Connects to the processes of a running cluster with many groups, and surveys them.
 
-import { clientDialer } from "../../../client/connections/client-dialer.js";
+import { clientDialer } from "../../../client/client-dialer.js";
 import type { PlacementClientOptions } from "../../../client/options.js";
 import type { PeerDialer } from "../../../server/services/leader/forwarding.js";
 import { messageOf } from "../../../util/thrown.js";

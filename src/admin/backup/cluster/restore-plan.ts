@@ -2,10 +2,10 @@
 
 import { type GroupReport, GroupState, ProcessState, type SnapshotInfo } from "../../../gen/service_pb.js";
 import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.js";
+import { nodesNamed } from "../../../raft/remedies/nodes-named.js";
 import { remedy } from "../../../raft/remedies/remedy.js";
 import { bootstrapIdOf, restoredStateId } from "../../../raft/runtime/membership/bootstrap-id.js";
 import { initialMembers } from "../../../server/host/directory/entries.js";
-import { nodesNamed } from "../../../util/nodes-named.js";
 import type { ClusterState } from "../../hosts/cluster-state.js";
 import { refusal } from "../backup-error.js";
 

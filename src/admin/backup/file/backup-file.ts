@@ -3,6 +3,11 @@
 import { type FileHandle, open } from "node:fs/promises";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { type SnapshotInfo, SnapshotInfoSchema } from "../../../gen/service_pb.js";
+import {
+  BACKUP_FOOTER_BYTES,
+  decodeBackupFooter,
+  encodeBackupTrailer,
+} from "../../../protocol/backup-format.js";
 import { fromRecord } from "../../../raft/runtime/membership/membership.js";
 import {
   descriptorOf,
@@ -16,7 +21,6 @@ import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import { membershipMessage } from "../../../server/services/membership/membership-message.js";
 import { crc32 } from "../../../util/checksum.js";
 import { messageOf } from "../../../util/thrown.js";
-import { BACKUP_FOOTER_BYTES, decodeBackupFooter, encodeBackupTrailer } from "../../backup-format.js";
 import { damagedBackup, unreadableBackup } from "../backup-error.js";
 
 /** An open backup. The caller closes it. */

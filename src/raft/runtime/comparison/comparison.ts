@@ -9,9 +9,9 @@ import {
   type StateDigest,
   ComparisonSignal_Step as Step,
 } from "../../../gen/records/raft_pb.js";
-import type { GroupQueue, Turn } from "../../../util/group-queue.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, NodeId, Term } from "../../core/types.js";
+import type { GroupQueue, Turn } from "../../shared/group-queue.js";
 import type { Applier } from "../loop/applier.js";
 import { isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";

@@ -3,7 +3,7 @@
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { Comparison } from "../comparison/comparison.js";
-import type { Failover } from "../failover.js";
+import type { Failover } from "../leader-loss.js";
 import type { NodeContext } from "../node-context.js";
 import type { SnapshotStore } from "../ports.js";
 import type { Requests } from "../requests/requests.js";

@@ -1,7 +1,7 @@
 // Holds a replica's place in the queue of its process, and wakes it when its turn begins.
 
-import type { GroupQueue, Turn, TurnReason } from "../../../util/group-queue.js";
 import type { RawNode } from "../../core/raw-node.js";
+import type { GroupQueue, Turn, TurnReason } from "../../shared/group-queue.js";
 
 /** A turn lasts at most this many election timeouts, which is enough for an election with a split vote. */
 const TURN_TIMEOUTS = 4;

@@ -10,11 +10,11 @@
 //   stopped while its process lives on is detected.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
-import type { TurnReason } from "../../../util/group-queue.js";
 import { newMessage } from "../../core/messages.js";
 import { leaderOf } from "../../core/raft/state.js";
 import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
-import { type Failover, isFromLeader } from "../failover.js";
+import type { TurnReason } from "../../shared/group-queue.js";
+import { type Failover, isFromLeader } from "../leader-loss.js";
 import type { Ticker } from "../loop/ticker.js";
 import { BOOTSTRAP_TERM } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";

@@ -12,9 +12,9 @@
 // Time is counted in ticks of this process, so a local stall does not count.
 
 import type { FailureClass } from "../../../rpc/transport-errors.js";
-import { GroupQueue } from "../../../util/group-queue.js";
 import type { NodeId } from "../../core/types.js";
 import type { Cancel, Clock, PeerLiveness } from "../../runtime/ports.js";
+import { GroupQueue } from "../../shared/group-queue.js";
 import { LivenessNotifier } from "./liveness-notifier.js";
 
 export interface ProcessLivenessOptions {

@@ -25,7 +25,7 @@ import { endsWithin } from "../../../util/delay.js";
 import { Wakeup } from "../../../util/wakeup.js";
 import type { SkipAudit, SkippingReplica } from "../../services/skip-entry.js";
 import { AppliedMark } from "./applied-mark.js";
-import { Attempts, type IndexSpan, poisonOf } from "./attempts.js";
+import { Attempts, type IndexSpan, poisonOf } from "./replay-marker.js";
 import { type SkipRecord, SkipRecords } from "./skip-records.js";
 
 /** How long a suspected command has the process to itself before that of another group begins. */

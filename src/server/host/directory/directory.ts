@@ -13,12 +13,12 @@ import {
 import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import type { Logger } from "../../../raft/runtime/ports.js";
+import { requireDialable } from "../../../rpc/dialing/address.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import { advertisedAddress } from "../../process/addresses.js";
 import { directoryFile } from "../../process/host-folder.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { type MemberList, readId } from "../../process/node-options.js";
-import { requireDialable } from "../../services/address.js";
 import { deletedGroups, MAX_ZONE_LENGTH, mergeDeletions, mergeEntries, newerOperation } from "./entries.js";
 
 export interface DirectoryOptions {

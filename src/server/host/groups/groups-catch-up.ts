@@ -3,8 +3,8 @@
 
 import type { Clock, StateMachine } from "../../../raft/runtime/ports.js";
 import type { RaftNode } from "../../../raft/runtime/raft-node.js";
+import type { GroupQueue } from "../../../raft/shared/group-queue.js";
 import { endsWithin } from "../../../util/delay.js";
-import type { GroupQueue } from "../../../util/group-queue.js";
 import { CatchUp } from "../../services/monitoring/readiness.js";
 import type { HostedGroups } from "./hosted-groups.js";
 

@@ -15,9 +15,9 @@ import {
   type ReturningLog,
 } from "../../../raft/runtime/membership/readmission.js";
 import type { StateMachine } from "../../../raft/runtime/ports.js";
+import type { GroupQueue, Turn, TurnReason } from "../../../raft/shared/group-queue.js";
 import { isDamage } from "../../../raft/storage/storage-fault.js";
 import { syncFolder } from "../../../raft/storage/storage-files.js";
-import type { GroupQueue, Turn, TurnReason } from "../../../util/group-queue.js";
 import { toError } from "../../../util/thrown.js";
 import type { GroupSettings } from "../../group/group-options.js";
 import type { GroupBootstrap } from "../../group/group-startup.js";

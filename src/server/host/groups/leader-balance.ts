@@ -8,7 +8,7 @@ import type { Cancel, Clock, Logger, PeerLiveness } from "../../../raft/runtime/
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import { canTakeOver } from "../../../raft/runtime/requests/transfer.js";
 import type { NodeStatus } from "../../../raft/runtime/status.js";
-import type { GroupQueue } from "../../../util/group-queue.js";
+import type { GroupQueue } from "../../../raft/shared/group-queue.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { preferredLeader } from "../../group/preferred-leader.js";
 

@@ -7,11 +7,11 @@ import { restoredStateId } from "../../../raft/runtime/membership/bootstrap-id.j
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../../raft/runtime/membership/membership.js";
 import { refused } from "../../../raft/runtime/membership/membership-change.js";
 import type { StateMachine } from "../../../raft/runtime/ports.js";
+import { requireDialable } from "../../../rpc/dialing/address.js";
 import { crc32 } from "../../../util/checksum.js";
 import { messageOf } from "../../../util/thrown.js";
 import { untilAborted } from "../../../util/until-aborted.js";
 import type { HostProcess } from "../../process/host-process.js";
-import { requireDialable } from "../../services/address.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
 type Parts = AsyncIterable<RestoreReplicaRequest>;

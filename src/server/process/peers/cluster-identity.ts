@@ -2,15 +2,15 @@
 
 import { create, type DescMethod } from "@bufbuild/protobuf";
 import { type NodeIdentity, NodeIdentitySchema } from "../../../gen/service_pb.js";
-import { ServiceError } from "../../../raft/routing/errors.js";
+import { NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
 import {
   areDifferentClusters,
   type Folders,
   parseRecords,
   shareFolder,
-} from "../../../util/folder-records.js";
-import { NO_LEADER, toConnectError } from "../../services/connect-errors.js";
-import { markAsNotStarted } from "../../services/leader/retry-safety.js";
+} from "../../../protocol/folder-records.js";
+import { markAsNotStarted } from "../../../protocol/retry-safety.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
 import type { HostIdentities } from "./host-identities.js";
 
 export interface ClusterIdentityOptions {

@@ -1,13 +1,13 @@
 // Decides who is at fault when two nodes know different folders for one node id. See the table in docs/decisions/0016.
 
-import type { NodeId } from "../../../raft/core/types.js";
 import {
   areDifferentClusters,
   disputedNodes,
   hasSeenElection,
   type Report,
   shareFolder,
-} from "../../../util/folder-records.js";
+} from "../../../protocol/folder-records.js";
+import type { NodeId } from "../../../raft/core/types.js";
 
 /**
  * - `sender`: the receiver knows the sender with another folder.

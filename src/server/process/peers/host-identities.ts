@@ -3,6 +3,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { ConfStateSchema } from "../../../gen/eraftpb_pb.js";
+import type { Report } from "../../../protocol/folder-records.js";
 import type { GroupId, NodeId, Term } from "../../../raft/core/types.js";
 import {
   BOOTSTRAP_TERM,
@@ -11,7 +12,6 @@ import {
   membershipOf,
 } from "../../../raft/runtime/membership/membership.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
-import type { Report } from "../../../util/folder-records.js";
 import { FolderEpoch } from "./folder-epoch.js";
 import { MemberIdentities, type Rejection } from "./member-identities.js";
 

@@ -4,17 +4,17 @@
 
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
-import type { LogIndex, NodeId, Term } from "../../../raft/core/types.js";
-import { type Membership, memberIds } from "../../../raft/runtime/membership/membership.js";
-import { SILENT } from "../../../raft/runtime/options.js";
-import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
 import {
   type FolderRecord,
   type Folders,
   formatRecords,
   parseRecords,
   type Report,
-} from "../../../util/folder-records.js";
+} from "../../../protocol/folder-records.js";
+import type { LogIndex, NodeId, Term } from "../../../raft/core/types.js";
+import { type Membership, memberIds } from "../../../raft/runtime/membership/membership.js";
+import { SILENT } from "../../../raft/runtime/options.js";
+import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import { disputeBetween } from "./disputes.js";
 import { Suspension, type SuspensionOptions } from "./suspension.js";

@@ -4,11 +4,11 @@
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import type { ConnectError } from "@connectrpc/connect";
+import { NO_LEADER, reasonOf, toConnectError } from "../../../protocol/connect-errors.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Cancel, Clock, Logger } from "../../../raft/runtime/ports.js";
 import { Bag } from "../../../util/ring-map.js";
-import { NO_LEADER, reasonOf, toConnectError } from "../connect-errors.js";
 import {
   type AccessRole,
   isOpenToAll,

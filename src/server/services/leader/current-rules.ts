@@ -2,10 +2,10 @@
 // it runs, and after this node has caught up, this checks that the permissions are unchanged.
 
 import type { HandlerContext } from "@connectrpc/connect";
+import { RulesChanged } from "../../../protocol/connect-errors.js";
 import type { RoutedNode } from "../../../raft/routing/leader-router.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
-import { RulesChanged } from "../connect-errors.js";
 
 /** Added to the options of a write, so that the state machine can check the permission again when it applies the command. */
 export interface AuthorizedOptions extends CallOptions {

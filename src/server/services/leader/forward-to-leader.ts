@@ -18,10 +18,16 @@ import {
 } from "@connectrpc/connect";
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
 import { ErrorDetail_Outcome } from "../../../gen/service_pb.js";
+import { errorDetail } from "../../../protocol/connect-errors.js";
+import { endToEndHeaders } from "../../../protocol/end-to-end-headers.js";
+import {
+  ensureIdempotencyKey,
+  isIdempotent,
+  markAsNotStarted,
+  wasNotStarted,
+} from "../../../protocol/retry-safety.js";
 import type { RoutedNode } from "../../../raft/routing/leader-router.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import { errorDetail } from "../connect-errors.js";
-import { endToEndHeaders } from "../end-to-end-headers.js";
 import { withClientError } from "../route-errors.js";
 import {
   type ForwardOptions,
@@ -31,7 +37,6 @@ import {
 } from "./forwarding.js";
 import { isMarked, markAsHandlerError } from "./handler-errors.js";
 import type { LeaderCalls } from "./leader-calls.js";
-import { ensureIdempotencyKey, isIdempotent, markAsNotStarted, wasNotStarted } from "./retry-safety.js";
 
 /** The part of a replica that forwarding uses. The argument of `routes`, an embedded node and a group all fit. */
 export interface ForwardingReplica {

@@ -3,7 +3,7 @@
 
 import { ConnectError } from "@connectrpc/connect";
 import { ErrorDetailSchema } from "../../../gen/service_pb.js";
-import { errorDetail } from "../connect-errors.js";
+import { errorDetail } from "../../../protocol/connect-errors.js";
 
 /** The mark is the first ErrorDetail. Nodes of all versions pass on an unknown reason and never retry it. */
 const MARK = { reason: "handlerError" };

@@ -2,6 +2,7 @@
 
 import type { HandlerContext } from "@connectrpc/connect";
 import { ReadConsistency } from "../../../gen/service_pb.js";
+import { type CallPurpose, errorDetail } from "../../../protocol/connect-errors.js";
 import { ShuttingDown } from "../../../raft/routing/errors.js";
 import {
   type Forwarding,
@@ -18,7 +19,6 @@ import { mapPipelined } from "../../../util/map-pipelined.js";
 import { PooledSignal } from "../../../util/pooled-signal.js";
 import { Bag } from "../../../util/ring-map.js";
 import { tryAsync } from "../../../util/try-async.js";
-import { type CallPurpose, errorDetail } from "../connect-errors.js";
 import { type AuthorizedOptions, CurrentRules } from "./current-rules.js";
 import {
   clientHeadersOf,

@@ -1,10 +1,10 @@
 // Restricts a service to the leader. The other nodes respond with the leader's address.
 
 import type { Interceptor } from "@connectrpc/connect";
+import { toConnectError } from "../../../protocol/connect-errors.js";
+import { markAsNotStarted } from "../../../protocol/retry-safety.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { requireLeader } from "../../../raft/routing/leader-router.js";
-import { toConnectError } from "../connect-errors.js";
-import { markAsNotStarted } from "./retry-safety.js";
 
 /** The part of a RaftNode that `leaderOnly` uses. */
 export interface LedNode {

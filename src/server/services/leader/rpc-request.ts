@@ -1,12 +1,6 @@
 // An RPC as the router sees it: its deadline and cancellation come from its context, and its errors are ConnectErrors.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
-import { ServiceError } from "../../../raft/routing/errors.js";
-import { type CallBudgetLimits, RoutedRequest } from "../../../raft/routing/request.js";
-import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import { type Failure, isKnownReason, outcomeOfAttempt, REASONS } from "../../../raft/runtime/outcomes.js";
-import type { Clock, Logger } from "../../../raft/runtime/ports.js";
-import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import {
   type CallPurpose,
   errorDetail,
@@ -15,7 +9,13 @@ import {
   statedOutcome,
   toConnectError,
   withUnknownOutcome,
-} from "../connect-errors.js";
+} from "../../../protocol/connect-errors.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import { type CallBudgetLimits, RoutedRequest } from "../../../raft/routing/request.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { type Failure, isKnownReason, outcomeOfAttempt, REASONS } from "../../../raft/runtime/outcomes.js";
+import type { Clock, Logger } from "../../../raft/runtime/ports.js";
+import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import { isForwarded } from "./forwarding.js";
 import { markAsHandlerError, withoutMark } from "./handler-errors.js";
 import { lazyContextOf } from "./lazy-call-context.js";

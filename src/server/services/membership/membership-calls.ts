@@ -19,12 +19,12 @@ import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
 import type { TargetMember } from "../../../raft/runtime/membership/membership-target.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
+import { addressProblem } from "../../../rpc/dialing/address.js";
+import { callUnary } from "../../../rpc/dialing/unary.js";
 import { isSameAddress } from "../../../util/same-address.js";
-import { addressProblem } from "../address.js";
 import type { AuthorizedOptions } from "../leader/current-rules.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
-import { callUnary } from "../unary.js";
 import { membershipMessage } from "./membership-message.js";
 import { idAt, type MemberAddress, requireReachable } from "./reachability.js";
 

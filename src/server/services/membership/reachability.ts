@@ -3,10 +3,10 @@
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { RaftMetricsService } from "../../../gen/service_pb.js";
+import { errorDetail } from "../../../protocol/connect-errors.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
-import { errorDetail } from "../connect-errors.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 
 export interface MemberAddress {

@@ -21,11 +21,11 @@ import {
   type RevokeLeaseResponse,
   RevokeLeaseResponseSchema,
 } from "../../../gen/service_pb.js";
+import { durationMs, longMs, shortMs } from "../../../protocol/long-duration.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
+import { callUnary } from "../../../rpc/dialing/unary.js";
 import type { LeaderCalls } from "../../../server/services/leader/leader-calls.js";
-import { callUnary } from "../../../server/services/unary.js";
-import { durationMs, longMs, shortMs } from "../../../util/long-duration.js";
 import { mapInSlices, runInTurns } from "../../../util/work.js";
 import { encodeGrantLease, encodeRevokeLease } from "../commands/kv-command.js";
 import { formatForTtl } from "../commands/kv-formats.js";

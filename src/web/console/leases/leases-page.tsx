@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { LeaseInfo, LeasesResponse } from "../../../gen/service_pb.js";
-import { durationMs } from "../../../util/long-duration.js";
+import { durationMs } from "../../../protocol/long-duration.js";
 import { kv } from "../calls.js";
 import { visibleName } from "../keys/key-names.js";
 import { AsOf } from "../parts/as-of.js";

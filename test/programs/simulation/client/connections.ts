@@ -11,7 +11,7 @@ import {
 } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import type { ClientDialer } from "../../../../src/client/options.js";
-import { errorDetail } from "../../../../src/server/services/connect-errors.js";
+import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import type { PeerDialer } from "../../../../src/server/services/leader/forwarding.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import type { Process } from "../../../../src/testing/time/scheduler.js";

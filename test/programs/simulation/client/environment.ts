@@ -1,4 +1,4 @@
-// Replaces time and randomness for the product's client: its globals, src/raft/runtime/loop/system-clock.ts and node:crypto. Client
+// Replaces time and randomness for the product's client: its globals, src/util/system-clock.ts and node:crypto. Client
 // programs are never frozen, and their clocks do not drift.
 
 import type { Clock } from "../../../../src/raft/runtime/ports.js";

@@ -4,15 +4,15 @@
 import type { Message } from "../../../../src/gen/eraftpb_pb.js";
 import { readInvitation } from "../../../../src/raft/runtime/membership/readmission.js";
 import type { Logger, StateMachine } from "../../../../src/raft/runtime/ports.js";
+import { GroupQueue } from "../../../../src/raft/shared/group-queue.js";
 import type { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
 import { UnknownGroups } from "../../../../src/raft/transport/peers/unknown-groups.js";
 import { HostedGroups } from "../../../../src/server/host/groups/hosted-groups.js";
 import { type Split, splitGroup } from "../../../../src/server/host/groups/split.js";
-import { Cleanup } from "../../../../src/server/process/cleanup.js";
 import type { HostProcess } from "../../../../src/server/process/host-process.js";
 import { ProcessClock } from "../../../../src/testing/time/process-clock.js";
 import { Process, type Scheduler } from "../../../../src/testing/time/scheduler.js";
-import { GroupQueue } from "../../../../src/util/group-queue.js";
+import { Cleanup } from "../../../../src/util/cleanup.js";
 import type { Machine, Tenant } from "../machine.js";
 import type { Replica } from "./replica.js";
 

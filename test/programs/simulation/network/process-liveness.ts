@@ -2,9 +2,9 @@
 
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import type { Cancel, Clock, PeerLiveness } from "../../../../src/raft/runtime/ports.js";
+import { GroupQueue } from "../../../../src/raft/shared/group-queue.js";
 import { ProcessLiveness } from "../../../../src/raft/transport/liveness/process-liveness.js";
 import type { Process } from "../../../../src/testing/time/scheduler.js";
-import { GroupQueue } from "../../../../src/util/group-queue.js";
 import type { Network } from "./network.js";
 
 export interface MachineLivenessOptions {

@@ -4,7 +4,7 @@ import { describe, expect, test, vi } from "vitest";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import type { ConfigInput } from "../../../../src/raft/core/index.js";
 import { newMessage, newNormalEntry } from "../../../../src/raft/core/messages.js";
-import { Failover } from "../../../../src/raft/runtime/failover.js";
+import { Failover } from "../../../../src/raft/runtime/leader-loss.js";
 import { NodeMetrics } from "../../../../src/raft/runtime/metrics.js";
 import { Calls } from "../../../../src/raft/runtime/requests/calls.js";
 import {
@@ -15,8 +15,8 @@ import {
   WAKE_UP,
 } from "../../../../src/raft/runtime/signals.js";
 import { Sleep } from "../../../../src/raft/runtime/sleep/sleep.js";
+import { GroupQueue } from "../../../../src/raft/shared/group-queue.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
-import { GroupQueue } from "../../../../src/util/group-queue.js";
 import { ELECTION_MS } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
 import { ack, fromPeer, heartbeatResponse, ofType } from "../../../support/peer-messages.js";

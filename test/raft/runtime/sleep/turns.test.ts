@@ -1,8 +1,8 @@
 // Tests a group that waits behind other groups in the queue of its process. Uses real nodes on in-memory ports.
 
 import { expect, test } from "vitest";
+import { GroupQueue } from "../../../../src/raft/shared/group-queue.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
-import { GroupQueue } from "../../../../src/util/group-queue.js";
 import { ELECTION_MS, Group, TICK_MS } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
 

@@ -18,7 +18,7 @@ import type { Logger } from "../../../../src/raft/runtime/ports.js";
 /** Matches only empty counts. In `toMatchObject`, a plain empty object would match anything. */
 export const NONE: unknown = expect.toSatisfy((counts: object) => Object.keys(counts).length === 0);
 
-export { systemClock } from "../../../../src/raft/runtime/loop/system-clock.js";
+export { systemClock } from "../../../../src/util/system-clock.js";
 
 export class RecordingLogger implements Logger {
   readonly lines: { level: string; fields: object; message: string }[] = [];

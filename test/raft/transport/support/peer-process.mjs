@@ -1,8 +1,8 @@
 // Runs a node's receiving side in its own process. Prints its port, then one line per accepted message.
 
 import { raftRoutes } from "../../../../dist/raft/raft-service.js";
-import { systemClock } from "../../../../dist/raft/runtime/loop/system-clock.js";
 import { listenHttp2 } from "../../../../dist/raft/transport/listeners.js";
+import { systemClock } from "../../../../dist/util/system-clock.js";
 
 const silent = { debug() {}, info() {}, warn() {}, error() {} };
 

@@ -20,6 +20,7 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../../../src/gen/service_pb.js";
+import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { AccessControl, type AccessControlOptions } from "../../../../src/server/services/access/access.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../../../src/server/services/access/access-policy.js";
 import { callerView } from "../../../../src/server/services/access/access-service.js";
@@ -32,7 +33,6 @@ import {
   tokenLines,
 } from "../../../../src/server/services/access/access-tokens.js";
 import type { Caller, StoreUsers } from "../../../../src/server/services/access/authenticator.js";
-import { errorDetail } from "../../../../src/server/services/connect-errors.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { RecordingLogger } from "../../../raft/transport/support/doubles.js";
 

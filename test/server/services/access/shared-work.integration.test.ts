@@ -3,10 +3,10 @@
 import { Code } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { KvService } from "../../../../src/gen/service_pb.js";
+import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { AccessControl } from "../../../../src/server/services/access/access.js";
 import { SharedWork } from "../../../../src/server/services/access/shared-work.js";
-import { errorDetail } from "../../../../src/server/services/connect-errors.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 
 /** Half of the memory limit for waiting requests. */

@@ -4,11 +4,11 @@
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { KvService } from "../../../../src/gen/service_pb.js";
+import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
-import { systemClock } from "../../../../src/raft/runtime/loop/system-clock.js";
 import { type CallOptions, Calls } from "../../../../src/raft/runtime/requests/calls.js";
-import { errorDetail } from "../../../../src/server/services/connect-errors.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
+import { systemClock } from "../../../../src/util/system-clock.js";
 import { FAKE_DIALER, FakeNode } from "../fakes.js";
 import { serve, transportTo } from "../nodes.js";
 

@@ -3,9 +3,9 @@
 import { Code, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftClientService, ReadConsistency } from "../../../../src/gen/service_pb.js";
+import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import type { EmbedOptions } from "../../../../src/server/embed-options.js";
 import { clientRoutes } from "../../../../src/server/services/client-service.js";
-import { errorDetail } from "../../../../src/server/services/connect-errors.js";
 import { leaderOnly } from "../../../../src/server/services/leader/leader-only.js";
 import type { TextStateMachine } from "../../../support/text-state-machine.js";
 import { addressesFor, errorOf, leaderOf, PROTOCOLS, startWords, transportTo } from "../nodes.js";

@@ -3,14 +3,14 @@
 
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { ConnectDialer } from "../../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../../src/gen/service_pb.js";
+import { ERROR_TABLE, errorDetail, toConnectError } from "../../../../src/protocol/connect-errors.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../../../src/raft/runtime/errors.js";
-import { systemClock } from "../../../../src/raft/runtime/loop/system-clock.js";
 import { SERVICE_REASONS } from "../../../../src/raft/runtime/outcomes.js";
-import { ERROR_TABLE, errorDetail, toConnectError } from "../../../../src/server/services/connect-errors.js";
+import { ConnectDialer } from "../../../../src/rpc/dialing/http2-dialer.js";
 import { FORWARDED_HEADER, type LeaderOperation } from "../../../../src/server/services/leader/forwarding.js";
 import { LeaderCalls, type LeaderCallsOptions } from "../../../../src/server/services/leader/leader-calls.js";
+import { systemClock } from "../../../../src/util/system-clock.js";
 import { contextOf, FakeNode } from "../fakes.js";
 import { serve } from "../nodes.js";
 

@@ -13,8 +13,8 @@ import {
   type RaftGroup,
   RaftNodeError,
 } from "../../../../src/index.js";
-import { errorDetail } from "../../../../src/server/services/connect-errors.js";
-import { callUnary } from "../../../../src/server/services/unary.js";
+import { errorDetail } from "../../../../src/protocol/connect-errors.js";
+import { callUnary } from "../../../../src/rpc/dialing/unary.js";
 import type { TextStateMachine } from "../../../support/text-state-machine.js";
 import { addressesFor, errorOf, leaderOf, PROTOCOLS, startWords, transportTo } from "../nodes.js";
 import { Topics } from "../own-service.js";

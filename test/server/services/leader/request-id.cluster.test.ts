@@ -2,13 +2,13 @@
 
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../../src/gen/service_pb.js";
+import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
-import { systemClock } from "../../../../src/raft/runtime/loop/system-clock.js";
-import { errorDetail } from "../../../../src/server/services/connect-errors.js";
+import { ConnectDialer } from "../../../../src/rpc/dialing/http2-dialer.js";
+import { callUnary } from "../../../../src/rpc/dialing/unary.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
-import { callUnary } from "../../../../src/server/services/unary.js";
+import { systemClock } from "../../../../src/util/system-clock.js";
 import { RecordingLogger } from "../../../raft/transport/support/doubles.js";
 import { serve, transportTo } from "../nodes.js";
 

@@ -4,11 +4,11 @@
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ReadConsistency } from "../../../../src/gen/service_pb.js";
+import { errorDetail, toConnectError } from "../../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../../src/raft/routing/errors.js";
 import type { RoutedNode } from "../../../../src/raft/routing/leader-router.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import type { CallOptions } from "../../../../src/raft/runtime/requests/calls.js";
-import { errorDetail, toConnectError } from "../../../../src/server/services/connect-errors.js";
 import type { ForwardOptions } from "../../../../src/server/services/leader/forwarding.js";
 import { LeaderCalls, type LeaderCallsOptions } from "../../../../src/server/services/leader/leader-calls.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";

@@ -4,8 +4,8 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../../src/gen/service_pb.js";
+import { ERROR_TABLE, errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { isKnownReason } from "../../../../src/raft/runtime/outcomes.js";
-import { ERROR_TABLE, errorDetail } from "../../../../src/server/services/connect-errors.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { contextOf, FAKE_DIALER, FakeNode } from "../fakes.js";

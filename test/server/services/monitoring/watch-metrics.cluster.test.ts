@@ -1,7 +1,7 @@
 import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftMetricsService, Role } from "../../../../src/gen/service_pb.js";
-import { errorDetail } from "../../../../src/server/services/connect-errors.js";
+import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { errorOf, PROTOCOLS, refusalOf, startGroup, transportTo } from "../nodes.js";
 
 test.each(PROTOCOLS)(

@@ -3,15 +3,15 @@
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../../../../src/client/connections/peer-dialer.js";
 import { KvService } from "../../../../src/gen/service_pb.js";
-import { systemClock } from "../../../../src/raft/runtime/loop/system-clock.js";
+import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { listenHttp2 } from "../../../../src/raft/transport/listeners.js";
-import { errorDetail } from "../../../../src/server/services/connect-errors.js";
+import { ConnectDialer } from "../../../../src/rpc/dialing/http2-dialer.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { kvRoutes } from "../../../../src/store/kv/kv-service.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
+import { systemClock } from "../../../../src/util/system-clock.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { firstOf } from "../memory-service.js";
 import { applyAll, setCommand } from "../support.js";

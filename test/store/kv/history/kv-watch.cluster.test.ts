@@ -12,7 +12,6 @@ import {
   WatchEventSchema,
   type WatchResponse,
 } from "../../../../src/gen/service_pb.js";
-import { systemClock } from "../../../../src/raft/runtime/loop/system-clock.js";
 import { UNLIMITED_MEMORY } from "../../../../src/rpc/memory/reservation.js";
 import { KvHistory, type KvHistoryLimits } from "../../../../src/store/kv/history/kv-history.js";
 import {
@@ -22,6 +21,7 @@ import {
 } from "../../../../src/store/kv/history/kv-watch.js";
 import { keySpan, prefixSpan } from "../../../../src/store/kv/kv-key-range.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
+import { systemClock } from "../../../../src/util/system-clock.js";
 import { propertyRuns } from "../../../support/property.js";
 import { appendEvents } from "../support.js";
 

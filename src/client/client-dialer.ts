@@ -1,0 +1,35 @@
+// Creates the dialer of a client, with its token and its certificate.
+
+import { ConnectDialer, type ConnectDialerOptions } from "../rpc/dialing/http2-dialer.js";
+import { type ConnectionTls, clientTls } from "../rpc/dialing/tls.js";
+import { bearer } from "../server/services/access/access-tokens.js";
+import type { PlacementClientOptions } from "./options.js";
+
+/** The stream that a client's calls share makes its connection look busy to a server, so the client closes idle ones itself. */
+const IDLE_MS = 300_000;
+
+export function clientDialer(
+  { tls, token }: Pick<PlacementClientOptions, "tls" | "token">,
+  more?: ConnectDialerOptions,
+): ConnectDialer {
+  return new ConnectDialer({
+    ...more,
+    idleMs: IDLE_MS,
+    tls: tlsForConnections(tls),
+    authorization: authorizationHeader(token),
+  });
+}
+
+/** Returns a function that gives the current value of the `authorization` header. */
+export function authorizationHeader(token: PlacementClientOptions["token"]): () => string | undefined {
+  return () => {
+    const current = typeof token === "function" ? token() : token;
+    return current === undefined ? undefined : bearer(current);
+  };
+}
+
+export function tlsForConnections(tls: PlacementClientOptions["tls"]): (() => ConnectionTls) | undefined {
+  if (typeof tls === "function") return () => clientTls(tls());
+  const checked = tls && clientTls(tls);
+  return checked && (() => checked);
+}

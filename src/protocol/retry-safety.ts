@@ -1,0 +1,45 @@
+// The rules by which clients and forwarding nodes decide whether an application's handler may be called again.
+
+import type { DescMethod } from "@bufbuild/protobuf";
+import { base64Encode } from "@bufbuild/protobuf/wire";
+import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
+import { ConnectError } from "@connectrpc/connect";
+import { createMethodUrl } from "@connectrpc/connect/protocol";
+import { NOT_STARTED_HEADER } from "../rpc/wire/headers.js";
+
+export const IDEMPOTENCY_KEY_HEADER = "idempotency-key";
+
+const KEY_BYTES = 16;
+
+export function isIdempotent({ idempotency }: DescMethod): boolean {
+  return idempotency !== MethodOptions_IdempotencyLevel.IDEMPOTENCY_UNKNOWN;
+}
+
+export function hasSideEffects({ idempotency }: DescMethod): boolean {
+  return idempotency !== MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS;
+}
+
+/** Adds a random key and returns it, unless the caller has chosen one or the method needs none. */
+export function ensureIdempotencyKey(method: DescMethod, headers: Headers): string | undefined {
+  if (!hasSideEffects(method) || headers.has(IDEMPOTENCY_KEY_HEADER)) return undefined;
+  // Browsers have `randomUUID` only on secure pages.
+  const key = base64Encode(crypto.getRandomValues(new Uint8Array(KEY_BYTES)), "url");
+  headers.set(IDEMPOTENCY_KEY_HEADER, key);
+  return key;
+}
+
+/** Whether the application has chosen the key, so that an earlier call with it may have been applied. */
+export function mayBeRetry(method: DescMethod, headers: Headers, randomKey: string | undefined): boolean {
+  return hasSideEffects(method) && (headers.get(IDEMPOTENCY_KEY_HEADER) ?? randomKey) !== randomKey;
+}
+
+export function markAsNotStarted(error: ConnectError, method: DescMethod): ConnectError {
+  error.metadata.set(NOT_STARTED_HEADER, createMethodUrl("/", method));
+  return error;
+}
+
+export function wasNotStarted(error: unknown, method: DescMethod): boolean {
+  return (
+    error instanceof ConnectError && error.metadata.get(NOT_STARTED_HEADER) === createMethodUrl("/", method)
+  );
+}

@@ -1,0 +1,65 @@
+// The order and the pace in which the groups of a process get their turns.
+
+import { expect, test } from "vitest";
+import { GroupQueue, type Turn, type TurnReason } from "../../../src/raft/shared/group-queue.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { delay } from "../../../src/util/delay.js";
+
+function setUp(maxLimit?: number) {
+  const clock = new ManualClock();
+  const queue = new GroupQueue(clock, 1_000, maxLimit);
+  const request = (reason: TurnReason, length: number): Turn[] =>
+    Array.from({ length }, () => queue.request(reason, () => {}));
+  return { clock, queue, request };
+}
+
+const running = (turns: readonly Turn[]): number => turns.filter(({ state }) => state === "running").length;
+
+test("the next turn begins when one ends, and an empty queue has no timer", async () => {
+  const { clock, request } = setUp(1);
+  const turns = request("leader", 3);
+  turns[0]?.end();
+  await clock.settle();
+  expect(turns.map(({ state }) => state)).toEqual(["ended", "running", "waiting"]);
+  turns[2]?.end();
+  expect(clock.timerCount).toBe(0);
+});
+
+test("urgent turns do not wait for others, and slow them down without starving them", () => {
+  const { request } = setUp(8);
+  const [urgent, others] = [request("leader", 20), request("catchUp", 20)];
+  expect([running(urgent), running(others)]).toEqual([8, 2]);
+  others.at(-1)?.promote("caller");
+  expect(others.at(-1)?.state).toBe("running");
+});
+
+test("turns that never end do not block the queue", async () => {
+  const { clock, queue, request } = setUp(1);
+  const turns = request("catchUp", 3);
+  expect(queue.emptyForMs("catchUp")).toBe(0);
+  await clock.advance(11_000);
+  expect([running(turns), queue.emptyForMs("catchUp")]).toEqual([3, 1_000]);
+});
+
+test("more turns run at once while the event loop is punctual, and fewer when it is late", async () => {
+  const { clock, request } = setUp();
+  const turns = request("leader", 1_000);
+  const atFirst = running(turns);
+  await clock.advance(1_000);
+  expect(running(turns)).toBeGreaterThan(2 * atFirst);
+  for (let stalls = 0; stalls < 3; stalls += 1) await clock.stall(200);
+  for (const turn of turns) if (turn.state === "running") turn.end();
+  await clock.settle();
+  expect(running(turns)).toBeLessThan(atFirst);
+});
+
+test("comparisons take a small share of the time, and each gets its turn", async () => {
+  const { clock, queue } = setUp();
+  let done = 0;
+  for (let group = 0; group < 20; group += 1)
+    void queue.run("compare", () => delay(clock, 10)).then(() => done++);
+  await clock.advance(2_000);
+  expect(done).toBeLessThan(10);
+  await clock.advance(8_000);
+  expect(done).toBe(20);
+});
