@@ -2,7 +2,7 @@
 // the playground.
 
 import { readFileSync } from "node:fs";
-import { join } from "node:path";
+import { join, posix } from "node:path";
 import { fileURLToPath } from "node:url";
 import { defineConfig } from "vitepress";
 import { anchorOf, pagePaths } from "../../scripts/docs.mjs";
@@ -84,14 +84,16 @@ function findVue(id, _importer, { ssr }) {
   return id === "vue" ? join(root, "site/node_modules/vue/dist/vue.runtime.esm-bundler.js") : undefined;
 }
 
-/** Builds the sidebar from the README's tables of pages, so that the manual has one table of contents. */
+/** Builds the sidebar from the tables of docs/README.md, so that the manual has one table of contents. */
 function sidebar() {
-  const tables = readFileSync(join(root, "README.md"), "utf8").matchAll(/^\| (\w.*) \| \|\n((?:\|.*\n)+)/gm);
+  const tables = readFileSync(join(root, "docs", "README.md"), "utf8").matchAll(
+    /^\| (\w.*) \| \|\n((?:\|.*\n)+)/gm,
+  );
   return [...tables].map(([, title, rows]) => ({
     text: title,
     items: [...rows.matchAll(/^\| \[(.+?)\]\((.+?)\.md\)/gm)].map(([, text, path]) => ({
       text,
-      link: `/${path}`,
+      link: posix.join("/docs", path),
     })),
   }));
 }
