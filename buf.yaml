@@ -8,6 +8,7 @@ lint:
     # Reflection shows these paths, and programs import them.
     - DIRECTORY_SAME_PACKAGE
     - PACKAGE_DIRECTORY_MATCH
+    - PACKAGE_SAME_DIRECTORY
   ignore_only:
     # Names as in raft-rs.
     ENUM_VALUE_UPPER_SNAKE_CASE:
