@@ -4,7 +4,7 @@
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 
-/** For the further copies of the library, in the command and for CommonJS. Names stay, so that stack traces remain readable. */
+/** The package holds three copies of the library: ES modules, CommonJS and the command. Names stay, for readable stack traces. */
 export const COMPACT = { minifyWhitespace: true, minifySyntax: true, lineLimit: 200 };
 
 /** Returns the ES modules that package.json exports, relative to `root`. */
@@ -25,6 +25,7 @@ export function forwardCore(root) {
 export async function bundleLibrary(root) {
   const { build } = await import("esbuild");
   const { outputFiles } = await build({
+    ...COMPACT,
     absWorkingDir: root,
     entryPoints: entryPoints(root),
     outdir: "dist",
@@ -50,12 +51,14 @@ export async function bundleLibrary(root) {
   }
 }
 
-/** Keeps the first position of each line. That tells a stack trace the source file and line, in a quarter of the size. */
+/** Keeps only the positions where the source line changes. That tells a stack trace the file and line, in a fraction of the size. */
 async function withoutColumns(sourceMap) {
   const { decode, encode } = await import("@jridgewell/sourcemap-codec");
   const map = JSON.parse(sourceMap);
   const lines = decode(map.mappings).map((positions) =>
-    positions.slice(0, 1).map(([, source, line]) => [0, source, line, 0]),
+    positions
+      .filter(([, source, line], at) => source !== positions[at - 1]?.[1] || line !== positions[at - 1][2])
+      .map(([column, source, line]) => [column, source, line, 0]),
   );
   return JSON.stringify({ ...map, names: [], mappings: encode(lines) });
 }
