@@ -48,9 +48,6 @@ const SIMULATED = [
   ["src/server/", "node:crypto", "disk/texts.ts"],
 ];
 
-/** A simulated client has its own dialer, so the real one is left as it is. */
-const CONNECTIONS = "src/client/connections/";
-
 function simulatedModules() {
   // Without this check, a moved file would silently stop being replaced.
   const missing = SIMULATED.flat().filter((path) => path.startsWith("src/") && !existsSync(join(root, path)));
@@ -62,7 +59,6 @@ function simulatedModules() {
         // tsconfig.json maps lmdb to its types.
         if (path === "lmdb") return { path, external: true };
         const from = inProject(importer);
-        if (from.startsWith(CONNECTIONS)) return undefined;
         const imported = path.startsWith(".")
           ? inProject(join(dirname(importer), path)).replace(/\.js$/, ".ts")
           : path;

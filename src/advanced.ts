@@ -101,6 +101,7 @@ export {
   type TableRangeOptions,
   type TypedStateMachine,
 } from "./machine/index.js";
+export { ConnectDialer, type ConnectDialerOptions } from "./protocol/connect-dialer.js";
 export {
   type CallPurpose,
   ERROR_TABLE,
@@ -119,13 +120,11 @@ export type { Forwarding, RoutedNode } from "./raft/routing/leader-router.js";
 export type { GroupWriteOptions, StateCallOptions, StateReadOptions } from "./raft/routing/local-client.js";
 export type { CallBudgetLimits } from "./raft/routing/request.js";
 export type { ComparisonOptions, Divergence, DivergenceStore } from "./raft/runtime/comparison/options.js";
-export type { StateAgreement } from "./raft/runtime/comparison/standing.js";
-export type { StateComparison } from "./raft/runtime/comparison/verdict.js";
+export type { StateAgreement, StateComparison } from "./raft/runtime/comparison/verdict.js";
 export {
   BootstrapMismatch,
   DataLossDetected,
   NodeRemoved,
-  type RaftNodeErrorCode,
   type RaftNodeErrorDetail,
 } from "./raft/runtime/errors.js";
 export type { EventStream, EventStreamOptions } from "./raft/runtime/event-stream.js";
@@ -142,9 +141,8 @@ export type {
 export type { TargetMember } from "./raft/runtime/membership/membership-target.js";
 export type { CounterName, NodeMetricsView } from "./raft/runtime/metrics.js";
 export type { NodeLimits, RaftNodeOptions, RaftOptions } from "./raft/runtime/options.js";
-export type { ErrorReason, ServiceReason } from "./raft/runtime/outcomes.js";
+export type { ErrorReason, RaftNodeErrorCode, ServiceReason } from "./raft/runtime/outcomes.js";
 export type {
-  CallEnding,
   Cancel,
   Clock,
   Command,
@@ -195,23 +193,19 @@ export {
 } from "./raft/transport/listeners.js";
 export type { InboundConnection } from "./raft/transport/liveness/crash-detector.js";
 export {
-  type DurationHistogramView,
   type PeerMetricsView,
   ReceivedMetrics,
   type ReceivedMetricsView,
   type ReceivedRpcView,
-  type RpcMetricsView,
   type TransportMetricsView,
 } from "./raft/transport/transport-metrics.js";
-export type { NodeHandler } from "./rpc/adapters/pages.js";
 export type { CallGuard } from "./rpc/calls/call-guard.js";
+export type { NodeHandler } from "./rpc/calls/node-handler.js";
 export type { Routes } from "./rpc/calls/routing.js";
 export type { HostAndPort } from "./rpc/dialing/address.js";
-export {
-  ConnectDialer,
-  type ConnectDialerOptions,
-  type DialledRpcView,
-} from "./rpc/dialing/http2-dialer.js";
+export type { DialledRpcView } from "./rpc/dialing/http2-dialer.js";
+export type { PeerDialer } from "./rpc/dialing/peer-dialer.js";
+export type { DurationHistogramView, RpcMetricsView } from "./rpc/dialing/rpc-metrics.js";
 export type { RpcLimits } from "./rpc/limits.js";
 export type { Http1Listener, SharedPortHttp1 } from "./rpc/listeners/http1-server.js";
 export type { Http2Listener } from "./rpc/listeners/http2-server.js";
@@ -231,11 +225,11 @@ export type {
 export type { GroupOptions } from "./server/group/group-options.js";
 export type { SnapshotBody } from "./server/group/group-startup.js";
 export type { MachineGroupOptions } from "./server/group/machine-group.js";
+export type { GroupView } from "./server/host/groups/group-view.js";
 export type { BalanceResult } from "./server/host/groups/leader-balance.js";
 export type { GroupCounts, HostMetricsView } from "./server/host/monitoring/host-metrics.js";
 export type {
   CreateGroupOptions,
-  GroupView,
   MachineHostOptions,
   PlacedGroup,
   PlaceGroupOptions,
@@ -266,7 +260,7 @@ export {
 export type { ClientRoutesOptions, WritableNode } from "./server/services/client-service.js";
 export type { CommandFormatMonitor } from "./server/services/command-formats.js";
 export type { ForwardingReplica } from "./server/services/leader/forward-to-leader.js";
-export type { ForwardOptions, LeaderOperation, PeerDialer } from "./server/services/leader/forwarding.js";
+export type { ForwardOptions, LeaderOperation } from "./server/services/leader/forwarding.js";
 export {
   LeaderCalls,
   type LeaderCallsOptions,
@@ -300,5 +294,6 @@ export { type KvRoutesOptions, kvRoutes } from "./store/kv/kv-service.js";
 export { KvStateMachine, type KvStateMachineOptions } from "./store/kv/kv-state-machine.js";
 export type { IdentifiedStore } from "./store/kv/kv-store-id.js";
 export type { KvWriter, ProposingNode } from "./store/kv/kv-writer.js";
+export type { CallEnding } from "./util/call-ending.js";
 export type { HistogramView } from "./util/histogram.js";
 export { systemClock } from "./util/system-clock.js";

@@ -27,10 +27,10 @@ export type { ClusterTransport, ClusterTransportOptions } from "./client/cluster
 export { resumeStream } from "./client/cluster/resume-stream.js";
 export { PlacementConfigInvalid } from "./client/endpoints.js";
 export { PlacementError } from "./client/error.js";
+export type { KeySelection } from "./client/key-space.js";
 export type {
   DeletedRange,
   KeyedEntry,
-  KeySelection,
   KvEntry,
   RangePage,
   Txn,

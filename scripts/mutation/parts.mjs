@@ -18,16 +18,16 @@ export const PARTS = [
   },
   {
     sources: "src/raft/runtime",
-    notMutated: ["src/util/system-clock.ts"],
+    notMutated: [],
     tests: ["test/raft/runtime"],
-    // The first needs Vitest's timers. The second covers all code, so it would slow down every survivor.
-    notRun: ["test/util/system-clock.test.ts", "test/raft/runtime/storm.cluster.test.ts"],
+    // It covers all code, so it would slow down every survivor.
+    notRun: ["test/raft/runtime/storm.cluster.test.ts"],
     minScore: 0.87,
   },
   {
     sources: "src/client",
-    // They need real connections.
-    notMutated: ["src/client/connections"],
+    // It needs real connections.
+    notMutated: ["src/client/client-dialer.ts"],
     tests: ["test/client"],
     notRun: [],
     env: { PROPERTY_RUNS: "20" },

@@ -1,8 +1,8 @@
 // Creates the dialer of a client, with its token and its certificate.
 
-import { ConnectDialer, type ConnectDialerOptions } from "../rpc/dialing/http2-dialer.js";
+import { bearer } from "../protocol/bearer.js";
+import { ConnectDialer, type ConnectDialerOptions } from "../protocol/connect-dialer.js";
 import { type ConnectionTls, clientTls } from "../rpc/dialing/tls.js";
-import { bearer } from "../server/services/access/access-tokens.js";
 import type { PlacementClientOptions } from "./options.js";
 
 /** The stream that a client's calls share makes its connection look busy to a server, so the client closes idle ones itself. */

@@ -8,14 +8,13 @@ import type { NodeId } from "../raft/core/types.js";
 import { cancellable } from "./abort.js";
 import { ClientChannel } from "./channel.js";
 import { ClusterAdministration } from "./cluster-administration.js";
-import { type KeySpace, WHOLE_STORE } from "./key-space.js";
+import { type KeySelection, type KeySpace, WHOLE_STORE } from "./key-space.js";
 import {
   compareMessage,
   type DeletedRange,
   deletedRange,
   deletionRequest,
   type KeyedEntry,
-  type KeySelection,
   type KvEntry,
   keyedEntries,
   kvEntry,

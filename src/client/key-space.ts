@@ -3,7 +3,15 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { KeyRangeSchema } from "../gen/service_pb.js";
 import { invalidArgument } from "./error.js";
-import type { KeySelection } from "./kv.js";
+
+/**
+ * Selects one key, a prefix, or an interval of keys in UTF-8 byte order. `end` is exclusive, and an empty or absent bound is
+ * open.
+ */
+export type KeySelection =
+  | { readonly key: string }
+  | { readonly prefix: string }
+  | { readonly start?: string | undefined; readonly end?: string | undefined };
 
 export class KeySpace {
   constructor(readonly prefix: string) {}

@@ -4,10 +4,10 @@ import { create, type DescMessage, type DescMethodUnary, type MessageShape } fro
 import type { Transport } from "@connectrpc/connect";
 import { RaftMetricsService } from "../gen/service_pb.js";
 import { errorDetail } from "../protocol/connect-errors.js";
-import { EXPECTED_CLUSTER_HEADER } from "../protocol/folder-records.js";
 import type { GroupId } from "../raft/core/types.js";
 import { GROUP_HEADER } from "../raft/transport/headers.js";
 import { callUnary } from "../rpc/dialing/unary.js";
+import { EXPECTED_CLUSTER_HEADER } from "../rpc/wire/headers.js";
 import { expectationOf, type KnownCluster, knownCluster, verdictOn } from "./known-cluster.js";
 import type { ClientDialer } from "./options.js";
 

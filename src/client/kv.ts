@@ -15,18 +15,9 @@ import {
 import { assertNever } from "../raft/core/errors.js";
 import { type JsonValue, toJson } from "../raft/core/json-view.js";
 import { invalidArgument } from "./error.js";
-import { type KeySpace, WHOLE_STORE } from "./key-space.js";
+import { type KeySelection, type KeySpace, WHOLE_STORE } from "./key-space.js";
 import type { DeleteRangeOptions, ReadOptions } from "./options.js";
 import { StoredValue, toBytes, type ValueInput } from "./values.js";
-
-/**
- * Selects one key, a prefix, or an interval of keys in UTF-8 byte order. `end` is exclusive, and an empty or absent bound is
- * open.
- */
-export type KeySelection =
-  | { readonly key: string }
-  | { readonly prefix: string }
-  | { readonly start?: string | undefined; readonly end?: string | undefined };
 
 /** A key's value and metadata. The value is available as bytes (`value`), as `text`, and through `json()`. */
 export interface KvEntry extends StoredValue {

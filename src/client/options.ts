@@ -1,8 +1,8 @@
 // Options of PlacementClient, and what it returns about leases and members.
 
 import type { GroupId, NodeId } from "../raft/core/types.js";
+import type { PeerDialer } from "../rpc/dialing/peer-dialer.js";
 import type { ClientTls } from "../rpc/dialing/tls.js";
-import type { PeerDialer } from "../server/services/leader/forwarding.js";
 
 /** A dialer for a `PlacementClient`. Closing the client also closes the dialer. */
 export interface ClientDialer extends PeerDialer {

@@ -17,10 +17,10 @@ import { delay } from "../util/delay.js";
 import { systemClock } from "../util/system-clock.js";
 import { abortedWith } from "./abort.js";
 import { type AttemptFailure, failureOf, PlacementError } from "./error.js";
-import type { KeySpace } from "./key-space.js";
+import type { KeySelection, KeySpace } from "./key-space.js";
 import { DISPLACED, OTHER_HISTORY } from "./known-cluster.js";
 import type { KnownNodes } from "./known-nodes.js";
-import { type KeyedEntry, type KeySelection, keyedEntry } from "./kv.js";
+import { type KeyedEntry, keyedEntry } from "./kv.js";
 
 /** Options of `PlacementClient.watch`. */
 export interface WatchClientOptions {

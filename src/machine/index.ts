@@ -1,5 +1,6 @@
 // The public API of typed state machines.
 
+export { CommandRejected } from "../protocol/command-rejected.js";
 export { defineDurableMachine, defineMachine } from "./define-machine.js";
 export type {
   ChangeHistoryLimits,
@@ -20,7 +21,7 @@ export {
   type Transaction,
   table,
 } from "./durable/table.js";
-export { ChangesCompacted, CommandFailed, CommandRejected, type Rejection } from "./errors.js";
+export { ChangesCompacted, CommandFailed, type Rejection } from "./errors.js";
 export type { InputSchema } from "./input.js";
 export type { Machine } from "./machine.js";
 export type { MemoryStateOptions } from "./memory/memory-backend.js";

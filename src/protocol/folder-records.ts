@@ -1,9 +1,6 @@
 // The identity of a cluster: the random ids of its nodes' data folders. Nodes and clients that know one folder in common belong to
 // the same cluster. See docs/decisions/0016.
 
-/** Holds the records that the caller knows or `-`, and optionally a space and the URI-encoded cluster id. Another cluster rejects the call. */
-export const EXPECTED_CLUSTER_HEADER = "raft-expected-cluster";
-
 export interface FolderRecord {
   /** A random id, generated when the folder is created. */
   readonly id: string;

@@ -3,7 +3,7 @@
 import type { Transport } from "@connectrpc/connect";
 import type { GroupId } from "../raft/core/types.js";
 import { GROUP_HEADER } from "../raft/transport/headers.js";
-import type { PeerDialer } from "../server/services/leader/forwarding.js";
+import type { PeerDialer } from "../rpc/dialing/peer-dialer.js";
 
 /** Group 0 needs no header. */
 export function groupDialer(dialer: PeerDialer, groupId: GroupId): PeerDialer {

@@ -2,8 +2,8 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { CommandRejectionSchema } from "../gen/service_pb.js";
-import { CommandRejected } from "../machine/errors.js";
 import { toJson } from "../raft/core/json-view.js";
+import { CommandRejected } from "./command-rejected.js";
 
 /** gRPC sends details in a trailer, in base64, and many clients accept only 8 KiB of trailers. */
 const MAX_DETAILS_BYTES = 4 * 1024;

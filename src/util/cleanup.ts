@@ -1,6 +1,6 @@
 // Closes resources in the reverse order of their opening.
 
-import type { Logger } from "../raft/runtime/ports.js";
+import type { Logger } from "./logger.js";
 
 /** A stack of cleanup steps. */
 export class Cleanup {

@@ -1,6 +1,6 @@
-// The real clock. This is the only file of the runtime that uses timers directly.
+// The real clock.
 
-import type { Cancel, Clock } from "../raft/runtime/ports.js";
+import type { Cancel, Clock } from "./clock.js";
 
 /** Node.js fires a timer with a longer delay immediately, so delays are capped at this value (24.8 days). */
 export const MAX_DELAY_MS = 2 ** 31 - 1;

@@ -3,8 +3,8 @@
 import { clone, create, type JsonValue, toJson } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { vi } from "vitest";
+import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { GROUP_HEADER } from "../../src/raft/transport/headers.js";
-import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
 
 export interface Question {
   readonly endpoint: string;

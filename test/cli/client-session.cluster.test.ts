@@ -7,10 +7,10 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { describeFailure, partlyDone, withClient, withDialer } from "../../src/cli/client-session.js";
 import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
 import { PlacementError } from "../../src/client/error.js";
+import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import type { WriteOutcome } from "../../src/raft/runtime/outcomes.js";
-import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 

@@ -19,9 +19,9 @@ import {
   Role,
   WatchEvent_Kind,
 } from "../../src/gen/service_pb.js";
+import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
-import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
 import { createToken } from "../../src/server/services/access/access-tokens.js";
 import { MAX_VALUE_BYTES } from "../../src/store/kv/kv-limits.js";
 import { createAuthority } from "../raft/transport/support/certificates.js";

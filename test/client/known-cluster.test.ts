@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { expect, test, vi } from "vitest";
 import { type KnownCluster, type Verdict, verdictOn } from "../../src/client/known-cluster.js";
 import { NodeIdentitySchema } from "../../src/gen/service_pb.js";
-import { EXPECTED_CLUSTER_HEADER } from "../../src/protocol/folder-records.js";
+import { EXPECTED_CLUSTER_HEADER } from "../../src/rpc/wire/headers.js";
 import { endOf, failsWith, inOrder, scriptedClient } from "./scripted-nodes.js";
 
 /** @param addresses one letter each */

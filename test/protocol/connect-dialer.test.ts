@@ -4,7 +4,7 @@
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
+import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { type FailureClass, TransportError } from "../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";

@@ -11,8 +11,13 @@ import {
   toConnectError,
 } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
-import { RaftNodeError, type RaftNodeErrorCode } from "../../src/raft/runtime/errors.js";
-import { type ErrorReason, isKnownReason, SERVICE_REASONS } from "../../src/raft/runtime/outcomes.js";
+import { RaftNodeError } from "../../src/raft/runtime/errors.js";
+import {
+  type ErrorReason,
+  isKnownReason,
+  type RaftNodeErrorCode,
+  SERVICE_REASONS,
+} from "../../src/raft/runtime/outcomes.js";
 
 const LEADER = { leaderId: 3n, leaderAddress: "127.0.0.1:7003" };
 

@@ -23,7 +23,7 @@ import {
   RaftAdminService,
   RaftMetricsService,
 } from "../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
+import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { WatchedFile } from "../../src/server/files/watched-file.js";
 import { ACCESS_ROLES, type AccessRole } from "../../src/server/services/access/access-policy.js";
 import { createToken, type TokenEntry, tokenLines } from "../../src/server/services/access/access-tokens.js";

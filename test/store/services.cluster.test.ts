@@ -9,8 +9,8 @@ import {
   RaftMetricsService,
   ReadConsistency,
 } from "../../src/gen/service_pb.js";
+import { ConnectDialer } from "../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
-import { ConnectDialer } from "../../src/rpc/dialing/http2-dialer.js";
 import { clientOf } from "../support/client.js";
 import { failureOf } from "../support/failure.js";
 import { TestCluster } from "./cluster.js";

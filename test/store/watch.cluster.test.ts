@@ -3,7 +3,7 @@
 import { expect, onTestFinished, test } from "vitest";
 import type { PlacementClient } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
-import type { KeySelection } from "../../src/client/kv.js";
+import type { KeySelection } from "../../src/client/key-space.js";
 import type { WatchClientOptions, WatchedChange } from "../../src/client/watch.js";
 import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";

@@ -1,7 +1,8 @@
 // Makes calls to real nodes and checks their guarantees: an acknowledged command is applied once with its own result, a
 // definitely refused command is never applied, and a read sees all earlier acknowledged writes.
 
-import { RaftNodeError, type RaftNodeErrorCode } from "../../src/raft/runtime/errors.js";
+import { RaftNodeError } from "../../src/raft/runtime/errors.js";
+import type { RaftNodeErrorCode } from "../../src/raft/runtime/outcomes.js";
 import type { ReadIndexOptions } from "../../src/raft/runtime/requests/reads.js";
 import type { Group, Station } from "./node-harness.js";
 import { bytesOf, textOf } from "./node-machine.js";

@@ -7,7 +7,7 @@ import { type MembershipResponse, RaftAdminService, RaftMetricsService, Role } f
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { groupDialer } from "../../protocol/group-dialer.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
-import type { PeerDialer } from "../../server/services/leader/forwarding.js";
+import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { type GroupMembers, type MemberAdmin, promoteWhenReady, replaceMember } from "../replace-member.js";
 import type { GroupTask } from "./operation-plan.js";
 import type { ReplicaMove } from "./planner.js";

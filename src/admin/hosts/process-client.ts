@@ -4,8 +4,8 @@ import { type Client, Code, ConnectError, createClient } from "@connectrpc/conne
 import { type OperationRecord, RaftHostService, type Recipient } from "../../gen/service_pb.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
+import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { deletedGroups } from "../../server/host/directory/entries.js";
-import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import { type ClusterProcess, type ClusterState, recipientOf } from "./cluster-state.js";
 import { HostOperationError, refused } from "./operation.js";
 import { problemOf } from "./survey.js";

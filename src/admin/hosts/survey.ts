@@ -13,8 +13,8 @@ import {
 } from "../../gen/service_pb.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import type { GroupId } from "../../raft/core/types.js";
+import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { deletedGroups } from "../../server/host/directory/entries.js";
-import type { PeerDialer } from "../../server/services/leader/forwarding.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
 import { byCluster } from "../diagnosis/clusters.js";

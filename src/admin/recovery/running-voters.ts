@@ -4,10 +4,10 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import { GroupState, RaftHostService, RaftMetricsService } from "../../gen/service_pb.js";
+import { ConnectDialer } from "../../protocol/connect-dialer.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import type { Membership } from "../../raft/runtime/membership/membership.js";
 import { splitAddress } from "../../rpc/dialing/address.js";
-import { ConnectDialer } from "../../rpc/dialing/http2-dialer.js";
 import { hasMajority } from "./plan-recovery.js";
 
 interface Change {

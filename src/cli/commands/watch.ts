@@ -2,7 +2,7 @@
 
 import { Command, Option } from "commander";
 import type { PlacementClient } from "../../client/client.js";
-import type { KeySelection } from "../../client/kv.js";
+import type { KeySelection } from "../../client/key-space.js";
 import type { WatchedChange } from "../../client/watch.js";
 import { addClientOptions, type ClientOptions, parseCount } from "../arguments.js";
 import { describeFailure, withClient } from "../client-session.js";

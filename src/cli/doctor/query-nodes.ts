@@ -6,7 +6,7 @@ import { failureOf } from "../../client/error.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import { groupDialer } from "../../protocol/group-dialer.js";
 import type { GroupId } from "../../raft/core/types.js";
-import type { PeerDialer } from "../../server/services/leader/forwarding.js";
+import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 

@@ -1,7 +1,8 @@
 // Deletes a range in batches. Completed batches stay deleted if a later one fails.
 
 import type { PlacementClient } from "../../client/client.js";
-import type { DeletedRange, KeySelection } from "../../client/kv.js";
+import type { KeySelection } from "../../client/key-space.js";
+import type { DeletedRange } from "../../client/kv.js";
 import { partlyDone } from "../client-session.js";
 
 /** The maximum number of keys that a delete with a limit removes. */

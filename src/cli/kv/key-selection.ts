@@ -1,7 +1,7 @@
 // Parses the keys that a command applies to: a prefix or an interval.
 
 import { type Command, InvalidArgumentError, Option } from "commander";
-import type { KeySelection } from "../../client/kv.js";
+import type { KeySelection } from "../../client/key-space.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 export interface SelectionOptions {

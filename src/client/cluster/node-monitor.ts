@@ -3,7 +3,7 @@
 
 import type { LeaderResponse } from "../../gen/service_pb.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
-import type { Cancel } from "../../raft/runtime/ports.js";
+import type { Cancel } from "../../util/clock.js";
 import { endsWithin } from "../../util/delay.js";
 import { systemClock } from "../../util/system-clock.js";
 import { isResponse, NotSent } from "./failures.js";

@@ -2,7 +2,7 @@
 // commands, whichever of them have failed or were retried in either run.
 
 import { createHash } from "node:crypto";
-import { CommandRejected } from "../errors.js";
+import { CommandRejected } from "../../protocol/command-rejected.js";
 import type { CommandOptions } from "./command-sender.js";
 
 /** The property is a symbol, so that it survives a spread of the options without being an option itself. */

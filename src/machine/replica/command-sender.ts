@@ -1,5 +1,6 @@
 // Sends typed commands from one node. All attempts of a command carry the same ID, so it can be retried when its outcome is unknown.
 
+import { CommandRejected } from "../../protocol/command-rejected.js";
 import { WriteSequence } from "../../protocol/write-sequence.js";
 import { maxOf } from "../../raft/core/types.js";
 import type { StateCallOptions } from "../../raft/routing/local-client.js";
@@ -15,7 +16,7 @@ import {
   outcomeText,
   SESSION_ID_BYTES,
 } from "../entry-format.js";
-import { CommandFailed, CommandRejected } from "../errors.js";
+import { CommandFailed } from "../errors.js";
 import { formatWith, hasFeature } from "../formats.js";
 import type { Payload } from "../input.js";
 import type { CompiledCommand, Machine } from "../machine.js";

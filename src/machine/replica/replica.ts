@@ -1,9 +1,10 @@
 // The typed API of a machine on one node: commands, queries, the change feed and leader-only work.
 
+import { CommandRejected } from "../../protocol/command-rejected.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { CommandTypes, Copied, MachineTypes } from "../definition.js";
-import { CommandRejected, type Rejection } from "../errors.js";
+import type { Rejection } from "../errors.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";

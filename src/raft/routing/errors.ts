@@ -1,7 +1,12 @@
 // The errors that routing adds to those of the runtime.
 
-import { RaftNodeError, type RaftNodeErrorCode, type RaftNodeErrorDetail } from "../runtime/errors.js";
-import { isKnownReason, SERVICE_REASONS, type ServiceReason } from "../runtime/outcomes.js";
+import { RaftNodeError, type RaftNodeErrorDetail } from "../runtime/errors.js";
+import {
+  isKnownReason,
+  type RaftNodeErrorCode,
+  SERVICE_REASONS,
+  type ServiceReason,
+} from "../runtime/outcomes.js";
 
 /** An error that originates in a service rather than in the node. `reason` identifies it. */
 export class ServiceError extends Error {

@@ -1,9 +1,10 @@
 // One read or write on its way through the router: its deadline, its cancellation, and what its attempts have shown.
 
+import type { CallEnding } from "../../util/call-ending.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { invalid, RaftNodeError } from "../runtime/errors.js";
 import { Attempts, type Failure, outcomeOfAttempt, REASONS } from "../runtime/outcomes.js";
-import type { CallEnding, Cancel, Clock } from "../runtime/ports.js";
+import type { Cancel, Clock } from "../runtime/ports.js";
 import type { CallOptions } from "../runtime/requests/calls.js";
 import { LeaderError, ServiceError } from "./errors.js";
 

@@ -18,7 +18,7 @@ import type { NodeSettings } from "./settings.js";
 /** A follower waits this multiple of the lease, to allow for clocks that run at different rates. */
 const LEASE_MARGIN = 1.2;
 
-export interface FailoverParts {
+export interface LeaderLossDetectorParts {
   readonly id: NodeId;
   readonly node: RawNode;
   readonly clock: Pick<Clock, "nowMs">;
@@ -32,26 +32,35 @@ export interface FailoverParts {
   readonly leaseMs: number;
 }
 
-export function createFailover(
+export function createLeaderLossDetector(
   { options, settings }: { readonly options: RaftNodeOptions; readonly settings: NodeSettings },
   node: RawNode,
   transport: Pick<PeerTransport, "isDown">,
-): Failover {
+): LeaderLossDetector {
   const { id, liveness, preferredLeader, fastFailover = true } = options;
   const { clock, config, electionTimeoutMs, leaseMs } = settings;
   // Without both settings, one node with wrong evidence could depose a healthy leader.
   const isEnabled = fastFailover && config.preVote && config.checkQuorum;
   const isDown = (peer: NodeId): boolean => isEnabled && transport.isDown?.(peer) === true;
-  return new Failover({ id, node, clock, isDown, liveness, preferredLeader, electionTimeoutMs, leaseMs });
+  return new LeaderLossDetector({
+    id,
+    node,
+    clock,
+    isDown,
+    liveness,
+    preferredLeader,
+    electionTimeoutMs,
+    leaseMs,
+  });
 }
 
-export class Failover {
+export class LeaderLossDetector {
   /** The successor that the leader of `term` named when it last put this node to sleep. */
   #named: { readonly successor: NodeId; readonly term: Term } | undefined;
   #lastContactMs = 0;
   #isLeaderSilent = false;
 
-  constructor(private readonly parts: FailoverParts) {}
+  constructor(private readonly parts: LeaderLossDetectorParts) {}
 
   nameSuccessor(successor: NodeId): void {
     this.#named = { successor, term: this.parts.node.raft.term };

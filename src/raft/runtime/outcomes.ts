@@ -1,6 +1,40 @@
 // Answers "was it applied, and may I retry?" for the runtime, the router and the clients. docs/errors.md has the same table.
 
-import type { RaftNodeErrorCode } from "./errors.js";
+/**
+ * The reason why a call of a `RaftNode` failed.
+ *
+ * | code | outcome of a proposal | what to do |
+ * | --- | --- | --- |
+ * | `notLeader` | never applied | send it to `leaderHint` |
+ * | `proposalDropped` | never applied | see `reason`; usually, retry shortly |
+ * | `outcomeUnknown` | may be applied, now or later | read before writing again, unless the write is idempotent |
+ * | `deadlineExceeded` | unknown | same as for `outcomeUnknown` |
+ * | `aborted` | unknown | the caller's own signal was aborted |
+ * | `nodeStopped` | unknown if the node had accepted it | use another node |
+ * | `inboxFull` | never applied | slow down, then retry |
+ * | `noSpace` | never applied | free space: delete data, wait for compaction, or enlarge the disk or quota |
+ * | `tooLarge` | never applied | send less data |
+ * | `invalidArgument` | never applied | fix the request |
+ * | `membershipRefused` | never applied | see the message; `force` overrides some checks |
+ * | `notMember` | never applied | use another node: this one was removed or has not been added yet |
+ * | `noLeader` | (reads) not served | retry until a leader is elected |
+ * | `readDropped` | (reads) not served: the state was being replaced, or the node failed | retry, on another node if necessary |
+ */
+export type RaftNodeErrorCode =
+  | "notLeader"
+  | "proposalDropped"
+  | "outcomeUnknown"
+  | "deadlineExceeded"
+  | "aborted"
+  | "nodeStopped"
+  | "inboxFull"
+  | "noSpace"
+  | "tooLarge"
+  | "invalidArgument"
+  | "membershipRefused"
+  | "notMember"
+  | "noLeader"
+  | "readDropped";
 
 /**
  * Whether a failed write took effect.

@@ -3,48 +3,11 @@
 
 import type { Entry, HardState, Message, Snapshot, SnapshotMetadata } from "../../gen/eraftpb_pb.js";
 import type { MembershipRecord, SnapshotDescriptor } from "../../gen/records/raft_pb.js";
+import type { Cancel, Clock } from "../../util/clock.js";
+import type { Logger } from "../../util/logger.js";
 import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
 import type { GroupQueue } from "../shared/group-queue.js";
-
-/**
- * A structured logger, compatible with `pino`. Fields may contain bigints, and an Error under `error`. If the logger throws, the
- * line is retried once with plain JSON fields and then dropped.
- */
-export interface Logger {
-  debug(fields: object, message: string): void;
-  info(fields: object, message: string): void;
-  warn(fields: object, message: string): void;
-  error(fields: object, message: string): void;
-}
-
-/** A function that cancels the timer or subscription for which it was returned. Calling it twice is harmless. */
-export type Cancel = () => void;
-
-/** Signals that a call was cancelled, like an AbortSignal but much cheaper. */
-export interface CallEnding {
-  readonly hasEnded: boolean;
-  /** Calls `listener` once when the call ends. Does nothing if it has already ended. */
-  onEnd(listener: () => void): Cancel;
-}
-
-/** Cheap alternatives that a handler's context may offer, so that small calls avoid the cost of connect-es's own fields. */
-export interface LazyCallContext {
-  readonly ending: CallEnding;
-  /** Whether the caller no longer waits for a response. */
-  readonly isAbandoned?: boolean;
-  hasRequestHeader(name: string): boolean;
-}
-
-/** The runtime's only source of time and timers. */
-export interface Clock {
-  /** Returns a monotonic time in milliseconds, from an arbitrary origin. */
-  nowMs(): number;
-  after(delayMs: number, run: () => void): Cancel;
-  every(periodMs: number, run: () => void): Cancel;
-  /** Calls `run` after the pending events have been handled, like `setImmediate`. */
-  soon(run: () => void): void;
-}
 
 /** The data of one Ready, to be persisted as one atomic write: the snapshot first, then the entries, then the hard state. */
 export interface LogWrite {
@@ -472,4 +435,15 @@ export interface PeerInbox {
   reportRemoved?(): void;
 }
 
-export type { Entry, HardState, MembershipRecord, Message, Snapshot, SnapshotDescriptor, SnapshotMetadata };
+export type {
+  Cancel,
+  Clock,
+  Entry,
+  HardState,
+  Logger,
+  MembershipRecord,
+  Message,
+  Snapshot,
+  SnapshotDescriptor,
+  SnapshotMetadata,
+};

@@ -13,7 +13,7 @@ import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
 import { Health } from "./health/health.js";
 import type { Impairment } from "./health/impairment.js";
-import { createFailover, type Failover } from "./leader-loss.js";
+import { createLeaderLossDetector, type LeaderLossDetector } from "./leader-loss.js";
 import { Leadership } from "./leadership.js";
 import { Applier } from "./loop/applier.js";
 import { ApplyHandler } from "./loop/apply-handler.js";
@@ -75,7 +75,7 @@ export class Runtime implements NodeContext {
   readonly #applier: Applier;
   readonly #ticker: Ticker;
   readonly #loop: ReadyLoop;
-  readonly #failover: Failover;
+  readonly #leaderLoss: LeaderLossDetector;
   readonly #feed: CoreFeed;
   readonly #spaceMonitor: SpaceMonitor;
   #resolveFatal: (error: Error) => void = () => {};
@@ -154,7 +154,7 @@ export class Runtime implements NodeContext {
     });
     this.#spaceMonitor = new SpaceMonitor(this, automaticTransfer);
     this.#loop = this.#makeLoop();
-    this.#failover = createFailover(this, this.#node, this.#transport);
+    this.#leaderLoss = createLeaderLossDetector(this, this.#node, this.#transport);
     this.sleep = queue && this.#makeSleep(queue);
     this.#feed = this.#makeFeed();
   }
@@ -542,7 +542,7 @@ export class Runtime implements NodeContext {
       randomInt: this.settings.randomInt,
       isFitToLead: () => this.#health.isFitToLead,
       rested: () => this.comparison?.rested(),
-      failover: this.#failover,
+      leaderLoss: this.#leaderLoss,
       node: this.#node,
       ticker: this.#ticker,
       peers: this.peers,
@@ -557,7 +557,7 @@ export class Runtime implements NodeContext {
       node: this.#node,
       inbox: this.inbox,
       gate: this.#makeGate(),
-      failover: this.#failover,
+      leaderLoss: this.#leaderLoss,
       loop: this.#loop,
       ticker: this.#ticker,
       requests: this.requests,

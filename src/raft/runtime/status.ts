@@ -2,7 +2,7 @@
 
 import type { ProgressStatus } from "../core/status.js";
 import type { LogIndex, NodeId, StateRole, Term } from "../core/types.js";
-import type { StateAgreement } from "./comparison/standing.js";
+import type { StateAgreement } from "./comparison/verdict.js";
 import type { Impairment } from "./health/impairment.js";
 import type { Membership } from "./membership/membership.js";
 import type { SpaceState } from "./ports.js";

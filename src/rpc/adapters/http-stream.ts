@@ -1,6 +1,6 @@
 // An HTTP request and its response as the call pipeline sees them, in either version of HTTP.
 
-import type { CallEnding } from "../../raft/runtime/ports.js";
+import type { CallEnding } from "../../util/call-ending.js";
 import type { Connection } from "../calls/connection.js";
 import type { HeaderFields } from "../http2/header-encoder.js";
 import type { RequestHeaders } from "../http2/request-headers.js";

@@ -2,7 +2,7 @@
 
 import { constants } from "node:http2";
 import type { Socket } from "node:net";
-import type { CallEnding } from "../../raft/runtime/ports.js";
+import type { CallEnding } from "../../util/call-ending.js";
 import { type Connection, connectionOf } from "../calls/connection.js";
 import { type Pipeline, serveCall } from "../calls/pipeline.js";
 import { ExchangeStream, isExchange } from "../exchange/exchange-server.js";

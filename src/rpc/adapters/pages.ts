@@ -1,14 +1,10 @@
 // Requests that are not calls, such as probes and the console, go to a handler with the interface of `node:http`.
 
 import type { IncomingMessage, ServerResponse } from "node:http";
-import type { Http2ServerRequest, Http2ServerResponse } from "node:http2";
 import { type Connection, connectionOf } from "../calls/connection.js";
+import type { NodeRequest } from "../calls/node-handler.js";
 import type { Pipeline } from "../calls/pipeline.js";
 import { describeError } from "../transport-errors.js";
-
-export type NodeRequest = IncomingMessage | Http2ServerRequest;
-export type NodeResponse = ServerResponse | Http2ServerResponse;
-export type NodeHandler = (request: NodeRequest, response: NodeResponse) => void;
 
 /** Never throws. */
 export function servePage(request: IncomingMessage, response: ServerResponse, pipeline: Pipeline): void {

@@ -4,15 +4,24 @@
 import type { IncomingHttpHeaders } from "node:http2";
 import type { DescMethod, DescService } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ContextValues, type HandlerContext } from "@connectrpc/connect";
-import { EXPECTED_CLUSTER_HEADER } from "../../protocol/folder-records.js";
-import type { CallEnding, Cancel, LazyCallContext } from "../../raft/runtime/ports.js";
+import type { CallEnding } from "../../util/call-ending.js";
+import type { Cancel } from "../../util/clock.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
 import type { Reservation } from "../memory/reservation.js";
+import { EXPECTED_CLUSTER_HEADER } from "../wire/headers.js";
 import { isBuiltIn } from "./built-in.js";
 import { credentialsOf, GATEWAY_HEADER, type GuardInput } from "./call-guard.js";
 import { type Connection, valuesOf } from "./connection.js";
+
+/** Cheap alternatives that a handler's context may offer, so that small calls avoid the cost of connect-es's own fields. */
+export interface LazyCallContext {
+  readonly ending: CallEnding;
+  /** Whether the caller no longer waits for a response. */
+  readonly isAbandoned?: boolean;
+  hasRequestHeader(name: string): boolean;
+}
 
 /** Shared by all calls, because an error with its stack trace costs more than the rest of ending a call. */
 const CALL_ENDED = new DOMException("the call has ended", "AbortError");

@@ -3,7 +3,7 @@
 import type { Message } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { type Compression, compressionNegotiate } from "@connectrpc/connect/protocol";
-import type { Cancel } from "../../raft/runtime/ports.js";
+import type { Cancel } from "../../util/clock.js";
 import { Wakeup } from "../../util/wakeup.js";
 import type { HttpStream } from "../adapters/http-stream.js";
 import type { RequestHeaders } from "../http2/request-headers.js";

@@ -4,9 +4,8 @@ import type { DescMethod } from "@bufbuild/protobuf";
 import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import { HeaderList, type HttpStream } from "../adapters/http-stream.js";
-import type { NodeHandler } from "../adapters/pages.js";
 import {
   CONNECT,
   CONNECT_JSON,
@@ -27,6 +26,7 @@ import { describeError } from "../transport-errors.js";
 import { NOT_STARTED_HEADER } from "../wire/headers.js";
 import { type OriginPolicy, serveCors } from "./cors.js";
 import { HttpResponder, takesRequestStream } from "./http-responder.js";
+import type { NodeHandler } from "./node-handler.js";
 import type { Route } from "./route-table.js";
 import { type Routing, unknownMethod } from "./routing.js";
 

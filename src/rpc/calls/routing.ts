@@ -2,7 +2,7 @@
 
 import type { IncomingHttpHeaders } from "node:http";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import type { CallGuard } from "./call-guard.js";
 import { type Route, type RouteTable, routeTable } from "./route-table.js";
 

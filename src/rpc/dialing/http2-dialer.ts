@@ -5,12 +5,7 @@ import type { OutgoingHttpHeaders, SecureClientSessionOptions } from "node:http2
 import type { Transport } from "@connectrpc/connect";
 import { ConnectError } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { errorDetail } from "../../protocol/connect-errors.js";
-import { EXPECTED_CLUSTER_HEADER } from "../../protocol/folder-records.js";
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
-import { maxRequestBytes, type TransportLimits, transportLimits } from "../../raft/transport/limits.js";
-import { RpcMetrics, type RpcMetricsView } from "../../raft/transport/transport-metrics.js";
-import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../../server/services/leader/forwarding.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { backgroundClock, systemClock } from "../../util/system-clock.js";
 import { isBuiltIn } from "../calls/built-in.js";
@@ -18,6 +13,7 @@ import { ExchangeBySize } from "../exchange/exchange-by-size.js";
 import { ExchangeClient } from "../exchange/exchange-client.js";
 import { MAX_SHARED_BYTES } from "../exchange/exchange-codec.js";
 import { callByExchange } from "../exchange/exchange-transport.js";
+import type { RpcLimits } from "../limits.js";
 import { Http2Session } from "../sessions/http2-session.js";
 import { SessionPool } from "../sessions/session-pool.js";
 import type { StreamSource } from "../sessions/stream-source.js";
@@ -29,25 +25,25 @@ import {
   TransportError,
 } from "../transport-errors.js";
 import { encodeInput } from "../wire/encode-input.js";
+import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "./peer-dialer.js";
+import { RpcMetrics, type RpcMetricsView } from "./rpc-metrics.js";
 
-/** The options of `ConnectDialer`. */
-export interface ConnectDialerOptions {
-  readonly clock?: Clock | undefined;
-  /** Returns a number in [0, 1), used for jitter. Default: `Math.random`. */
-  readonly random?: (() => number) | undefined;
-  readonly limits?: Partial<TransportLimits> | undefined;
-  /** Enables TLS. It is called for every new connection, so renewed certificates need no restart. */
-  readonly tls?: (() => SecureClientSessionOptions) | undefined;
-  /** Returns the Authorization header for calls that do not set their own. It is called for every call. */
-  readonly authorization?: (() => string | undefined) | undefined;
-  /** Returns the data folders of this node's cluster, as in `NodeIdentity.folders`. Nodes of other clusters then reject the calls. */
-  readonly expectedCluster?: (() => string) | undefined;
-  /** The maximum number of addresses with open sessions. The least recently used one is closed first. Default 64. */
-  readonly maxSessions?: number | undefined;
-  /** Neither the connections nor their timers keep the process alive. Default false. */
-  readonly unref?: boolean | undefined;
-  /** @internal Closes the sessions of an address that has not been used for one or two of these periods. Default: never. */
-  readonly idleMs?: number | undefined;
+export interface Http2DialerOptions {
+  readonly clock: Clock | undefined;
+  readonly random: (() => number) | undefined;
+  readonly tls: (() => SecureClientSessionOptions) | undefined;
+  readonly maxSessions: number | undefined;
+  readonly unref: boolean | undefined;
+  readonly idleMs: number | undefined;
+  readonly limits: RpcLimits;
+  /** The size limit of a request or a response. */
+  readonly maxMessageBytes: number;
+  /** Returns a new object, to which a call adds its own headers. @throws TransportError before anything is sent */
+  readonly defaultHeaders: () => Record<string, string>;
+  /** Classifies a failure for the metrics. */
+  readonly classify: (error: unknown) => FailureClass;
+  /** Whether the error shows that the connection leads to another server than intended, and must be dropped. */
+  readonly isWrongServer: (error: unknown) => boolean;
 }
 
 /** Metrics of one RPC to one node since that node was dialled. A streaming call counts as finished once its response has started. */
@@ -68,10 +64,8 @@ interface Dialled {
   readonly usage: { isRecent: boolean; streams: number };
 }
 
-/** A `PeerDialer` that reaches other nodes with Connect over reused HTTP/2 sessions. */
-export class ConnectDialer implements PeerDialer {
-  readonly #options: ConnectDialerOptions;
-  readonly #limits: TransportLimits;
+export class Http2Dialer implements PeerDialer {
+  readonly #options: Http2DialerOptions;
   /** Least recently used first. */
   readonly #dialled = new Map<string, Dialled>();
   /** The most recently used address, which is already last in the map. */
@@ -80,9 +74,8 @@ export class ConnectDialer implements PeerDialer {
   #closed = false;
   #cancelIdleCheck: Cancel | undefined;
 
-  constructor(options: ConnectDialerOptions = {}) {
+  constructor(options: Http2DialerOptions) {
     this.#options = options;
-    this.#limits = transportLimits(options.limits);
   }
 
   /** @throws TransportError after `close` */
@@ -142,14 +135,14 @@ export class ConnectDialer implements PeerDialer {
         authority: baseUrl,
         clock,
         random: this.#options.random ?? Math.random,
-        limits: this.#limits,
+        limits: this.#options.limits,
         tls,
         carriesUploads,
         unref,
       });
     const session = createSession();
     const streams = new SessionPool(session, createSession);
-    const maxBytes = maxRequestBytes(this.#limits);
+    const maxBytes = this.#options.maxMessageBytes;
     const rpcs = new Map<string, RpcMetrics>();
     const usage = { isRecent: true, streams: 0 };
     const uploads = createSession(true);
@@ -161,12 +154,12 @@ export class ConnectDialer implements PeerDialer {
     const onError = (error: unknown): void => {
       // The connection may lead to a former owner of the name's address.
       session.recheckName();
-      if (errorDetail(error)?.reason !== "otherCluster") return;
+      if (!this.#options.isWrongServer(error)) return;
       for (const each of [session, uploads]) each.reject(new TransportError("refused", describeError(error)));
       exchange.close();
     };
     const measure = <T>(method: string, call: () => Promise<T>): Promise<T> => {
-      const counts = rpcs.get(method) ?? new RpcMetrics(clock, failureReason);
+      const counts = rpcs.get(method) ?? new RpcMetrics(clock, this.#options.classify);
       rpcs.set(method, counts);
       return counts.measure(call, onError);
     };
@@ -178,7 +171,7 @@ export class ConnectDialer implements PeerDialer {
             const isLarge = encodeInput(method.input, input).length > MAX_SHARED_BYTES;
             return (isLarge ? plainUploads : plain).unary(method, signal, timeoutMs, headers, input);
           }
-          const own = addHeaders(this.#defaultHeaders(), headers);
+          const own = addHeaders(this.#options.defaultHeaders(), headers);
           return callByExchange(exchange, method, { signal, timeoutMs, headers: own, input });
         }),
       stream: (method, signal, ...call) => {
@@ -198,14 +191,16 @@ export class ConnectDialer implements PeerDialer {
   }
 
   #plainTransport(baseUrl: string, sessions: SessionPool | Http2Session): Transport {
-    const maxBytes = maxRequestBytes(this.#limits);
+    const maxBytes = this.#options.maxMessageBytes;
     return createConnectTransport({
       baseUrl,
       httpVersion: "2",
       sessionManager: {
         authority: new URL(baseUrl).origin,
         request: (method: string, path: string, headers: OutgoingHttpHeaders, options: object) =>
-          sessions.request(method, path, { ...this.#defaultHeaders(), ...headers }, options).catch(refused),
+          sessions
+            .request(method, path, { ...this.#options.defaultHeaders(), ...headers }, options)
+            .catch(refused),
         notifyResponseByteRead: (stream) => sessions.notifyResponseByteRead(stream),
       },
       // Compression shares the thread pool with the disk.
@@ -213,24 +208,6 @@ export class ConnectDialer implements PeerDialer {
       readMaxBytes: maxBytes,
       writeMaxBytes: maxBytes,
     });
-  }
-
-  /** Returns the default headers, which a call's own headers override. @throws TransportError before anything is sent */
-  #defaultHeaders(): Record<string, string> {
-    try {
-      const authorization = this.#options.authorization?.();
-      const expected = this.#options.expectedCluster?.();
-      const headers: Record<string, string> =
-        expected === undefined ? {} : { [EXPECTED_CLUSTER_HEADER]: expected };
-      if (authorization !== undefined) headers["authorization"] = authorization;
-      return headers;
-    } catch (error) {
-      throw new TransportError(
-        "refused",
-        `the access token for the call is missing: ${describeError(error)}`,
-        error,
-      );
-    }
   }
 
   #scheduleIdleCheck(): Cancel | undefined {
@@ -281,11 +258,6 @@ function sourceOf(session: Http2Session): StreamSource {
 /** Marks a session error as `refused`. Whatever its cause, this call never got a stream. */
 function refused(error: unknown): never {
   throw new TransportError("refused", describeError(error), error);
-}
-
-/** An error with a reason is a response from the other node, so it counts as `rejected` whatever its code. */
-function failureReason(error: unknown): FailureClass {
-  return errorDetail(error) === undefined ? classifyFailure(error) : "rejected";
 }
 
 /** Avoids the `Headers` class for plain objects, because it costs more than the rest of a call. */

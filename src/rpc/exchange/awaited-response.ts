@@ -1,6 +1,6 @@
 // An outgoing unary call: its request, its deadline and its cancellation.
 
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
 import { DeadlineBeforeSending, TransportError } from "../transport-errors.js";

@@ -3,7 +3,7 @@
 import type { ClientHttp2Stream } from "node:http2";
 import { Code, type ConnectError } from "@connectrpc/connect";
 import { ExchangeResponseSchema } from "../../gen/service_pb.js";
-import type { Clock } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
 import { decodeMessage } from "../../util/protobuf/codec.js";
 import { RingMap } from "../../util/ring-map.js";
 import { MessageStream, type StreamEnd } from "../sessions/message-stream.js";

@@ -1,7 +1,7 @@
 // Serves CallService.Exchange on an HTTP/2 stream, in the binary Connect protocol without compression.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { Cancel } from "../../raft/runtime/ports.js";
+import type { Cancel } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import type { Connection } from "../calls/connection.js";
 import type { Routing } from "../calls/routing.js";

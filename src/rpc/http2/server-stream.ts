@@ -1,7 +1,8 @@
 // One request on an HTTP/2 connection, and its response.
 
 import { constants } from "node:http2";
-import type { CallEnding, Cancel } from "../../raft/runtime/ports.js";
+import type { CallEnding } from "../../util/call-ending.js";
+import type { Cancel } from "../../util/clock.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { type ConnectionMemory, type MemoryAccount, requestBytes } from "../memory/memory-budget.js";
 import { addPiece } from "../wire/pieces.js";

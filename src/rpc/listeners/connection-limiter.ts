@@ -2,7 +2,7 @@
 // clients that have vanished.
 
 import type { Server, Socket } from "node:net";
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import type { RpcLimits } from "../limits.js";
 
 export interface ConnectionLimiterOptions {

@@ -4,7 +4,7 @@
 import type { SecureServerOptions } from "node:http2";
 import { createServer, type Server, type Socket } from "node:net";
 import { createServer as createTlsServer, type TLSSocket, type Server as TlsServer } from "node:tls";
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import { serveHttp2 } from "../adapters/http2-adapter.js";
 import { ServerConnection } from "../http2/server-connection.js";
 import type { ServerStream } from "../http2/server-stream.js";

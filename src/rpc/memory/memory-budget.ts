@@ -4,7 +4,7 @@
 // When a share is exceeded, the connections that hold the most lose their largest calls. Responses for which a handler has reserved
 // memory count in `response-pool.ts` instead, where calls wait for their turn.
 
-import type { Logger } from "../../raft/runtime/ports.js";
+import type { Logger } from "../../util/logger.js";
 import { type ResponseOutput, ResponsePools } from "./response-pool.js";
 import { LARGE_REQUEST_BYTES, UploadGate } from "./upload-gate.js";
 

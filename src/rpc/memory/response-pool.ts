@@ -1,7 +1,7 @@
 // Memory for responses, which handlers reserve before they build one. When it is used up, they wait, and connections take turns.
 // While any of them waits, clients that do not read their responses are evicted.
 
-import type { Cancel } from "../../raft/runtime/ports.js";
+import type { Cancel } from "../../util/clock.js";
 
 const STALL_CHECK_MS = 1_000;
 /** Checks are counted instead of time, so that a pause of this process is not blamed on its clients. */

@@ -20,8 +20,8 @@ import {
   type SecureClientSessionOptions,
 } from "node:http2";
 import type { LookupFunction } from "node:net";
-import type { Cancel } from "../../raft/runtime/ports.js";
 import { backoffMs } from "../../util/backoff.js";
+import type { Cancel } from "../../util/clock.js";
 import type { RpcLimits } from "../limits.js";
 import { classifyFailure, describeError, EarlierFailure, TransportError } from "../transport-errors.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";

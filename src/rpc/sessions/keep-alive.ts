@@ -2,7 +2,7 @@
 // acknowledgement queue behind other data, so a slow link must not be mistaken for a dead one.
 
 import type { ClientHttp2Session } from "node:http2";
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import type { RpcLimits } from "../limits.js";
 
 export interface KeepAliveOptions {

@@ -5,7 +5,7 @@
 // - While a lookup is slow or fails, the last good addresses are used.
 
 import dns, { type LookupAddress } from "node:dns";
-import type { Clock } from "../../raft/runtime/ports.js";
+import type { Clock } from "../../util/clock.js";
 import { TransportError } from "../transport-errors.js";
 
 export type Addresses = readonly [LookupAddress, ...LookupAddress[]];

@@ -1,6 +1,6 @@
 // A reference-counted session that is closed after it has been unused for a moment.
 
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import type { TransportError } from "../transport-errors.js";
 import type { Http2Session } from "./http2-session.js";
 

@@ -1,6 +1,6 @@
 // Aborts a long operation that stops making progress. A deadline would not work, because a large transfer can take an hour.
 
-import type { Cancel, Clock } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { TransportError } from "../transport-errors.js";
 

@@ -15,14 +15,10 @@ import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import type { TracePropagation } from "../../raft/runtime/tracing.js";
 import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../raft/transport/headers.js";
+import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import { tryAsync } from "../../util/try-async.js";
-import {
-  FORWARDED_HEADER,
-  type ForwardOptions,
-  noResponse,
-  type PeerDialer,
-} from "../services/leader/forwarding.js";
+import { FORWARDED_HEADER, type ForwardOptions, noResponse } from "../services/leader/forwarding.js";
 import type { LeaderCalls } from "../services/leader/leader-calls.js";
 
 type Sender = Pick<RaftNode, "id" | "clusterId">;

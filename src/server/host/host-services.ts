@@ -28,11 +28,11 @@ import type { Directory } from "./directory/directory.js";
 import { type CompactedGroups, compactGroups } from "./groups/compact-groups.js";
 import type { GroupDeletions } from "./groups/group-deletions.js";
 import { mergePages, pageOfGroups, pageSize } from "./groups/group-list.js";
+import type { GroupView } from "./groups/group-view.js";
 import type { BalanceResult } from "./groups/leader-balance.js";
 import type { ReplicaRequests } from "./groups/replica-requests.js";
 import type { ReplicaRestores } from "./groups/restore-replica.js";
 import { ownReport, processMetrics, queryPeers, reportsOfOthers } from "./monitoring/process-reports.js";
-import type { GroupView } from "./raft-host.js";
 
 export interface ManagedHost {
   groups(): readonly GroupView[];

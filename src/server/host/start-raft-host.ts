@@ -34,6 +34,7 @@ import {
 import { Directory } from "./directory/directory.js";
 import { MAX_ZONE_LENGTH } from "./directory/entries.js";
 import { GroupDeletions } from "./groups/group-deletions.js";
+import type { GroupView } from "./groups/group-view.js";
 import { type HostedGroup, HostedGroups } from "./groups/hosted-groups.js";
 import { LeaderBalance } from "./groups/leader-balance.js";
 import { placeGroup } from "./groups/place-group.js";
@@ -45,7 +46,6 @@ import { hostMetrics, hostMetricsPage } from "./monitoring/host-metrics.js";
 import { HostReadiness, hostStatus } from "./monitoring/host-pages.js";
 import type {
   CreateGroupOptions,
-  GroupView,
   MachineHost,
   MachineHostOptions,
   PlacedGroup,

@@ -2,7 +2,7 @@
 
 import type { ServiceError } from "../../raft/routing/errors.js";
 import type { Logger } from "../../raft/runtime/ports.js";
-import type { NodeHandler, NodeRequest, NodeResponse } from "../../rpc/adapters/pages.js";
+import type { NodeHandler, NodeRequest, NodeResponse } from "../../rpc/calls/node-handler.js";
 import {
   OPERATOR_PATHS,
   type OperatorPagesOptions,

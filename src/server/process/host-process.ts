@@ -2,6 +2,7 @@
 // other processes.
 
 import { randomBytes } from "node:crypto";
+import { ConnectDialer } from "../../protocol/connect-dialer.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { DataLossDetected } from "../../raft/runtime/errors.js";
 import { SILENT } from "../../raft/runtime/options.js";
@@ -15,7 +16,6 @@ import { DEFAULT_SPACE_LIMITS } from "../../raft/storage/space-guard.js";
 import { makeFolderDurable } from "../../raft/storage/storage-files.js";
 import { createMemoryBudget } from "../../raft/transport/listeners.js";
 import type { HostAndPort } from "../../rpc/dialing/address.js";
-import { ConnectDialer } from "../../rpc/dialing/http2-dialer.js";
 import { type ListenTarget, reserveAddress } from "../../rpc/listeners/listen.js";
 import type { MemoryBudget } from "../../rpc/memory/memory-budget.js";
 import { Cleanup } from "../../util/cleanup.js";

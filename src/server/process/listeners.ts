@@ -9,7 +9,7 @@ import {
   listenHttp1,
   listenHttp2,
 } from "../../raft/transport/listeners.js";
-import type { NodeHandler } from "../../rpc/adapters/pages.js";
+import type { NodeHandler } from "../../rpc/calls/node-handler.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import type { HostAndPort } from "../../rpc/dialing/address.js";
 import { readAddress } from "../../rpc/dialing/address.js";

@@ -4,11 +4,12 @@
 import { stat } from "node:fs/promises";
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
+import { bearer } from "../../protocol/bearer.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { ServiceError } from "../../raft/routing/errors.js";
 import type { Clock, Logger } from "../../raft/runtime/ports.js";
 import { FORWARDED_USER_HEADER } from "../../raft/transport/headers.js";
-import { connectionOfRequest, type NodeRequest } from "../../rpc/adapters/pages.js";
+import { connectionOfRequest } from "../../rpc/adapters/pages.js";
 import {
   type CallGuard,
   credentialsOf,
@@ -16,6 +17,7 @@ import {
   UNAUTHENTICATED,
 } from "../../rpc/calls/call-guard.js";
 import { type Connection, isLoopback } from "../../rpc/calls/connection.js";
+import type { NodeRequest } from "../../rpc/calls/node-handler.js";
 import { formatAddress, type HostAndPort } from "../../rpc/dialing/address.js";
 import { messageOf } from "../../util/thrown.js";
 import { WatchedFile } from "../files/watched-file.js";
@@ -23,7 +25,6 @@ import { AccessControl, type ErrorTranslator, type RequestFilter } from "../serv
 import { ACCESS_ROLES, needsNoAuthentication, type ServiceRoles } from "../services/access/access-policy.js";
 import {
   AccessConfigInvalid,
-  bearer,
   parseTokenFile,
   parseTokens,
   type TokenTable,

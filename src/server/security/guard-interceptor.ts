@@ -7,7 +7,6 @@ import {
   createContextValues,
   type Interceptor,
 } from "@connectrpc/connect";
-import { EXPECTED_CLUSTER_HEADER } from "../../protocol/folder-records.js";
 import { FORWARDED_USER_HEADER } from "../../raft/transport/headers.js";
 import {
   type Admission,
@@ -17,6 +16,7 @@ import {
   type GuardInput,
 } from "../../rpc/calls/call-guard.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
+import { EXPECTED_CLUSTER_HEADER } from "../../rpc/wire/headers.js";
 
 /** Converts a request of connect-es to the form that the guard takes. */
 export function guardedCall({

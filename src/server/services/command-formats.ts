@@ -10,7 +10,7 @@ import { type Membership, memberIds } from "../../raft/runtime/membership/member
 import type { Cancel, Clock, CommandFormats, FormatProposer, Logger } from "../../raft/runtime/ports.js";
 import type { ProposeOptions } from "../../raft/runtime/requests/proposals.js";
 import type { GroupQueue } from "../../raft/shared/group-queue.js";
-import type { PeerDialer } from "./leader/forwarding.js";
+import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { memberMetrics } from "./query-peer.js";
 
 /** The part of a RaftNode that the monitor uses. */

@@ -3,8 +3,9 @@
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { type MetricsResponse, RaftMetricsService } from "../../gen/service_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
+import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
-import { clientHeadersOf, type ForwardOptions, type PeerDialer } from "./leader/forwarding.js";
+import { clientHeadersOf, type ForwardOptions } from "./leader/forwarding.js";
 
 /** A healthy node of the cluster responds within this time. */
 const MAX_WAIT_MS = 2_000;

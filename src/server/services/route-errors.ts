@@ -9,7 +9,8 @@ import {
   type Interceptor,
   type MethodImplSpec,
 } from "@connectrpc/connect";
-import { ChangesCompacted, CommandRejected } from "../../machine/errors.js";
+import { ChangesCompacted } from "../../machine/errors.js";
+import { CommandRejected } from "../../protocol/command-rejected.js";
 import { errorDetail, type LeaderView, toConnectError } from "../../protocol/connect-errors.js";
 import { rejectionError } from "../../protocol/rejections.js";
 import { hasSideEffects } from "../../protocol/retry-safety.js";

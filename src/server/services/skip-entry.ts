@@ -19,8 +19,9 @@ import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import { type Membership, memberIds } from "../../raft/runtime/membership/membership.js";
+import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
-import { clientHeadersOf, type PeerDialer } from "./leader/forwarding.js";
+import { clientHeadersOf } from "./leader/forwarding.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { memberMetrics, queryPeer } from "./query-peer.js";
 

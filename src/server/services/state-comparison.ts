@@ -14,8 +14,7 @@ import {
 } from "../../gen/service_pb.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { BUCKETS } from "../../raft/runtime/comparison/inspection.js";
-import type { StateAgreement } from "../../raft/runtime/comparison/standing.js";
-import type { StateComparison } from "../../raft/runtime/comparison/verdict.js";
+import type { StateAgreement, StateComparison } from "../../raft/runtime/comparison/verdict.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { Wakeup } from "../../util/wakeup.js";

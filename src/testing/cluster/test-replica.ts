@@ -12,7 +12,8 @@ import type { MemberReport, ReplicaServices } from "../../machine/replica/replic
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
-import { RaftNodeError, type RaftNodeErrorCode } from "../../raft/runtime/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";

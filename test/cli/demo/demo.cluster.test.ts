@@ -6,7 +6,7 @@ import { dirname, join } from "node:path";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test, vi } from "vitest";
 import { runDemo } from "../../../src/cli/demo/demo-script.js";
-import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
+import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { inTime } from "../../support/simulated-time.js";
 import type { StandIn } from "../stand-ins.js";
 import { SharedStore, STEP_MS, type Troubles } from "./shared-store.js";

@@ -6,7 +6,7 @@ import { mkdirSync, readFileSync } from "node:fs";
 import { createClient } from "@connectrpc/connect";
 import { PlacementClient } from "../../../src/client/client.js";
 import { KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
+import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { Random } from "../../../src/testing/time/random.js";
 import { type CheckResult, checkRecord, type FinalState } from "./checker.js";
 import { Cluster } from "./cluster.js";

@@ -1,7 +1,8 @@
 // Simulates client calls to node processes. Calls have latency, do not reach a frozen process, and may never get a response.
 
 import { ServiceError } from "../../../src/raft/routing/errors.js";
-import { RaftNodeError, type RaftNodeErrorCode } from "../../../src/raft/runtime/errors.js";
+import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
+import type { RaftNodeErrorCode } from "../../../src/raft/runtime/outcomes.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Scheduler } from "../../../src/testing/time/scheduler.js";
 import type { Host, Up } from "./host.js";

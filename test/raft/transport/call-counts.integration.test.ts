@@ -3,11 +3,8 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import {
-  ReceivedMetrics,
-  ROUND_TRIP_BOUNDS_MS,
-  RpcMetrics,
-} from "../../../src/raft/transport/transport-metrics.js";
+import { ReceivedMetrics } from "../../../src/raft/transport/transport-metrics.js";
+import { ROUND_TRIP_BOUNDS_MS, RpcMetrics } from "../../../src/rpc/dialing/rpc-metrics.js";
 import { TransportError } from "../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../support/property.js";

@@ -3,10 +3,8 @@
 
 import { describe, expect, it, onTestFinished } from "vitest";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import {
-  ROUND_TRIP_BOUNDS_MS,
-  type TransportMetricsView,
-} from "../../../src/raft/transport/transport-metrics.js";
+import type { TransportMetricsView } from "../../../src/raft/transport/transport-metrics.js";
+import { ROUND_TRIP_BOUNDS_MS } from "../../../src/rpc/dialing/rpc-metrics.js";
 import { append, heartbeat, NONE, snapshotMessage } from "./support/doubles.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "./support/pair.js";
 

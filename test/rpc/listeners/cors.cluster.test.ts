@@ -6,7 +6,7 @@ import type { ConnectRouter } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { http1OnSharedPort, listenHttp2 } from "../../../src/raft/transport/listeners.js";
-import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
+import type { NodeHandler } from "../../../src/rpc/calls/node-handler.js";
 import { originPolicy } from "../../../src/server/security/allowed-origins.js";
 import { ETCD_GATEWAY } from "../../../src/store/etcd/etcd-gateway.js";
 import { Topics } from "../../server/services/own-service.js";

@@ -11,7 +11,7 @@ import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
-import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
+import type { NodeHandler } from "../../../src/rpc/calls/node-handler.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { ListenError, listenOn, reserveAddress } from "../../../src/rpc/listeners/listen.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";

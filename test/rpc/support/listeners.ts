@@ -4,7 +4,7 @@ import { Server } from "node:net";
 import { vi } from "vitest";
 import type { TransportLimits } from "../../../src/raft/transport/limits.js";
 import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
-import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
+import type { NodeHandler } from "../../../src/rpc/calls/node-handler.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";
 import type { Identity } from "../../raft/transport/support/certificates.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";

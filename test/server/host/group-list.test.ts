@@ -11,8 +11,8 @@ import {
   pageOfGroups,
   pageSize,
 } from "../../../src/server/host/groups/group-list.js";
+import type { GroupView } from "../../../src/server/host/groups/group-view.js";
 import { countGroups } from "../../../src/server/host/monitoring/host-metrics.js";
-import type { GroupView } from "../../../src/server/host/raft-host.js";
 import { propertyRuns } from "../../support/property.js";
 
 /** The groups that each process hosts. */

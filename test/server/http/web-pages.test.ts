@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
-import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
+import type { NodeHandler } from "../../../src/rpc/calls/node-handler.js";
 import { operatorHandler } from "../../../src/server/http/operator-http.js";
 import { type WebFile, webFileHandler } from "../../../src/server/http/web-files.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";

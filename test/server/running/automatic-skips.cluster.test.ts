@@ -14,7 +14,7 @@ import {
   startRaftHost,
   table,
 } from "../../../src/index.js";
-import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
+import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";

@@ -7,10 +7,10 @@ import { createClient, type HandlerContext, type Transport } from "@connectrpc/c
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
+import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { transportLimits } from "../../../src/raft/transport/limits.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
-import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
 import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { ManualClock } from "../../../src/testing.js";
 import { wireTo } from "../../raft/transport/support/sockets.js";

@@ -11,10 +11,10 @@ import {
   SkipEntryStepRequest_Step as Step,
 } from "../../../src/gen/service_pb.js";
 import { defineMachine, embedRaftNode } from "../../../src/index.js";
+import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { groupDialer } from "../../../src/protocol/group-dialer.js";
 import type { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { Command } from "../../../src/raft/runtime/ports.js";
-import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
 import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import type { RaftHost } from "../../../src/server/host/raft-host.js";
 import { runInProcess } from "../../cli/recorded-output.js";

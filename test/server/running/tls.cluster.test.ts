@@ -15,7 +15,7 @@ import {
   RaftMetricsService,
   SendRaftMessageRequestSchema,
 } from "../../../src/gen/service_pb.js";
-import { ConnectDialer } from "../../../src/rpc/dialing/http2-dialer.js";
+import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { type ClientTls, TlsConfigInvalid } from "../../../src/rpc/dialing/tls.js";
 import { clientsAddressAt } from "../../../src/server/process/addresses.js";
 import { Certificates, requireLoopback, type TlsOptions } from "../../../src/server/security/tls.js";

@@ -2,7 +2,7 @@
 
 import { clientDialer } from "../../../client/client-dialer.js";
 import type { PlacementClientOptions } from "../../../client/options.js";
-import type { PeerDialer } from "../../../server/services/leader/forwarding.js";
+import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import { spanClusters } from "../../diagnosis/clusters.js";

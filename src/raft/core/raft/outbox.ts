@@ -10,7 +10,6 @@
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { InvariantViolation, invariant } from "../errors.js";
 import { NO_NODE, type NodeId, type Term } from "../types.js";
-import type { RaftState } from "./state.js";
 
 /** A MsgAppend that is still in the outbox, so more entries can be added to it. */
 export interface OpenAppend {
@@ -78,8 +77,15 @@ function mustBePersistedFirst(msgType: MessageType): boolean {
   );
 }
 
+/** The part of `RaftState` that sending needs. */
+interface Sender {
+  readonly id: NodeId;
+  readonly term: Term;
+  readonly outbox: Outbox;
+}
+
 /** Sets a message's sender and term, and queues it. raft-rs: `RaftCore::send`. */
-export function send(raft: RaftState, message: Message): void {
+export function send(raft: Sender, message: Message): void {
   // A forwarded request keeps its original sender, so that the response goes there.
   if (message.from === NO_NODE) message.from = raft.id;
   if (message.to === raft.id || message.to === NO_NODE) {

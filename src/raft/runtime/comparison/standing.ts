@@ -6,19 +6,7 @@ import type { EventHub } from "../events.js";
 import type { NodeContext } from "../node-context.js";
 import { divergedMeanwhile, quarantined } from "../requests/request-errors.js";
 import type { Divergence, DivergenceStore } from "./options.js";
-import type { StateComparison } from "./verdict.js";
-
-/** What the comparisons of states have shown about a replica. */
-export interface StateAgreement {
-  /** The last index at which its state equalled that of a majority. 0 if that has not happened since it started. */
-  readonly agreedIndex: LogIndex;
-  /** If set, its state differed from that of a majority at this index, and has not agreed since. */
-  readonly divergedIndex: LogIndex | undefined;
-  /** If set, states differed at this index, and no majority has agreed since. */
-  readonly disputedIndex: LogIndex | undefined;
-  /** Whether the replica does not serve because it has diverged. */
-  readonly quarantined: boolean;
-}
+import type { StateAgreement, StateComparison } from "./verdict.js";
 
 /** Whether the replica's state differs from that of another member, with or without a majority. */
 export function differs(agreement: StateAgreement | undefined): boolean {

@@ -3,7 +3,7 @@
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { Comparison } from "../comparison/comparison.js";
-import type { Failover } from "../leader-loss.js";
+import type { LeaderLossDetector } from "../leader-loss.js";
 import type { NodeContext } from "../node-context.js";
 import type { SnapshotStore } from "../ports.js";
 import type { Requests } from "../requests/requests.js";
@@ -21,7 +21,7 @@ export interface CoreFeedParts {
   readonly node: RawNode;
   readonly inbox: Inbox;
   readonly gate: MessageGate;
-  readonly failover: Pick<Failover, "check" | "received">;
+  readonly leaderLoss: Pick<LeaderLossDetector, "check" | "received">;
   readonly loop: Pick<ReadyLoop, "acceptsEntries" | "received" | "wakeAfterWrite">;
   readonly ticker: Ticker;
   readonly requests: Requests;
@@ -41,12 +41,12 @@ export class CoreFeed {
   ) {}
 
   feed(): void {
-    const { node, requests, sleep, failover, loop } = this.parts;
+    const { node, requests, sleep, leaderLoss, loop } = this.parts;
     sleep?.beginTurn();
     this.#feedMessages();
     this.#feedReports();
     // A message of the leader that is still queued would end the early election. A sleeping group waits for its turn.
-    if (this.parts.inbox.size === 0 && sleep?.isAsleep !== true) failover.check();
+    if (this.parts.inbox.size === 0 && sleep?.isAsleep !== true) leaderLoss.check();
     this.#feedTicks();
     // Group commit: proposals cannot be written before the write in flight ends, so they may share their messages too.
     const isCollecting = requests.prefersLargerBatch && loop.wakeAfterWrite();
@@ -55,7 +55,7 @@ export class CoreFeed {
   }
 
   #feedMessages(): void {
-    const { node, inbox, gate, loop, ticker, sleep, snapshots, failover } = this.parts;
+    const { node, inbox, gate, loop, ticker, sleep, snapshots, leaderLoss } = this.parts;
     const { acceptsEntries } = loop;
     if (this.#beforeTicks === 0 && ticker.isDue) this.#beforeTicks = inbox.size;
     const messages = acceptsEntries ? inbox.takeMessages(MAX_TURN_BYTES) : inbox.takeAllButAppends();
@@ -65,7 +65,7 @@ export class CoreFeed {
       loop.received(message);
       if (!gate.deliver(message, node)) this.context.metrics.count("messagesDropped");
       if (message.snapshot !== undefined) releaseUnlessAccepted(message, node.snap(), snapshots);
-      failover.received(message);
+      leaderLoss.received(message);
       sleep?.received(message);
     }
     if (acceptsEntries && inbox.size > 0) this.context.wake();

@@ -1,10 +1,11 @@
 // Tracks pending calls. Each ends exactly once: with a result, with an error, at its deadline or when its caller cancels it.
 
+import type { CallEnding } from "../../../util/call-ending.js";
 import { RingMap } from "../../../util/ring-map.js";
 import { checkedSignal, onAbortOf } from "../../../util/shared-signal.js";
 import { invalid, RaftNodeError } from "../errors.js";
 import type { NodeMetrics } from "../metrics.js";
-import type { CallEnding, Cancel, Clock } from "../ports.js";
+import type { Cancel, Clock } from "../ports.js";
 
 /** The deadline and cancellation options of a call. */
 export interface CallOptions {

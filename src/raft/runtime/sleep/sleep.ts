@@ -14,7 +14,7 @@ import { newMessage } from "../../core/messages.js";
 import { leaderOf } from "../../core/raft/state.js";
 import { NO_NODE, type NodeId, type Term } from "../../core/types.js";
 import type { TurnReason } from "../../shared/group-queue.js";
-import { type Failover, isFromLeader } from "../leader-loss.js";
+import { isFromLeader, type LeaderLossDetector } from "../leader-loss.js";
 import type { Ticker } from "../loop/ticker.js";
 import { BOOTSTRAP_TERM } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
@@ -48,7 +48,10 @@ export interface SleepParts extends AgreementParts, LeaderSearchParts, Pick<Alar
   readonly isFitToLead: () => boolean;
   /** Called instead of ticks: when the node falls asleep, and shortly after it has worked asleep. */
   readonly rested: () => void;
-  readonly failover: Pick<Failover, "leaderLost" | "leaderResigned" | "leaderReturned" | "nameSuccessor">;
+  readonly leaderLoss: Pick<
+    LeaderLossDetector,
+    "leaderLost" | "leaderResigned" | "leaderReturned" | "nameSuccessor"
+  >;
   readonly send: (messages: readonly Message[]) => void;
 }
 
@@ -178,10 +181,10 @@ export class Sleep {
 
   /** Must be called after the core has learned that a message to this peer was lost. */
   unreachable(id: NodeId): void {
-    const { node, failover } = this.parts;
+    const { node, leaderLoss } = this.parts;
     const isLeader = id === leaderOf(node.raft);
     // The leader's process has returned without this group.
-    if (isLeader && this.#leaderFate === "lost") failover.leaderLost();
+    if (isLeader && this.#leaderFate === "lost") leaderLoss.leaderLost();
     if (!this.isAsleep || !(isLeader || this.#agreement.isAsleep(id))) return;
     this.#watchdog.failed();
     this.#setAlarm();
@@ -225,7 +228,7 @@ export class Sleep {
   }
 
   #livenessChanged(id: NodeId, isAlive: boolean): void {
-    const { node, failover } = this.parts;
+    const { node, leaderLoss } = this.parts;
     const { raft } = node;
     if (raft.tracker.get(id) === undefined) return;
     if (!this.isAsleep) this.#agreement.reset();
@@ -236,11 +239,11 @@ export class Sleep {
     }
     if (!isAlive && id === leaderOf(raft)) {
       this.#leaderFate ??= "lost";
-      failover.leaderLost();
+      leaderLoss.leaderLost();
       if (!this.isAsleep) this.context.wake();
     } else if (id === leaderOf(raft)) {
       // The process may only have stalled. Elections in all its groups would then add to its load.
-      failover.leaderReturned();
+      leaderLoss.leaderReturned();
     }
     this.#setAlarm();
   }
@@ -377,7 +380,7 @@ export class Sleep {
     if (raft.role.kind !== "leader") {
       if (!isWakeUp || message.from !== leaderOf(raft)) return false;
       if (!this.isAsleep) {
-        this.parts.failover.leaderResigned();
+        this.parts.leaderLoss.leaderResigned();
         return false;
       }
       // A process that fails or stops resigns in all its groups at once.
@@ -400,7 +403,7 @@ export class Sleep {
     if (rest === undefined || this.#isLeaderInDoubt() || !this.#maySleep()) return false;
     this.#askedToSleepMs = this.context.clock.nowMs();
     this.#asleepMark = encodeAsleep(rest.round);
-    this.parts.failover.nameSuccessor(rest.successor);
+    this.parts.leaderLoss.nameSuccessor(rest.successor);
     if (!this.isAsleep) this.#fallAsleep();
     return true;
   }
@@ -433,7 +436,7 @@ export class Sleep {
   #wakeUp(othersAreAwake = false): void {
     this.#agreement.reset();
     if (!this.isAsleep) return;
-    const { node, peers, ticker, failover } = this.parts;
+    const { node, peers, ticker, leaderLoss } = this.parts;
     this.#slept = undefined;
     this.#alarm.woke();
     this.#agreement.woke(this.#isInUse());
@@ -443,7 +446,7 @@ export class Sleep {
     this.#countTicksWithoutQuorum();
     if (this.#leaderFate === "resigned") {
       this.#leaderFate = undefined;
-      failover.leaderResigned();
+      leaderLoss.leaderResigned();
     }
     const { role, term } = node.raft;
     if (role.kind === "leader") node.ping();

@@ -5,10 +5,15 @@ import type { GroupId, LogIndex } from "../../core/types.js";
 import type { GroupChange } from "../lmdb/group-change.js";
 import type { LogChange, StoredLog } from "./batch-plan.js";
 import type { Garbage } from "./garbage.js";
-import type { LogWriter } from "./log-writer.js";
 import type { LogExtent } from "./records/record-values.js";
 
 const NOTHING_WRITTEN = Promise.resolve();
+
+/** The part of `LogWriter` that a group needs. */
+interface SharedWriter {
+  readonly failure: Error | undefined;
+  enqueue(group: GroupWriter, change: LogChange): Promise<void>;
+}
 
 export class GroupWriter implements StoredLog {
   readonly garbage: Garbage | undefined;
@@ -22,7 +27,7 @@ export class GroupWriter implements StoredLog {
   #tail = NOTHING_WRITTEN;
 
   constructor(
-    private readonly writer: LogWriter,
+    private readonly writer: SharedWriter,
     readonly groupId: GroupId,
     { extent, hardState, garbage }: Pick<StoredLog, "extent" | "hardState" | "garbage">,
   ) {

@@ -4,13 +4,13 @@
 import { create } from "@bufbuild/protobuf";
 import type { Message } from "../../../gen/eraftpb_pb.js";
 import { CallErrorSchema, type GroupRejection } from "../../../gen/service_pb.js";
+import { RpcMetrics } from "../../../rpc/dialing/rpc-metrics.js";
 import { classifyFailure, type FailureClass } from "../../../rpc/transport-errors.js";
 import { connectErrorOf } from "../../../rpc/wire/call-error.js";
 import type { NodeId } from "../../core/types.js";
 import type { Clock } from "../../runtime/ports.js";
 import type { Outcome } from "../carriers/carrier.js";
 import { isUnknownGroup } from "../group-routing.js";
-import { RpcMetrics } from "../transport-metrics.js";
 import { BufferPool } from "../wire/buffer-pool.js";
 import { encodeEnvelope, envelopeBytesBound } from "../wire/envelope.js";
 import { messageBytesBound } from "../wire/message-size.js";

@@ -1,6 +1,7 @@
 // Creates the objects for sending to a peer: its sessions, its sender and its failure log.
 
 import type { SecureClientSessionOptions } from "node:http2";
+import { RpcMetrics } from "../../../rpc/dialing/rpc-metrics.js";
 import { Http2Session, type Http2SessionOptions } from "../../../rpc/sessions/http2-session.js";
 import { SharedSession } from "../../../rpc/sessions/shared-session.js";
 import { describeError, TransportError } from "../../../rpc/transport-errors.js";
@@ -10,7 +11,6 @@ import { PeerLink } from "../carriers/peer-link.js";
 import { isAddress } from "../headers.js";
 import type { TransportLimits } from "../limits.js";
 import type { ProcessLiveness } from "../liveness/process-liveness.js";
-import { RpcMetrics } from "../transport-metrics.js";
 import { CallHeaders, type CallHeadersOptions } from "./call-headers.js";
 import type { PeerContact } from "./deliveries.js";
 import { EnvelopeChannel } from "./envelope-channel.js";

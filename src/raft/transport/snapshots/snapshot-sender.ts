@@ -11,6 +11,7 @@ import {
   PlacementCenterService,
   SnapshotChunkSchema,
 } from "../../../gen/service_pb.js";
+import type { RpcMetrics } from "../../../rpc/dialing/rpc-metrics.js";
 import type { Http2Session } from "../../../rpc/sessions/http2-session.js";
 import type { SharedSession } from "../../../rpc/sessions/shared-session.js";
 import { StallWatch } from "../../../rpc/sessions/stall-watch.js";
@@ -21,7 +22,6 @@ import { groupField } from "../headers.js";
 import type { TransportLimits } from "../limits.js";
 import type { FailureLog } from "../peers/failure-log.js";
 import type { SendingGroup } from "../peers/group-queues.js";
-import type { RpcMetrics } from "../transport-metrics.js";
 import { encodeMessages } from "../wire/envelope.js";
 import { FairQueue } from "./fair-queue.js";
 import { RateLimiter } from "./rate-limiter.js";

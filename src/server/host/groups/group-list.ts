@@ -13,7 +13,7 @@ import { type NodeId, sortedIds } from "../../../raft/core/types.js";
 import { differs } from "../../../raft/runtime/comparison/standing.js";
 import { isDamage } from "../../../raft/storage/storage-fault.js";
 import { agreementMessage } from "../../services/state-comparison.js";
-import type { GroupView } from "../raft-host.js";
+import type { GroupView } from "./group-view.js";
 import { isSplitFailure } from "./split.js";
 
 export interface GroupPage {

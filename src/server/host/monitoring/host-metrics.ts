@@ -11,7 +11,7 @@ import type { HostProcess } from "../../process/host-process.js";
 import { networkMetrics } from "../../process/network-metrics.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { Directory } from "../directory/directory.js";
-import type { GroupView } from "../raft-host.js";
+import type { GroupView } from "../groups/group-view.js";
 
 /** The number of groups in a process, by state. */
 export interface GroupCounts {

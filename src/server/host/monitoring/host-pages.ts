@@ -8,9 +8,9 @@ import {
   type ReadinessReports,
 } from "../../services/monitoring/readiness.js";
 import { isUnhealthy } from "../groups/group-list.js";
+import type { GroupView } from "../groups/group-view.js";
 import { GroupsCatchUp } from "../groups/groups-catch-up.js";
 import type { HostedGroups } from "../groups/hosted-groups.js";
-import type { GroupView } from "../raft-host.js";
 import { countGroups } from "./host-metrics.js";
 
 /** The maximum number of unhealthy groups on the status page. */

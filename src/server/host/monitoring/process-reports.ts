@@ -16,7 +16,7 @@ import { usageOf } from "../../monitoring/node-usage.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../services/query-peer.js";
 import type { Directory } from "../directory/directory.js";
-import type { GroupView } from "../raft-host.js";
+import type { GroupView } from "../groups/group-view.js";
 import { countGroups } from "./host-metrics.js";
 
 const STILL_SENDING_MS = 5_000;

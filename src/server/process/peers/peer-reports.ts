@@ -5,7 +5,7 @@ import type { MetricsResponse } from "../../../gen/service_pb.js";
 import type { MemberReport } from "../../../machine/replica/replica-port.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import type { Clock, PeerLiveness } from "../../../raft/runtime/ports.js";
-import type { PeerDialer } from "../../services/leader/forwarding.js";
+import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { memberMetrics } from "../../services/query-peer.js";
 
 const RESPONSE_TIMEOUT_MS = 1_000;

@@ -189,8 +189,3 @@ export function parseTokenFile(text: string, file: string): string {
     `${file}: it has no token: it must be one line, as \`placement-center token new\` prints it`,
   );
 }
-
-/** Formats a token for the `authorization` header. */
-export function bearer(token: string): string {
-  return `Bearer ${token}`;
-}

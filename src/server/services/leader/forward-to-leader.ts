@@ -28,13 +28,9 @@ import {
 } from "../../../protocol/retry-safety.js";
 import type { RoutedNode } from "../../../raft/routing/leader-router.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { NEEDS_RESPONSE_HEADERS } from "../../../rpc/dialing/peer-dialer.js";
 import { withClientError } from "../route-errors.js";
-import {
-  type ForwardOptions,
-  isForwarded,
-  type LeaderOperation,
-  NEEDS_RESPONSE_HEADERS,
-} from "./forwarding.js";
+import { type ForwardOptions, isForwarded, type LeaderOperation } from "./forwarding.js";
 import { isMarked, markAsHandlerError } from "./handler-errors.js";
 import type { LeaderCalls } from "./leader-calls.js";
 

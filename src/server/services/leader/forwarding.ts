@@ -1,38 +1,20 @@
 // How an RPC is forwarded to the leader: the operation that a handler supplies, its headers, and its failures.
 
-import {
-  Code,
-  ConnectError,
-  createContextKey,
-  type HandlerContext,
-  type Transport,
-} from "@connectrpc/connect";
+import { Code, ConnectError, type HandlerContext, type Transport } from "@connectrpc/connect";
+import { bearer } from "../../../protocol/bearer.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import type { RoutedRequest } from "../../../raft/routing/request.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
-import { bearer } from "../access/access-tokens.js";
+import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { lazyContextOf } from "./lazy-call-context.js";
 import { givenRequestId, REQUEST_ID_HEADER } from "./request-id.js";
 
 /** Marks a forwarded call, which is never forwarded again. */
 export const FORWARDED_HEADER = "raft-forwarded";
 
-/** Set on a unary call whose response headers are needed. Calls that share a stream have none. */
-export const NEEDS_RESPONSE_HEADERS = createContextKey(false, { description: "needs response headers" });
-
 /** The headers of W3C Trace Context and Baggage. */
 const TRACE_HEADERS = ["traceparent", "tracestate", "baggage"];
-
-/** Connects to other nodes. */
-export interface PeerDialer {
-  /** Returns a transport to `host:port`. Transports are cached. */
-  dial(address: string): Transport;
-  /** Like `dial`, but the next call connects even if an attempt has just failed. Default: `dial` is used. */
-  dialAnew?(address: string): Transport;
-  /** Whether a call that failed with this error certainly never reached the other side. */
-  neverSent(error: unknown): boolean;
-}
 
 /** An operation that only the leader can run. */
 export interface LeaderOperation<T> {

@@ -1,7 +1,7 @@
 // The built-in server's call contexts can be queried without creating a signal or a Headers object, which are a large part of the
 // cost of a small call.
 
-import type { LazyCallContext } from "../../../raft/runtime/ports.js";
+import type { LazyCallContext } from "../../../rpc/calls/call-context.js";
 
 /** Returns undefined for a plain context of connect-es. */
 export function lazyContextOf(context: object): LazyCallContext | undefined {

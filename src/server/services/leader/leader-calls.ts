@@ -15,6 +15,7 @@ import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import { quarantined } from "../../../raft/runtime/requests/request-errors.js";
 import type { TracePropagation } from "../../../raft/runtime/tracing.js";
+import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { mapPipelined } from "../../../util/map-pipelined.js";
 import { PooledSignal } from "../../../util/pooled-signal.js";
 import { Bag } from "../../../util/ring-map.js";
@@ -27,7 +28,6 @@ import {
   isTraced,
   type LeaderOperation,
   noResponse,
-  type PeerDialer,
 } from "./forwarding.js";
 import { RpcRequest, toClientError } from "./rpc-request.js";
 import { StreamEnding } from "./stream-ending.js";

@@ -4,7 +4,8 @@
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { ShuttingDown } from "../../../raft/routing/errors.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { CallEnding, Cancel, Clock } from "../../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
+import type { CallEnding } from "../../../util/call-ending.js";
 import { EndListeners } from "../../../util/end-listeners.js";
 import { onAbortOf } from "../../../util/shared-signal.js";
 import { lazyContextOf } from "./lazy-call-context.js";

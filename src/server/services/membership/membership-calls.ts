@@ -20,10 +20,10 @@ import type { Membership } from "../../../raft/runtime/membership/membership.js"
 import type { TargetMember } from "../../../raft/runtime/membership/membership-target.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import { addressProblem } from "../../../rpc/dialing/address.js";
+import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { callUnary } from "../../../rpc/dialing/unary.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import type { AuthorizedOptions } from "../leader/current-rules.js";
-import type { PeerDialer } from "../leader/forwarding.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { membershipMessage } from "./membership-message.js";
 import { idAt, type MemberAddress, requireReachable } from "./reachability.js";

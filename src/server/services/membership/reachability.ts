@@ -7,7 +7,7 @@ import { errorDetail } from "../../../protocol/connect-errors.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
-import type { PeerDialer } from "../leader/forwarding.js";
+import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 
 export interface MemberAddress {
   readonly id: NodeId;

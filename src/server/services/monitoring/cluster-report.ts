@@ -13,7 +13,7 @@ import {
 import { memberIds } from "../../../raft/runtime/membership/membership.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import type { NodeStatus } from "../../../raft/runtime/status.js";
-import type { PeerDialer } from "../leader/forwarding.js";
+import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../query-peer.js";
 
 export interface ClusterReportOptions {

@@ -12,7 +12,7 @@ import {
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import type { ClientDialer } from "../../../../src/client/options.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
-import type { PeerDialer } from "../../../../src/server/services/leader/forwarding.js";
+import type { PeerDialer } from "../../../../src/rpc/dialing/peer-dialer.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import type { Process } from "../../../../src/testing/time/scheduler.js";
 import { onAbortOf } from "../../../../src/util/shared-signal.js";

@@ -10,7 +10,7 @@ import {
   type MethodImplSpec,
 } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
-import type { PeerDialer } from "../../../../src/server/services/leader/forwarding.js";
+import type { PeerDialer } from "../../../../src/rpc/dialing/peer-dialer.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { metricsRoutes } from "../../../../src/server/services/monitoring/metrics-service.js";
 import { kvRoutes } from "../../../../src/store/kv/kv-service.js";

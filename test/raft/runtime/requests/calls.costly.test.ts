@@ -5,10 +5,11 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { ConfChangeType, ConfChangeV2Schema } from "../../../../src/gen/eraftpb_pb.js";
 import type { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
-import type { CallEnding, Cancel } from "../../../../src/raft/runtime/ports.js";
+import type { Cancel } from "../../../../src/raft/runtime/ports.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import type { CallOptions } from "../../../../src/raft/runtime/requests/calls.js";
 import { SILENT_LEARNER_TIMEOUTS } from "../../../../src/raft/runtime/sleep/agreement.js";
+import type { CallEnding } from "../../../../src/util/call-ending.js";
 import { delay } from "../../../../src/util/delay.js";
 import { kept } from "../../../support/garbage.js";
 import {

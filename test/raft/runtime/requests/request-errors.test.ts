@@ -2,7 +2,8 @@
 
 import { expect, test } from "vitest";
 import type { DropReason } from "../../../../src/raft/core/types.js";
-import { RaftNodeError, type RaftNodeErrorCode } from "../../../../src/raft/runtime/errors.js";
+import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
+import type { RaftNodeErrorCode } from "../../../../src/raft/runtime/outcomes.js";
 import { proposalDropped } from "../../../../src/raft/runtime/requests/request-errors.js";
 
 const MAY_BE_APPLIED: Readonly<Record<RaftNodeErrorCode, boolean>> = {

@@ -4,7 +4,7 @@ import { describe, expect, test, vi } from "vitest";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import type { ConfigInput } from "../../../../src/raft/core/index.js";
 import { newMessage, newNormalEntry } from "../../../../src/raft/core/messages.js";
-import { Failover } from "../../../../src/raft/runtime/leader-loss.js";
+import { LeaderLossDetector } from "../../../../src/raft/runtime/leader-loss.js";
 import { NodeMetrics } from "../../../../src/raft/runtime/metrics.js";
 import { Calls } from "../../../../src/raft/runtime/requests/calls.js";
 import {
@@ -35,7 +35,7 @@ class Member {
   readonly steps: string[] = [];
   /** The messages that were sent without going through the core. */
   readonly sent: Message[] = [];
-  readonly failover: Failover;
+  readonly leaderLoss: LeaderLossDetector;
   readonly sleep: Sleep;
   isRemoved = false;
 
@@ -43,7 +43,7 @@ class Member {
     const { calls, clock, liveness } = this;
     const note = (step: string) => () => void this.steps.push(step);
     const { id, node } = core;
-    const failover = new Failover({
+    const leaderLoss = new LeaderLossDetector({
       id,
       node,
       clock,
@@ -52,14 +52,14 @@ class Member {
       electionTimeoutMs: ELECTION_MS,
       leaseMs: 0,
     });
-    this.failover = failover;
+    this.leaderLoss = leaderLoss;
     this.sleep = new Sleep(
       { calls, clock, wake: () => {} },
       {
         id,
         node,
         liveness,
-        failover,
+        leaderLoss,
         ticker: { start: note("start"), stop: note("stop") },
         queue: new GroupQueue(clock, ELECTION_MS),
         electionTimeoutMs: ELECTION_MS,
@@ -76,7 +76,7 @@ class Member {
 
   hear(message: Message): void {
     this.core.node.step(message);
-    this.failover.received(message);
+    this.leaderLoss.received(message);
     this.sleep.received(message);
     this.core.settle();
   }
@@ -225,11 +225,11 @@ test("a node without a group stays awake while a call is pending", () => {
 });
 
 describe("loss of the leader's process", () => {
-  function loseLeader({ clock, liveness, sleep, failover }: Member): void {
+  function loseLeader({ clock, liveness, sleep, leaderLoss }: Member): void {
     clock.jump(ELECTION_MS);
     liveness.lose(1n);
     sleep.beginTurn();
-    failover.check();
+    leaderLoss.check();
   }
 
   test.each([

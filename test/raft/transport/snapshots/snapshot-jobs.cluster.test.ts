@@ -11,7 +11,7 @@ import {
   SnapshotSender,
   type SnapshotTarget,
 } from "../../../../src/raft/transport/snapshots/snapshot-sender.js";
-import { RpcMetrics } from "../../../../src/raft/transport/transport-metrics.js";
+import { RpcMetrics } from "../../../../src/rpc/dialing/rpc-metrics.js";
 import { Http2Session } from "../../../../src/rpc/sessions/http2-session.js";
 import { SharedSession } from "../../../../src/rpc/sessions/shared-session.js";
 import { TransportError } from "../../../../src/rpc/transport-errors.js";

@@ -4,10 +4,10 @@
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { KvService } from "../../../../src/gen/service_pb.js";
+import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { ERROR_TABLE, errorDetail, toConnectError } from "../../../../src/protocol/connect-errors.js";
-import { RaftNodeError, type RaftNodeErrorCode } from "../../../../src/raft/runtime/errors.js";
-import { SERVICE_REASONS } from "../../../../src/raft/runtime/outcomes.js";
-import { ConnectDialer } from "../../../../src/rpc/dialing/http2-dialer.js";
+import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
+import { type RaftNodeErrorCode, SERVICE_REASONS } from "../../../../src/raft/runtime/outcomes.js";
 import { FORWARDED_HEADER, type LeaderOperation } from "../../../../src/server/services/leader/forwarding.js";
 import { LeaderCalls, type LeaderCallsOptions } from "../../../../src/server/services/leader/leader-calls.js";
 import { systemClock } from "../../../../src/util/system-clock.js";

@@ -3,9 +3,9 @@
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { KvService } from "../../../../src/gen/service_pb.js";
+import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
-import { ConnectDialer } from "../../../../src/rpc/dialing/http2-dialer.js";
 import { callUnary } from "../../../../src/rpc/dialing/unary.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { systemClock } from "../../../../src/util/system-clock.js";

@@ -1,0 +1,16 @@
+// The interface through which clients and nodes reach an address.
+
+import { createContextKey, type Transport } from "@connectrpc/connect";
+
+/** Connects to other nodes. */
+export interface PeerDialer {
+  /** Returns a transport to `host:port`. Transports are cached. */
+  dial(address: string): Transport;
+  /** Like `dial`, but the next call connects even if an attempt has just failed. Default: `dial` is used. */
+  dialAnew?(address: string): Transport;
+  /** Whether a call that failed with this error certainly never reached the other side. */
+  neverSent(error: unknown): boolean;
+}
+
+/** Set on a unary call whose response headers are needed. Calls that share a stream have none. */
+export const NEEDS_RESPONSE_HEADERS = createContextKey(false, { description: "needs response headers" });
