@@ -4,6 +4,7 @@ import type { Term } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
+import { SerialQueue } from "../../util/serial-queue.js";
 import type { ReplicaPort } from "./replica-port.js";
 import type { TaskHealth } from "./task-health.js";
 
@@ -41,7 +42,7 @@ export function whileLeader(port: Port, health: TaskHealth, work: LeaderWork): L
   }
   const { node } = port;
   let current: { readonly term: Term; readonly controller: AbortController } | undefined;
-  let running: Promise<void> = Promise.resolve();
+  const runs = new SerialQueue();
 
   const abort = (reason: string): void => {
     current?.controller.abort(new RaftNodeError("aborted", reason));
@@ -56,9 +57,7 @@ export function whileLeader(port: Port, health: TaskHealth, work: LeaderWork): L
     current = { term, controller };
     // Two runs never overlap on one node, even if the previous one is slow to end.
     const { signal } = controller;
-    running = running.then(() =>
-      runInTerm(port, health, work, term, signal).finally(() => health.ended(signal)),
-    );
+    void runs.add(() => runInTerm(port, health, work, term, signal).finally(() => health.ended(signal)));
   };
   const unsubscribe = node.on("role", followLeadership);
   followLeadership();
@@ -66,7 +65,7 @@ export function whileLeader(port: Port, health: TaskHealth, work: LeaderWork): L
   const close = (): Promise<void> => {
     unsubscribe();
     abort("the leader task was stopped");
-    return running;
+    return runs.settled();
   };
   return { close, stop: close, [Symbol.asyncDispose]: close };
 }

@@ -6,6 +6,7 @@ import { join } from "node:path";
 import type { Divergence, DivergenceStore } from "../../raft/runtime/comparison/options.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import { isMissing } from "../../raft/storage/storage-files.js";
+import { SerialQueue } from "../../util/serial-queue.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 
 const FILE_NAME = "diverged";
@@ -25,7 +26,7 @@ export async function openDivergenceFile(folder: string, logger: Logger): Promis
   const file = new DurableTextFile(path, logger);
   // A failing read takes a turn of the event loop, in which the groups that are already open replay their logs.
   const text = isMissing(path) ? undefined : await file.read();
-  let saving: Promise<void> = Promise.resolve();
+  const saves = new SerialQueue();
   const write = async (divergence: Divergence | undefined): Promise<void> => {
     if (divergence === undefined) return rm(path, { force: true });
     await mkdir(folder, { recursive: true });
@@ -34,13 +35,13 @@ export async function openDivergenceFile(folder: string, logger: Logger): Promis
   return {
     initial: text === undefined ? undefined : parse(text),
     save: (divergence) => {
-      saving = saving
-        .then(() => write(divergence))
+      saves
+        .add(() => write(divergence))
         .catch((error: unknown) =>
           logger.error({ file: path, error }, "the record of a divergence could not be saved"),
         );
     },
-    idle: () => saving,
+    idle: () => saves.settled(),
   };
 }
 

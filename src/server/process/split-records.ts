@@ -4,6 +4,7 @@ import { join } from "node:path";
 import type { GroupId } from "../../raft/core/types.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import { isMissing, makeFolderDurable } from "../../raft/storage/storage-files.js";
+import { SerialQueue } from "../../util/serial-queue.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 import { groupFolder } from "./host-folder.js";
 
@@ -24,18 +25,16 @@ export function splitRecordsIn(dataDir: string, logger: Logger): SplitRecords {
     return text;
   };
   // The splits of one batch of commands run concurrently.
-  let previous: Promise<unknown> = Promise.resolve();
+  const queue = new SerialQueue();
   return {
     isRefused: (parent, id) => !isMissing(pathOf(parent, `refused-split-${id}`)),
     refuse: async (parent, id) => void (await write(parent, `refused-split-${id}`, "")),
     firstPart: (parent, id, digest) => {
       const name = `split-${id}`;
-      const first = previous.then(
+      return queue.add(
         async () =>
           (await new DurableTextFile(pathOf(parent, name), logger).read()) ?? write(parent, name, digest),
       );
-      previous = first.catch(() => {});
-      return first;
     },
   };
 }

@@ -10,6 +10,7 @@ import { connectionKey } from "../../rpc/calls/connection.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import type { AuthorizedOptions } from "../../server/services/leader/current-rules.js";
 import { FORWARDED_HEADER } from "../../server/services/leader/forwarding.js";
+import { SerialQueue } from "../../util/serial-queue.js";
 import { encodeAuthChange } from "../kv/commands/kv-command.js";
 import { formatWith } from "../kv/commands/kv-formats.js";
 import { AUTH_PROBLEMS, ROOT } from "../users/auth.js";
@@ -41,7 +42,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
   /** Set while a new login key is being replicated. */
   let keyChange: Promise<void> | undefined;
   /** Changes are proposed one at a time, because each one outdates the authorization of those in flight. */
-  let lastChange: Promise<unknown> = Promise.resolve();
+  const proposals = new SerialQueue();
 
   const header = () => etcdHeader(parts, machine.revision);
   const propose = (change: Change, call: AuthorizedOptions) =>
@@ -60,7 +61,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
             // Passwords are hashed one at a time, so seconds may have passed. A caller who was deleted meanwhile must not change
             // anything.
             await node.readIndex(call);
-            const applied = lastChange.then(() => {
+            await proposals.add(() => {
               reauthorize(context, request);
               const problem = auth.spaceProblem(change);
               if (problem !== undefined) throw new RaftNodeError("invalidArgument", problem);
@@ -69,8 +70,6 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
                 authorized: { context, rulesRevision: authRevisionOf(auth) },
               });
             });
-            lastChange = applied.catch(() => undefined);
-            await applied;
           },
           there: async (transport, call) => void (await callUnary(transport, method, request, call)),
         });

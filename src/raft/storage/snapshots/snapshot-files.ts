@@ -13,6 +13,7 @@ import {
 } from "../../../gen/records/raft_pb.js";
 import { isBytes } from "../../../util/bytes.js";
 import { crc32 } from "../../../util/checksum.js";
+import { SerialQueue } from "../../../util/serial-queue.js";
 import { snapshotPosition } from "../../core/messages.js";
 import type { LogIndex } from "../../core/types.js";
 import type { SnapshotReader, SnapshotReceiver, SnapshotSink, SnapshotStore } from "../../runtime/ports.js";
@@ -97,8 +98,9 @@ export class SnapshotFiles implements SnapshotStore {
   #latest: Snapshot | undefined;
   /** The latest snapshot, if a reader found its file damaged. The file is kept until there is a new one: it may be the only copy. */
   #unreadable: Snapshot | undefined;
-  #cleaningUp: Promise<void> = Promise.resolve();
-  #turns: Promise<unknown> = Promise.resolve();
+  readonly #cleanUps = new SerialQueue();
+  /** Serializes calls, so that two that receive or install the same body do not race while it is renamed. */
+  readonly #turns = new SerialQueue();
   #leftoversRemoved: Promise<void> | undefined;
 
   private constructor(dir: string, options: SnapshotFilesOptions) {
@@ -185,7 +187,7 @@ export class SnapshotFiles implements SnapshotStore {
       throw error;
     }
     this.#adopt(id, snapshot);
-    await this.#inTurn(() => this.#removeSkipped());
+    await this.#turns.add(() => this.#removeSkipped());
     await this.#cleanUp();
     return snapshot;
   }
@@ -210,18 +212,11 @@ export class SnapshotFiles implements SnapshotStore {
   }
 
   receive(descriptor: SnapshotDescriptor): Promise<SnapshotReceiver> {
-    return this.#inTurn(() => this.#receive(descriptor));
+    return this.#turns.add(() => this.#receive(descriptor));
   }
 
   install(snapshot: Snapshot): Promise<void> {
-    return this.#inTurn(() => this.#install(snapshot));
-  }
-
-  /** Serializes calls, so that two that receive or install the same body do not race while it is renamed. */
-  #inTurn<T>(run: () => Promise<T>): Promise<T> {
-    const result = this.#turns.then(run);
-    this.#turns = result.catch(() => {});
-    return result;
+    return this.#turns.add(() => this.#install(snapshot));
   }
 
   async #receive(descriptor: SnapshotDescriptor): Promise<SnapshotReceiver> {
@@ -321,6 +316,7 @@ export class SnapshotFiles implements SnapshotStore {
     let crc = 0;
     let nextCheckAt = BYTES_BETWEEN_CHECKS;
     const commandBytes = await this.#space.bytesForCommands();
+    // In a chain, unlike in a SerialQueue, a failed chunk fails all later ones.
     let queue: Promise<void> = Promise.resolve();
     const written = write((chunk) => {
       queue = queue.then(async () => {
@@ -446,8 +442,7 @@ export class SnapshotFiles implements SnapshotStore {
    * copied, is retried later.
    */
   #cleanUp(): Promise<void> {
-    this.#cleaningUp = this.#cleaningUp.then(() => this.#removeUnneeded());
-    return this.#cleaningUp;
+    return this.#cleanUps.add(() => this.#removeUnneeded());
   }
 
   async #removeSkipped(): Promise<void> {

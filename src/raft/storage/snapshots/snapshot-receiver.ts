@@ -4,6 +4,7 @@ import { constants, type FileHandle, open, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { SnapshotDescriptor } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
+import { SerialQueue } from "../../../util/serial-queue.js";
 import type { SnapshotReceiver } from "../../runtime/ports.js";
 import { StorageFault } from "../storage-fault.js";
 import { syncFolder } from "../storage-files.js";
@@ -34,7 +35,7 @@ export class FileReceiver implements SnapshotReceiver {
   #crc: number;
   #nextSpaceCheckAt: number;
   /** Serializes calls, even if the caller does not await them. */
-  #queue: Promise<void> = Promise.resolve();
+  readonly #queue = new SerialQueue();
   #ended: "finished" | "suspended" | "superseded" | "failed" | undefined;
 
   private constructor(
@@ -155,7 +156,7 @@ export class FileReceiver implements SnapshotReceiver {
   }
 
   #inTurn(run: (handle: FileHandle) => Promise<void>): Promise<void> {
-    const result = this.#queue.then(async () => {
+    return this.#queue.add(async () => {
       const handle = this.#handle;
       if (handle === undefined) {
         throw this.#fault(
@@ -166,8 +167,6 @@ export class FileReceiver implements SnapshotReceiver {
       }
       await run(handle);
     });
-    this.#queue = result.catch(() => {});
-    return result;
   }
 
   async #end(reason: "finished" | "suspended" | "superseded" | "failed"): Promise<void> {

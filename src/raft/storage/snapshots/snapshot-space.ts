@@ -4,6 +4,7 @@
 import { existsSync, renameSync, statSync } from "node:fs";
 import { readdir, rm } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
+import { SerialQueue } from "../../../util/serial-queue.js";
 import { DEFAULT_SPACE_LIMITS, freeBytesOf } from "../space-guard.js";
 import { BYTES_BETWEEN_CHECKS, noDiskSpace, PARTIAL, RECEIVED, TEMPORARY } from "./snapshot-file.js";
 
@@ -47,7 +48,7 @@ export class SnapshotSpace {
   /** Folders that may contain unused bodies. */
   readonly #folders = new Set<string>();
   /** Serializes reservations, so that each is checked together with all earlier ones. */
-  #turns: Promise<void> = Promise.resolve();
+  readonly #turns = new SerialQueue();
 
   /** @param folder any folder on the disk to account for */
   constructor(folder: string, options: SnapshotSpaceOptions = {}) {
@@ -82,7 +83,7 @@ export class SnapshotSpace {
    * @throws StorageFault `noSpace`
    */
   promise(held: HeldBody, file: string, missingBytes: () => number): Promise<void> {
-    return this.#inTurn(async () => {
+    return this.#turns.add(async () => {
       await this.#require(file, missingBytes());
       held.missingBytes = missingBytes;
     });
@@ -93,7 +94,7 @@ export class SnapshotSpace {
    * @throws StorageFault `noSpace`
    */
   check(file: string, moreBytes = 0): Promise<void> {
-    return this.#inTurn(() => this.#require(file, moreBytes));
+    return this.#turns.add(() => this.#require(file, moreBytes));
   }
 
   /**
@@ -103,12 +104,6 @@ export class SnapshotSpace {
   async bytesForCommands(): Promise<number> {
     const { free, needed } = await this.#refresh(this.#commandBytes);
     return this.#commandBytes === 0 || free < needed ? 0 : this.#commandBytes + BYTES_BETWEEN_CHECKS;
-  }
-
-  #inTurn(run: () => Promise<void>): Promise<void> {
-    const result = this.#turns.then(run);
-    this.#turns = result.catch(() => {});
-    return result;
   }
 
   /** Ensures that `bytes` are available, evicting unused bodies if necessary. */

@@ -22,6 +22,7 @@ import type {
 } from "../../../raft/runtime/ports.js";
 import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import { endsWithin } from "../../../util/delay.js";
+import { SerialQueue } from "../../../util/serial-queue.js";
 import { Wakeup } from "../../../util/wakeup.js";
 import type { SkipAudit, SkippingReplica } from "../../services/skip-entry.js";
 import { AppliedMark } from "./applied-mark.js";
@@ -32,7 +33,7 @@ import { type SkipRecord, SkipRecords } from "./skip-records.js";
 const TURN_MS = 5_000;
 
 /** Suspected commands take turns, so that a death is not blamed on a group that happened to be applying at the same time. */
-let lastTurn: Promise<unknown> = Promise.resolve();
+const turns = new SerialQueue();
 
 export interface PoisonGuardParts {
   readonly groupId: GroupId;
@@ -313,10 +314,10 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   }
 
   #inTurn(attempt: () => Promise<number>): Promise<number> {
-    const turn = lastTurn;
-    const attempted = turn.then(attempt);
-    lastTurn = turn.then(() => endsWithin(this.parts.clock, TURN_MS, attempted)).catch(() => {});
-    return attempted;
+    return new Promise((resolve, reject) => {
+      const run = () => endsWithin(this.parts.clock, TURN_MS, attempt().then(resolve, reject));
+      turns.add(run).catch(reject);
+    });
   }
 }
 

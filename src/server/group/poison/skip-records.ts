@@ -5,6 +5,7 @@ import type { LogIndex } from "../../../raft/core/types.js";
 import type { Logger } from "../../../raft/runtime/ports.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
 import { isMissing, makeFolderDurable } from "../../../raft/storage/storage-files.js";
+import { SerialQueue } from "../../../util/serial-queue.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import type { SkipAudit } from "../../services/skip-entry.js";
 
@@ -16,7 +17,7 @@ export interface SkipRecord extends SkipAudit {
 }
 
 export class SkipRecords {
-  #saving: Promise<unknown> = Promise.resolve();
+  readonly #saves = new SerialQueue();
 
   private constructor(
     private readonly folder: string,
@@ -42,13 +43,13 @@ export class SkipRecords {
   /** A promise binds at once. Resolves when it is durable. */
   promise(index: LogIndex, audit: SkipAudit): Promise<void> {
     this.records.set(index, { state: "promised", ...audit, at: new Date().toISOString() });
-    return this.#inOrder(() => this.#write(this.records));
+    return this.#saves.add(() => this.#write(this.records));
   }
 
   /** A skip shows only once it is durable. Otherwise the replica could go on, restart, and send the command to a new member. */
   skip(index: LogIndex, audit: SkipAudit): Promise<void> {
     const record: SkipRecord = { state: "skipped", ...audit, at: new Date().toISOString() };
-    return this.#inOrder(async () => {
+    return this.#saves.add(async () => {
       await this.#write(new Map(this.records).set(index, record));
       this.records.set(index, record);
     });
@@ -61,14 +62,8 @@ export class SkipRecords {
   }
 
   /** Resolves when all writes have ended. */
-  async idle(): Promise<void> {
-    await this.#saving;
-  }
-
-  #inOrder(save: () => Promise<void>): Promise<void> {
-    const saved = this.#saving.then(save);
-    this.#saving = saved.catch(() => {});
-    return saved;
+  idle(): Promise<void> {
+    return this.#saves.settled();
   }
 
   async #write(records: ReadonlyMap<LogIndex, SkipRecord>): Promise<void> {

@@ -14,6 +14,7 @@ import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.j
 import { invalid } from "../../../raft/runtime/errors.js";
 import type { Logger } from "../../../raft/runtime/ports.js";
 import { requireDialable } from "../../../rpc/dialing/address.js";
+import { SerialQueue } from "../../../util/serial-queue.js";
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import { advertisedAddress } from "../../process/addresses.js";
 import { directoryFile } from "../../process/host-folder.js";
@@ -38,7 +39,7 @@ const MAX_ENTRIES = 10_000;
 export class Directory {
   #current: ProcessDirectory;
   #saved: ProcessDirectory;
-  #saving: Promise<void> = Promise.resolve();
+  readonly #saves = new SerialQueue();
   #deletions: readonly GroupDeletion[];
   #deleted: ReadonlySet<GroupId>;
   #onSaved: (() => void) | undefined;
@@ -54,7 +55,7 @@ export class Directory {
     this.#deletions = saved.deletions;
     this.#deleted = deletedGroups(saved.deletions);
     this.#merge({ entries: [...options.seeds].map(([id, address]) => firstEntry(id, address)) });
-    host.cleanup.add(() => this.#saving);
+    host.cleanup.add(() => this.#saves.settled());
   }
 
   static async open(host: HostProcess, options: DirectoryOptions): Promise<Directory> {
@@ -154,15 +155,13 @@ export class Directory {
   }
 
   #save(): Promise<void> {
-    const saving = this.#saving.then(async () => {
+    return this.#saves.add(async () => {
       const next = this.#current;
       if (next === this.#saved) return;
       await this.file.write(toJsonString(ProcessDirectorySchema, next));
       this.#saved = next;
       this.#onSaved?.();
     });
-    this.#saving = saving.catch(() => {});
-    return saving;
   }
 }
 

@@ -8,6 +8,7 @@ import { canReplaceOpenFiles, copyAndSwap } from "../../../raft/storage/lmdb/cop
 import { freeSpaceIn } from "../../../raft/storage/space-guard.js";
 import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import { binaryString, bytesOf } from "../../../util/rows.js";
+import { SerialQueue } from "../../../util/serial-queue.js";
 import { type StoredRow, TABLE_NAMES, type TableName } from "../tables/rows.js";
 import { pagesOf } from "./kv-snapshot-format.js";
 import { type KvPin, KvStore } from "./kv-store.js";
@@ -36,14 +37,8 @@ const LAST_CHANGES = 1_000;
 const MAX_ROUNDS = 20;
 const INCOMPLETE_STATE = create(KvStoreStateSchema);
 
-let turns: Promise<unknown> = Promise.resolve();
-
 /** Runs one compaction per process at a time. Stores may share a disk, and concurrent copies could together fill it. */
-function inTurn<T>(run: () => Promise<T>): Promise<T> {
-  const result = turns.then(run);
-  turns = result.catch(() => undefined);
-  return result;
-}
+const turns = new SerialQueue();
 
 /** The keys of the rows that were written since the file was pinned. Their values might not fit into memory. */
 type Changes = Map<TableName, Set<string>>;
@@ -75,9 +70,11 @@ export class KvFileCompaction {
    *   unchanged.
    */
   run(): Promise<boolean> {
-    this.#asked ??= inTurn(() => this.#begin()).finally(() => {
-      this.#asked = undefined;
-    });
+    this.#asked ??= turns
+      .add(() => this.#begin())
+      .finally(() => {
+        this.#asked = undefined;
+      });
     return this.#asked;
   }
 
