@@ -1,6 +1,6 @@
 // Runs a member replacement with the command's client.
 
-import { setTimeout as sleep } from "node:timers/promises";
+import { findLeader, newestLeader } from "../admin/find-leader.js";
 import {
   type MemberAdmin,
   ReplaceError,
@@ -10,7 +10,7 @@ import {
 } from "../admin/replace-member.js";
 import type { ClusterMembers, PlacementClient } from "../client/client.js";
 import { PlacementError } from "../client/error.js";
-import { type MetricsResponse, Role } from "../gen/service_pb.js";
+import type { MetricsResponse } from "../gen/service_pb.js";
 import { partlyDone, REFUSALS } from "./client-session.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 
@@ -20,9 +20,6 @@ export type MembershipClient = Pick<
   "metrics" | "addLearner" | "changeMembership" | "promote" | "transfer" | "remove"
 >;
 
-const POLL_INTERVAL_MS = 250;
-/** The attempts to find a leader span more time than an election takes. */
-const MAX_ATTEMPTS = 40;
 const RESPONSE_DEADLINE_MS = 2_000;
 
 /**
@@ -57,11 +54,7 @@ export async function replaceMember(
 
 export function memberAdmin(client: MembershipClient, endpoints: readonly string[]): MemberAdmin {
   return {
-    leader: async () => {
-      const { id, membership } = await metricsOfLeader(client, endpoints);
-      const { members = [], index = 0n, joint = false } = membership ?? {};
-      return { id, membership: { members, index, joint } };
-    },
+    leader: () => requireLeader(client, endpoints),
     addLearner: (id, address) => client.addLearner(id, address),
     changeMembership: (members) => client.changeMembership(members),
     promote: (id) => client.promote(id),
@@ -73,22 +66,20 @@ export function memberAdmin(client: MembershipClient, endpoints: readonly string
 }
 
 /** @throws PlacementError if no leader is found; thrown without retries if every node denies access */
-async function metricsOfLeader(
+async function requireLeader(
   client: MembershipClient,
   endpoints: readonly string[],
-): Promise<MetricsResponse> {
+): ReturnType<MemberAdmin["leader"]> {
   let failure: PlacementError | undefined;
-  for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt += 1) {
+  const leader = await findLeader(async () => {
     const { responses, failures } = await metricsOf(client, endpoints);
-    const leader =
-      newestLeader(responses) ??
-      newestLeader((await metricsOf(client, leaderAddresses(responses))).responses);
-    if (leader !== undefined) return leader;
     failure = responses.length === 0 ? failures[0] : undefined;
     const refusals = failures.filter(({ reason }) => REFUSALS.has(reason));
-    if (refusals.length === endpoints.length) break;
-    await sleep(POLL_INTERVAL_MS);
-  }
+    if (failure !== undefined && refusals.length === endpoints.length) throw failure;
+    if (newestLeader(responses) !== undefined) return responses;
+    return (await metricsOf(client, leaderAddresses(responses))).responses;
+  });
+  if (leader !== undefined) return leader;
   const message = `no leader was found through ${endpoints.join(", ")}`;
   throw failure ?? new PlacementError(message, "noLeader", "notApplied", undefined, undefined);
 }
@@ -103,11 +94,6 @@ async function metricsOf(client: MembershipClient, endpoints: readonly string[])
       outcome.status === "rejected" && outcome.reason instanceof PlacementError ? [outcome.reason] : [],
     ),
   };
-}
-
-function newestLeader(responses: readonly MetricsResponse[]): MetricsResponse | undefined {
-  const leaders = responses.filter(({ role }) => role === Role.LEADER);
-  return leaders.sort((a, b) => (a.term < b.term ? 1 : -1))[0];
 }
 
 /** Returns the leader addresses that the followers report. */

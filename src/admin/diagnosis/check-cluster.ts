@@ -14,6 +14,7 @@ import {
   checkSuspensions,
   presenceOfMembers,
 } from "./check-identity.js";
+import { fullNodeFinding } from "./check-space.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { cannotServe } from "./impairment.js";
 import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
@@ -275,26 +276,18 @@ function checkProgress(
   return findings;
 }
 
-/** A full leader blocks all writes. Any other full node is a problem only once it becomes the leader. */
 function checkSpace(responses: readonly NodeResponse[], voters: ReadonlySet<bigint>): Finding[] {
   const other = responses.find(({ metrics }) => !metrics.outOfSpace && voters.has(metrics.id));
   const leaders = leadersAmong(responses);
   return responses
     .filter(({ metrics }) => metrics.outOfSpace)
     .map((response) =>
-      leaders.includes(response)
-        ? problem(
-            "space",
-            nodeName(response),
-            "it leads and refuses every write: its log or its disk is full",
-            other === undefined ? remedy("freeSpace") : remedy("leaveFullLeader", other.metrics.id),
-          )
-        : warning(
-            "space",
-            nodeName(response),
-            "as the leader it would refuse every write: its log or its disk is full",
-            remedy("freeSpace"),
-          ),
+      fullNodeFinding({
+        id: response.metrics.id,
+        led: leaders.includes(response) ? 1 : 0,
+        hasManyGroups: false,
+        successor: other?.metrics.id,
+      }),
     );
 }
 

@@ -1,12 +1,7 @@
 // Diagnoses the groups of multi-group processes from their reports, and gives advice for each problem. A problem that many groups
 // share is reported once.
 
-import {
-  type GroupReport,
-  GroupState,
-  type ProcessDirectory,
-  type ProcessReport,
-} from "../../gen/service_pb.js";
+import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
 import { maxOf } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { checkAgreement } from "./check-agreement.js";
@@ -22,20 +17,12 @@ import {
 import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions } from "./check-identity.js";
 import { checkProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
+import { fullNodeFinding } from "./check-space.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
-import { type GroupView, hasMajority, isRunning, named, viewsOf } from "./group-view.js";
+import { type GroupView, type HostFacts, hasMajority, isRunning, named, viewsOf } from "./group-view.js";
 import { cannotServe } from "./impairment.js";
 import { hasResponded, type NodeResult } from "./node-result.js";
-
-export interface HostFacts {
-  /** An id of 0 marks an endpoint that does not respond and is not the address of any process. */
-  readonly processes: readonly ProcessReport[];
-  /** One report per group and process. */
-  readonly groups: readonly GroupReport[];
-  /** Undefined if the processes run an older version. */
-  readonly directory?: ProcessDirectory | undefined;
-}
 
 const ALL = "cluster";
 /** Tolerance for unevenly spread leaders: they move when processes start and stop, and are rebalanced a little later. */
@@ -243,12 +230,8 @@ function checkSpread(processes: readonly ProcessReport[], views: readonly GroupV
   return uneven.length === 0 ? [ok("balance", ALL, "the leaders are spread evenly")] : uneven;
 }
 
-/** All groups of a process share one log file. */
 function checkSpace(processes: readonly ProcessReport[]): Finding[] {
   return processes
     .filter(({ metrics }) => metrics?.outOfSpace === true)
-    .map(({ id, groups }) => {
-      const says = `its disk or log is full: it refuses every write to the ${countOf(groups?.led ?? 0, "group")} that it leads`;
-      return problem("space", `node ${id}`, says, remedy("freeSpace"));
-    });
+    .map(({ id, groups }) => fullNodeFinding({ id, led: groups?.led ?? 0, hasManyGroups: true }));
 }

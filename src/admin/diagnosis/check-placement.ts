@@ -10,10 +10,9 @@ import {
 import { isRunningAt } from "../../protocol/operation-lease.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
-import type { HostFacts } from "./check-groups.js";
 import { countOf, type Finding, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
-import { isClosedGroup0, named, viewsOf } from "./group-view.js";
+import { type HostFacts, isClosedGroup0, named, viewsOf } from "./group-view.js";
 
 export type HostSurvey = HostFacts;
 

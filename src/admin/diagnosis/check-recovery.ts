@@ -5,11 +5,10 @@ import { type GroupReport, GroupState, ProcessState } from "../../gen/service_pb
 import { sortedIds } from "../../raft/core/types.js";
 import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { adviceOf, type Remedy, remedy } from "../../raft/remedies/remedy.js";
-import type { HostFacts } from "./check-groups.js";
 import { presenceOf } from "./check-processes.js";
 import { type Finding, ok, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
-import { causeOf, type GroupView, named } from "./group-view.js";
+import { causeOf, type GroupView, type HostFacts, named } from "./group-view.js";
 import { remedyForMajority } from "./lost-majority.js";
 
 const ALL = "cluster";

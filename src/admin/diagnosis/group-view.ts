@@ -1,7 +1,22 @@
 // Combines the reports of a group's replicas into one view, and names groups in findings.
 
-import { type GroupReport, GroupState, type Member } from "../../gen/service_pb.js";
+import {
+  type GroupReport,
+  GroupState,
+  type Member,
+  type ProcessDirectory,
+  type ProcessReport,
+} from "../../gen/service_pb.js";
 import { groupBy } from "./group-by.js";
+
+export interface HostFacts {
+  /** An id of 0 marks an endpoint that does not respond and is not the address of any process. */
+  readonly processes: readonly ProcessReport[];
+  /** One report per group and process. */
+  readonly groups: readonly GroupReport[];
+  /** Undefined if the processes run an older version. */
+  readonly directory?: ProcessDirectory | undefined;
+}
 
 /** A group as seen by those of its members that respond. */
 export interface GroupView {
@@ -50,6 +65,11 @@ function termOfLeader({ leaderId, term }: GroupReport): bigint {
 /** Within a term, the leader has the most accurate list of members. */
 function isLeading({ leaderId, processId }: GroupReport): boolean {
   return leaderId === processId;
+}
+
+/** Returns the report of the replica that claims leadership in the highest term. */
+export function leadingReport(reports: readonly GroupReport[]): GroupReport | undefined {
+  return reports.filter(isLeading).sort((a, b) => Number(b.term - a.term))[0];
 }
 
 /** Whether enough voters run to elect a leader. Also true if no voters are known. */

@@ -2,9 +2,9 @@
 // Finally, every acknowledged record is checked on every member.
 
 import { setTimeout as sleep } from "node:timers/promises";
+import { newestLeader } from "../../admin/find-leader.js";
 import { type KvEntry, PlacementClient } from "../../client/client.js";
 import { PlacementError } from "../../client/error.js";
-import { Role } from "../../gen/service_pb.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { DemoCluster } from "./demo-cluster.js";
 import type { DemoRecord } from "./records.js";
@@ -219,11 +219,9 @@ class Demo {
     return leader;
   }
 
-  /** Returns the node that claims leadership in the highest term. */
   async #leaderNow(): Promise<number | undefined> {
-    const leaders = (await this.#metricsOf(this.#cluster.ids)).filter(({ role }) => role === Role.LEADER);
-    leaders.sort((a, b) => (a.term < b.term ? 1 : -1));
-    return leaders[0] === undefined ? undefined : Number(leaders[0].id);
+    const leader = newestLeader(await this.#metricsOf(this.#cluster.ids));
+    return leader && Number(leader.id);
   }
 
   /** Waits until the nodes have applied everything that the leader has committed so far. */

@@ -2,8 +2,8 @@
 
 import { createClient } from "@connectrpc/connect";
 import type { ComparedReplica } from "../../admin/diagnosis/check-agreement.js";
-import type { HostFacts } from "../../admin/diagnosis/check-groups.js";
 import { type Finding, warning } from "../../admin/diagnosis/finding.js";
+import type { HostFacts } from "../../admin/diagnosis/group-view.js";
 import { hasResponded, leadersAmong, type NodeResult } from "../../admin/diagnosis/node-result.js";
 import { failureOf } from "../../client/error.js";
 import { type CompareStatesResponse, RaftMetricsService } from "../../gen/service_pb.js";

@@ -1,9 +1,8 @@
 // Formats multi-group processes and their unhealthy groups for `status`.
 
-import type { HostFacts } from "../../admin/diagnosis/check-groups.js";
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
-import { causeOf, someOf } from "../../admin/diagnosis/group-view.js";
+import { causeOf, type HostFacts, someOf } from "../../admin/diagnosis/group-view.js";
 import { type GroupReport, GroupState, type ProcessReport, ProcessState } from "../../gen/service_pb.js";
 import { versionCells, versionHeadings } from "../doctor/node-table.js";
 import { formatTable, toJsonLine } from "../output.js";

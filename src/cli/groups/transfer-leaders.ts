@@ -3,7 +3,7 @@
 import { ConnectError, createClient } from "@connectrpc/connect";
 import { countOf } from "../../admin/diagnosis/finding.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
-import { groupsNamed, isRunning } from "../../admin/diagnosis/group-view.js";
+import { groupsNamed, isRunning, leadingReport } from "../../admin/diagnosis/group-view.js";
 import { type ClusterGroup, type ClusterState, clusterStateOf } from "../../admin/hosts/cluster-state.js";
 import { DEFAULT_PARALLEL } from "../../admin/hosts/executor.js";
 import type { GroupProblem } from "../../admin/hosts/operation.js";
@@ -84,7 +84,7 @@ function stepOf(
   to: NodeId | undefined,
 ): Transfer | GroupProblem | undefined {
   const running = reports.filter(isRunning);
-  const leading = running.find(({ processId, leaderId }) => processId === leaderId);
+  const leading = leadingReport(running);
   const leader = leading?.processId;
   const voters = (leading === undefined ? running : [leading]).flatMap((report) => report.voters);
   const candidates = voters.filter((id) => id !== leader && id === (to ?? id));

@@ -2,8 +2,9 @@
 
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
-import { checkGroups, type HostFacts } from "../../../src/admin/diagnosis/check-groups.js";
+import { checkGroups } from "../../../src/admin/diagnosis/check-groups.js";
 import { checkPlacement } from "../../../src/admin/diagnosis/check-placement.js";
+import type { HostFacts } from "../../../src/admin/diagnosis/group-view.js";
 import { hostJson, hostTable } from "../../../src/cli/groups/show-host.js";
 import {
   type GroupReport,

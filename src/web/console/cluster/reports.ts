@@ -1,7 +1,8 @@
 // The metrics of all nodes of a group.
 
-import { hasResponded, type NodeResult } from "../../../admin/diagnosis/node-result.js";
-import { type ClusterResponse, type Member, type MetricsResponse, Role } from "../../../gen/service_pb.js";
+import type { NodeResult } from "../../../admin/diagnosis/node-result.js";
+import { newestLeader } from "../../../admin/find-leader.js";
+import type { ClusterResponse, Member, MetricsResponse } from "../../../gen/service_pb.js";
 import { metrics } from "../calls.js";
 import { type Polled, usePolled } from "../parts/use-polled.js";
 
@@ -27,9 +28,9 @@ export function membersOf({ nodes }: ClusterResponse): readonly Member[] {
 }
 
 export function leaderOf(response: ClusterResponse): MetricsResponse | undefined {
-  return nodeResultsOf(response)
-    .filter(hasResponded)
-    .map(({ metrics: response }) => response)
-    .filter(({ role }) => role === Role.LEADER)
-    .sort((a, b) => Number(b.term - a.term))[0];
+  return newestLeader(responsesOf(response));
+}
+
+export function responsesOf({ nodes }: ClusterResponse): MetricsResponse[] {
+  return nodes.flatMap((node) => node.metrics ?? []);
 }

@@ -1,5 +1,6 @@
 // Shows one group: its members, and the state of its typed machine.
 
+import { leadingReport } from "../../../admin/diagnosis/group-view.js";
 import {
   type GroupReport,
   GroupState,
@@ -94,7 +95,7 @@ function membersOf(
   reports: readonly GroupReport[],
   responses: readonly MetricsResponse[],
 ): readonly Member[] {
-  const leader = reports.find(({ leaderId, processId }) => leaderId === processId);
+  const leader = leadingReport(reports);
   const known = leader ?? reports.find(({ voters }) => voters.length > 0);
   const roleOf = (id: bigint) => {
     if (id === leader?.processId) return "leader";

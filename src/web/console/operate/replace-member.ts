@@ -1,5 +1,6 @@
 // Runs a member replacement through the node that served this page.
 
+import { findLeader } from "../../../admin/find-leader.js";
 import {
   type GroupMembers,
   type MemberAdmin,
@@ -7,7 +8,7 @@ import {
 } from "../../../admin/replace-member.js";
 import type { MembershipResponse } from "../../../gen/service_pb.js";
 import { admin, messageOf, metrics, reasonOf, sentence } from "../calls.js";
-import { leaderOf, membersOf } from "../cluster/reports.js";
+import { responsesOf } from "../cluster/reports.js";
 import type { ActionContext } from "../parts/dialog.js";
 
 export interface NewMember {
@@ -38,8 +39,10 @@ function memberAdmin(signal: AbortSignal): MemberAdmin {
   const changed = ({ membership }: MembershipResponse): GroupMembers => membership ?? NO_MEMBERS;
   return {
     leader: async () => {
-      const cluster = await metrics.cluster({}, call);
-      return { id: leaderOf(cluster)?.id ?? 0n, membership: { ...NO_MEMBERS, members: membersOf(cluster) } };
+      const leader = await findLeader(() => metrics.cluster({}, call).then(responsesOf));
+      if (leader === undefined)
+        throw new Error("no leader was found: retry when a majority of the voters runs");
+      return leader;
     },
     addLearner: (nodeId, address) => admin.addLearner({ nodeId, address }, call).then(changed),
     changeMembership: (members) => admin.changeMembership({ members: [...members] }, call).then(changed),
