@@ -1,6 +1,7 @@
 // The log entries of a typed machine, and the outcomes that callers receive. docs/file-formats.md describes the bytes.
 
 import { FINGERPRINT_BYTES } from "./fingerprint.js";
+import { hasFeature } from "./formats.js";
 import type { Payload } from "./input.js";
 import type { WriteId } from "./ledger/sessions.js";
 
@@ -102,7 +103,8 @@ export function encodeCommand(
 }
 
 export function encodeSetup(format: number, payload: string): Uint8Array {
-  if (format === 1) return Buffer.concat([Uint8Array.of(SETUP_OF_FORMAT_1, 0), Buffer.from(payload)]);
+  if (!hasFeature(format, "namedFormat"))
+    return Buffer.concat([Uint8Array.of(SETUP_OF_FORMAT_1, 0), Buffer.from(payload)]);
   return encodeCommand(SETUP_ID, 0, "", `(format ${format} of a newer raft-node)`, payload);
 }
 

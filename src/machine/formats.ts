@@ -6,8 +6,20 @@ const FORMATS = [
   {
     format: 2,
     features: [
-      // Values are stored exactly, commands have a budget, and nothing in the state depends on the runtime.
+      // Values are stored exactly, and nothing in the state depends on the runtime.
       "exactValues",
+      // A command has a budget of steps and bytes.
+      "commandBudget",
+      // Results and failure messages have a maximum length, and a repetition does not get the message.
+      "boundedOutcomes",
+      // A handler gets the fields of a protobuf message in the order of its schema.
+      "orderedInput",
+      // The history of changes is stored with the state.
+      "storedHistory",
+      // Setup entries and the header of the state name the format.
+      "namedFormat",
+      // A setup entry confirms the kind of storage, and records the fields of `initial`.
+      "recordedSetup",
       // A command with an idempotency key carries a hash of the caller's input.
       "inputFingerprints",
     ],
@@ -29,6 +41,8 @@ const FORMATS = [
       "migrationNames",
       // Enabling a later format does not record the fields of `initial` again.
       "lastingFields",
+      // No member derives idempotency keys from the order of a call's commands, as the version with format 2 did.
+      "unnumberedKeys",
     ],
   },
   {
@@ -51,6 +65,11 @@ const FIRST_FORMAT_WITH = Object.fromEntries(
 /** Returns the oldest format that has the feature. */
 export function formatWith(feature: Feature): number {
   return FIRST_FORMAT_WITH[feature];
+}
+
+/** Whether this version can apply the commands of a format. */
+export function isSupportedFormat(format: number): boolean {
+  return format <= NEWEST_FORMAT;
 }
 
 export function hasFeature(format: number, feature: Feature): boolean {

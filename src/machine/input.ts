@@ -48,8 +48,8 @@ export type Payload = string | Uint8Array;
 export interface InputCodec {
   /** @throws RaftNodeError `invalidArgument` */
   encode(input: unknown): Payload | Promise<Payload>;
-  /** @param isExact is false for the commands of format 1 */
-  decode(payload: Buffer, isExact?: boolean): unknown;
+  /** @param isOrdered see the feature `orderedInput` */
+  decode(payload: Buffer, isOrdered?: boolean): unknown;
 }
 
 const MAX_REPORTED_ISSUES = 5;
@@ -91,7 +91,7 @@ function protobufCodec(command: string, schema: DescMessage): InputCodec {
         throw invalidInput(command, messageOf(error), error);
       }
     },
-    decode: (payload, isExact = true) => decodeMessageInput(schema, payload, isExact),
+    decode: (payload, isOrdered = true) => decodeMessageInput(schema, payload, isOrdered),
   };
 }
 

@@ -21,7 +21,7 @@ export interface EncodeOptions {
   /** The limit for the encoded text, in characters. */
   readonly maxLength?: number;
   /** Refuses what the encoding would otherwise simplify, such as a getter or a gap in an array. */
-  readonly isExact?: boolean;
+  readonly isStrict?: boolean;
 }
 
 /** @throws TypeError if the value is not plain data, or exceeds a limit */
@@ -126,11 +126,11 @@ class Encoder {
     const position = this.#positions.get(value);
     if (position !== undefined) return `{"$":"ref","v":${position}}`;
     this.#positions.set(value, this.#positions.size);
-    const { maxDepth = Number.POSITIVE_INFINITY, isExact = false } = this.options;
+    const { maxDepth = Number.POSITIVE_INFINITY, isStrict = false } = this.options;
     if (this.#open.length >= maxDepth)
       throw new TypeError(`the value is nested more than ${maxDepth} levels deep`);
     const kind = kindOf(value);
-    if (isExact) requireExact(value, kind);
+    if (isStrict) requireExact(value, kind);
     if (kind === "date") return tagged("date", String((value as Date).getTime()));
     if (kind === "bytes") {
       return tagged(

@@ -46,11 +46,11 @@ function requirePortable(message: ReflectMessage, depth: number): void {
   }
 }
 
-/** @param isExact is false for the commands of format 1, whose handlers get the message as protobuf-es builds it */
-export function decodeMessageInput(schema: DescMessage, payload: Uint8Array, isExact: boolean): unknown {
+/** @param isOrdered if false, the handler gets the message as protobuf-es builds it */
+export function decodeMessageInput(schema: DescMessage, payload: Uint8Array, isOrdered: boolean): unknown {
   // Decoded bytes fields are views, and the payload shares its memory with the log.
   const message = fromBinary(schema, new Uint8Array(payload), { readUnknownFields: false });
-  return isExact ? inSchemaOrder(schema, message) : message;
+  return isOrdered ? inSchemaOrder(schema, message) : message;
 }
 
 /** A handler may store the message, so the order of its properties and the objects that it shares become part of the state. */

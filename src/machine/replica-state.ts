@@ -62,7 +62,7 @@ export class ReplicaState {
     const { recorded } = this;
     const { ledger } = this.backend;
     // In format 1, nothing may have confirmed that this program has the right kind of storage.
-    if (!ledger.isExact || ledger.version < (recorded?.version ?? 1)) return;
+    if (!hasFeature(ledger.format, "recordedSetup") || ledger.version < (recorded?.version ?? 1)) return;
     const isNew =
       recorded === undefined || ledger.version > recorded.version || ledger.format > recorded.format;
     if (!isNew) return;

@@ -4,7 +4,7 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { WrongRelease } from "./errors.js";
-import { NEWEST_FORMAT } from "./formats.js";
+import { isSupportedFormat } from "./formats.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { Machine } from "./machine.js";
 
@@ -75,7 +75,7 @@ export function requireProgramFor(
 
 /** @throws WrongRelease */
 export function requireProgram(machine: Machine, { format, version, stages }: RequiredProgram): void {
-  if (format > NEWEST_FORMAT)
+  if (!isSupportedFormat(format))
     throw new WrongRelease(
       `the cluster uses format ${format} of typed machines: upgrade raft-node on this node`,
     );

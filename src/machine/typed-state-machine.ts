@@ -31,7 +31,7 @@ import {
   type SetupEntry,
 } from "./entry-format.js";
 import { Rejection, RuntimeLimitExceeded, WrongRelease } from "./errors.js";
-import { hasFeature, NEWEST_FORMAT } from "./formats.js";
+import { hasFeature, isSupportedFormat } from "./formats.js";
 import type { CommandMetrics } from "./inspection/command-metrics.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
@@ -178,7 +178,10 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   needsSetup(format: number): boolean {
     const { ledger, initial } = this.#backend;
     if (format > ledger.format) return true;
-    return initial !== undefined && (ledger.isBlank || (ledger.isExact && initial.hasNewFields()));
+    return (
+      initial !== undefined &&
+      (ledger.isBlank || (hasFeature(ledger.format, "recordedSetup") && initial.hasNewFields()))
+    );
   }
 
   /** Returns the entry that enables a format and records the initial state. `createReplica` proposes it. */
@@ -258,7 +261,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     if (entry.kind === "setup" && this.#isOfOtherStorage(entry.payload))
       throw invalid("the caller's machine and the leader's keep their state in different kinds of storage");
     if (entry.kind !== "command") {
-      if (entry.kind === "setup" ? entry.format <= NEWEST_FORMAT : entry.version <= this.definition.version)
+      if (entry.kind === "setup" ? isSupportedFormat(entry.format) : entry.version <= this.definition.version)
         return;
       throw invalid("the entry enables a version or format that the leader does not support");
     }
@@ -396,12 +399,12 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   #execute(command: CompiledCommand, payload: Buffer, index: LogIndex): string {
     const { name } = command;
-    const { nowMs: now, version, isExact } = this.#backend.ledger;
+    const { nowMs: now, version, format } = this.#backend.ledger;
     const context: CommandContext = { now, index, version, reject };
     try {
-      const input = command.input.decode(payload, isExact);
+      const input = command.input.decode(payload, hasFeature(format, "orderedInput"));
       const result = command.apply(
-        this.#backend.begin(isExact ? new Budget() : Budget.UNLIMITED),
+        this.#backend.begin(hasFeature(format, "commandBudget") ? new Budget() : Budget.UNLIMITED),
         input,
         context,
       );
@@ -442,10 +445,13 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
       { command: name, index, error },
       "a command handler threw; its changes were rolled back",
     );
-    return Outcome.failed + (this.#backend.ledger.isExact ? start : message);
+    return Outcome.failed + (hasFeature(this.#backend.ledger.format, "boundedOutcomes") ? start : message);
   }
 
   #encodeResult(result: unknown): string {
-    return encodeValue(result, this.#backend.ledger.isExact ? { maxLength: MAX_RESULT_LENGTH } : {});
+    return encodeValue(
+      result,
+      hasFeature(this.#backend.ledger.format, "boundedOutcomes") ? { maxLength: MAX_RESULT_LENGTH } : {},
+    );
   }
 }

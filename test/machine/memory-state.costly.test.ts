@@ -43,7 +43,7 @@ test("a program gives the same state on a plain object, through the journal, acr
         const contents: unknown[] = [];
         for (const { commands, stateMachine } of [direct, rolledBack, restored]) {
           expect(encodeValue(await commands.keep(kept))).toBe(results);
-          expect(textOf(stateMachine.state)).toBe(encodeValue(model, { isExact: true }));
+          expect(textOf(stateMachine.state)).toBe(encodeValue(model, { isStrict: true }));
           contents.push(await contentsOf(stateMachine));
         }
         expect(contents.slice(1)).toEqual([contents[0], contents[0]]);

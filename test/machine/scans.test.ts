@@ -47,7 +47,7 @@ test("a query gives the same result as on plain objects, and changes nothing", a
     fc.asyncProperty(fc.array(step), async (steps) => {
       const program = (state: State) => steps.map(([run, n]) => run(state, n));
       expect(encodeValue(await queries.run(program))).toBe(encodeValue(program(initial())));
-      expect(encodeValue(stateMachine.state.part, { isExact: true })).toBe(encodeValue(initial()));
+      expect(encodeValue(stateMachine.state.part, { isStrict: true })).toBe(encodeValue(initial()));
     }),
     propertyRuns(300),
   );

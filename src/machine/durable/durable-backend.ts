@@ -13,6 +13,7 @@ import type { PinnedRecords, StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
 import type { ChangeHistory } from "../change-history.js";
 import { tableContents } from "../contents.js";
+import { hasFeature } from "../formats.js";
 import { Ledger } from "../ledger/ledger.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
 import { decodeHistory, StoredHistory } from "../stored-history.js";
@@ -271,7 +272,9 @@ export class DurableBackend implements StateBackend<unknown> {
     this.#cancelTimer = undefined;
     this.#requireIntact();
     if (this.#records.store.appliedIndex === this.appliedIndex) return;
-    const changes = this.ledger.isExact ? this.#storedHistory.takeChanges(this.appliedIndex) : [];
+    const changes = hasFeature(this.ledger.format, "storedHistory")
+      ? this.#storedHistory.takeChanges(this.appliedIndex)
+      : [];
     for (const [key, value] of [...changes, ...this.ledger.takeChanges()]) this.#records.set(key, value);
     try {
       await this.#records.flush(this.appliedIndex);

@@ -112,7 +112,7 @@ export class RecordTable implements Table<unknown, unknown> {
 
   put(key: unknown, value: unknown): void {
     const budget = this.#records.budget();
-    const text = encodeValue(value, budget.isLimited ? { isExact: true, maxLength: MAX_BYTES } : {});
+    const text = encodeValue(value, budget.isLimited ? { isStrict: true, maxLength: MAX_BYTES } : {});
     budget.work(count(text, ",") + STEPS_PER_ENCODED_OBJECT * objectsIn(text));
     this.#write(this.#recordKey(key), text);
   }

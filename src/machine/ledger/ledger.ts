@@ -76,10 +76,6 @@ export class Ledger {
     return indexes.reduce((a, b) => maxOf(a, b), this.#sessions.forgottenRevision);
   }
 
-  get isExact(): boolean {
-    return hasFeature(this.format, "exactValues");
-  }
-
   /** Returns what the first command with this idempotency key has left, if it is still retained. */
   findKey(key: string): KeyedOutcome | undefined {
     return this.#keys.get(key);
@@ -109,7 +105,10 @@ export class Ledger {
       throw error;
     }
     this.#ageKeys();
-    const kept = this.isExact && outcome.startsWith(Outcome.failed) ? FAILED_EARLIER : outcome;
+    const kept =
+      hasFeature(this.format, "boundedOutcomes") && outcome.startsWith(Outcome.failed)
+        ? FAILED_EARLIER
+        : outcome;
     this.#sessions.record(entry.id, index, index, kept);
     return outcome;
   }
@@ -218,7 +217,7 @@ export class Ledger {
     const { nowMs, format } = this;
     const header: Header = { nowMs, version, forgottenIndex: this.#sessions.forgottenRevision };
     return encodeValue(
-      format === 1
+      !hasFeature(format, "namedFormat")
         ? header
         : {
             ...header,

@@ -1,6 +1,7 @@
 // The entries of an object, a Map or a Set, as a handler sees them. A deleted key cannot be put back in its old position without
 // rebuilding the whole collection, so deletions, and the additions that follow them, wait until the command is committed.
 
+import { hasFeature } from "../formats.js";
 import { type Fields, setField } from "../object-kinds.js";
 import type { Scope, Writer } from "./scope.js";
 
@@ -102,7 +103,7 @@ export class Entries {
 
   delete(key: unknown, writer: Writer): boolean {
     if (!this.has(key)) return false;
-    if (writer.isExact) {
+    if (hasFeature(writer.format, "exactValues")) {
       writer.record();
       const { deleted, appended } = this.#postponed ?? this.#postpone(writer);
       if (!appended.delete(key)) deleted.add(key);

@@ -53,10 +53,6 @@ export class Journal implements Scope, Writer {
     private readonly state?: Pick<TrackedState<unknown>, "preserve" | "share">,
   ) {}
 
-  get isExact(): boolean {
-    return hasFeature(this.format, "exactValues");
-  }
-
   get hasChanges(): boolean {
     return this.#undo.length > 0;
   }
@@ -89,7 +85,7 @@ export class Journal implements Scope, Writer {
   }
 
   adopt(value: unknown): unknown {
-    if (this.isExact && isObject(value) && !this.#isInState(value)) {
+    if (hasFeature(this.format, "exactValues") && isObject(value) && !this.#isInState(value)) {
       this.#borrowed ??= new Borrowed((object) => this.#isInState(object), this.budget);
       this.#borrowed.add(value);
     }
@@ -116,7 +112,7 @@ export class Journal implements Scope, Writer {
     for (const check of this.#checks) check();
     // The map grows while it is walked, until it contains the nested objects too.
     for (const [held, stored] of this.#stored ?? []) {
-      if (this.isExact) this.#copy(held, stored);
+      if (hasFeature(this.format, "exactValues")) this.#copy(held, stored);
       else this.#removeProxies(held);
     }
     for (const change of this.#postponed) change();
@@ -126,7 +122,7 @@ export class Journal implements Scope, Writer {
   rollback(): void {
     for (const undo of this.#undo.splice(0).reverse()) undo();
     // Format 1 encoded the details of a rejection through new proxies.
-    if (!this.isExact) this.#exposed.clear();
+    if (!hasFeature(this.format, "exactValues")) this.#exposed.clear();
     this.#isWritable = false;
   }
 
@@ -158,7 +154,7 @@ export class Journal implements Scope, Writer {
     // No proxy announces the changes of bytes and dates.
     this.state?.preserve(stored);
     const copy = shellOf(stored, kind);
-    if (this.isExact) return this.#pair(copy, stored);
+    if (hasFeature(this.format, "exactValues")) return this.#pair(copy, stored);
     this.record(() => overwriteLeaf(stored, copy));
     return stored;
   }
@@ -180,13 +176,14 @@ export class Journal implements Scope, Writer {
     }
     const origin = originOf(value);
     if (origin !== undefined) {
-      if (origin.scope === this || !this.isExact) return this.#referTo(origin.target);
+      if (origin.scope === this || !hasFeature(this.format, "exactValues"))
+        return this.#referTo(origin.target);
       throw new TypeError("a part of a state that was read outside this command cannot be stored");
     }
     const known = this.#stored?.get(value);
     if (known !== undefined) return this.#referTo(known);
-    if (!this.isExact && this.#exposed.has(value)) return value;
-    const stored = this.isExact ? this.#newShell(value) : value;
+    if (!hasFeature(this.format, "exactValues") && this.#exposed.has(value)) return value;
+    const stored = hasFeature(this.format, "exactValues") ? this.#newShell(value) : value;
     this.#pair(value, stored);
     return stored;
   }

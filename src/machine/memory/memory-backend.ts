@@ -95,7 +95,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
 
   begin(budget: Budget = Budget.UNLIMITED): unknown {
     // In format 1, a handler can keep an object of the state, and store it again later.
-    if (!this.ledger.isExact) this.#state.forgetShared();
+    if (!hasFeature(this.ledger.format, "exactValues")) this.#state.forgetShared();
     this.#journal = new Journal(this.ledger.format, budget, this.#state);
     return this.#journal.expose(this.#state.root);
   }
@@ -146,7 +146,9 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
   async pin(): Promise<PinnedRecords> {
     const fields: StateRecord = [RecordKind.initialFields, encodeValue(this.#fields.save(this.#state.root))];
     const ledger = this.ledger.records();
-    const changes = this.ledger.isExact ? new StoredHistory(this.history).records(this.appliedIndex) : [];
+    const changes = hasFeature(this.ledger.format, "storedHistory")
+      ? new StoredHistory(this.history).records(this.appliedIndex)
+      : [];
     const pinned = this.#state.pin();
     const pieces = this.#form.pieces(pinned);
     function* records(): Generator<StateRecord> {
@@ -235,9 +237,9 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
       this.#replaceState(TrackedState.of(initial.values as State), fields, true);
       return;
     }
-    if (!hasFeature(format, "exactValues")) return;
+    if (!hasFeature(format, "recordedSetup")) return;
     // Format 1 accepted values that a snapshot changes. The copy changes them on every replica.
-    if (!ledger.isExact) this.#state = yield* this.#state.copy();
+    if (!hasFeature(ledger.format, "exactValues")) this.#state = yield* this.#state.copy();
     if (format > ledger.format && !hasFeature(ledger.format, "lastingFields")) this.#fields.forgetRecorded();
     this.#changeFields(initial.names, () => this.#fields.record(this.#state.root, initial));
   }

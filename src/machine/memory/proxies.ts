@@ -156,7 +156,7 @@ class ArrayHandler extends ObjectHandler {
     }
     if (isIndex(key))
       this.#resize(Math.max(Number(key) + 1, this.#array.length), this.#array.length + 1, writer);
-    else if (writer.isExact) throw extraProperties();
+    else if (hasFeature(writer.format, "exactValues")) throw extraProperties();
     return super.set(target, key, value);
   }
 
@@ -171,7 +171,7 @@ class ArrayHandler extends ObjectHandler {
   /** The built-in methods would move every element through the proxy. */
   splice(args: readonly unknown[]): unknown[] {
     const writer = this.scope.writer(this.target);
-    if (args.length === 0 && writer.isExact) return [];
+    if (args.length === 0 && hasFeature(writer.format, "exactValues")) return [];
     const array = this.#array;
     const offset = Math.trunc(args[0] as number) || 0;
     const from = offset < 0 ? Math.max(array.length + offset, 0) : Math.min(offset, array.length);
@@ -205,7 +205,7 @@ class ArrayHandler extends ObjectHandler {
   }
 
   #expectGaps(from: number, writer: Writer): void {
-    if (!writer.isExact) return;
+    if (!hasFeature(writer.format, "exactValues")) return;
     if (this.#gapsFrom === undefined) {
       writer.beforeCommit(() => {
         const array = this.#array;
@@ -226,9 +226,10 @@ function unsplice(
   from: number,
   added: number,
   removed: unknown[],
-  { isExact }: Writer,
+  { format }: Writer,
 ): void {
-  if (isExact && removed.length <= MAX_ARGUMENTS) array.splice(from, added, ...removed);
+  if (hasFeature(format, "exactValues") && removed.length <= MAX_ARGUMENTS)
+    array.splice(from, added, ...removed);
   else for (const item of removed.concat(array.splice(from).slice(added))) array.push(item);
 }
 

@@ -16,8 +16,8 @@ export interface Scope {
 }
 
 export interface Writer {
-  /** False for the commands of format 1, which must be applied with the faults that earlier versions had. */
-  readonly isExact: boolean;
+  /** A command of an earlier format must be applied with the faults that earlier versions had. */
+  readonly format: number;
   /** Returns what the state stores in place of a value from the handler. @throws TypeError if it is not plain data */
   adopt(value: unknown): unknown;
   /**

@@ -12,8 +12,8 @@ const MAX_CACHED_NAMES = 1_024;
 const LONG_ARRAY_ITEMS = 16_384;
 
 export interface StateEncoding {
-  /** See `EncodeOptions.isExact`. */
-  readonly isExact?: boolean;
+  /** See `EncodeOptions.isStrict`. */
+  readonly isStrict?: boolean;
   /** Is called for each further reference to an object. */
   readonly onShared: (object: object) => void;
 }
@@ -67,7 +67,7 @@ class StateEncoder {
     if (this.pin.mustRemember(value, this.#open.length)) this.#positions.add(value, this.#visits);
     this.#visits += 1;
     const kind = kindOf(value);
-    if (this.options.isExact === true && !isLongPlainArray(value)) requireExact(value, kind);
+    if (this.options.isStrict === true && !isLongPlainArray(value)) requireExact(value, kind);
     return this.#enter(value, kind);
   }
 

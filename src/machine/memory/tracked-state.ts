@@ -14,8 +14,8 @@ export interface PinnedState<Root> {
   /** It must be read through `values`. */
   readonly root: Root;
   readonly values: PinnedValues;
-  /** Yields the text of `encodeValue`. @param isExact see `EncodeOptions` */
-  pieces(isExact?: boolean): Generator<string>;
+  /** Yields the text of `encodeValue`. @param isStrict see `EncodeOptions` */
+  pieces(isStrict?: boolean): Generator<string>;
   copy(): Work<TrackedState<Root>>;
   release(): void;
 }
@@ -70,7 +70,7 @@ export class TrackedState<Root> {
     return {
       root: this.root,
       values: walk.values,
-      pieces: (isExact = false) => this.#pieces(walk, isExact),
+      pieces: (isStrict = false) => this.#pieces(walk, isStrict),
       copy: () => this.#copy(walk),
       release: () => {
         this.#walks = this.#walks.filter((other) => other !== walk);
@@ -88,9 +88,9 @@ export class TrackedState<Root> {
     }
   }
 
-  #pieces(walk: Walk, isExact: boolean): Generator<string> {
+  #pieces(walk: Walk, isStrict: boolean): Generator<string> {
     const onShared = (object: object): void => walk.shared?.add(object);
-    return this.#complete(walk, encodeState(this.root, walk.values, { isExact, onShared }));
+    return this.#complete(walk, encodeState(this.root, walk.values, { isStrict, onShared }));
   }
 
   *#copy(walk: Walk): Work<TrackedState<Root>> {

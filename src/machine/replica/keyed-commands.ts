@@ -4,7 +4,7 @@
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { fingerprintOfBytes, fingerprintOfInput } from "../fingerprint.js";
-import { formatWith } from "../formats.js";
+import { hasFeature } from "../formats.js";
 import type { Payload } from "../input.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
@@ -53,7 +53,11 @@ export class KeyedCommands {
         // An earlier version has hashed a random default. New keys would apply its commands again.
         if (original?.isSame === false) return true;
         // Only the version with format 2 numbers commands, and it can be a member until format 3 is enabled.
-        return repetition?.isSame ?? this.stateMachine.ledger.format === formatWith("inputFingerprints");
+        const { format } = this.stateMachine.ledger;
+        return (
+          repetition?.isSame ??
+          (hasFeature(format, "inputFingerprints") && !hasFeature(format, "unnumberedKeys"))
+        );
       },
     );
   }
