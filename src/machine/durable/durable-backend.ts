@@ -5,7 +5,6 @@ import type { LogIndex } from "../../raft/core/types.js";
 import type { Cancel, StateContents, StateOwner } from "../../raft/runtime/ports.js";
 import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/rows.js";
-import { SerialQueue } from "../../util/serial-queue.js";
 import { systemClock } from "../../util/system-clock.js";
 import { toError } from "../../util/thrown.js";
 import { finish, runInBackground, type Work, type WorkClock } from "../../util/work.js";
@@ -39,8 +38,8 @@ export class DurableBackend implements StateBackend<unknown> {
   /** The previous values of the records that the current command has changed. Undefined between commands. */
   #undo: RecordChange[] | undefined;
   #budget = Budget.UNLIMITED;
-  /** Flushes, pins and rebuilds run one at a time. */
-  readonly #tasks = new SerialQueue();
+  /** Flushes, pins and rebuilds run one at a time. p-queue would call `Date.now()`, which the simulator blames on the handlers. */
+  #tasks: Promise<unknown> = Promise.resolve();
   #queuedFlush: Promise<void> | undefined;
   #cancelTimer: Cancel | undefined;
   /** Replaced stores from which a snapshot is still being read. */
@@ -129,7 +128,7 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   pin(start?: string): Promise<PinnedRecords> {
-    return this.#tasks.add(async () => {
+    return this.#enqueue(async () => {
       await this.#writePending();
       return this.#records.store.pin(start);
     });
@@ -141,7 +140,7 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   restore(appliedIndex: LogIndex, batches: RecordBatches, clock: WorkClock): Promise<void> {
-    return this.#tasks.add(async () => {
+    return this.#enqueue(async () => {
       const store = await this.#records.store.rebuild(appliedIndex, requireTables(batches));
       let load: () => void;
       try {
@@ -180,7 +179,7 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#tasks.add(async () => {
+    this.#closing ??= this.#enqueue(async () => {
       this.#cancelTimer?.();
       try {
         if (this.#fault === undefined) await this.#writePending();
@@ -259,8 +258,14 @@ export class DurableBackend implements StateBackend<unknown> {
     if (this.#fault !== undefined) throw this.#fault;
   }
 
+  #enqueue<T>(task: () => Promise<T>): Promise<T> {
+    const result = this.#tasks.then(task);
+    this.#tasks = result.catch(() => {});
+    return result;
+  }
+
   #flush(): Promise<void> {
-    this.#queuedFlush ??= this.#tasks.add(() => {
+    this.#queuedFlush ??= this.#enqueue(() => {
       this.#queuedFlush = undefined;
       return this.#writePending();
     });
@@ -290,7 +295,7 @@ export class DurableBackend implements StateBackend<unknown> {
     this.#retired.add(previous);
     previous
       .whenUnpinned()
-      .then(() => this.#tasks.add(async () => this.#retired.delete(previous) && previous.close()))
+      .then(() => this.#enqueue(async () => this.#retired.delete(previous) && previous.close()))
       .catch((error: unknown) => this.fail(error));
   }
 }
