@@ -332,6 +332,11 @@ describe("doctor with many groups", () => {
       ],
     ],
     [
+      "only warns of a full log on a node that leads no group",
+      { groups: 1, outOfSpace: [1n] },
+      ["warning space node 1: as the leader it would refuse every write: its log or its disk is full"],
+    ],
+    [
       "reports a full log",
       { outOfSpace: [1n] },
       [
