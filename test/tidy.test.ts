@@ -10,148 +10,78 @@ import {
   sourceFiles,
 } from "./support/source-files.js";
 
-/** The other parts that each part of src/ may import. */
+const BASE = ["gen", "util"];
+const LIBRARY = ["raft", "rpc", ...BASE];
+const RUNTIME = ["raft/runtime", "raft/shared", "raft/remedies", "raft/core", ...BASE];
+const WITHOUT_NETWORK = ["protocol", "raft/routing", "raft/storage", ...RUNTIME];
+const SERVER = ["server", "machine", "protocol", ...LIBRARY];
+const PRODUCT = ["admin", "store", "client", ...SERVER];
+
+/** What each part of src/ may import besides itself. A part is a folder or a file, and a file obeys every row that contains it. */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
   gen: [],
   util: [],
-  core: ["gen"],
-  node: ["core", "gen", "util"],
-  routing: ["node", "core", "util"],
-  storage: ["node", "core", "gen", "util"],
-  rpc: ["node", "gen", "util"],
-  transport: ["rpc", "node", "core", "gen", "util"],
-  services: ["routing", "node", "core", "gen", "util", "machine"],
-  machine: ["storage", "routing", "node", "core", "gen", "util"],
-  embed: [
-    "client",
-    "machine",
-    "storage",
-    "transport",
-    "rpc",
-    "services",
-    "routing",
-    "node",
-    "core",
-    "gen",
-    "util",
-  ],
-  admin: ["client", "embed", "storage", "services", "routing", "node", "core", "gen", "util"],
-  backup: [
-    "client",
-    "placement",
-    "admin",
-    "embed",
-    "machine",
-    "storage",
-    "services",
-    "routing",
-    "node",
-    "core",
-    "gen",
-    "util",
-  ],
-  placement: [
-    "client",
-    "admin",
-    "embed",
-    "machine",
-    "storage",
-    "transport",
-    "rpc",
-    "services",
-    "routing",
-    "node",
-    "core",
-    "gen",
-    "util",
-  ],
-  cli: [
-    "client",
-    "backup",
-    "admin",
-    "placement",
-    "embed",
-    "machine",
-    "storage",
-    "transport",
-    "rpc",
-    "services",
-    "routing",
-    "node",
-    "core",
-    "gen",
-    "util",
-  ],
-  testing: ["backup", "embed", "placement", "machine", "storage", "routing", "node", "core", "gen", "util"],
-  console: ["admin", "gen", "util"],
-  playground: ["console", "core", "gen", "util"],
-  client: ["transport", "rpc", "services", "routing", "node", "core", "gen", "util"],
-  deprecated: ["advanced", "client", "storage", "services", "routing", "node", "core"],
-  index: [
-    "deprecated",
-    "client",
-    "backup",
-    "admin",
-    "placement",
-    "embed",
-    "machine",
-    "services",
-    "routing",
-    "node",
-    "core",
-  ],
-  advanced: [
-    "client",
-    "backup",
-    "admin",
-    "placement",
-    "embed",
-    "machine",
-    "storage",
-    "transport",
-    "rpc",
-    "services",
-    "routing",
-    "node",
-    "core",
-    "gen",
-    "util",
-  ],
+  rpc: BASE,
+  raft: ["rpc", ...BASE],
+  "raft/core": ["gen"],
+  "raft/remedies": BASE,
+  "raft/shared": BASE,
+  "raft/runtime": RUNTIME,
+  "raft/routing": RUNTIME,
+  "raft/storage": RUNTIME,
+  "raft/transport": ["rpc", ...RUNTIME],
+  protocol: LIBRARY,
+  machine: WITHOUT_NETWORK,
+  client: ["protocol", ...LIBRARY],
+  server: SERVER,
+  "server/services": ["machine", "protocol", "raft/routing", "rpc", ...RUNTIME],
+  store: ["client", ...SERVER],
+  admin: PRODUCT,
+  cli: PRODUCT,
+  testing: ["admin/backup", "store", "server", "machine", ...WITHOUT_NETWORK],
+  "web/console": ["admin", "protocol", ...BASE],
+  "web/playground": ["web/console", "raft/core", ...BASE],
+  runtime: LIBRARY,
+  advanced: ["runtime", ...PRODUCT],
+  deprecated: ["advanced", ...PRODUCT],
+  index: ["deprecated", ...PRODUCT],
 };
 
-/** The layers inside src/server, from the bottom up. */
-const EMBED_LAYERS = ["process", "group", "host"];
+/** The folders of src/server, from the bottom up. */
+const SERVER_FOLDERS = [
+  "files",
+  "services",
+  "security",
+  "mount",
+  "monitoring",
+  "http",
+  "process",
+  "group",
+  "host",
+];
 
-/** The only runtime files that storage, rpc and transport may import, so that a simulator can supply its own ports. */
+/** The only runtime files that storage and transport may import, so that a simulator can supply its own ports. */
 const PORTS = new Set(["src/raft/runtime/ports.ts", "src/raft/runtime/errors.ts"]);
+
+const NETWORKED = ["rpc", "raft/transport", "client", "server", "store", "cli"];
 
 /** Packages that only some parts may import. Unlisted packages are allowed everywhere above the core. */
 const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
-  "@bufbuild/protobuf": Object.keys(LAYERS),
-  "@connectrpc/connect": [
-    "transport",
-    "rpc",
-    "services",
-    "embed",
-    "admin",
-    "placement",
-    "client",
-    "backup",
-    "cli",
-  ],
-  "@connectrpc/connect-node": ["transport", "rpc", "services", "client", "embed", "placement", "cli"],
-  lmdb: ["storage", "machine", "placement", "backup"],
-  "p-queue": ["node", "transport", "rpc", "placement", "client"],
+  "@connectrpc/connect": [...NETWORKED, "raft/raft-service", "protocol", "admin"],
+  "@connectrpc/connect-node": NETWORKED,
+  lmdb: ["raft/storage", "machine", "store", "admin/backup"],
+  "p-queue": ["util", "rpc", "raft/runtime", "raft/transport", "client", "store"],
   commander: ["cli"],
 };
 
 /** Parts that run in a browser. They are bundled, so their packages are not runtime dependencies. */
-const PAGES: readonly string[] = ["console", "playground"];
+const PAGES: readonly string[] = ["web/console", "web/playground"];
 
 /** The files that package.json exports or runs. */
 const ENTRY_POINTS = [
   "src/index.ts",
   "src/raft/core/index.ts",
+  "src/runtime.ts",
   "src/client.ts",
   "src/client/cluster/browser.ts",
   "src/advanced.ts",
@@ -163,55 +93,48 @@ const ENTRY_POINTS = [
 const src = sourceFiles("src");
 const written = src.filter((file) => !file.path.startsWith("src/gen/"));
 const ours = [...written, ...sourceFiles("test", "bench", "examples", "scripts")];
+const edges = src.flatMap(({ path: from, imports }) =>
+  imports.flatMap(({ file: to, kind }) => (to === undefined ? [] : { from, to, kind })),
+);
 
 describe("imports", () => {
-  test("imports only go down the layers", () => {
-    const wrong = src.flatMap((file) =>
-      file.imports.flatMap((imported) => {
-        const from = partOf(file.path);
-        const to = imported.file === undefined ? undefined : partOf(imported.file);
-        if (to === undefined || to === from) return [];
-        if (LAYERS[from]?.includes(to) === true) return [];
-        return [`${file.path} imports ${imported.file}: ${from} may import ${list(LAYERS[from])}`];
-      }),
-    );
-    expect(wrong, "move the code to a lower layer, or pass it in as a parameter").toEqual([]);
+  test("every source file belongs to a layer", () => {
+    const wrong = src.map(({ path }) => path).filter((path) => !isIn(path, Object.keys(LAYERS)));
+    expect(wrong, "add its folder to LAYERS").toEqual([]);
+  });
+
+  test.each(Object.entries(LAYERS))("%s imports only the layers below it", (part, below) => {
+    const wrong = edges.filter(({ from, to }) => isIn(from, [part]) && !isIn(to, [part, ...below]));
+    expect(wrong, `it may import ${list(below)}: move the code down, or pass it in`).toEqual([]);
   });
 
   test("imports between the folders of src/server only go down", () => {
-    const layerOf = (path = ""): number =>
-      EMBED_LAYERS.findIndex((name) => path.startsWith(`src/server/${name}/`));
-    const wrong = src
-      .filter(({ path }) => layerOf(path) >= 0)
-      .flatMap(({ path, imports }) =>
-        imports
-          .filter(({ file }) => layerOf(file) > layerOf(path))
-          .map(({ file }) => `${path} imports ${file}`),
-      );
-    expect(wrong, `the order is ${list(EMBED_LAYERS)}`).toEqual([]);
+    const folderOf = (path: string): string | undefined => /^src\/server\/([^/]+)\//.exec(path)?.[1];
+    const levelOf = (path: string): number => SERVER_FOLDERS.indexOf(folderOf(path) ?? "");
+    const wrong = edges
+      .filter(({ from }) => folderOf(from) !== undefined)
+      .filter(({ from, to }) => levelOf(from) < 0 || levelOf(to) > levelOf(from));
+    expect(wrong, `the order is ${list(SERVER_FOLDERS)}`).toEqual([]);
   });
 
-  test("storage, rpc and transport import only types of the runtime's ports and errors", () => {
-    const wrong = src
-      .filter((file) => ["storage", "rpc", "transport"].includes(partOf(file.path)))
-      .flatMap((file) =>
-        file.imports
-          .filter((imported) => imported.file?.startsWith("src/raft/runtime/"))
-          .filter((imported) => imported.kind !== "type" || !PORTS.has(imported.file ?? ""))
-          .map(
-            (imported) =>
-              `${file.path} imports ${imported.file}${imported.kind === "type" ? "" : " as a value"}`,
-          ),
-      );
+  test("of src/admin, only backups import the store or typed machines", () => {
+    const wrong = edges
+      .filter(({ from }) => isIn(from, ["admin"]) && !isIn(from, ["admin/backup"]))
+      .filter(({ to }) => isIn(to, ["admin/backup", "store", "machine"]));
+    expect(wrong, "diagnosis and recovery must work with any state machine").toEqual([]);
+  });
+
+  test("storage and transport import only types of the runtime's ports and errors", () => {
+    const wrong = edges
+      .filter(({ from, to }) => isIn(from, ["raft/storage", "raft/transport"]) && isIn(to, ["raft/runtime"]))
+      .filter(({ to, kind }) => kind !== "type" || !PORTS.has(to));
     expect(wrong, `only \`import type\` of ${list([...PORTS])} is allowed`).toEqual([]);
   });
 
   test("the client reaches nothing of a node's process or storage, even indirectly", () => {
-    const client = src.map(({ path }) => path).filter((path) => partOf(path) === "client");
-    const wrong = [...reachableFrom(client, src)].filter((path) =>
-      ["embed", "storage"].includes(partOf(path)),
-    );
-    expect(wrong, "move what the client needs into src/client or src/util").toEqual([]);
+    const client = src.map(({ path }) => path).filter((path) => isIn(path, ["client"]));
+    const wrong = [...reachableFrom(client, src)].filter((path) => isIn(path, ["server", "raft/storage"]));
+    expect(wrong, "move what the client needs into src/protocol").toEqual([]);
   });
 
   test("imports name existing files by their runtime extension", () => {
@@ -232,19 +155,17 @@ describe("imports", () => {
     const bundled = new Set([...declared, ...Object.keys(dependenciesOf(manifest, "devDependencies"))]);
     const wrong = src.flatMap((file) =>
       packagesOf(file).flatMap((name) => {
-        if (PAGES.includes(partOf(file.path)) && bundled.has(name)) return [];
+        if (isIn(file.path, PAGES) && bundled.has(name)) return [];
         if (!declared.has(name)) return [`${file.path} needs ${name}, which package.json does not depend on`];
         const homes = PACKAGE_HOMES[name];
-        if (homes === undefined || homes.includes(partOf(file.path))) return [];
+        if (homes === undefined || isIn(file.path, homes)) return [];
         return [`${file.path} names ${name}, which belongs to ${list(homes)}`];
       }),
     );
     expect(wrong).toEqual([]);
   });
 
-  // Type-only imports are ignored: they are erased at compile time, so they can neither leave a module half initialised nor force
-  // two files to load together. Files that are started as a process load separately anyway. The layering test above covers both.
-  test("there are no import cycles", () => {
+  test("there are no import cycles, not even of types", () => {
     expect(findCycles(src), "move what both sides need into a file of its own").toEqual([]);
   });
 
@@ -342,9 +263,9 @@ describe("package-lock.json", () => {
   });
 });
 
-/** Returns the part of src/ that a file belongs to: its folder, or its own name at the top level. */
-function partOf(path: string): string {
-  return path.replace(/^src\//, "").replace(/\/.*$|\.tsx?$/, "");
+/** Whether a file belongs to one of these parts of src/. An entry point belongs to the folder of the same name. */
+function isIn(path: string, parts: readonly string[]): boolean {
+  return parts.some((part) => path.startsWith(`src/${part}/`) || path === `src/${part}.ts`);
 }
 
 function packagesOf(file: SourceFile): string[] {
@@ -365,8 +286,8 @@ function hits(file: { readonly path: string }, text: string, pattern: RegExp): s
   });
 }
 
-function list(names: readonly string[] | undefined): string {
-  return names === undefined || names.length === 0 ? "nothing" : names.join(", ");
+function list(names: readonly string[]): string {
+  return names.length === 0 ? "nothing" : names.join(", ");
 }
 
 function reachableFrom(starts: readonly string[], files: readonly SourceFile[]): Set<string> {
@@ -383,8 +304,8 @@ function reachableFrom(starts: readonly string[], files: readonly SourceFile[]):
 
 /** Every cycle once, as `a -> b -> a`, found by depth-first search. */
 function findCycles(files: readonly SourceFile[]): string[] {
-  const edges = new Map(
-    files.map((file) => [file.path, file.imports.filter(runs).map(({ file: to }) => to ?? "")]),
+  const targets = new Map(
+    files.map((file) => [file.path, file.imports.filter(isImport).map(({ file: to }) => to ?? "")]),
   );
   const done = new Set<string>();
   const cycles: string[] = [];
@@ -395,15 +316,16 @@ function findCycles(files: readonly SourceFile[]): string[] {
       return;
     }
     if (done.has(path)) return;
-    for (const next of edges.get(path) ?? []) visit(next, [...trail, path]);
+    for (const next of targets.get(path) ?? []) visit(next, [...trail, path]);
     done.add(path);
   };
-  for (const path of edges.keys()) visit(path, []);
+  for (const path of targets.keys()) visit(path, []);
   return cycles;
 }
 
-function runs(imported: ImportedModule): boolean {
-  return imported.file !== undefined && imported.kind === "value";
+/** A file that is started as a thread or a process loads separately, so it may import its starter. */
+function isImport({ file, kind }: ImportedModule): boolean {
+  return file !== undefined && kind !== "started";
 }
 
 function dependenciesOf(
