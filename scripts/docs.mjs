@@ -45,7 +45,7 @@ function load(path) {
 async function namesToExplain() {
   const [services, errors, faults] = await Promise.all([
     load("gen/service_pb.js"),
-    load("server/services/connect-errors.js"),
+    load("protocol/connect-errors.js"),
     load("raft/storage/storage-fault.js"),
   ]);
   const called = [

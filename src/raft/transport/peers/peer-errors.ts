@@ -1,5 +1,5 @@
 // Maps errors to the responses that a peer gets for a rejected request. Clients use another table, in
-// `services/connect-errors.ts`: peers of every version read these codes as a `FailureClass`, which has no notion of reads, writes
+// `protocol/connect-errors.ts`: peers of every version read these codes as a `FailureClass`, which has no notion of reads, writes
 // or their outcome.
 
 import { Code, ConnectError } from "@connectrpc/connect";
