@@ -6,6 +6,7 @@ import { etcd } from "./etcd.js";
 import { etcdImport } from "./etcd-import.js";
 import { failover } from "./failover.js";
 import { groups } from "./groups.js";
+import { imports } from "./imports.js";
 import { node } from "./node.js";
 import { placement } from "./placement.js";
 import { type Benchmark, jsonReport, type Lists, type Options, tableReport } from "./report.js";
@@ -41,6 +42,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   placement,
   store,
   comparison,
+  imports,
   etcd,
   "etcd-import": etcdImport,
 };
