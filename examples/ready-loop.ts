@@ -8,7 +8,6 @@ import { create } from "@bufbuild/protobuf";
 import { type Client, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { connectNodeAdapter, createGrpcTransport } from "@connectrpc/connect-node";
 import PQueue from "p-queue";
-import { LmdbStorage, PlacementCenterService } from "raft-node/advanced";
 import {
   ConfChangeError,
   ConfChangeType,
@@ -27,6 +26,7 @@ import {
   type Snapshot,
   type StepOutcome,
 } from "raft-node/core";
+import { LmdbStorage, PlacementCenterService } from "raft-node/runtime";
 
 const FIRST_VOTERS = [1n, 2n, 3n];
 const SNAPSHOT_EVERY = 10n;

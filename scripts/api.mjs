@@ -11,9 +11,11 @@ import { ENTRY_POINTS, namesIn } from "./exports.mjs";
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 /** Maps each report to the modules of dist/ that it covers. Entry points that share most of their types share a report. */
 const REPORTS = {
-  "raft-node": ["index", "client", "raft/core/index", "advanced"],
+  "raft-node": ["index", "client", "raft/core/index", "runtime", "advanced"],
   "raft-node/testing": ["testing"],
 };
+/** The entry points that another one offers whole. */
+const PASSED_ON = { advanced: ["runtime"] };
 const COMPILER_OPTIONS = {
   module: "nodenext",
   lib: ["es2023", "esnext.disposable"],
@@ -25,7 +27,8 @@ const COMPILER_OPTIONS = {
 function exportList() {
   const modules = Object.entries({ ...ENTRY_POINTS, "raft-node (deprecated)": "deprecated" });
   const lines = modules.flatMap(([specifier, module]) =>
-    namesIn(module)
+    [module, ...(PASSED_ON[module] ?? [])]
+      .flatMap(namesIn)
       .toSorted()
       .map((name) => `${specifier} ${name}\n`),
   );

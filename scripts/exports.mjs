@@ -8,11 +8,12 @@ export const ENTRY_POINTS = {
   "raft-node": "index",
   "raft-node/client": "client",
   "raft-node/core": "raft/core/index",
+  "raft-node/runtime": "runtime",
   "raft-node/advanced": "advanced",
   "raft-node/testing": "testing",
 };
 
-/** Returns the names that a module lists. That leaves out the deprecated ones, which `raft-node` passes on with `export *`. */
+/** Returns the names that a module lists. That leaves out those that it passes on with `export *`, such as the deprecated ones. */
 export function namesIn(module) {
   const source = readFileSync(new URL(`../src/${module}.ts`, import.meta.url), "utf8");
   const { staticExports } = parseSync("module.ts", source).module;

@@ -1,5 +1,5 @@
-// `raft-node/advanced`: the storage, transport, services and tools that `embedRaftNode` and the command are built from, and the
-// types that programs rarely need to name.
+// `raft-node/advanced`: all of `raft-node/runtime`, the services and tools that `embedRaftNode` and the command are built from,
+// and the types that programs rarely need to name.
 
 export type { BackupErrorReason } from "./admin/backup/backup-error.js";
 export {
@@ -52,18 +52,10 @@ export {
 export { RecoveryError, type RecoveryErrorReason } from "./admin/recovery/recovery-error.js";
 export { parseAddress } from "./client/endpoints.js";
 export {
-  type MembershipContext,
-  MembershipContextSchema,
-  type MembershipRecord,
-  type SnapshotDescriptor,
-  SnapshotDescriptorSchema,
-} from "./gen/records/raft_pb.js";
-export {
   type ErrorDetail,
   ErrorDetail_Outcome,
   ErrorDetailSchema,
   KvService,
-  PlacementCenterService,
   RaftAdminService,
   RaftClientService,
   RaftHostService,
@@ -109,111 +101,14 @@ export {
   RETRY_ADVICE,
   toConnectError,
 } from "./protocol/connect-errors.js";
-export {
-  type ConnectPeerTransport,
-  type ConnectTransportOptions,
-  createConnectTransport,
-} from "./raft/connect-transport.js";
-export { type RaftServiceOptions, raftRoutes } from "./raft/raft-service.js";
 export { ServiceError } from "./raft/routing/errors.js";
 export type { Forwarding, RoutedNode } from "./raft/routing/leader-router.js";
 export type { GroupWriteOptions, StateCallOptions, StateReadOptions } from "./raft/routing/local-client.js";
 export type { CallBudgetLimits } from "./raft/routing/request.js";
-export type { ComparisonOptions, Divergence, DivergenceStore } from "./raft/runtime/comparison/options.js";
-export type { StateAgreement, StateComparison } from "./raft/runtime/comparison/verdict.js";
-export {
-  BootstrapMismatch,
-  DataLossDetected,
-  NodeRemoved,
-  type RaftNodeErrorDetail,
-} from "./raft/runtime/errors.js";
-export type { EventStream, EventStreamOptions } from "./raft/runtime/event-stream.js";
-export type { NodeEvents } from "./raft/runtime/events.js";
-export type { Impairment, ImpairmentKind } from "./raft/runtime/health/impairment.js";
-export type { InitialMember } from "./raft/runtime/membership/initialize.js";
-export type { Membership } from "./raft/runtime/membership/membership.js";
-export type {
-  MembershipChange,
-  MembershipOptions,
-  MembershipStep,
-  WithGivenId,
-} from "./raft/runtime/membership/membership-change.js";
-export type { TargetMember } from "./raft/runtime/membership/membership-target.js";
-export type { CounterName, NodeMetricsView } from "./raft/runtime/metrics.js";
-export type { NodeLimits, RaftNodeOptions, RaftOptions } from "./raft/runtime/options.js";
-export type { ErrorReason, RaftNodeErrorCode, ServiceReason } from "./raft/runtime/outcomes.js";
-export type {
-  Cancel,
-  Clock,
-  Command,
-  CommandFormats,
-  ContentRecord,
-  DurableLog,
-  LogWrite,
-  PeerInbox,
-  PeerLiveness,
-  PeerTransport,
-  SnapshotReader,
-  SnapshotReceiver,
-  SnapshotSink,
-  SnapshotStore,
-  SpaceState,
-  SpaceWatch,
-  StateContents,
-  StateMachineSnapshot,
-} from "./raft/runtime/ports.js";
-export type { CallOptions } from "./raft/runtime/requests/calls.js";
-export type {
-  CompactedLog,
-  CompactLogOptions,
-  OpenSnapshot,
-  OpenSnapshotOptions,
-} from "./raft/runtime/requests/maintenance.js";
-export type { ProposeOptions, ProposeResult } from "./raft/runtime/requests/proposals.js";
-export type { ReadIndexOptions } from "./raft/runtime/requests/reads.js";
-export type { CompactionOptions } from "./raft/runtime/snapshots/snapshotting.js";
-export type { NodeRole, NodeState } from "./raft/runtime/status.js";
-export type { StopOptions } from "./raft/runtime/stopping.js";
-export type { ProposalTrace, TracePropagation, TraceProposal } from "./raft/runtime/tracing.js";
-export type { GroupLogStats } from "./raft/storage/group-log.js";
-export type { GroupLogsStats } from "./raft/storage/group-logs.js";
-export { LmdbStorage, type LmdbStorageOptions } from "./raft/storage/lmdb-storage.js";
-export type { LogClock } from "./raft/storage/log/log-file.js";
-export { SnapshotFiles, type SnapshotFilesOptions } from "./raft/storage/snapshots/snapshot-files.js";
-export { SnapshotSpace, type SnapshotSpaceOptions } from "./raft/storage/snapshots/snapshot-space.js";
-export type { SpaceLimits } from "./raft/storage/space-guard.js";
-export { StorageFault, type StorageFaultCode } from "./raft/storage/storage-fault.js";
-export type { RoutesOfGroup } from "./raft/transport/group-routing.js";
-export type { TransportLimits } from "./raft/transport/limits.js";
-export {
-  type Http1ServerOptions,
-  type Http2ServerOptions,
-  listenHttp1,
-  listenHttp2,
-} from "./raft/transport/listeners.js";
-export type { InboundConnection } from "./raft/transport/liveness/crash-detector.js";
-export {
-  type PeerMetricsView,
-  ReceivedMetrics,
-  type ReceivedMetricsView,
-  type ReceivedRpcView,
-  type TransportMetricsView,
-} from "./raft/transport/transport-metrics.js";
-export type { CallGuard } from "./rpc/calls/call-guard.js";
-export type { NodeHandler } from "./rpc/calls/node-handler.js";
-export type { Routes } from "./rpc/calls/routing.js";
 export type { HostAndPort } from "./rpc/dialing/address.js";
 export type { DialledRpcView } from "./rpc/dialing/http2-dialer.js";
 export type { PeerDialer } from "./rpc/dialing/peer-dialer.js";
-export type { DurationHistogramView, RpcMetricsView } from "./rpc/dialing/rpc-metrics.js";
-export type { RpcLimits } from "./rpc/limits.js";
-export type { Http1Listener, SharedPortHttp1 } from "./rpc/listeners/http1-server.js";
-export type { Http2Listener } from "./rpc/listeners/http2-server.js";
-export { ListenError } from "./rpc/listeners/listen.js";
-export type { Listener } from "./rpc/listeners/listener.js";
-export type { MemoryBudget } from "./rpc/memory/memory-budget.js";
-export type { GatewayPaths } from "./rpc/protocols/json-gateway.js";
-export type { FailureClass } from "./rpc/transport-errors.js";
+export * from "./runtime.js";
 export type { HttpGateway } from "./server/embed-options.js";
 export type {
   EmbedContext,
@@ -294,6 +189,3 @@ export { type KvRoutesOptions, kvRoutes } from "./store/kv/kv-service.js";
 export { KvStateMachine, type KvStateMachineOptions } from "./store/kv/kv-state-machine.js";
 export type { IdentifiedStore } from "./store/kv/kv-store-id.js";
 export type { KvWriter, ProposingNode } from "./store/kv/kv-writer.js";
-export type { CallEnding } from "./util/call-ending.js";
-export type { HistogramView } from "./util/histogram.js";
-export { systemClock } from "./util/system-clock.js";

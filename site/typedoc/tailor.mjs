@@ -4,27 +4,31 @@
 import { Comment, CommentTag, Converter, makeRecursiveVisitor, ReflectionKind } from "typedoc";
 import { MarkdownPageEvent } from "typedoc-plugin-markdown";
 
-/** Divides `raft-node/advanced` by the folder that declares a name. */
+/** Divides the large entry points by the folder that declares a name. The first topic that matches counts. */
 const TOPICS = {
-  "state machines": /^dist\/machine\//,
-  embedding: /^dist\/server\/(?!services)/,
-  runtime: /^dist\/raft\/runtime\//,
-  storage: /^dist\/raft\/storage\//,
-  transport: /^dist\/(raft\/(transport|connect-transport|raft-service)|rpc|client)\b/,
-  services: /^dist\/(server\/services|raft\/routing|gen)\//,
-  store: /^dist\/store\//,
-  "backups and operations": /^dist\/admin\//,
-  other: /./,
+  "raft-node/runtime": {
+    node: /^dist\/(raft\/runtime|gen\/records|util)\//,
+    storage: /^dist\/raft\/storage\//,
+    transport: /./,
+  },
+  "raft-node/advanced": {
+    "state machines": /^dist\/machine\//,
+    embedding: /^dist\/server\/(?!services)/,
+    store: /^dist\/store\//,
+    "backups and operations": /^dist\/admin\//,
+    services: /./,
+  },
 };
 const NOT_EXPORTED = "Types that are not exported";
 
 /** The sections of the index, in order. */
 export const CATEGORIES = [
   "raft-node",
-  "raft-node/client",
   "raft-node/core",
+  ...sectionsOf("raft-node/runtime"),
+  "raft-node/client",
   "raft-node/testing",
-  ...Object.keys(TOPICS).map((topic) => `raft-node/advanced: ${topic}`),
+  ...sectionsOf("raft-node/advanced"),
   NOT_EXPORTED,
 ];
 
@@ -96,10 +100,15 @@ function visitReferences(reflection, visit) {
 
 function categoriesOf(page, exported) {
   const { packagePath } = page.project.getSymbolIdFromReflection(page);
-  const topic = Object.keys(TOPICS).find((name) => TOPICS[name].test(packagePath));
-  return (exported.get(page) ?? [NOT_EXPORTED]).map((specifier) =>
-    specifier === "raft-node/advanced" ? `${specifier}: ${topic}` : specifier,
-  );
+  return (exported.get(page) ?? [NOT_EXPORTED]).map((specifier) => {
+    const [topic] =
+      Object.entries(TOPICS[specifier] ?? {}).find(([, folders]) => folders.test(packagePath)) ?? [];
+    return topic === undefined ? specifier : `${specifier}: ${topic}`;
+  });
+}
+
+function sectionsOf(specifier) {
+  return Object.keys(TOPICS[specifier]).map((topic) => `${specifier}: ${topic}`);
 }
 
 function tidyComments(project, exported) {

@@ -27,10 +27,7 @@ beforeAll(() => {
   packed = tarball?.files.map(({ path }) => path) ?? [];
   packedBytes = tarball?.unpackedSize ?? 0;
   project.install(join(releases, tarball?.filename ?? ""));
-  mkdirSync(join(project.folder, "node_modules", "@types"), { recursive: true });
-  for (const name of ["@types/node", "undici-types"]) {
-    symlinkSync(join(PROJECT_ROOT, "node_modules", name), join(project.folder, "node_modules", name));
-  }
+  linkExamplePackages(project);
 }, INSTALLED_WITHIN_MS);
 
 afterAll(() => {
@@ -68,10 +65,12 @@ test("a stack trace names the function, and with source maps its file and line",
 });
 
 test("every entry point loads, and has types for ES modules and CommonJS", () => {
-  const entries = ["", "/core", "/client", "/advanced", "/testing"].map((path) => `raft-node${path}`);
+  const entries = ["", "/core", "/runtime", "/client", "/advanced", "/testing"].map(
+    (path) => `raft-node${path}`,
+  );
   const imports = entries.map((entry, at) => `export * as entry${at} from "${entry}";\n`).join("");
   for (const ending of ["mts", "cts"]) project.write(`entries.${ending}`, imports);
-  expect(compile("--lib", "esnext,dom", "entries.mts", "entries.cts")).toBe("");
+  expect(compile(project, "--lib", "esnext,dom", "entries.mts", "entries.cts")).toBe("");
   project.node("entries.mjs");
   project.node("--no-experimental-require-module", "entries.cjs");
   const web = "node_modules/@connectrpc/connect-web";
@@ -90,7 +89,7 @@ test("the library and the command work when installed from a release archive", (
 
 test(
   "an installation from git builds a working package from the files that the Dockerfile copies",
-  ({ skip }) => {
+  async ({ skip }) => {
     skip(spawnSync("git", ["--version"]).status !== 0, "git is not installed");
     const repository = temporaryFolder();
     const other = new NpmProject("module");
@@ -123,30 +122,28 @@ test(
     other.write("main-job.js", MAIN_JOB);
     expect(other.node("main-job.js")).toBe("hello\n");
     expect(other.command("get", "--help")).toContain("placement-center get");
+    linkExamplePackages(other);
+    await runExamples(other);
   },
   INSTALLED_WITHIN_MS,
 );
 
 test("the documented examples compile with --strict and without skipLibCheck, and run", async () => {
-  const [store = "", embedded = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
-  const start = words`start --id 1 --cluster-id readme --data store --listen ${store} --members 1=${store}`;
-  const main = join(project.folder, "node_modules/raft-node/dist/cli/main.js");
-  const node = new TestProcess(process.execPath, [main, ...start], { cwd: project.folder });
-  onTestFinished(() => node.kill());
-  await node.says(/listen/);
-  const pages = ["README.md", "docs/core.md"]
-    .map((page) => readText(page).replaceAll("127.0.0.1:7001", store).replaceAll("127.0.0.1:7101", embedded))
-    .join("\n");
-  const blocks = [...pages.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
-  // Blocks without imports continue one of these programs.
-  const programs = blocks.filter((code) => /^import /m.test(code));
-  expect(programs.length).toBeGreaterThan(0);
-  programs.push('export { ManualClock } from "raft-node/testing";\n', LIBRARY);
-  const names = programs.map((_, at) => `program-${at}`);
-  for (const [at, name] of names.entries()) project.write(`${name}.ts`, programs[at] ?? "");
-  symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(project.folder, "node_modules/zod"));
-  expect(compile(...names.map((name) => `${name}.ts`))).toBe("");
-  for (const name of names) project.node(`${name}.js`);
+  await runExamples(project);
+});
+
+test("raft-node/runtime alone runs a node that keeps its state over a restart", async () => {
+  const [port] = await freePorts(1);
+  project.write("counter.js", codeOf("docs/ready-loop.md", "js").replace("7101", `${port}`));
+  expect([project.node("counter.js"), project.node("counter.js")]).toEqual(["1\n", "2\n"]);
+});
+
+test("raft-node/runtime loads only the library", () => {
+  project.write("sources.js", LOADED_SOURCES);
+  const sources: string[] = JSON.parse(project.node("sources.js"));
+  expect(sources).toContain("raft/runtime/raft-node.ts");
+  const library = /^(raft\/|rpc\/|util\/|gen\/(eraftpb|service|records\/raft)_pb)/;
+  expect(sources.filter((path) => !library.test(path))).toEqual([]);
 });
 
 test("raft-node/core alone elects a leader and commits over encoded messages", () => {
@@ -187,11 +184,40 @@ test("the package finds its own files without require(esm)", () => {
   expect(project.node("--no-experimental-require-module", sandbox, "own-files.cjs")).toBe(`200 ${version}\n`);
 });
 
+function linkExamplePackages(target: NpmProject): void {
+  mkdirSync(join(target.folder, "node_modules", "@types"), { recursive: true });
+  for (const name of ["@types/node", "undici-types", "zod"]) {
+    symlinkSync(join(PROJECT_ROOT, "node_modules", name), join(target.folder, "node_modules", name));
+  }
+}
+
+/** Compiles and runs the snippets of the README and of the core's guide. */
+async function runExamples(target: NpmProject): Promise<void> {
+  const [store = "", embedded = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+  const start = words`start --id 1 --cluster-id readme --data store --listen ${store} --members 1=${store}`;
+  const main = join(target.folder, "node_modules/raft-node/dist/cli/main.js");
+  const node = new TestProcess(process.execPath, [main, ...start], { cwd: target.folder });
+  onTestFinished(() => node.kill());
+  await node.says(/listen/);
+  const pages = ["README.md", "docs/core.md"]
+    .map((page) => readText(page).replaceAll("127.0.0.1:7001", store).replaceAll("127.0.0.1:7101", embedded))
+    .join("\n");
+  const blocks = [...pages.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
+  // Blocks without imports continue one of these programs.
+  const programs = blocks.filter((code) => /^import /m.test(code));
+  expect(programs.length).toBeGreaterThan(0);
+  programs.push('export { ManualClock } from "raft-node/testing";\n', LIBRARY);
+  const names = programs.map((_, at) => `program-${at}`);
+  for (const [at, name] of names.entries()) target.write(`${name}.ts`, programs[at] ?? "");
+  expect(compile(target, ...names.map((name) => `${name}.ts`))).toBe("");
+  for (const name of names) target.node(`${name}.js`);
+}
+
 /** Returns the compiler's complaints. */
-function compile(...sources: readonly string[]): string {
+function compile(target: NpmProject, ...sources: readonly string[]): string {
   const compiler = join(PROJECT_ROOT, "node_modules/typescript/bin/tsc");
   const settings = words`--module nodenext --target es2023 --strict --declaration --types node`;
-  return project.node(compiler, ...settings, "--skipLibCheck", "false", ...sources);
+  return target.node(compiler, ...settings, "--skipLibCheck", "false", ...sources);
 }
 
 function codeOf(path: string, language: string): string {
@@ -284,6 +310,21 @@ startRaftHost({ ...options, group: () => ({}) }).then(async (host) => {
 });
 `;
 
+/** Lists the files of src/ whose code an import has loaded. */
+const LOADED_SOURCES = `
+import "raft-node/runtime";
+import { readFileSync } from "node:fs";
+import { Session } from "node:inspector";
+
+const urls = [];
+const session = new Session();
+session.connect();
+session.on("Debugger.scriptParsed", ({ params }) => urls.push(params.url));
+session.post("Debugger.enable");
+const maps = urls.filter((url) => url.includes("/raft-node/dist/")).map((url) => readFileSync(new URL(url + ".map")));
+console.log(JSON.stringify(maps.flatMap((map) => JSON.parse(map).sources).map((path) => path.split("src/")[1])));
+`;
+
 const TRACE = `
 const { MemoryStorage, RawNode } = require("raft-node/core");
 try {
@@ -295,7 +336,7 @@ try {
 
 const BOTH_WAYS = `
 const root = require("raft-node");
-const entries = [require("raft-node/client"), require("raft-node/core"), require("raft-node/advanced")];
+const entries = ["client", "core", "runtime", "advanced"].map((name) => require("raft-node/" + name));
 import("raft-node").then((module) =>
   console.log(
     entries.every((entry) => Object.keys(entry).every((name) => !(name in root) || entry[name] === root[name])),

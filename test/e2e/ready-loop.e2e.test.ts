@@ -23,7 +23,7 @@ async function installExample(): Promise<{ start: (id: number) => TestProcess; b
   await build({
     entryPoints: [join(PROJECT_ROOT, "examples/ready-loop.ts")],
     outfile: join(cwd, "ready-loop.mjs"),
-    alias: { "raft-node/core": dist("core/index.js"), "raft-node/advanced": dist("advanced.js") },
+    alias: { "raft-node/core": dist("core/index.js"), "raft-node/runtime": dist("runtime.js") },
     external: [dist("*")],
     bundle: true,
     format: "esm",
