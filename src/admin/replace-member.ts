@@ -52,8 +52,9 @@ export class ReplaceError extends Error {
   constructor(
     readonly reason: "sameNode" | "failed" | "learnerLags",
     message: string,
+    options?: ErrorOptions,
   ) {
-    super(message);
+    super(message, options);
   }
 }
 
@@ -133,6 +134,7 @@ export async function promoteWhenReady(
         throw new ReplaceError(
           "learnerLags",
           `node ${newId} did not catch up within ${waitMs} ms (${refusal}); it stays a learner, and nothing was removed: repeat this command to continue`,
+          { cause: error },
         );
       }
       // Many learners may wait at once, and a leader that is slow should not be kept busy with refusing them.

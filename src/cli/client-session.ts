@@ -138,6 +138,8 @@ export function toCommandError(error: unknown): unknown {
     outcome === "notApplied" && UNAVAILABLE.has(reason) ? ExitStatus.unavailable : ExitStatus.failed,
     message,
     reason,
+    undefined,
+    { cause: error },
   );
 }
 
@@ -151,5 +153,5 @@ export function partlyDone(error: unknown, done: string): unknown {
   if (why === error || !(why instanceof CommandError)) return error;
   const { exitStatus, message, reason } = why;
   const status = exitStatus === ExitStatus.outcomeUnknown ? exitStatus : ExitStatus.failed;
-  return new CommandError(status, `${message}; ${done}`, reason);
+  return new CommandError(status, `${message}; ${done}`, reason, undefined, { cause: error });
 }

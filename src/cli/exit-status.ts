@@ -39,8 +39,9 @@ export class CommandError extends Error {
     readonly reason: string = reasonOf(exitStatus),
     /** What to do, as data for `--json`. The message says the same in words. */
     readonly remedy?: Remedy | undefined,
+    options?: ErrorOptions,
   ) {
-    super(message);
+    super(message, options);
   }
 }
 

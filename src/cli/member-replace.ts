@@ -46,7 +46,7 @@ export async function replaceMember(
       const { reason, message } = error;
       throw reason === "sameNode"
         ? new CommandError(ExitStatus.usage, message)
-        : new CommandError(ExitStatus.failed, message, reason);
+        : new CommandError(ExitStatus.failed, message, reason, undefined, { cause: error });
     }
     throw hasStarted ? partlyDone(error, "completed steps are kept: repeat this command to continue") : error;
   }

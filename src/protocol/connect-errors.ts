@@ -10,18 +10,21 @@ import {
 } from "../gen/service_pb.js";
 import type { NodeId } from "../raft/core/types.js";
 import { LeaderError, ServiceError } from "../raft/routing/errors.js";
+import { CONDITIONS, type ErrorFacts, factsOf, withFacts } from "../raft/runtime/error-facts.js";
 import { RaftNodeError } from "../raft/runtime/errors.js";
 import { type ErrorReason, REASONS, type ReasonRow, type WriteOutcome } from "../raft/runtime/outcomes.js";
 import { messageOf } from "../util/thrown.js";
 import { endToEndHeaders } from "./end-to-end-headers.js";
+import { factsInMessage } from "./older-nodes.js";
 
 /** The client must repeat the call, so that it is authorized again. */
 export class RulesChanged extends ServiceError {
   override readonly name = "RulesChanged";
-  /** Nodes of other versions compare this text. */
+  /** Nodes up to 0.2.0 compare this text. */
   static readonly sentence = "permissions were changed during the call: retry the call";
   constructor() {
     super("shuttingDown", RulesChanged.sentence);
+    withFacts(this, { condition: "permissionsChanged" });
   }
 }
 
@@ -86,6 +89,7 @@ export function toConnectError(
         outcome: purpose === "write" ? OUTCOMES[outcome] : UNSPECIFIED,
         retryAfterMs: retryAfterMs(reason, leader),
         requestId,
+        ...factsOf(error),
       },
     },
   ]);
@@ -102,7 +106,19 @@ export function fromConnectError(error: unknown): LeaderError | undefined {
   if (detail === undefined || !(error instanceof ConnectError)) return undefined;
   const { reason, leaderId, leaderAddress } = detail;
   const known = { cause: error, leaderHint: leaderId || undefined, outcome: statedOutcome(detail) };
-  return new LeaderError(reason, error.rawMessage, known, leaderAddress || undefined);
+  const converted = new LeaderError(reason, error.rawMessage, known, leaderAddress || undefined);
+  return withFacts(converted, factsOfResponse(error));
+}
+
+/** Returns the facts of a node's response, which is the error itself or one of its causes. */
+export function factsOfResponse(error: unknown): ErrorFacts | undefined {
+  if (!(error instanceof ConnectError))
+    return error instanceof Error ? factsOfResponse(error.cause) : undefined;
+  const detail = errorDetail(error);
+  if (detail === undefined) return undefined;
+  if (detail.condition === undefined) return factsInMessage(error.rawMessage);
+  const condition = CONDITIONS.find((known) => known === detail.condition);
+  return condition && { condition, ownerId: detail.ownerId, lastFailure: detail.lastFailure };
 }
 
 /** Returns the detail that these services attach, or undefined for an error of another origin. */

@@ -2,6 +2,7 @@
 // the group still has a majority.
 
 import { type GroupReport, GroupState, ProcessState } from "../../gen/service_pb.js";
+import { detailInProblem } from "../../protocol/older-nodes.js";
 import { sortedIds } from "../../raft/core/types.js";
 import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { adviceOf, type Remedy, remedy } from "../../raft/remedies/remedy.js";
@@ -12,8 +13,6 @@ import { causeOf, type GroupView, type HostFacts, named } from "./group-view.js"
 import { remedyForMajority } from "./lost-majority.js";
 
 const ALL = "cluster";
-/** The end of a storage fault's message. A finding knows the whole cluster, and has better advice. */
-const GENERAL_ADVICE = `; ${adviceOf(remedy("damagedFolder"))}`;
 
 export function checkFailures(views: readonly GroupView[]): Finding[] {
   const failed = views.flatMap((view) =>
@@ -26,8 +25,13 @@ export function checkFailures(views: readonly GroupView[]): Finding[] {
   ].flatMap((same) => {
     const nodes = [...new Set(same.map(({ processId }) => processId))];
     const [first] = same;
-    const says = `failed on ${nodesNamed(nodes)}: ${first?.problem.replace(GENERAL_ADVICE, "")}`;
-    return first === undefined ? [] : problem("failed", named(same), says, first.remedy);
+    if (first === undefined) return [];
+    return problem(
+      "failed",
+      named(same),
+      `failed on ${nodesNamed(nodes)}: ${failureOf(first)}`,
+      first.remedy,
+    );
   });
   // The data of group 0 cannot be deleted.
   const removed = views.flatMap(({ reports }) =>
@@ -38,6 +42,12 @@ export function checkFailures(views: readonly GroupView[]): Finding[] {
     findings.push(warning("failed", named(same), says, remedy("deleteLeftovers")));
   }
   return findings.length === 0 ? [ok("failed", ALL, "no group has failed")] : findings;
+}
+
+/** Omits the general advice for damaged files. A finding knows the whole cluster, and has better advice. */
+function failureOf(report: GroupReport): string {
+  const detail = report.problemDetail ?? detailInProblem(report.problem);
+  return detail?.remedy === "damagedFolder" ? detail.problem : report.problem;
 }
 
 function remedyFor({ id, processId, damaged, splitFailed }: GroupReport, view: GroupView): Remedy {

@@ -1,8 +1,9 @@
 // Reports a replica that runs but cannot serve.
 
 import type { MetricsResponse } from "../../gen/service_pb.js";
+import { detailInImpairment } from "../../protocol/older-nodes.js";
 import type { GroupId } from "../../raft/core/types.js";
-import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
+import { remedy } from "../../raft/remedies/remedy.js";
 import { type Finding, problem } from "./finding.js";
 
 /** @param who the replica's node, as the subject of the sentence */
@@ -10,22 +11,23 @@ export function cannotServe(
   subject: string,
   who: string,
   group: GroupId,
-  { impairment, heldIndex }: Pick<MetricsResponse, "impairment" | "heldIndex">,
+  {
+    impairment,
+    impairmentDetail,
+    heldIndex,
+  }: Pick<MetricsResponse, "impairment" | "impairmentDetail" | "heldIndex">,
 ): Finding {
-  const specific = [
+  const general = heldIndex === 0n ? remedy("impaired") : remedy("poisonEntry", heldIndex, group);
+  const known = [
+    general,
     remedy("appliedEntry"),
     remedy("entryOfEarlierVersion"),
     remedy("exceededLimit", heldIndex, group),
     remedy("possiblyAppliedEntry", heldIndex, group),
   ];
-  const held =
-    specific.find((each) => impairment.endsWith(adviceOf(each))) ?? remedy("poisonEntry", heldIndex, group);
-  const fix = heldIndex === 0n ? remedy("impaired") : held;
-  // The node's message may end with the same advice.
-  return problem(
-    "serving",
-    subject,
-    `${who} cannot serve: ${impairment.replace(`: ${adviceOf(fix)}`, "")}`,
-    fix,
-  );
+  const detail = impairmentDetail ?? detailInImpairment(impairment);
+  const fix = known.find(({ name }) => name === detail?.remedy);
+  // Any other advice stays in the node's message.
+  const why = detail !== undefined && fix !== undefined ? detail.problem : impairment;
+  return problem("serving", subject, `${who} cannot serve: ${why}`, fix ?? general);
 }

@@ -1,8 +1,8 @@
 // Turns an error that occurred while a file was checked into a finding.
 
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
-import { adviceOf, remedy, remedyOf } from "../../raft/remedies/remedy.js";
-import { StorageFault } from "../../raft/storage/storage-fault.js";
+import { remedy, remedyOf } from "../../raft/remedies/remedy.js";
+import { describeFault, StorageFault } from "../../raft/storage/storage-fault.js";
 import { messageOf } from "../../util/thrown.js";
 
 /** @param file the file to name in the finding, because system errors do not always include it */
@@ -12,5 +12,5 @@ export function faultFinding(check: string, folder: string, error: unknown, file
     return problem(check, folder, says, remedy("nameFolder"));
   }
   const fix = remedyOf(error) ?? remedy("storageFault");
-  return problem(check, folder, error.message.replace(`; ${adviceOf(fix)}`, ""), fix);
+  return problem(check, folder, describeFault(error), fix);
 }

@@ -5,8 +5,10 @@ import { clusterStateOf, leftGroup0 } from "../../admin/hosts/cluster-state.js";
 import type { HostOperation } from "../../admin/hosts/operation.js";
 import type { ClusterMembers, PlacementClient } from "../../client/client.js";
 import { GroupState, ProcessState } from "../../gen/service_pb.js";
+import { factsOfResponse } from "../../protocol/connect-errors.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { adviceOf, type Remedy, remedy } from "../../raft/remedies/remedy.js";
+import type { Condition } from "../../raft/runtime/error-facts.js";
 import type { ClientOptions } from "../arguments.js";
 import { partlyDone, withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
@@ -75,20 +77,21 @@ async function refuseReturnToGroup0(
   throw new CommandError(ExitStatus.failed, `${problem}: ${adviceOf(fix)}`, "membershipRefused", fix);
 }
 
-/** The leader's refusals that end by themselves or once nodes run. Its errors say what to do, but only in words. */
-const TEMPORARY_REFUSALS: readonly (readonly [RegExp, Remedy])[] = [
-  [/has not caught up|another change is pending/, remedy("awaitLearner")],
-  [/voters after the change respond/, remedy("diagnose")],
-];
+/** The leader's refusals that end by themselves or once nodes run. */
+const TEMPORARY_REFUSALS: Readonly<Partial<Record<Condition, Remedy>>> = {
+  learnerBehind: remedy("awaitLearner"),
+  changePending: remedy("awaitLearner"),
+  votersUnreachable: remedy("diagnose"),
+};
 
 function rethrowWithRemedy(error: unknown, operation: HostOperation<bigint>): never {
   if (!(error instanceof CommandError) || error.remedy !== undefined) throw error;
-  const [, owner] = /address \S+ belongs to node (\d+)/.exec(error.message) ?? [];
-  if (owner !== undefined && operation.type === "add") {
-    const fix = remedy("takeOverAddress", owner, `${operation.id}=${operation.address}`);
+  const { condition, ownerId } = factsOfResponse(error) ?? {};
+  if (ownerId !== undefined && operation.type === "add") {
+    const fix = remedy("takeOverAddress", ownerId, `${operation.id}=${operation.address}`);
     throw new CommandError(error.exitStatus, `${error.message}: ${adviceOf(fix)}`, error.reason, fix);
   }
-  const [, fix] = TEMPORARY_REFUSALS.find(([refusal]) => refusal.test(error.message)) ?? [];
+  const fix = condition && TEMPORARY_REFUSALS[condition];
   throw new CommandError(error.exitStatus, error.message, error.reason, fix);
 }
 

@@ -2,6 +2,7 @@
 // they all support it, and records `initial` in the log. It is repeated only while there are commands, so idle groups can sleep.
 
 import type { RoutedRequest } from "../../raft/routing/request.js";
+import { factsOf, withFacts } from "../../raft/runtime/error-facts.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { NEWEST_FORMAT } from "../formats.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
@@ -67,12 +68,13 @@ export class GroupSetup {
     if (!(cause instanceof RaftNodeError) || cause.code === "aborted") return cause;
     const detail = { cause, leaderHint: cause.leaderHint, outcome: "notApplied" } as const;
     const isLate = ["noLeader", "outcomeUnknown", "deadlineExceeded", "readDropped"].includes(cause.code);
-    if (!isLate) return new RaftNodeError(cause.code, cause.message, detail);
+    if (!isLate) return withFacts(new RaftNodeError(cause.code, cause.message, detail), factsOf(cause));
     if (this.stateMachine.isMigrating)
       return new RaftNodeError("proposalDropped", "the state is being migrated", detail);
     const last = this.#write?.attempts.last;
-    if (last?.reason === "proposalDropped") return new RaftNodeError(last.reason, last.message, detail);
-    return new RaftNodeError("noLeader", cause.message, detail);
+    if (last?.reason === "proposalDropped")
+      return new RaftNodeError(last.reason, last.lastFailure ?? last.message, detail);
+    return withFacts(new RaftNodeError("noLeader", cause.message, detail), factsOf(cause));
   }
 
   async #run(deadlineMs: number): Promise<void> {

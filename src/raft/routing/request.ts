@@ -2,6 +2,7 @@
 
 import type { CallEnding } from "../../util/call-ending.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
+import { factsOf } from "../runtime/error-facts.js";
 import { invalid, RaftNodeError } from "../runtime/errors.js";
 import { Attempts, type Failure, outcomeOfAttempt, REASONS } from "../runtime/outcomes.js";
 import type { Cancel, Clock } from "../runtime/ports.js";
@@ -98,7 +99,7 @@ export abstract class RoutedRequest {
     const { code: reason, message, outcome } = error;
     const isTransient = REASONS[reason].retry === "router" && !this.isFinal(error);
     const leaderAddress = error instanceof LeaderError ? error.leaderAddress : undefined;
-    return { reason, message, outcome, isTransient, leaderAddress };
+    return { reason, message, outcome, isTransient, leaderAddress, lastFailure: factsOf(error)?.lastFailure };
   }
 
   /** A node that has stopped, has lost a write or cannot keep up is impaired itself, so its caller should go elsewhere or wait. */

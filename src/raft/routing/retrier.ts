@@ -3,6 +3,7 @@
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { tryAsync } from "../../util/try-async.js";
+import { withFacts } from "../runtime/error-facts.js";
 import { RaftNodeError } from "../runtime/errors.js";
 import type { NodeEvents } from "../runtime/events.js";
 import type { Failure } from "../runtime/outcomes.js";
@@ -131,12 +132,11 @@ export class Retrier {
 function outOfTime({ deadlineMs }: RoutedRequest, last: Failure, cause: unknown): unknown {
   if (last.outcome !== "notApplied") return cause;
   // The attempt may have waited for another request that ran out of time, also on another node.
-  const why = last.message.replace(
-    /(?:no leader accepted|the leader did not accept) the call within \d+ ms: /,
-    "",
-  );
-  const rest = `the call within ${Math.round(deadlineMs)} ms: ${why}`;
-  return last.reason === "proposalDropped"
-    ? new RaftNodeError("proposalDropped", `the leader did not accept ${rest}`, { cause })
-    : new RaftNodeError("noLeader", `no leader accepted ${rest}`, { cause });
+  const lastFailure = last.lastFailure ?? last.message;
+  const rest = `the call within ${Math.round(deadlineMs)} ms: ${lastFailure}`;
+  const error =
+    last.reason === "proposalDropped"
+      ? new RaftNodeError("proposalDropped", `the leader did not accept ${rest}`, { cause })
+      : new RaftNodeError("noLeader", `no leader accepted ${rest}`, { cause });
+  return withFacts(error, { condition: "retriesExhausted", lastFailure });
 }

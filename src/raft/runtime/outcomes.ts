@@ -150,6 +150,8 @@ export function isKnownReason(reason: string): reason is ErrorReason {
 export interface Failure {
   readonly reason: string;
   readonly message: string;
+  /** If the attempt itself has retried until its deadline: the message of its own last attempt. */
+  readonly lastFailure?: string | undefined;
   readonly outcome: WriteOutcome;
   /** Whether another attempt may succeed. `Attempts` decides whether it is safe. */
   readonly isTransient: boolean;

@@ -85,9 +85,8 @@ export class StorageFault extends Error {
     readonly code: StorageFaultCode,
     detail: StorageFaultDetail,
   ) {
-    const place = detail.key === undefined ? detail.file : `${detail.file}, key ${detail.key}`;
     super(
-      `${place}: ${detail.problem}; ${detail.remedy}`,
+      `${describeFault(detail)}; ${detail.remedy}`,
       detail.cause === undefined ? undefined : { cause: detail.cause },
     );
     this.file = detail.file;
@@ -98,6 +97,11 @@ export class StorageFault extends Error {
       detail.remedy === REBUILD_REMEDY ? DAMAGED_FOLDER : remedy("storageFault", detail.remedy),
     );
   }
+}
+
+/** Returns the message of a fault without its advice. */
+export function describeFault({ file, key, problem }: StorageFault | StorageFaultDetail): string {
+  return `${key === undefined ? file : `${file}, key ${key}`}: ${problem}`;
 }
 
 /** Formats a key of unknown form for a message. */

@@ -12,7 +12,7 @@ import {
   RemoveNodeRequestSchema,
   UpdateAddressRequestSchema,
 } from "../../gen/service_pb.js";
-import { errorDetail } from "../../protocol/connect-errors.js";
+import { errorDetail, factsOfResponse } from "../../protocol/connect-errors.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { isMember, isVoter } from "../../raft/runtime/membership/membership.js";
 import { addressProblem } from "../../rpc/dialing/address.js";
@@ -134,7 +134,7 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
         }
         const request = create(PromoteLearnerRequestSchema, { nodeId: ID });
         return changes.promoteLearner(request, context).catch((error: unknown) => {
-          if (!isRefusal(error) || !messageOf(error).includes("caught up")) throw error;
+          if (factsOfResponse(error)?.condition !== "learnerBehind") throw error;
           // etcd's tools retry after this message.
           const lags = "etcdserver: can only promote a learner member which is in sync with leader";
           throw etcdError(lags, Code.FailedPrecondition);

@@ -4,7 +4,7 @@ import type { DescMethod } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { Watch } from "../../gen/etcd/rpc_pb.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
-import { errorDetail, RulesChanged } from "../../protocol/connect-errors.js";
+import { errorDetail, factsOfResponse } from "../../protocol/connect-errors.js";
 import { type ErrorReason, isKnownReason } from "../../raft/runtime/outcomes.js";
 import { mapStreamErrors } from "../../util/stream-errors.js";
 import { AUTH_PROBLEMS } from "../users/auth.js";
@@ -40,7 +40,8 @@ const BY_REASON: Readonly<Partial<Record<ErrorReason, Known>>> = {
   permissionDenied: [Code.PermissionDenied, "etcdserver: permission denied"],
 };
 
-const PRECONDITIONS = [
+/** In etcd's API, the message is what identifies these errors. */
+const PRECONDITIONS: readonly string[] = [
   AUTH_PROBLEMS.noRootUser,
   AUTH_PROBLEMS.noRootRole,
   AUTH_PROBLEMS.userExists,
@@ -51,25 +52,23 @@ const PRECONDITIONS = [
   AUTH_PROBLEMS.permissionNotGranted,
 ];
 
-/** Errors that the reason alone does not identify. */
-const BY_SENTENCE: ReadonlyMap<string, Known> = new Map<string, Known>([
-  ...PRECONDITIONS.map((sentence): [string, Known] => [sentence, [Code.FailedPrecondition, sentence]]),
-  // This error makes etcd's clients log in again and retry.
-  [RulesChanged.sentence, [Code.InvalidArgument, "etcdserver: revision of auth store is old"]],
-]);
+/** This error makes etcd's clients log in again and retry. */
+const OLD_AUTH_REVISION: Known = [Code.InvalidArgument, "etcdserver: revision of auth store is old"];
 
 /** Keeps the error detail, which a forwarding node needs. */
 function toEtcdError(error: unknown): unknown {
   const detail = errorDetail(error);
-  const { rawMessage } = ConnectError.from(error);
-  const known = detail && findKnownError(detail.reason, rawMessage);
+  const response = ConnectError.from(error);
+  const known = detail && findKnownError(detail.reason, response);
   if (detail === undefined || known === undefined) return error;
-  const [code, sentence = rawMessage] = known;
+  const [code, sentence = response.rawMessage] = known;
   return new ConnectError(sentence, code, undefined, [{ desc: ErrorDetailSchema, value: detail }]);
 }
 
-function findKnownError(reason: string, message: string): Known | undefined {
-  return BY_SENTENCE.get(message) ?? (isKnownReason(reason) ? BY_REASON[reason] : undefined);
+function findKnownError(reason: string, response: ConnectError): Known | undefined {
+  if (PRECONDITIONS.includes(response.rawMessage)) return [Code.FailedPrecondition];
+  if (factsOfResponse(response)?.condition === "permissionsChanged") return OLD_AUTH_REVISION;
+  return isKnownReason(reason) ? BY_REASON[reason] : undefined;
 }
 
 /**

@@ -10,6 +10,8 @@ import { runProgram } from "../../../src/cli/program.js";
 import { PlacementClient } from "../../../src/client/client.js";
 import { PlacementError } from "../../../src/client/error.js";
 import { RaftAdminService, RaftHostService, RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
+import { NO_LEADER, toConnectError } from "../../../src/protocol/connect-errors.js";
+import { refused } from "../../../src/raft/runtime/membership/membership-change.js";
 import { inTime } from "../../support/simulated-time.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { callInMemory } from "../called-nodes.js";
@@ -155,9 +157,15 @@ test("member replace says once what it waits for, if that takes long", async () 
 
 test("member add at the address of a member advises member replace", async () => {
   leaderOfLaggingLearner();
-  const taken = "address h:3 belongs to node 3";
+  const taken = refused("it is taken", { condition: "addressTaken", ownerId: 3n });
   vi.spyOn(PlacementClient.prototype, "addLearner").mockRejectedValue(
-    new PlacementError(taken, "membershipRefused", "notApplied", "h:1", undefined),
+    new PlacementError(
+      taken.message,
+      taken.code,
+      "notApplied",
+      "h:1",
+      toConnectError(taken, "write", NO_LEADER),
+    ),
   );
   expect(await run("member add 4 h:3")).toMatchObject({
     status: ExitStatus.failed,

@@ -29,6 +29,8 @@ export interface Impairment {
   readonly message: string;
   /** With `poisonEntry`: the index of the entry. */
   readonly index?: LogIndex;
+  /** With `poisonEntry`: the message without its advice, and the stable name of that advice. */
+  readonly detail?: { readonly problem: string; readonly remedy: string };
 }
 
 const MESSAGES: Readonly<Record<ImpairmentKind, string>> = {

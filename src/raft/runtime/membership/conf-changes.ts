@@ -13,6 +13,7 @@ import type { Call, CallOptions } from "../requests/calls.js";
 import { EntryCalls } from "../requests/entry-calls.js";
 import { droppedBy, tooManyWaiting } from "../requests/request-errors.js";
 import { isJoint, type Membership } from "./membership.js";
+import { refused } from "./membership-change.js";
 
 /** Maximum number of pending changes. Only one runs at a time anyway. */
 const MAX_PENDING = 64;
@@ -72,9 +73,9 @@ export class ConfChanges {
     if (own === undefined) return;
     this.context.metrics.count("membershipRefusals");
     own.call.reject(
-      new RaftNodeError(
-        "membershipRefused",
+      refused(
         "another change is pending, or this one does not fit a joint configuration; retry when it has completed",
+        { condition: "changePending" },
       ),
     );
   }

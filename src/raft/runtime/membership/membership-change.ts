@@ -12,6 +12,7 @@ import { isSameAddress } from "../../../util/same-address.js";
 import { assertNever } from "../../core/errors.js";
 import type { ProgressStatus } from "../../core/status.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
+import { type ErrorFacts, withFacts } from "../error-facts.js";
 import { invalid, RaftNodeError } from "../errors.js";
 import type { CallOptions } from "../requests/calls.js";
 import { addressList, isJoint, isLearner, isMember, isVoter, type Membership } from "./membership.js";
@@ -79,7 +80,7 @@ export function checkMembershipChange(change: MembershipChange, facts: Membershi
   if (new Set(change.map(({ id }) => id)).size < change.length) {
     throw invalid("a node may appear only once in a membership change");
   }
-  if (isJoint(facts.membership)) throw refused("another change is pending: joint consensus is in progress");
+  if (isJoint(facts.membership)) throw refusedWhileJoint();
   for (const step of change) checkStep(step, change, facts);
   checkQuorum(change, facts);
 }
@@ -126,7 +127,10 @@ function checkAddress(
   if (!isSameAddress(membership.addresses.get(id), address)) requireAddress(id, address, addressProblem);
   for (const [owner, used] of membership.addresses) {
     if (isSameAddress(used, address) && owner !== id && !releasesAddress(owner, address, change)) {
-      throw refused(`address ${address} belongs to node ${owner}`);
+      throw refused(`address ${address} belongs to node ${owner}`, {
+        condition: "addressTaken",
+        ownerId: owner,
+      });
     }
   }
   const twice = change.find((step) => step.id !== id && isSameAddress(newAddressOf(step), address));
@@ -164,6 +168,7 @@ function checkCaughtUp(id: NodeId, facts: MembershipFacts): void {
     throw refused(
       `learner ${id} has not caught up: it holds the log up to ${matched} of ${facts.lastIndex}; ` +
         "wait, or force it",
+      { condition: "learnerBehind" },
     );
   }
 }
@@ -180,6 +185,7 @@ function checkQuorum(change: MembershipChange, facts: MembershipFacts): void {
     throw refused(
       `only ${active.length} of the ${voters.size} voters after the change respond, and ${needed} are needed; start ` +
         "the others first, add new ones as learners, or force it",
+      { condition: "votersUnreachable" },
     );
   }
 }
@@ -239,6 +245,10 @@ function confChangeTypeOf(step: MembershipStep, membership: Membership): ConfCha
   }
 }
 
-export function refused(message: string): RaftNodeError {
-  return new RaftNodeError("membershipRefused", message);
+export function refused(message: string, facts?: ErrorFacts): RaftNodeError {
+  return withFacts(new RaftNodeError("membershipRefused", message), facts);
+}
+
+export function refusedWhileJoint(): RaftNodeError {
+  return refused("another change is pending: joint consensus is in progress", { condition: "changePending" });
 }

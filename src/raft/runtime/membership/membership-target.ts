@@ -4,7 +4,12 @@ import { isSameAddress } from "../../../util/same-address.js";
 import type { NodeId } from "../../core/types.js";
 import { invalid } from "../errors.js";
 import { isJoint, isMember, isVoter, type Membership, memberIds } from "./membership.js";
-import { type MembershipChange, type MembershipStep, refused } from "./membership-change.js";
+import {
+  type MembershipChange,
+  type MembershipStep,
+  refused,
+  refusedWhileJoint,
+} from "./membership-change.js";
 
 /** A member of the target membership, as passed to `RaftNode.changeMembershipTo`. */
 export interface TargetMember {
@@ -25,7 +30,7 @@ export function stepsTo(
   membership: Membership,
   force: boolean,
 ): MembershipChange {
-  if (isJoint(membership)) throw refused("another change is pending: joint consensus is in progress");
+  if (isJoint(membership)) throw refusedWhileJoint();
   const ids = new Set(target.map(({ id }) => id));
   if (ids.size < target.length) throw invalid("a node may appear only once among the members");
   if (target.every(({ learner }) => learner === true)) throw invalid("a group needs at least one voter");

@@ -253,12 +253,13 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
       error === undefined
         ? `has died repeatedly while it applied entry ${index} (${command})`
         : `has exceeded a limit while it applied entry ${index} (${command}; ${error.message})`;
-    const message =
+    const [problem, fix] =
       this.#stateOf(index) === "promised"
-        ? `skipping entry ${index} (${command}) has begun: ${adviceOf(remedy("finishSkip", index, groupId))}`
-        : `the node ${event}, and waits in front of it: ${adviceOf(this.#remedyFor(index))}`;
+        ? [`skipping entry ${index} (${command}) has begun`, remedy("finishSkip", index, groupId)]
+        : [`the node ${event}, and waits in front of it`, this.#remedyFor(index)];
+    const message = `${problem}: ${adviceOf(fix)}`;
     this.hold = {
-      impairment: withJson({ kind: "poisonEntry", message, index }),
+      impairment: withJson({ kind: "poisonEntry", message, index, detail: { problem, remedy: fix.name } }),
       operation: { hangsAs: "poisonEntry", progressMs: clock.nowMs(), isBulk: false },
     };
     if (index === poisonOf(this.#attempts.suspects)) this.#attempts.allowRetry();

@@ -10,8 +10,9 @@ import {
   MemberSchema,
 } from "../../../gen/service_pb.js";
 import { type NodeId, sortedIds } from "../../../raft/core/types.js";
+import { remedyOf } from "../../../raft/remedies/remedy.js";
 import { differs } from "../../../raft/runtime/comparison/standing.js";
-import { isDamage } from "../../../raft/storage/storage-fault.js";
+import { describeFault, isDamage, StorageFault } from "../../../raft/storage/storage-fault.js";
 import { agreementMessage } from "../../services/state-comparison.js";
 import type { GroupView } from "./group-view.js";
 import { isSplitFailure } from "./split.js";
@@ -96,7 +97,12 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     state: STATES[group.state],
     // The error of a removed replica is worded for a node with a single group, which must not start again.
     problem: group.state === "removed" ? "" : (group.error?.message ?? ""),
+    ...(group.state !== "removed" &&
+      group.error instanceof StorageFault && {
+        problemDetail: { problem: describeFault(group.error), remedy: remedyOf(group.error)?.name ?? "" },
+      }),
     impairment: group.impairment?.message ?? "",
+    impairmentDetail: group.impairment?.detail,
     heldIndex: group.impairment?.index ?? 0n,
     ...(group.agreement && { agreement: agreementMessage(group.agreement) }),
     members: group.isLeader || group.leaderId === undefined ? membersOf(group) : [],

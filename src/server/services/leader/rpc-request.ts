@@ -4,6 +4,7 @@ import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import {
   type CallPurpose,
   errorDetail,
+  factsOfResponse,
   type LeaderView,
   NO_LEADER,
   statedOutcome,
@@ -100,6 +101,7 @@ function responseFailure(error: ConnectError): Failure | undefined {
   return {
     reason,
     message: error.rawMessage,
+    lastFailure: factsOfResponse(error)?.lastFailure,
     outcome: outcomeOfAttempt(reason, statedOutcome(detail) ?? outcome),
     isTransient: retry === "router",
     leaderAddress: leaderAddress || undefined,

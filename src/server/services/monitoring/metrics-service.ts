@@ -191,6 +191,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     snapshotFailure: status.snapshotFailure,
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",
+    impairmentDetail: status.impairment?.detail,
     heldIndex: status.impairment?.index ?? 0n,
     ...(status.agreement && { agreement: agreementMessage(status.agreement) }),
     incarnation,

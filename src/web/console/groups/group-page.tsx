@@ -1,6 +1,7 @@
 // Shows one group: its members, and the state of its typed machine.
 
 import { leadingReport } from "../../../admin/diagnosis/group-view.js";
+import { newestLeader } from "../../../admin/find-leader.js";
 import {
   type GroupReport,
   GroupState,
@@ -50,7 +51,7 @@ export function GroupPage({ id, nodes, isUnreachable, statePath }: GroupPageProp
   if (response === undefined)
     return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
   if (response.reports.length === 0) return <p class="notice">No reachable node has a group {`${id}`}.</p>;
-  const commit = response.metrics.find((own) => own.id === own.leaderId)?.commit;
+  const commit = newestLeader(response.metrics)?.commit;
   const isTyped = response.metrics.some((own) => own.machineVersion !== undefined);
   return (
     <>
