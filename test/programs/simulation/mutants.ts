@@ -51,8 +51,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "split does not wait for the new group",
     why: "a crash loses the keys that move to the new group",
-    find: "return node.extendApply(() => createChild(host, groups, split, node.membership));",
-    replace: "void createChild(host, groups, split, node.membership); return Promise.resolve();",
+    find: "await createChild(host, groups, { ...split, state: part.body }, members);",
+    replace: "void createChild(host, groups, { ...split, state: part.body }, members); return;",
     theme: "splitting groups",
   },
   {
@@ -97,21 +97,21 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "leader counts its own entries before they are durable",
     why: "etcd-io/raft: a single node acknowledges a write that is not on its disk yet",
-    find: "if (durable !== undefined) durable.then(() => this.#persistedLater(flight), this.#fail);\n    else if (needsDisk) this.#persisted(flight);",
-    replace: "durable?.catch(this.#fail);\n    if (needsDisk) this.#persisted(flight);",
+    find: "if (written !== undefined) this.#awaitWrite(ready, written);",
+    replace:
+      "if (written !== undefined) { written.catch(this.#fail); this.#unserved = undefined; this.#persisted(ready); }",
   },
   {
     name: "write acknowledged before it is committed to disk",
     why: "a group commit resolves its writes before it has run",
-    find: "await this.#options.commit(changes, limit);",
-    replace:
-      "for (const { resolve } of this.#inFlight) resolve();\n      await this.#options.commit(changes, limit);",
+    find: "this.#options.commit(planned, limit)",
+    replace: "this.#inFlight?.resolve(); this.#options.commit(planned, limit)",
   },
   {
     name: "failed write treated as successful",
     why: "fsyncgate: the node ignores the error and continues",
-    find: "const failure = this.#writeFailed(await commitCause(error, this.#options.clock)); this.fail(failure);",
-    replace: "const failure = this.#writeFailed(await commitCause(error, this.#options.clock));",
+    find: "this.#failOf(error).catch(() => {});",
+    replace: "this.#inFlight?.resolve(); this.#ended(false);",
   },
   {
     name: "entry of an earlier term committed by counting",
@@ -140,15 +140,15 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "voter with an empty disk takes part",
     why: "it has forgotten its votes and acknowledgements",
-    find: "if (own !== undefined && own.id !== this.#id && asOf >= this.#asOf) {",
-    replace: "if (own !== undefined && own.id !== this.#id && asOf < 0n) {",
+    find: "switch (disputeBetween(this.report, report)) {",
+    replace: "switch (undefined) {",
     theme: "emptied disks",
   },
   {
     name: "voter with an older disk takes part",
     why: "its folder was replaced by an older copy, which lacks votes and acknowledged entries",
-    find: "if (own?.id === this.#id && term !== undefined && own.term > term) {",
-    replace: "if (own?.id === this.#id && term !== undefined && own.term < 0n) {",
+    find: "term === undefined || seen.term <= term",
+    replace: "term === undefined || seen.term >= 0n",
     theme: "emptied disks",
   },
   {
@@ -367,9 +367,9 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "transaction spans several revisions",
     why: "the writes of one transaction get different revisions",
-    find: "this.#write(view, key, record, previous);",
+    find: "this.#write(view, key, recordAfterPut(previous, value, leaseId, this.revision + 1n), previous)",
     replace:
-      "if (view.revision > this.revision) this.history.commit();\nrecord.modRevision = this.revision + 1n;\nif (previous === undefined) record.createRevision = record.modRevision;\nthis.#write(view, key, record, previous);",
+      "{ if (view.revision > this.revision) this.history.commit(); this.#write(view, key, recordAfterPut(previous, value, leaseId, this.revision + 1n), previous); }",
   },
   {
     name: "end of the log not checked",
@@ -411,14 +411,15 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "watch woken at the last of several changes",
     why: "a waiting watcher skips the earlier changes",
-    find: "if (watcher.changedAt !== undefined) return;\n    watcher.changedAt = revision;",
-    replace: "watcher.changedAt = revision;",
+    find: "if (watcher.isChanged) return;",
+    replace:
+      "if (watcher.isChanged) { const earlier = this.#changed; this.#changed = []; for (const each of earlier) if (each.watcher !== watcher) this.#changed.push(each); }",
   },
   {
     name: "watch continues across a snapshot",
     why: "the changes that the snapshot contains are never delivered",
-    find: "this.#watchers.notifyAll();",
-    replace: "this.#watchers.notifyAll(this.head + 1n);",
+    find: "this.#watchers.notifyAll(formerHead + 1n);",
+    replace: "this.#watchers.notifyAll(this.#head + 1n);",
   },
   {
     name: "range deletion skips its first key",
@@ -430,16 +431,15 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "range comparison checks only its first key",
     why: "a transaction succeeds although another key has changed",
-    find: "if (!chunk.every(({ record }) => holds(comparison, record, restoredRevisions))) return false;",
-    replace:
-      "if (chunk.length > 0) { if (holds(comparison, chunk[0].record, restoredRevisions)) break; return false; }",
+    find: "if (!holds(comparison, entry.record, restoredRevisions)) return false; } yield;",
+    replace: "if (!holds(comparison, entry.record, restoredRevisions)) return false; break; } yield;",
   },
   {
     name: "range read ignores buffered writes",
     why: "writes that are not on disk yet are missing, and they differ between nodes",
-    find: "return this.#withBuffered({ rows: stored, more }, bounds, limit, (row) => this.#decode(row));",
+    find: "return this.#buffers.overlay({ rows: stored, more }, bounds, limit, (row) => this.#decode(row));",
     replace:
-      'if (this.isPersistent && this.#codec.table === "records") return { rows: stored, more };\nreturn this.#withBuffered({ rows: stored, more }, bounds, limit, (row) => this.#decode(row));',
+      'if (this.isPersistent && this.#codec.table === "records") return { rows: stored, more }; return this.#buffers.overlay({ rows: stored, more }, bounds, limit, (row) => this.#decode(row));',
   },
   {
     name: "leader stops without transferring leadership",
@@ -450,8 +450,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "leader with a hanging disk keeps leading",
     why: "it sends heartbeats, but commits nothing",
-    find: "if (appendingForMs >= this.context.settings.electionTimeoutMs)",
-    replace: "if (appendingForMs < 0)",
+    find: "const writes = this.parts.writes();",
+    replace: "const writes = [];",
     theme: "leaders with bad disks",
   },
   {
@@ -530,8 +530,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "watch resumed at its last revision",
     why: "a change is delivered again after every failure of a node",
-    find: "next = response.revision + 1n;\n          yield watchUpdate(",
-    replace: "next = response.revision;\n          yield watchUpdate(",
+    find: "position.next = response.revision + 1n;",
+    replace: "position.next = response.revision;",
     theme: "programs",
   },
 ];
