@@ -156,26 +156,23 @@ export class DurableBackend implements StateBackend<unknown> {
   /** Commands continue during the copy, until their changes fill the buffer. */
   compactFile(): Promise<void> {
     this.#compactions += 1;
-    return this.#tasks
-      .add(async () => {
-        if (this.#closing !== undefined) return;
-        await this.#writePending();
-        const { store } = this.#records;
-        if (!(await store.isWorthRebuilding())) return;
-        const { records, release } = store.pin();
-        const batches = inBatches(records, systemClock, () => {
-          if (this.#closing !== undefined)
-            throw new Error("the state machine was closed during a compaction");
-        });
-        try {
-          this.#replaceStore(await store.rebuild(store.appliedIndex, batches), "keep");
-        } finally {
-          release();
-        }
-      })
-      .finally(() => {
-        this.#compactions -= 1;
+    return this.#enqueue(async () => {
+      if (this.#closing !== undefined) return;
+      await this.#writePending();
+      const { store } = this.#records;
+      if (!(await store.isWorthRebuilding())) return;
+      const { records, release } = store.pin();
+      const batches = inBatches(records, systemClock, () => {
+        if (this.#closing !== undefined) throw new Error("the state machine was closed during a compaction");
       });
+      try {
+        this.#replaceStore(await store.rebuild(store.appliedIndex, batches), "keep");
+      } finally {
+        release();
+      }
+    }).finally(() => {
+      this.#compactions -= 1;
+    });
   }
 
   close(): Promise<void> {
