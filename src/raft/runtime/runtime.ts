@@ -368,7 +368,7 @@ export class Runtime implements NodeContext {
   }
 
   async #end(errorOf: CallErrorOf): Promise<void> {
-    if (!this.#ended) this.sleep?.resign();
+    if (!this.#ended) this.sleep?.resign(this.state === "failed");
     this.#ended = true;
     this.sleep?.halt();
     this.comparison?.halt();

@@ -103,7 +103,7 @@ export class Sleep {
 
   /** Whether the node sleeps, and has seen no write or read for so long that all commit notices have arrived. */
   get isUnused(): boolean {
-    return this.isAsleep && !this.#isInUse();
+    return this.isAsleep && !this.#isHalted && !this.#isInUse();
   }
 
   /** A member begins asleep, and looks for its leader when its turn comes. */
@@ -220,11 +220,12 @@ export class Sleep {
   }
 
   /**
-   * Notifies the other members that this node is no longer the leader, although its process is alive. Must be called when the
-   * node ends.
+   * Notifies the other members that this node is gone, although its process is alive. Must be called when the node ends. A
+   * follower does so only if it fails while in use, because the end of a process must not wake all its groups at once.
    */
-  resign(): void {
-    if (this.parts.node.raft.role.kind === "leader") this.#wakePeers();
+  resign(hasFailed = false): void {
+    const isMissed = hasFailed && this.isAsleep && this.#isInUse();
+    if (isMissed || this.parts.node.raft.role.kind === "leader") this.#wakePeers();
   }
 
   #livenessChanged(id: NodeId, isAlive: boolean): void {

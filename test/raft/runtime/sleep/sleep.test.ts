@@ -217,6 +217,19 @@ test("a leader that fails while its process lives is replaced at once", async ()
   await group.stop();
 });
 
+test("a leader steps down if its followers fail after a write while their processes live", async () => {
+  const { group, leader } = await sleepingGroup();
+  const written = leader.node.propose(bytesOf("x"));
+  await group.clock.advance(ELECTION_MS);
+  await written;
+  const followers = group.stations.filter((member) => member !== leader);
+  for (const { node } of followers) node.fail(new Error("it cannot apply the write"));
+  await group.clock.advance(3 * ELECTION_MS);
+  expect(leader.node.isLeader).toBe(false);
+  expect(followers.map(({ node }) => node.isIdle)).toEqual([false, false]);
+  await group.stop();
+});
+
 test("a vanished leader is detected on the next call to any member", async () => {
   const { group, leader, follower } = await sleepingGroup();
   group.crash(leader.id);
