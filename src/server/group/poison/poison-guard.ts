@@ -26,7 +26,7 @@ import { SerialQueue } from "../../../util/serial-queue.js";
 import { Wakeup } from "../../../util/wakeup.js";
 import type { SkipAudit, SkippingReplica } from "../../services/skip-entry.js";
 import { AppliedMark } from "./applied-mark.js";
-import { Attempts, type IndexSpan, poisonOf } from "./replay-marker.js";
+import { type IndexSpan, poisonOf, ReplayMarker } from "./replay-marker.js";
 import { type SkipRecord, SkipRecords } from "./skip-records.js";
 
 /** How long a suspected command has the process to itself before that of another group begins. */
@@ -52,7 +52,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   /** Whether this process has applied commands that were in the log at its start. */
   hasReplayed = false;
   #onHold: HoldListener | undefined;
-  readonly #attempts: Attempts;
+  readonly #marker: ReplayMarker;
   readonly #mark: AppliedMark;
   #exceeded: RuntimeLimitExceeded | undefined;
   readonly #wakeup = new Wakeup();
@@ -72,14 +72,14 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     private readonly parts: PoisonGuardParts,
     private readonly records: SkipRecords,
   ) {
-    this.#attempts = new Attempts(parts.folder, parts.logger);
+    this.#marker = new ReplayMarker(parts.folder, parts.logger);
     this.#earlierLog = this.#logSpan;
     this.#lastIndexAtStart = this.#earlierLog.last;
     this.#mark = new AppliedMark(parts.folder, this.#lastIndexAtStart, parts.clock, parts.logger);
     this.#guardedUpTo = [...records.all.keys()].reduce(maxOf, this.#lastIndexAtStart);
-    if (this.#attempts.suspects.deaths > 0) this.#attempts.end(this.#reachedIndex);
-    const { first, last, deaths } = this.#attempts.suspects;
-    if (deaths > 0 && poisonOf(this.#attempts.suspects) === undefined) {
+    if (this.#marker.suspects.deaths > 0) this.#marker.end(this.#reachedIndex);
+    const { first, last, deaths } = this.#marker.suspects;
+    if (deaths > 0 && poisonOf(this.#marker.suspects) === undefined) {
       parts.logger.warn(
         { first, last, deaths },
         "an earlier process ended while it applied these entries: applying them one by one",
@@ -232,13 +232,13 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   }
 
   #isSuspect(entry: Entry): boolean {
-    const { first, last } = this.#attempts.suspects;
+    const { first, last } = this.#marker.suspects;
     return entry.index >= first && entry.index <= last && this.#isCommand(entry);
   }
 
   #mustHold(entry: Entry): boolean {
     const { index } = entry;
-    const hasFailed = index === poisonOf(this.#attempts.suspects) || index === this.#exceeded?.index;
+    const hasFailed = index === poisonOf(this.#marker.suspects) || index === this.#exceeded?.index;
     return (hasFailed || this.#stateOf(index) === "promised") && this.#isCommand(entry);
   }
 
@@ -262,7 +262,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
       impairment: withJson({ kind: "poisonEntry", message, index, detail: { problem, remedy: fix.name } }),
       operation: { hangsAs: "poisonEntry", progressMs: clock.nowMs(), isBulk: false },
     };
-    if (index === poisonOf(this.#attempts.suspects)) this.#attempts.allowRetry();
+    if (index === poisonOf(this.#marker.suspects)) this.#marker.allowRetry();
     if (this.cannotApply(index)) {
       logger.error(
         { index, command: this.parts.stateMachine.commandName?.(entry.data), error },
@@ -300,9 +300,9 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     const [first, last] = [commands[0]?.index, commands.at(-1)?.index];
     const isWatched = first !== undefined && last !== undefined && first <= this.#lastIndexAtStart;
     this.hasReplayed ||= isWatched;
-    if (isWatched) this.#attempts.begin({ first, last });
+    if (isWatched) this.#marker.begin({ first, last });
     const end = (): void => {
-      if (isWatched || this.#attempts.suspects.deaths > 0) this.#attempts.end(stateMachine.appliedIndex);
+      if (isWatched || this.#marker.suspects.deaths > 0) this.#marker.end(stateMachine.appliedIndex);
     };
     try {
       const applied = await apply(entries);

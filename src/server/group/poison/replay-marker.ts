@@ -47,7 +47,7 @@ export function poisonOf({ first, deaths }: Suspects): LogIndex | undefined {
   return deaths >= DEATHS_TO_HOLD ? first : undefined;
 }
 
-export class Attempts {
+export class ReplayMarker {
   #suspects: Suspects;
   readonly #file: string;
   #hasWarned = false;
