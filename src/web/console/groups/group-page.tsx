@@ -1,7 +1,6 @@
 // Shows one group: its members, and the state of its typed machine.
 
 import { leadingReport } from "../../../admin/diagnosis/group-view.js";
-import { newestLeader } from "../../../admin/find-leader.js";
 import {
   type GroupReport,
   GroupState,
@@ -51,7 +50,8 @@ export function GroupPage({ id, nodes, isUnreachable, statePath }: GroupPageProp
   if (response === undefined)
     return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
   if (response.reports.length === 0) return <p class="notice">No reachable node has a group {`${id}`}.</p>;
-  const commit = newestLeader(response.metrics)?.commit;
+  const leader = leadingReport(response.reports);
+  const commit = response.metrics.find((own) => own.id === leader?.processId)?.commit;
   const isTyped = response.metrics.some((own) => own.machineVersion !== undefined);
   return (
     <>

@@ -9,6 +9,7 @@ import {
   ConfStateSchema,
   MessageType,
 } from "../../../../src/gen/eraftpb_pb.js";
+import { factsOf } from "../../../../src/raft/runtime/error-facts.js";
 import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
 import type { Membership } from "../../../../src/raft/runtime/membership/membership.js";
 import type { MembershipOptions } from "../../../../src/raft/runtime/membership/membership-change.js";
@@ -321,6 +322,7 @@ test("a learner that lags is promoted only by force", async () => {
   const error = await refusalOf(group, leader.node.promote(4n));
   expect(error.code).toBe("membershipRefused");
   expect(error.message).toContain("has not caught up");
+  expect(factsOf(error)).toEqual({ condition: "learnerBehind" });
   const forced = await resultOf(group, leader.node.promote(4n, { force: true }));
   expect(forced.voters).toEqual([1n, 2n, 3n, 4n]);
   await group.stop();
