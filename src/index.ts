@@ -36,6 +36,7 @@ export { type MemoryState, MemoryStateMachine } from "./raft/runtime/memory-stat
 export type { Logger, StateMachine } from "./raft/runtime/ports.js";
 export { RaftNode } from "./raft/runtime/raft-node.js";
 export type { NodeStatus } from "./raft/runtime/status.js";
+export { raftContextValues } from "./rpc/adapters/context-values.js";
 export { commandOptions } from "./server/command-options.js";
 export type { EmbedMachineOptions, EmbedOptions } from "./server/embed-options.js";
 export { type EmbeddedReplica, embedRaftNode } from "./server/embed-raft-node.js";
@@ -43,7 +44,6 @@ export type { EmbeddedNode, RaftGroup } from "./server/embedded-node.js";
 export type { MachineGroup } from "./server/group/machine-group.js";
 export type { MachineHost, RaftHost } from "./server/host/raft-host.js";
 export { startRaftHost } from "./server/host/start-raft-host.js";
-export { raftContextValues } from "./server/mount/context-values.js";
 export { runUntilSignal } from "./server/run-until-signal.js";
 export type { AccessOptions } from "./server/security/access.js";
 export type { TlsOptions } from "./server/security/tls.js";

@@ -15,7 +15,11 @@ import {
   RaftClientService,
   RaftMetricsService,
 } from "../../gen/service_pb.js";
-import { type NodeRequest, raftContextValues, type ServerRequest } from "./context-values.js";
+import {
+  type NodeRequest,
+  raftContextValues,
+  type ServerRequest,
+} from "../../rpc/adapters/context-values.js";
 import type { MountedRoutes } from "./mounted-routes.js";
 
 type NodeResponse = ServerResponse | Http2ServerResponse;

@@ -7,7 +7,7 @@ import { createConnectTransport } from "../../../src/raft/connect-transport.js";
 import { raftRoutes } from "../../../src/raft/raft-service.js";
 import type { PeerInbox, SnapshotStore } from "../../../src/raft/runtime/ports.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
-import { raftContextValues } from "../../../src/server/mount/context-values.js";
+import { raftContextValues } from "../../../src/rpc/adapters/context-values.js";
 import { MemoryNetwork } from "../../../src/testing/memory-network.js";
 import { type TransportEndpoint, transportContract } from "../../../src/testing/transport-contract.js";
 import { type OwnServer, SERVERS, type StartServer } from "../../support/own-servers.js";
