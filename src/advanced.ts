@@ -105,7 +105,6 @@ export { ServiceError } from "./raft/routing/errors.js";
 export type { Forwarding, RoutedNode } from "./raft/routing/leader-router.js";
 export type { GroupWriteOptions, StateCallOptions, StateReadOptions } from "./raft/routing/local-client.js";
 export type { CallBudgetLimits } from "./raft/routing/request.js";
-export type { ServerRequest } from "./rpc/adapters/context-values.js";
 export type { HostAndPort } from "./rpc/dialing/address.js";
 export type { DialledRpcView } from "./rpc/dialing/http2-dialer.js";
 export type { PeerDialer } from "./rpc/dialing/peer-dialer.js";

@@ -100,6 +100,7 @@ export {
   type ReceivedRpcView,
   type TransportMetricsView,
 } from "./raft/transport/transport-metrics.js";
+export { raftContextValues, type ServerRequest } from "./rpc/adapters/context-values.js";
 export type { CallGuard } from "./rpc/calls/call-guard.js";
 export type { NodeHandler } from "./rpc/calls/node-handler.js";
 export type { Routes } from "./rpc/calls/routing.js";
