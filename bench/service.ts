@@ -15,7 +15,7 @@ export const service: Benchmark = {
   title: "a placement center on a machine in memory, on tables, and on etcd",
   options: {
     partitions: { text: "size of the large state; calls and scans use a tenth of it", default: 1_000_000 },
-    seconds: { text: "duration of each workload of calls", default: 2 },
+    seconds: { text: "duration of each turn of calls", default: 2 },
     alone: { text: "1: skip etcd", default: 0 },
   },
   lists: { parts: byPosition(PARTS), machines: byPosition(KINDS) },

@@ -7,6 +7,11 @@ import { type Load, type LoadCalls, NODES } from "./load.js";
 import { BROKERS, type Kind, topicsFor } from "./model.js";
 import type { Processes } from "./processes.js";
 
+/** A single turn may coincide with a snapshot or a comparison of states, also in another cluster. */
+const TURNS = 3;
+
+type Figures = Record<"rate" | "medianMs" | "cpuMs", number>;
+
 interface Contender {
   readonly kind: Kind;
   readonly nodes: readonly BenchProcess<LoadCalls>[];
@@ -46,8 +51,7 @@ export async function compareCalls(
 
   for (const [name, load] of Object.entries(workloads(topicsFor(partitions), seconds))) {
     let speedOfEtcd: number | undefined;
-    for (const contender of contenders) {
-      const { rate, medianMs, cpuMs } = await measure(contender, load);
+    for (const [contender, { rate, medianMs, cpuMs }] of await takeTurns(contenders, load)) {
       const params = { kind: contender.kind, partitions };
       // The rate of a single caller mostly shows its pauses.
       const speed = load.callers > 1 ? rate : 1 / medianMs;
@@ -72,10 +76,18 @@ async function start(processes: Processes, kind: Kind): Promise<Contender> {
   return { kind, nodes, pids: [...nodes.map(({ pid }) => pid), ...(etcd?.pids ?? [])] };
 }
 
-async function measure(
-  { nodes, pids }: Contender,
-  load: Load,
-): Promise<Record<"rate" | "medianMs" | "cpuMs", number>> {
+/** Returns the medians of each contender's turns. A load that uses each argument once has one turn. */
+async function takeTurns(contenders: readonly Contender[], load: Load): Promise<[Contender, Figures][]> {
+  const samples = contenders.map((contender): [Contender, Figures[]] => [contender, []]);
+  for (let turn = 0; turn < (load.seconds === undefined ? 1 : TURNS); turn += 1)
+    for (const [contender, figures] of samples) figures.push(await measure(contender, load));
+  return samples.map(([contender, figures]) => {
+    const medianOf = (name: keyof Figures): number => median(figures.map((each) => each[name]));
+    return [contender, { rate: medianOf("rate"), medianMs: medianOf("medianMs"), cpuMs: medianOf("cpuMs") }];
+  });
+}
+
+async function measure({ nodes, pids }: Contender, load: Load): Promise<Figures> {
   const cpuMs = (): number => pids.reduce((sum: number, pid) => sum + 1_000 * cpuSecondsOf(pid), 0);
   const [cpuBeforeMs, startedMs] = [cpuMs(), performance.now()];
   const durations = (await Promise.all(nodes.map((node) => node.call("load", load)))).flat();
