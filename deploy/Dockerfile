@@ -28,7 +28,10 @@ COPY LICENSE ./
 # The compiler does not make its output executable.
 RUN chmod 0755 dist/cli/main.js && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/placement-center
 
+# Fewer arenas and a smaller young generation save about a quarter of a node's memory (docs/performance.md).
 ENV NODE_ENV=production \
+    MALLOC_ARENA_MAX=2 \
+    NODE_OPTIONS=--max-semi-space-size=16 \
     PLACEMENT_DATA=/var/lib/placement-center/data \
     PLACEMENT_LISTEN=0.0.0.0:7001 \
     PLACEMENT_HTTP=0.0.0.0:8001
