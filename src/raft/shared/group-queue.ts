@@ -41,12 +41,14 @@ interface Rule {
   readonly timeouts: number;
   /** The pause after a turn, as a multiple of its duration. Work that never runs out would otherwise fill the CPU. */
   readonly rest?: number;
+  /** A burst runs one turn at a time for this long. Groups with callers are electing then, and would share each round trip with it. */
+  readonly slowStartMs?: number;
 }
 
 const RULES: Readonly<Record<TurnReason, Rule>> = {
   caller: { share: 1, timeouts: 5 },
   overdue: { share: 1 / 4, timeouts: 5 },
-  leader: { share: 1, timeouts: 5 },
+  leader: { share: 1, timeouts: 5, slowStartMs: 100 },
   open: { share: 1 / 4, timeouts: 30 },
   catchUp: { share: 1, timeouts: 5 },
   routine: { share: 1 / 4, timeouts: 5 },
@@ -75,6 +77,7 @@ class Lane {
   readonly waiting = new Set<Entry>();
   readonly running = new Set<Entry>();
   restsUntilMs = Number.NEGATIVE_INFINITY;
+  slowUntilMs = Number.NEGATIVE_INFINITY;
   /** When a turn last stopped waiting. */
   waitedUntilMs = Number.NEGATIVE_INFINITY;
 }
@@ -129,7 +132,10 @@ export class GroupQueue {
   }
 
   #add(entry: Entry): void {
-    const { waiting } = this.#lane(entry.reason);
+    const lane = this.#lane(entry.reason);
+    const { waiting, running } = lane;
+    if (waiting.size + running.size === 0)
+      lane.slowUntilMs = this.clock.nowMs() + (RULES[entry.reason].slowStartMs ?? 0);
     if (waiting.size === 0 && this.#freePlaces(entry.reason) > 0) {
       this.#start(entry);
       return;
@@ -183,8 +189,10 @@ export class GroupQueue {
   }
 
   #freePlaces(reason: TurnReason): number {
-    const { running, restsUntilMs } = this.#lane(reason);
-    if (this.clock.nowMs() < restsUntilMs) return 0;
+    const { running, restsUntilMs, slowUntilMs } = this.#lane(reason);
+    const nowMs = this.clock.nowMs();
+    if (nowMs < restsUntilMs) return 0;
+    if (nowMs < slowUntilMs) return 1 - running.size;
     const share =
       RULES[reason].share * (isMoreUrgent(this.#mostUrgent ?? reason, reason) ? YIELDING_SHARE : 1);
     return Math.max(Math.floor(share * Math.min(this.#limit, this.maxLimit)), 1) - running.size;

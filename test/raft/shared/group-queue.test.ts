@@ -26,11 +26,19 @@ test("the next turn begins when one ends, and an empty queue has no timer", asyn
 });
 
 test("urgent turns do not wait for others, and slow them down without starving them", () => {
-  const { request } = setUp(8);
-  const [urgent, others] = [request("leader", 20), request("catchUp", 20)];
-  expect([running(urgent), running(others)]).toEqual([8, 2]);
+  const { request } = setUp(32);
+  const [urgent, others] = [request("catchUp", 40), request("routine", 20)];
+  expect([running(urgent), running(others)]).toEqual([32, 2]);
   others.at(-1)?.promote("caller");
   expect(others.at(-1)?.state).toBe("running");
+});
+
+test("groups with callers get a head start on the elections of idle ones", async () => {
+  const { clock, request } = setUp(8);
+  const [idle, used] = [request("leader", 20), request("caller", 8)];
+  expect([running(idle), running(used)]).toEqual([1, 8]);
+  await clock.advance(200);
+  expect(running(idle)).toBe(8);
 });
 
 test("turns that never end do not block the queue", async () => {
@@ -43,7 +51,7 @@ test("turns that never end do not block the queue", async () => {
 
 test("more turns run at once while the event loop is punctual, and fewer when it is late", async () => {
   const { clock, request } = setUp();
-  const turns = request("leader", 1_000);
+  const turns = request("catchUp", 1_000);
   const atFirst = running(turns);
   await clock.advance(1_000);
   expect(running(turns)).toBeGreaterThan(2 * atFirst);
