@@ -1,3 +1,5 @@
+// Prepares options for being merged with their defaults.
+
 import { plainOptions } from "./plain-options.js";
 
 /** Like `plainOptions`, but without the undefined fields, which would override defaults when spread over them. */
