@@ -118,9 +118,12 @@ function describeFailure(error: unknown, timeoutMs: number, neverSent: boolean):
 }
 
 function refused(expected: string, address: string, problem: string, cause?: unknown): RaftNodeError {
+  // Without a cause, another node has responded, and forcing would not help.
+  const advice =
+    cause === undefined ? "correct the address" : "start it there first, correct the address, or force it";
   return new RaftNodeError(
     "membershipRefused",
-    `${expected} cannot be reached at ${address}: ${problem}; start it there first, correct the address, or force it`,
+    `${expected} cannot be reached at ${address}: ${problem}; ${advice}`,
     { cause },
   );
 }
