@@ -104,7 +104,7 @@ const hardStateOf = (model, number) =>
 
 const membershipOf = (number) => ({
   $typeName: "raftnode.records.v1.MembershipRecord",
-  confState: newConfState({ voters: [1n, BigInt(number)] }),
+  confState: newConfState({ voters: [BigInt(number)] }),
   index: BigInt(number),
   addresses: [],
 });
@@ -129,7 +129,7 @@ function issue(log, number, operation, model) {
       write.snapshot = newSnapshot(
         BigInt(operation.at),
         BigInt(operation.term),
-        newConfState({ voters: [1n, BigInt(number)] }),
+        newConfState({ voters: [BigInt(number)] }),
       );
       return log.append(write);
     default:
@@ -151,7 +151,7 @@ function found(log) {
     entries: entries.map(({ index, term, data }) => ({ index: Number(index), term: Number(term), data })),
     term: Number(hardState.term - hardState.vote),
     commit: Number(hardState.commit),
-    membership: Number(log.membership.confState?.voters[1] ?? 0n),
+    membership: Number(log.membership.confState?.voters[0] ?? 0n),
   };
 }
 

@@ -226,7 +226,7 @@ test("on a slow disk 60 appends share one flush, and none is acknowledged before
 });
 
 const NODE = `
-  const { startPlacementCenter, PlacementClient } = await import(new URL("../index.js", process.argv[1]));
+  const { startPlacementCenter, PlacementClient } = await import(new URL("../../index.js", process.argv[1]));
   const { GroupLogs } = await import(new URL("group-logs.js", process.argv[1]));
   const dataDir = process.argv[2] + "/node";
   for (const value of ["new", "restarted"]) {
