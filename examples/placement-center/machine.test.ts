@@ -106,6 +106,14 @@ test("a watch that resumes between two pages without its cursor starts again", a
   assert.deepEqual(await load(leader, { after: pages[1]?.index }), pages);
 });
 
+test("a watch starts again if its position is beyond the log", async () => {
+  const { leader } = await startCluster();
+  const pages = await load(leader);
+  const index = 1_000_000n;
+  assert.deepEqual(await load(leader, { cursor: { ...pages[0]?.cursor, index } }), pages);
+  assert.deepEqual(await load(leader, { after: index }), pages);
+});
+
 test("a watch starts again if its position is older than the history", async () => {
   const { leader, two } = await startCluster();
   const [first] = await load(leader);

@@ -42,7 +42,9 @@ export async function* watch(
 
   async function* follow(position: Position | undefined): AsyncGenerator<Update> {
     // After one linearizable read, this node is at least as far as the client, and can read the pages locally.
-    await replica.read(() => {}, { signal });
+    const newest = await replica.read(({ appliedIndex }) => appliedIndex, { signal });
+    // A later position comes from another log, as after a recovery. Waiting for it would skip changes.
+    if (position !== undefined && position.index > newest) position = undefined;
     while (position === undefined || position.next !== undefined) {
       const { index, next, placements } = await oneAtATime(() =>
         replica.read(

@@ -79,7 +79,7 @@ describe("examples/placement-center", () => {
   }
 
   test("passes its own tests", () => {
-    expect(testExample("machine.test.ts")).toMatch(/# pass 7\n# fail 0\n/);
+    expect(testExample("machine.test.ts")).toMatch(/# pass 8\n# fail 0\n/);
   });
 
   test("passes the simulation of its upgrade, unless a deployed handler has changed", () => {
