@@ -5,8 +5,8 @@
 /**
  * Why a group needs a turn, from the most urgent reason to the least.
  *
- * - `caller`: it is in use, and has no leader or is not open.
- * - `overdue`: it has not finished its work while asleep.
+ * - `caller`: it is in use, and has no leader, is not open, or keeps a caller waiting.
+ * - `overdue`: it has not finished its work while asleep, and no caller waits on this node.
  * - `leader`: it has lost its leader, or is about to.
  * - `open`: it is not open yet.
  * - `catchUp`: one of its replicas has started or returned.

@@ -34,6 +34,7 @@ import {
 } from "../signals.js";
 import { Agreement, type AgreementParts } from "./agreement.js";
 import { Alarm, type AlarmParts } from "./alarm.js";
+import { FormerLeaders } from "./former-leaders.js";
 import { LeaderSearch, type LeaderSearchParts } from "./leader-search.js";
 import { Watchdog } from "./watchdog.js";
 
@@ -65,6 +66,7 @@ export class Sleep {
   readonly #agreement: Agreement;
   readonly #alarm: Alarm;
   readonly #watchdog: Watchdog;
+  readonly #formerLeaders: FormerLeaders;
   readonly #unwatch: Cancel;
   /** The core's role, term and leader when the node fell asleep. Undefined while it is awake. */
   #slept: { readonly role: string; readonly term: Term; readonly leader: NodeId } | undefined;
@@ -94,6 +96,7 @@ export class Sleep {
       isFinished: () => this.#isIdle() && this.#agreement.isReplicated,
       checked: () => (this.#watchdog.isOverdue ? this.#setAlarm() : parts.rested()),
     });
+    this.#formerLeaders = new FormerLeaders(parts);
     this.#unwatch = liveness.watch((id, isAlive) => this.#livenessChanged(id, isAlive));
   }
 
@@ -157,6 +160,8 @@ export class Sleep {
     const { node, isBusy } = this.parts;
     // An election needs ticks, whatever has started it.
     if (this.isAsleep && !this.#isUnchanged()) this.#wakeUp(true);
+    const { returned } = this.#formerLeaders;
+    if (returned.length > 0) this.#wakePeers(returned);
     // A group that nobody uses makes room for the next one as soon as it can.
     if (this.isAsleep || node.raft.role.kind !== "leader" || this.#isInUse() || isBusy()) return;
     if (this.#agreement.requestEarly()) node.ping();
@@ -240,6 +245,7 @@ export class Sleep {
     }
     if (!isAlive && id === leaderOf(raft)) {
       this.#leaderFate ??= "lost";
+      this.#formerLeaders.add(id);
       leaderLoss.leaderLost();
       if (!this.isAsleep) this.context.wake();
     } else if (id === leaderOf(raft)) {
@@ -254,8 +260,8 @@ export class Sleep {
     if (this.#isOutsider()) return undefined;
     if (!this.#hasLeader()) return this.#hasAliveQuorum() ? "catchUp" : "retry";
     if (this.#isLeaderInDoubt()) return this.#isInUse() ? "caller" : "leader";
-    if (this.#watchdog.isOverdue) return "overdue";
-    return this.#lacksMember() ? "catchUp" : undefined;
+    if (this.#watchdog.isOverdue) return this.context.calls.isEmpty ? "overdue" : "caller";
+    return this.#lacksMember() || this.#formerLeaders.returned.length > 0 ? "catchUp" : undefined;
   }
 
   #setAlarm(): void {
@@ -473,10 +479,11 @@ export class Sleep {
     return elapsedTicks > 0 && elapsedTicks % Math.max(Math.ceil(electionTick / 2), 2 * heartbeatTick) === 0;
   }
 
-  #wakePeers(): void {
+  #wakePeers(peers = this.parts.node.raft.tracker.ids()): void {
     const { id: self, node, liveness, isRemoved, send } = this.parts;
-    const { term, log, tracker } = node.raft;
-    const others = tracker.ids().filter((id) => id !== self && liveness.isAlive(id));
+    const { term, log } = node.raft;
+    const others = peers.filter((id) => id !== self && liveness.isAlive(id));
+    this.#formerLeaders.forget(others);
     if (term === 0n || others.length === 0 || isRemoved()) return;
     const fields = { from: self, term, commit: log.committed, context: WAKE_UP };
     send(others.map((id) => newMessage(MessageType.MsgHeartbeatResponse, id, fields)));

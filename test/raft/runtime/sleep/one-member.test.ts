@@ -181,6 +181,14 @@ describe("a follower", () => {
     expect(member.sent).toEqual([1n, 3n, 4n, 5n].map((to) => newMessage(MsgHeartbeatResponse, to, fields)));
   });
 
+  test("wakes when it starts an election, which needs ticks", () => {
+    const member = asleep(follower());
+    member.sleep.beginTurn();
+    member.core.node.campaign();
+    member.sleep.endTurn();
+    expect([member.sleep.isAsleep, member.steps]).toEqual([false, ["stop", "pause", "start", "resume"]]);
+  });
+
   test("stays asleep when another follower's process is lost or a process returns", () => {
     const member = asleep(follower());
     member.liveness.lose(3n);
@@ -250,6 +258,27 @@ describe("loss of the leader's process", () => {
     expect(members.filter((member) => member.campaigns() > 0).map(({ core }) => core.id)).toEqual([
       given.next,
     ]);
+  });
+
+  test.each(["asleep", "awake"])("a follower that is %s tells a returning leader the new term", (state) => {
+    const member = asleep(follower());
+    const hearSuccessor = (context: Uint8Array) =>
+      member.hear(fromPeer(member.core, 3, MsgHeartbeat, { term: 3n, context }));
+    const request = encodeSleepRequest({ round: 1, successor: 4n });
+    const termsTold = () => {
+      member.sleep.beginTurn();
+      member.sleep.endTurn();
+      return member.sent.splice(0).flatMap(({ to, term }) => (to === 1n ? term : []));
+    };
+    loseLeader(member);
+    hearSuccessor(state === "asleep" ? request : NOTHING);
+    expect(termsTold()).toEqual([]);
+    member.liveness.revive(1n);
+    expect(termsTold()).toEqual([3n]);
+    hearSuccessor(request);
+    member.liveness.lose(1n);
+    member.liveness.revive(1n);
+    expect([termsTold(), member.sleep.isAsleep], "only once").toEqual([[], true]);
   });
 
   test("only the leader's own wake-up signal counts as its resignation", () => {

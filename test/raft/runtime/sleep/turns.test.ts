@@ -5,11 +5,13 @@ import { GroupQueue } from "../../../../src/raft/shared/group-queue.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { ELECTION_MS, Group, TICK_MS } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
+import { bytesOf } from "../../../support/node-machine.js";
+import { holdDisk } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 const LONG_MS = 10 * ELECTION_MS;
 
-/** Returns a sleeping group. Until `giveTurns` is called, it gets a turn only if it is in use or its work is overdue. */
+/** Returns a sleeping group. Until `giveTurns` is called, it gets a turn only if a caller needs it. */
 async function waitingGroup() {
   // The queue's time stands still, so the turns of the other groups never expire.
   const queueClock = new ManualClock();
@@ -17,7 +19,7 @@ async function waitingGroup() {
   const liveness = Object.assign(new TestLiveness(), { queue });
   const group = await Group.led(IDS, { liveness, fastFirstElection: true });
   await group.clock.advance(LONG_MS);
-  const others = (["leader", "catchUp", "retry"] as const).flatMap((reason) =>
+  const others = (["overdue", "leader", "catchUp", "retry"] as const).flatMap((reason) =>
     IDS.map(() => queue.request(reason, () => {})),
   );
   const leader = await group.elect();
@@ -59,6 +61,27 @@ test.each(["before", "after"])("a group that is called %s its leader is lost doe
     await group.clock.settle();
   }
   expect(group.leader()).toBeDefined();
+  await group.stop();
+});
+
+test("a leader whose disk stalls under a caller's write hands over without waiting", async () => {
+  const { group, leader } = await waitingGroup();
+  const release = holdDisk(leader);
+  const write = leader.node.propose(bytesOf("x")).catch(() => undefined);
+  await group.clock.advance(2 * ELECTION_MS);
+  expect(group.stations.filter(({ node }) => node.isLeader && node.id !== leader.id)).toHaveLength(1);
+  release();
+  await group.settled(write);
+  await group.stop();
+});
+
+test("a follower whose disk stalls waits for its turn if it has no caller", async () => {
+  const { group, leader, follower } = await waitingGroup();
+  const release = holdDisk(follower);
+  await group.propose(leader.id, "x");
+  await group.clock.advance(2 * ELECTION_MS);
+  expect(follower.node.isAsleep).toBe(true);
+  release();
   await group.stop();
 });
 
