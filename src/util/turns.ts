@@ -11,7 +11,7 @@ export interface WorkClock {
 
 /**
  * Within these limits, a lane with a backlog gets as much time as the rest of the turn took. A command needs several turns, so they
- * stay short in a process that is otherwise idle, while a busy process starves no lane.
+ * stay short in a process that is otherwise idle.
  */
 const BUDGETS = {
   commands: { minMs: 10, maxMs: 15 },
@@ -24,18 +24,30 @@ const BUDGETS = {
 
 export type Lane = keyof typeof BUDGETS;
 
+/** In a busy program, the lanes in which callers wait share as much time as the program itself took, up to this. */
+const MAX_MATCHED_MS = 100;
+
 /** A turn can serve this many tasks, plus twice as many as the last one did. */
 const SPARE_CALLBACKS = 32;
 
 interface Turn {
   readonly scheduledAtMs: number;
+  /** `Process.servedMs` at that time. */
+  readonly servedBeforeMs: number;
+  startedAtMs: number | undefined;
   /** The number of its callbacks that have not run yet. */
   callbacks: number;
 }
 
+interface Process {
+  readonly lanes: Map<Lane, Turns>;
+  /** The total time of the tasks that have waited, in all lanes. */
+  servedMs: number;
+}
+
 export class Turns {
   /** The groups of a process share a clock, and each simulated process has its own. */
-  static readonly #lanes = new WeakMap<WorkClock, { [Name in Lane]?: Turns }>();
+  static readonly #processes = new WeakMap<WorkClock, Process>();
   #waiting: (() => void)[] = [];
   /** The tasks that precede `#waiting`, last one first. */
   #due: (() => void)[] = [];
@@ -51,15 +63,17 @@ export class Turns {
 
   private constructor(
     private readonly clock: WorkClock,
+    private readonly process: Process,
     private readonly budget: { readonly minMs: number; readonly maxMs: number },
   ) {}
 
   static of(clock: WorkClock, lane: Lane): Turns {
     if (clock.base !== undefined) return Turns.of(clock.base, lane);
-    const lanes = Turns.#lanes.get(clock) ?? {};
-    Turns.#lanes.set(clock, lanes);
-    lanes[lane] ??= new Turns(clock, BUDGETS[lane]);
-    return lanes[lane];
+    const process: Process = Turns.#processes.get(clock) ?? { lanes: new Map(), servedMs: 0 };
+    Turns.#processes.set(clock, process);
+    const turns = process.lanes.get(lane) ?? new Turns(clock, process, BUDGETS[lane]);
+    process.lanes.set(lane, turns);
+    return turns;
   }
 
   /** Whether a task may start or continue without waiting. */
@@ -124,7 +138,12 @@ export class Turns {
   #schedule(): void {
     if (this.#turn !== undefined) return;
     const callbacks = 2 + Math.min(this.#backlog, SPARE_CALLBACKS) + 2 * this.#served;
-    const turn: Turn = { scheduledAtMs: this.clock.nowMs(), callbacks };
+    const turn: Turn = {
+      scheduledAtMs: this.clock.nowMs(),
+      servedBeforeMs: this.process.servedMs,
+      startedAtMs: undefined,
+      callbacks,
+    };
     this.#turn = turn;
     this.#served = 0;
     const callback = (): void => {
@@ -145,11 +164,14 @@ export class Turns {
     task();
   }
 
-  #beginTurn({ scheduledAtMs }: Turn): void {
+  #beginTurn(turn: Turn): void {
     const { minMs, maxMs } = this.budget;
     const nowMs = this.clock.nowMs();
-    const othersMs = nowMs - scheduledAtMs;
-    this.#endMs = nowMs + Math.min(Math.max(othersMs, minMs), maxMs);
+    const othersMs = nowMs - turn.scheduledAtMs;
+    // Lanes that matched each other's time would make every turn longer than the last.
+    const programMs = othersMs - (this.process.servedMs - turn.servedBeforeMs);
+    turn.startedAtMs = nowMs;
+    this.#endMs = nowMs + Math.max(minMs, Math.min(othersMs, maxMs), this.#shareOf(programMs));
     // A long backlog is not copied in every turn.
     if (this.#due.length <= this.#waiting.length) {
       this.#due = this.#waiting.reverse().concat(this.#due);
@@ -157,7 +179,17 @@ export class Turns {
     }
   }
 
+  #shareOf(programMs: number): number {
+    if (this.budget === BUDGETS.background) return 0;
+    let sharing = 1;
+    for (const [name, lane] of this.process.lanes)
+      if (name !== "background" && lane !== this && lane.#backlog > 0) sharing += 1;
+    return Math.min(programMs, MAX_MATCHED_MS) / sharing;
+  }
+
   #endTurn(): void {
+    const startedAtMs = this.#turn?.startedAtMs;
+    if (startedAtMs !== undefined) this.process.servedMs += this.clock.nowMs() - startedAtMs;
     this.#turn = undefined;
     this.#enteredAtMs = undefined;
     this.#endMs = undefined;

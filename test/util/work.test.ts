@@ -84,6 +84,35 @@ test("a lane recovers from fake timers that have dropped its turn", async () => 
   expect(await turns.runLater(() => "served")).toBe("served");
 });
 
+test.each([
+  { programMs: 50, lanes: ["reads"], longestMs: 100 },
+  { programMs: 40, lanes: ["reads", "feeds", "commands", "responses"], longestMs: 85 },
+  { programMs: 500, lanes: ["reads", "feeds"], longestMs: 600 },
+  { programMs: 50, lanes: ["background"], longestMs: 55 },
+  { programMs: 0, lanes: ["reads", "feeds", "commands", "responses"], longestMs: 35 },
+] as const)(
+  "in a program that works in slices of $programMs ms, $lanes extend a turn to $longestMs ms",
+  async ({ programMs, lanes, longestMs }) => {
+    const clock = new BusyClock();
+    let waiting = 1_000 * lanes.length;
+    const task = (): void => {
+      clock.jump(1);
+      waiting -= 1;
+    };
+    for (const lane of lanes)
+      for (let count = 0; count < 1_000; count += 1) void Turns.of(clock, lane).runLater(task);
+    const turnsMs: number[] = [];
+    while (waiting > 0) {
+      const startedMs = clock.nowMs();
+      clock.jump(programMs);
+      await nextTurn();
+      turnsMs.push(clock.nowMs() - startedMs);
+    }
+    // The first turns serve fewer tasks.
+    expect(turnsMs[9]).toBe(longestMs);
+  },
+);
+
 test("a command does not wait behind background work", async () => {
   const clock = new BusyClock();
   const results = COUNTS.map((count) => runInBackground(steps(clock, count), clock));
