@@ -11,6 +11,11 @@ export class WriteSequence {
     return this.#finishedBelow;
   }
 
+  /** The number of writes that have begun and not finished. */
+  get inFlight(): number {
+    return Number(this.#last + 1n - this.#finishedBelow) - this.#finished.size;
+  }
+
   /** Returns the number for all attempts of a new write. */
   begin(): bigint {
     this.#last += 1n;

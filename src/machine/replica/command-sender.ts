@@ -110,6 +110,11 @@ export class CommandSender {
     this.#session = String.fromCharCode(...bytes);
   }
 
+  /** The number of commands that have been sent and not finished. */
+  get inFlight(): number {
+    return this.#sequence.inFlight;
+  }
+
   /**
    * Encodes the input at once, because the caller may change it afterwards.
    * @param fingerprint identifies the input of a command with an idempotency key
