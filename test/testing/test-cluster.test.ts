@@ -109,7 +109,8 @@ test("the real time that a state machine takes does not change the run", async (
 });
 
 test("the test runner's fake timers do not stop the cluster", async () => {
-  vi.useFakeTimers();
+  // Unlike Vitest, Jest also fakes microtasks by default.
+  vi.useFakeTimers({ toFake: ["setTimeout", "setImmediate", "queueMicrotask", "Date"] });
   onTestFinished(() => void vi.useRealTimers());
   const cluster = await testCluster({ machine: list });
   expect(String(await cluster.node(1).propose("a"))).toBe("1");

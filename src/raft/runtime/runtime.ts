@@ -1,6 +1,7 @@
 // Wires a node's parts together and runs its turns. Outside input is only queued, and wakes the node. In its next turn the node
 // passes all of it to the core, and the Ready loop processes the output.
 
+import { inMicrotask } from "../../util/microtask.js";
 import { toError } from "../../util/thrown.js";
 import { RawNode } from "../core/raw-node.js";
 import type { Status } from "../core/status.js";
@@ -571,7 +572,7 @@ export class Runtime implements NodeContext {
   #wakeForMessages(): void {
     if (this.#scheduled) return;
     this.#scheduled = true;
-    queueMicrotask(this.#turn);
+    inMicrotask(this.#turn);
   }
 
   readonly #turn = (): void => {

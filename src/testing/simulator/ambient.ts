@@ -1,6 +1,7 @@
 // Gives one call of a state machine its own clocks and Math.random. Replicas in one process share the real clock, and often run
 // within the same millisecond. With different, seeded values, a state machine that depends on them diverges in every run.
 
+import { afterMicrotasks } from "../time/microtasks.js";
 import { Random } from "../time/random.js";
 
 export class Ambient {
@@ -29,7 +30,7 @@ export class Ambient {
     } finally {
       if (result instanceof Promise) {
         result.then(leave, leave);
-        queueMicrotask(() => process.nextTick(leave));
+        afterMicrotasks(leave);
       } else {
         leave();
       }

@@ -1,5 +1,6 @@
 // Real time would cut snapshots, restores and migrations into different slices in every run.
 
+import { inMicrotask } from "../../util/microtask.js";
 import type { WorkClock } from "../../util/work.js";
 
-export const STOPPED_CLOCK: WorkClock = { nowMs: () => 0, soon: queueMicrotask };
+export const STOPPED_CLOCK: WorkClock = { nowMs: () => 0, soon: inMicrotask };

@@ -3,6 +3,7 @@
 // steps, and waits only for a step that returns a promise. A synchronous state machine therefore responds within the same turn.
 
 import { type ConfState, type Entry, EntryType, type Snapshot } from "../../../gen/eraftpb_pb.js";
+import { inMicrotask } from "../../../util/microtask.js";
 import { Turns } from "../../../util/turns.js";
 import { decodeConfChange } from "../../core/confchange/conf-change.js";
 import { ConfChangeError, InvariantViolation } from "../../core/errors.js";
@@ -166,7 +167,7 @@ export class Applier {
   stopAt(index: LogIndex, run: Stop["run"]): void {
     this.#stop = { index, run };
     // The caller may be in the middle of a turn.
-    queueMicrotask(() => this.#start());
+    inMicrotask(() => this.#start());
   }
 
   /**
