@@ -11,6 +11,8 @@ const HINT = "This is reported once. Pass the option `logger` to receive every m
 
 /** The sources for which each message has been reported. */
 const reported = new Map<string, Set<string>>();
+/** The warnings that Node.js has not emitted yet. */
+const pending = new Set<Error>();
 
 export const DEFAULT_LOGGER: Readonly<Record<"debug" | "info" | "warn" | "error", typeof report>> = {
   debug: () => {},
@@ -27,7 +29,23 @@ function report(fields: object, message: string): void {
     .filter(([name]) => name !== "needsAction")
     .map(([name, value]) => `${name}: ${textOf(value).slice(0, MAX_FIELD_LENGTH)}`);
   const detail = [...lines, HINT].map((line) => `  ${escaped(line)}`).join("\n");
-  process.emitWarning(escaped(message), { type: "RaftNodeWarning", detail });
+  emitWarning(escaped(message), detail);
+}
+
+/** Node.js emits a warning on the next tick, which never comes if the program reacts to the problem with `process.exit`. */
+function emitWarning(message: string, detail: string): void {
+  const warning = Object.assign(new Error(message), { name: "RaftNodeWarning", detail });
+  if (pending.size === 0) process.on("exit", emitPending);
+  pending.add(warning);
+  process.nextTick(() => {
+    pending.delete(warning);
+    if (pending.size === 0) process.off("exit", emitPending);
+  });
+  process.emitWarning(message, { type: warning.name, detail });
+}
+
+function emitPending(): void {
+  for (const warning of pending) process.emit("warning", warning);
 }
 
 /** Another index or size is the same problem. Another command, peer or throwing line is not. */
