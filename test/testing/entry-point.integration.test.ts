@@ -24,11 +24,60 @@ for (const { name, run } of cases) {
 }
 `;
 
-test("the contracts run in plain Node.js", () => {
-  const { stdout, stderr } = spawnSync(process.execPath, ["--input-type=module", "--eval", PROGRAM], {
+const WITH_FAULTS = `
+const { defineMachine } = await import("raft-node");
+const { simulate, testCluster } = await import("raft-node/testing");
+
+const machine = defineMachine({ initial: { count: 0 }, commands: { add: { apply: (state) => ++state.count } } });
+const onOpen = (node) =>
+  node.whileLeader(async ({ sleep }) => {
+    for (;;) await sleep(500).then(() => node.commands.add());
+  });
+const cluster = await testCluster({ machine, onOpen });
+cluster.crash((await cluster.leader()).id);
+await cluster.nodes[0].commands.add();
+await simulate({ machine, onOpen, seeds: 1, steps: 5, workload: ({ node }) => node.commands.add() });
+console.log("passed");
+`;
+
+function run(program: string): { readonly stdout: string; readonly stderr: string } {
+  const { stdout, stderr } = spawnSync(process.execPath, ["--input-type=module", "--eval", program], {
     cwd: fileURLToPath(new URL("../..", import.meta.url)),
+    env: { ...process.env, NODE_REDIRECT_WARNINGS: undefined },
     encoding: "utf8",
   });
+  return { stdout, stderr };
+}
+
+test("the faults that a test asks for cause no warnings", () => {
+  expect(run(WITH_FAULTS)).toEqual({ stdout: "passed\n", stderr: "" });
+});
+
+test("timers that are faked before the import stop neither a cluster nor a simulation", () => {
+  const fake = "setTimeout = setInterval = setImmediate = queueMicrotask = () => {};";
+  expect(run(fake + WITH_FAULTS).stdout).toBe("passed\n");
+});
+
+test.each(["raft.fatal.then(exit)", 'raft.on("fatal", exit)', 'process.on("warning", exit)'])(
+  "a program that ends with %s prints the cause once",
+  (listen) => {
+    const { stderr } = run(`
+      import { MemoryStateMachine } from "raft-node";
+      import { testCluster } from "raft-node/testing";
+
+      const apply = () => { throw new Error("no broker"); };
+      const machine = () => new MemoryStateMachine({ apply, snapshot: () => "", restore() {} });
+      const node = (await testCluster({ size: 1, machine })).node(1);
+      const { raft } = node, exit = () => process.exit(1);
+      ${listen};
+      await node.propose("a").catch(() => {});
+    `);
+    expect(stderr.match(/RaftNodeWarning: the node has failed.*\n.*no broker/g)).toHaveLength(1);
+  },
+);
+
+test("the contracts run in plain Node.js", () => {
+  const { stdout, stderr } = run(PROGRAM);
   expect(stderr).toBe("");
   expect(stdout.split("\n").filter((line) => line.startsWith("ok ")).length).toBeGreaterThan(15);
 });

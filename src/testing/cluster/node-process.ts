@@ -6,8 +6,9 @@ import { LocalClient } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { InitialMember } from "../../raft/runtime/membership/initialize.js";
 import { type RaftNodeOptions, SILENT } from "../../raft/runtime/options.js";
-import type { Clock, StateMachine } from "../../raft/runtime/ports.js";
+import type { Clock, Logger, StateMachine } from "../../raft/runtime/ports.js";
 import { RaftNode } from "../../raft/runtime/raft-node.js";
+import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import { MemoryLog } from "../memory-log.js";
 import { MemorySnapshots } from "../memory-snapshots.js";
 import { ProcessClock } from "../time/process-clock.js";
@@ -27,6 +28,7 @@ export type TestNodeOptions = Pick<
 export class NodeProcess {
   readonly clock: Clock;
   readonly random: Random;
+  readonly logger: Logger;
   readonly log: MemoryLog;
   readonly snapshots: MemorySnapshots;
   /** The state machine's own durable storage. */
@@ -48,6 +50,7 @@ export class NodeProcess {
     this.#process = new Process(`node ${id}`, world.time);
     this.clock = new ProcessClock(world.time, this.#process, world.time.nowMs);
     this.random = world.random.fork(`node ${id}`);
+    this.logger = whileAlive(this.#process, options.logger ?? DEFAULT_LOGGER);
     const { clock } = this;
     const isRestart = origin instanceof NodeProcess;
     this.log = new MemoryLog(isRestart ? { clock, recoverFrom: origin.log } : { clock, members: origin });
@@ -62,8 +65,8 @@ export class NodeProcess {
   }
 
   async start(stateMachine: StateMachine): Promise<RaftNode> {
-    const { id, world, clock, log, snapshots, random } = this;
-    const { raft: config, limits, compaction, comparison, leaseReads, logger } = this.options;
+    const { id, world, clock, log, snapshots, random, logger } = this;
+    const { raft: config, limits, compaction, comparison, leaseReads } = this.options;
     const raft = await RaftNode.start({
       raft: config,
       limits,
@@ -95,7 +98,7 @@ export class NodeProcess {
     this.#client = new LocalClient({
       router,
       node: raft,
-      logger: logger ?? SILENT,
+      logger: this.options.logger === undefined ? SILENT : logger,
       forward: memoryForwarder(world, raft),
     });
     this.#raft = raft;
@@ -139,4 +142,14 @@ export class NodeProcess {
   #note(what: string): void {
     if (this.#process.alive) this.world.note(`node ${this.id}`, what);
   }
+}
+
+/** A crash is simulated by failing the node, which must not report that: a process that was killed logs nothing. */
+function whileAlive(process: Process, logger: Logger): Logger {
+  const log =
+    (level: keyof Logger) =>
+    (fields: object, message: string): void => {
+      if (process.alive) logger[level](fields, message);
+    };
+  return { debug: log("debug"), info: log("info"), warn: log("warn"), error: log("error") };
 }

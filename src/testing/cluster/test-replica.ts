@@ -16,7 +16,6 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { CallOptions } from "../../raft/runtime/requests/calls.js";
-import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import { messageOf } from "../../util/thrown.js";
 import type { NodeProcess } from "./node-process.js";
 import { TestNode } from "./test-node.js";
@@ -112,11 +111,11 @@ function reportingErrors(work: LeaderWork, { id, world }: NodeProcess): LeaderWo
   };
 }
 
-function portOf({ world, clock, random, options, client }: NodeProcess, node: RaftNode): ReplicaServices {
+function portOf({ world, clock, random, logger, client }: NodeProcess, node: RaftNode): ReplicaServices {
   return {
     node,
     clock,
-    logger: options.logger ?? DEFAULT_LOGGER,
+    logger,
     ...DEFAULT_CALL_BUDGET,
     wallClockMs: () => world.wallClockMs(node.id),
     random: () => random.float(),

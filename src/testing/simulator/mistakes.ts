@@ -5,6 +5,7 @@ import { hasFeature } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { NodeId } from "../../raft/core/types.js";
+import { SILENT } from "../../raft/runtime/options.js";
 import type { MachineDriver, Releases } from "../cluster/machine-driver.js";
 import type { TestCluster } from "../cluster/test-cluster.js";
 import type { TestNode } from "../cluster/test-node.js";
@@ -30,7 +31,7 @@ export class Mistakes {
     const fallible = (driver: MachineDriver<TestNode>): MachineDriver<TestNode> => ({
       ...driver,
       open: (context) =>
-        (this.#wrong?.id === context.id ? typedDriver(this.#wrong.machine, undefined) : driver).open(context),
+        (this.#wrong?.id === context.id ? typedDriver(this.#wrong.machine, SILENT) : driver).open(context),
     });
     return { next: fallible(next), previous: previous && fallible(previous) };
   }

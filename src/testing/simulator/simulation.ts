@@ -2,7 +2,9 @@
 
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { isMember } from "../../raft/runtime/membership/membership.js";
-import { DEFAULT_TICK_INTERVAL_MS } from "../../raft/runtime/options.js";
+import { DEFAULT_TICK_INTERVAL_MS, SILENT } from "../../raft/runtime/options.js";
+import type { Logger } from "../../raft/runtime/ports.js";
+import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import { delay } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
 import type { Releases } from "../cluster/machine-driver.js";
@@ -63,6 +65,14 @@ const MAX_LATENCY_MS = 40;
 /** One simulated hour. */
 const MAX_STEP_TICKS = 36_000;
 
+/** Nodes complain about the faults that are injected. Only the exception of a user's event listener is neither that nor a finding. */
+const NODE_LOGGER: Logger = {
+  ...SILENT,
+  error: (fields, message) => {
+    if ("event" in fields) DEFAULT_LOGGER.error(fields, message);
+  },
+};
+
 export class Simulation<Subject> {
   readonly #world: World;
   readonly #inspect: Inspector<Subject>;
@@ -107,9 +117,10 @@ export class Simulation<Subject> {
     world.onMigrationError = (error) => {
       this.#problem ??= new Finding("upgrade", messageOf(error), [], error);
     };
-    // A quarantine would only hide the divergence that the audit is about to explain.
     const settings = {
       ...this.settings,
+      logger: this.settings.logger ?? NODE_LOGGER,
+      // A quarantine would only hide the divergence that the audit is about to explain.
       comparison: { mode: "report" },
     } as const;
     const mistakes = new Mistakes(world, world.random.fork("mistakes"));
