@@ -15,9 +15,11 @@ import { clientDialer } from "./client-dialer.js";
 import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "./endpoints.js";
 import { clientError, failureOf, PlacementError } from "./error.js";
 import { type CallLimits, type CallPlan, Failover } from "./failover.js";
+import { clusterIdProblem } from "./known-cluster.js";
 import { KnownNodes } from "./known-nodes.js";
 import type { PlacementClientOptions, RequestOptions } from "./options.js";
 import { SnapshotStreamInvalid } from "./snapshot.js";
+import { warnOfSwitch } from "./switch-warning.js";
 import { OpeningWatches } from "./watch.js";
 import { WriteIds } from "./write-ids.js";
 
@@ -43,12 +45,22 @@ export class ClientChannel {
   /** @throws PlacementConfigInvalid, TlsConfigInvalid */
   constructor(options: PlacementClientOptions) {
     const endpoints = parseEndpoints(options.endpoints);
-    const { deadlineMs = 5_000, group = 0n, random = Math.random } = options;
+    const { clusterId, deadlineMs = 5_000, group = 0n, random = Math.random } = options;
     if (!(deadlineMs > 0)) {
       throw new PlacementConfigInvalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
     }
+    const problem = clusterIdProblem(clusterId);
+    if (problem !== undefined) throw new PlacementConfigInvalid(problem);
     const dialer = options.dialer ?? clientDialer(options);
-    this.nodes = new KnownNodes({ endpoints, dialer, group, random, learnsMembers: true });
+    this.nodes = new KnownNodes({
+      endpoints,
+      dialer,
+      group,
+      random,
+      learnsMembers: true,
+      clusterId,
+      onSwitch: warnOfSwitch,
+    });
     this.failover = new Failover(this.nodes, deadlineMs);
     this.#retryUnknown = options.retryUnknown ?? true;
   }
@@ -165,7 +177,7 @@ export class ClientChannel {
   ): AsyncGenerator<T> {
     parseAddress(endpoint, "endpoint");
     try {
-      yield* open(this.nodes.dial(endpoint), this.nodes.groupHeaders);
+      yield* open(this.nodes.dial(endpoint), this.nodes.namedNodeHeaders);
     } catch (error) {
       if (this.nodes.isClosed || signal?.aborted === true) {
         const why = this.nodes.isClosed ? "the client was closed" : "the caller cancelled the call";

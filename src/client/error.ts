@@ -71,7 +71,7 @@ export function failureOf(
       reason,
       message:
         reason === "otherCluster"
-          ? `${message}; to use the cluster at ${endpoint}, create a new client`
+          ? `${message}; to use the cluster at ${endpoint}, create a new client with its clusterId`
           : message,
       outcome: changes ? outcomeOfAttempt(reason, statedOutcome(detail) ?? "unknown") : "notApplied",
       isTransient: row !== undefined && row.retry !== "never",

@@ -77,7 +77,11 @@ export class Failover {
       try {
         const response = await send(
           nodes.dial(endpoint),
-          { timeoutMs, signal, headers: plan.endpoint === undefined ? nodes.headers : nodes.groupHeaders },
+          {
+            timeoutMs,
+            signal,
+            headers: plan.endpoint === undefined ? nodes.headers : nodes.namedNodeHeaders,
+          },
           endpoint,
         );
         if (plan.endpoint !== undefined) return response;

@@ -3,6 +3,7 @@
 import type { MembersResponse, NodeIdentity } from "../gen/service_pb.js";
 import { type Folders, parseRecords, shareFolder } from "../protocol/folder-records.js";
 import { addressProblem } from "../rpc/dialing/address.js";
+import { PINNED } from "../rpc/wire/headers.js";
 
 /** What one node has said about its cluster. */
 export interface KnownCluster {
@@ -21,10 +22,21 @@ export function knownCluster({ clusterId, identity, membership }: MembersRespons
   return { clusterId, identity, index: membership?.index ?? 0n, addresses };
 }
 
+/** What a pinned client knows of its cluster before the first response. */
+export function namedCluster(clusterId: string): KnownCluster {
+  return { clusterId, identity: undefined, index: 0n, addresses: [] };
+}
+
+/** Returns what is wrong with the option `clusterId`. An empty id would pin nothing. */
+export function clusterIdProblem(given: unknown): string | undefined {
+  if (given === undefined || (typeof given === "string" && given !== "")) return undefined;
+  return "clusterId must be a string that is not empty: pass the id with which the nodes were started";
+}
+
 /** Returns the value of `EXPECTED_CLUSTER_HEADER`. A cluster of an earlier version is known only by its id. */
-export function expectationOf({ clusterId, identity }: KnownCluster): string | undefined {
+export function expectationOf({ clusterId, identity }: KnownCluster, isPinned = false): string | undefined {
   if (identity === undefined && clusterId === "") return undefined;
-  return `${identity?.folders ?? "-"} ${encodeURIComponent(clusterId)}`;
+  return `${identity?.folders ?? "-"} ${encodeURIComponent(clusterId)}${isPinned ? ` ${PINNED}` : ""}`;
 }
 
 /** What a client concludes from asking all its endpoints. */
@@ -36,8 +48,8 @@ export type Verdict =
   | { readonly kind: "unreachable" };
 
 export const DISPLACED =
-  "no node of the client's cluster responds, and most of its endpoints lead to a rehearsal or to several other clusters: " +
-  "retry when the cluster is back, or create a new client";
+  "no node of the client's cluster responds, and most of its endpoints lead to a rehearsal, to several other clusters, or " +
+  "to another cluster id than the option clusterId: retry when the cluster is back, or create a new client";
 export const OTHER_HISTORY =
   "the client has switched to a cluster that may have another history: read the current state and continue from there";
 
@@ -46,17 +58,20 @@ export const OTHER_HISTORY =
  * endpoints, or one that was restored from its own, but never a rehearsal.
  * @param found the cluster at each endpoint that has responded
  * @param configured the endpoints that the client was given
+ * @param pinnedId the only cluster id that the client may use
  */
 export function verdictOn(
   own: KnownCluster,
   found: ReadonlyMap<string, KnownCluster>,
   configured: readonly string[],
+  pinnedId?: string,
 ): Verdict {
   // A node that waits to be added belongs to no cluster yet.
   const clusters = [...found.values()]
     .filter(({ addresses }) => addresses.length > 0)
     .sort((one, other) => Number(other.index - one.index));
-  const responding = clusters.find((other) => isSame(own, other));
+  const allowed = clusters.filter(({ clusterId }) => pinnedId === undefined || clusterId === pinnedId);
+  const responding = allowed.find((other) => isSame(own, other));
   if (responding !== undefined) return { kind: "own", cluster: responding };
   const holdMost = (nodes: readonly (KnownCluster | undefined)[]): boolean => {
     const held = configured.filter((endpoint) => nodes.includes(found.get(endpoint)));
@@ -67,8 +82,8 @@ export function verdictOn(
   const areRestored = (nodes: readonly KnownCluster[]): boolean =>
     nodes.some((node) => wasRestoredFrom(own, node));
   // One node speaks for its cluster, because those that were added after a restore have no record of it.
-  const candidates = clusters
-    .map((one) => clusters.filter((other) => isSame(one, other)))
+  const candidates = allowed
+    .map((one) => allowed.filter((other) => isSame(one, other)))
     .filter((nodes) => !nodes.some(({ identity }) => identity?.rehearsal));
   const successor = candidates.find(holdMost) ?? candidates.find(areRestored) ?? [];
   const [cluster] = successor;

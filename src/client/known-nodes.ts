@@ -8,7 +8,7 @@ import type { GroupId } from "../raft/core/types.js";
 import { GROUP_HEADER } from "../raft/transport/headers.js";
 import { callUnary } from "../rpc/dialing/unary.js";
 import { EXPECTED_CLUSTER_HEADER } from "../rpc/wire/headers.js";
-import { expectationOf, type KnownCluster, knownCluster, verdictOn } from "./known-cluster.js";
+import { expectationOf, type KnownCluster, knownCluster, namedCluster, verdictOn } from "./known-cluster.js";
 import type { ClientDialer } from "./options.js";
 
 export interface KnownNodesOptions {
@@ -19,6 +19,10 @@ export interface KnownNodesOptions {
   readonly random: () => number;
   /** False if the addresses in the membership cannot be dialled, so that only `endpoints` are used. */
   readonly learnsMembers: boolean;
+  /** Pins the client to this cluster id. */
+  readonly clusterId: string | undefined;
+  /** Called when the client has begun to use a cluster with another id. */
+  readonly onSwitch: ((fromId: string, toId: string) => void) | undefined;
 }
 
 type RequestHeaders = Readonly<Record<string, string>>;
@@ -30,14 +34,16 @@ const REFRESH_DEADLINE_MS = 2_000;
 
 export class KnownNodes {
   readonly random: () => number;
-  /** The headers of a call to a node that the caller has named, which may not belong to the cluster yet. Group 0 needs none. */
-  readonly groupHeaders: RequestHeaders;
+  /** The headers of a call to a node that the caller has named, which may not belong to the cluster yet, but has its id. */
+  readonly namedNodeHeaders: RequestHeaders;
   /** The headers with which the client's own queries authenticate, if the dialer does not. */
   credentials: RequestHeaders = {};
   /** The node on which the last call succeeded. */
   preferred: string | undefined;
   readonly #options: KnownNodesOptions;
   readonly #closing = new AbortController();
+  /** The headers that any cluster accepts. Group 0 needs none. */
+  readonly #groupHeaders: RequestHeaders;
   #endpoints: readonly string[];
   #headers: RequestHeaders;
   #newestMembers: KnownCluster | undefined;
@@ -53,8 +59,10 @@ export class KnownNodes {
   constructor(options: KnownNodesOptions) {
     this.#options = options;
     this.random = options.random;
-    this.groupHeaders = options.group === 0n ? {} : { [GROUP_HEADER]: options.group.toString() };
-    this.#headers = this.groupHeaders;
+    this.#groupHeaders = options.group === 0n ? {} : { [GROUP_HEADER]: options.group.toString() };
+    this.#headers = this.#groupHeaders;
+    if (options.clusterId !== undefined) this.#expect(namedCluster(options.clusterId));
+    this.namedNodeHeaders = this.#headers;
     this.#endpoints = options.endpoints;
     this.preferred = this.pick(options.endpoints);
   }
@@ -141,16 +149,16 @@ export class KnownNodes {
     const ask = async (endpoint: string): Promise<void> => {
       // The dialer stays away from an address that has just rejected a call.
       this.#options.dialer.dialAnew?.(endpoint);
-      found.set(endpoint, await this.#ask(endpoint, this.groupHeaders));
+      found.set(endpoint, await this.#ask(endpoint, this.#groupHeaders));
     };
     await Promise.allSettled(this.#endpoints.map(ask));
-    const verdict = verdictOn(own, found, this.#options.endpoints);
+    const verdict = verdictOn(own, found, this.#options.endpoints, this.#options.clusterId);
     this.#displacedMs = verdict.kind === "displaced" ? startedMs : undefined;
     if (!("cluster" in verdict)) return;
     if (verdict.kind === "other") this.#history += 1;
     if (verdict.kind !== "own") {
       this.#newestMembers = undefined;
-      this.#cluster = undefined;
+      this.#expect(verdict.cluster);
     }
     this.#learn(verdict.cluster);
   }
@@ -181,17 +189,28 @@ export class KnownNodes {
    * a cluster restored under its old id restarts its indexes.
    */
   #learn(reported: KnownCluster): void {
+    const { clusterId: pinnedId = reported.clusterId } = this.#options;
+    // Nodes of earlier versions may respond to a client that is pinned to another id.
+    if (reported.clusterId !== pinnedId) return;
     this.#displacedMs = undefined;
     const known = this.#newestMembers;
     const newest = known?.clusterId === reported.clusterId && known.index > reported.index ? known : reported;
     this.#newestMembers = newest;
     this.#endpoints = [...new Set([...this.#options.endpoints, ...newest.addresses, ...reported.addresses])];
-    const expected = expectationOf(newest);
     // A node that waits to be added belongs to no cluster yet.
-    if (expected === undefined || newest.addresses.length === 0) return;
+    if (newest.addresses.length === 0) return;
     // While versions are mixed, an older node must not make the client forget the folders.
     if (newest.identity === undefined && this.#cluster?.identity !== undefined) return;
-    this.#cluster = newest;
-    this.#headers = { ...this.groupHeaders, [EXPECTED_CLUSTER_HEADER]: expected };
+    this.#expect(newest);
+  }
+
+  /** Makes every other cluster reject the client's calls. */
+  #expect(cluster: KnownCluster): void {
+    const expected = expectationOf(cluster, this.#options.clusterId !== undefined);
+    if (expected === undefined) return;
+    const formerId = this.#cluster?.clusterId ?? cluster.clusterId;
+    this.#cluster = cluster;
+    this.#headers = { ...this.#groupHeaders, [EXPECTED_CLUSTER_HEADER]: expected };
+    if (formerId !== cluster.clusterId) this.#options.onSwitch?.(formerId, cluster.clusterId);
   }
 }

@@ -16,6 +16,11 @@ export interface PlacementClientOptions {
    * discovers the others over time.
    */
   readonly endpoints: string | readonly string[];
+  /**
+   * The id with which the nodes were started. Nodes with another id then reject every call with `otherCluster`. Default: the client
+   * follows its endpoints to another cluster if its own is down, and emits a process warning if that has another id.
+   */
+  readonly clusterId?: string | undefined;
   /** The deadline of a call, including all retries. Default 5,000. */
   readonly deadlineMs?: number | undefined;
   /**

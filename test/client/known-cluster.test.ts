@@ -1,7 +1,9 @@
 // Which cluster a client moves on to when its endpoints reject it.
 
 import { create } from "@bufbuild/protobuf";
-import { expect, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { PlacementClient } from "../../src/client/client.js";
+import { clusterTransport } from "../../src/client/cluster/node.js";
 import { type KnownCluster, type Verdict, verdictOn } from "../../src/client/known-cluster.js";
 import { NodeIdentitySchema } from "../../src/gen/service_pb.js";
 import { EXPECTED_CLUSTER_HEADER } from "../../src/rpc/wire/headers.js";
@@ -60,6 +62,58 @@ test.each<[string, string, Record<string, KnownCluster>, Verdict["kind"]]>([
     kind,
     cluster: used,
   });
+});
+
+test.each<[string, KnownCluster, Verdict["kind"]]>([
+  ["its cluster on new nodes", TWIN, "other"],
+  ["a stranger", STRANGER, "displaced"],
+  ["a cluster restored under another id", RESTORED, "displaced"],
+  ["its own folders under another id", { ...OWN, clusterId: "shop-2" }, "displaced"],
+])("a pinned client that finds %s at its only endpoint follows only its cluster id", (_, found, kind) => {
+  expect(verdictOn(OWN, new Map([["l", found]]), ["l"], "shop").kind).toBe(kind);
+});
+
+test.each<[string, KnownCluster, string[]]>([
+  ["its cluster on new nodes", TWIN, []],
+  ["a stranger", STRANGER, ['a client has switched from the cluster "shop" to the cluster "mail"']],
+  ["its own folders under another id", { ...OWN, clusterId: "new" }, [expect.stringContaining('"new"')]],
+])("an unpinned client that switches to %s warns only of another cluster id", async (_, other, warnings) => {
+  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+  onTestFinished(() => warn.mockRestore());
+  let current = OWN;
+  const { client } = scriptedClient(({ method, headers }) => {
+    const { clusterId, identity: { folders } = { folders: "" } } = current;
+    if (headers.get(EXPECTED_CLUSTER_HEADER)?.startsWith(folders) === false) return failsWith("otherCluster");
+    const membership = { members: [{ address: "a:1" }] };
+    return method === "Members" ? { clusterId, identity: { folders }, membership } : {};
+  });
+  for (current of [OWN, other, other]) {
+    expect(await endOf(client.get("key"))).toBeUndefined();
+    await vi.advanceTimersByTimeAsync(3_600_000);
+  }
+  expect(warn.mock.calls.map(([message]) => message)).toEqual(warnings);
+});
+
+test.each<[string, (client: PlacementClient) => Promise<unknown>]>([
+  ["write", (client) => client.set("key", "value")],
+  ["watch", (client) => client.watch({ prefix: "" }).next()],
+  ["call to a named node", (client) => client.takeSnapshot("a:1")],
+])("the first %s of a pinned client fails at another cluster", async (_, call) => {
+  const stranger = { clusterId: "mail", membership: { members: [{ address: "a:1" }] } };
+  const { client } = scriptedClient(
+    ({ method, headers }) => {
+      if (headers.get(EXPECTED_CLUSTER_HEADER)?.includes("shop")) return failsWith("otherCluster");
+      return method === "Members" ? stranger : {};
+    },
+    { clusterId: "shop" },
+  );
+  expect(await endOf(call(client))).toMatchObject({ reason: "otherCluster", outcome: "notApplied" });
+});
+
+test("an empty clusterId is refused, because it would pin nothing", () => {
+  const options = { endpoints: "127.0.0.1:1", clusterId: "" };
+  expect(() => new PlacementClient(options)).toThrow("clusterId must be");
+  expect(() => clusterTransport(options)).toThrow("clusterId must be");
 });
 
 test.each<[string, KnownCluster, string, string, object]>([

@@ -35,7 +35,8 @@ import { MAX_DELAY_MS, systemClock } from "../../util/system-clock.js";
 import { abortedWith } from "../abort.js";
 import { type AttemptFailure, clientError, PlacementError } from "../error.js";
 import { type CallLimits, type CallPlan, Failover } from "../failover.js";
-import { KnownNodes } from "../known-nodes.js";
+import { clusterIdProblem } from "../known-cluster.js";
+import { KnownNodes, type KnownNodesOptions } from "../known-nodes.js";
 import type { ClientDialer } from "../options.js";
 import { attemptFailure, callError, invalidCall, NotSent } from "./failures.js";
 import { InterceptorDeadline, limitedForStream } from "./interceptor-deadline.js";
@@ -49,6 +50,7 @@ export interface Network {
   readonly dialer: ClientDialer;
   /** A browser can neither dial the addresses in the membership, nor tell whether a failed request was sent. */
   readonly isBrowser: boolean;
+  readonly onSwitch?: KnownNodesOptions["onSwitch"];
 }
 
 type Request<M> = Pick<StreamRequest, "service" | "requestMethod" | "url" | "header" | "contextValues"> & {
@@ -81,17 +83,21 @@ export class FailoverTransport implements ClusterTransport {
   #lastEndpoint: string | undefined;
 
   /** @throws TypeError for an invalid option */
-  constructor({ endpoints, dialer, isBrowser }: Network, options: ClusterTransportOptions) {
-    const { group = 0, deadlineMs = DEFAULT_DEADLINE_MS, interceptors = [] } = options;
+  constructor({ endpoints, dialer, isBrowser, onSwitch }: Network, options: ClusterTransportOptions) {
+    const { clusterId, group = 0, deadlineMs = DEFAULT_DEADLINE_MS, interceptors = [] } = options;
     const groupId = parseGroupId(String(group));
     if (groupId === undefined) throw new TypeError(`group must be a group's id, as in 7 or 7n, got ${group}`);
     if (!(deadlineMs > 0)) throw new TypeError(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+    const problem = clusterIdProblem(clusterId);
+    if (problem !== undefined) throw new TypeError(problem);
     const nodes = new KnownNodes({
       endpoints,
       dialer,
       group: groupId,
       random: Math.random,
       learnsMembers: !isBrowser,
+      clusterId,
+      onSwitch,
     });
     this.#isBrowser = isBrowser;
     this.#nodes = nodes;

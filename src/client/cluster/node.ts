@@ -2,6 +2,7 @@
 
 import { clientDialer } from "../client-dialer.js";
 import { parseEndpoints } from "../endpoints.js";
+import { warnOfSwitch } from "../switch-warning.js";
 import { FailoverTransport } from "./failover-transport.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 
@@ -13,5 +14,5 @@ import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 export function clusterTransport(options: ClusterTransportOptions): ClusterTransport {
   const endpoints = parseEndpoints(options.endpoints);
   const dialer = clientDialer(options, { unref: true });
-  return new FailoverTransport({ endpoints, dialer, isBrowser: false }, options);
+  return new FailoverTransport({ endpoints, dialer, isBrowser: false, onSwitch: warnOfSwitch }, options);
 }

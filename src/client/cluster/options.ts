@@ -5,7 +5,8 @@ import type { GroupId } from "../../raft/core/types.js";
 import type { PlacementClientOptions } from "../options.js";
 
 /** Options of `clusterTransport`. In a browser, `endpoints` lists the URLs of all nodes, and the browser handles TLS. */
-export interface ClusterTransportOptions extends Pick<PlacementClientOptions, "endpoints" | "tls" | "token"> {
+export interface ClusterTransportOptions
+  extends Pick<PlacementClientOptions, "endpoints" | "clusterId" | "tls" | "token"> {
   /** The group that serves the calls. Default 0. */
   readonly group?: GroupId | number | undefined;
   /** The deadline of a unary call that sets no `timeoutMs`, and how long a stream looks for a node. Default 10,000. */

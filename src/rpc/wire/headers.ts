@@ -6,5 +6,11 @@
  */
 export const NOT_STARTED_HEADER = "raft-not-started";
 
-/** Holds the folder records that the caller knows or `-`, and optionally a space and the URI-encoded cluster id. The guard checks it. */
+/**
+ * Holds up to three words, which the guard checks: the folder records that the caller knows or `-`, the URI-encoded cluster id, and
+ * `PINNED`.
+ */
 export const EXPECTED_CLUSTER_HEADER = "raft-expected-cluster";
+
+/** The caller accepts no other cluster id, even from a node that has one of the expected folders. */
+export const PINNED = "pinned";

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { restoreBackup, saveBackup } from "../../../src/admin/backup/backups.js";
+import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
 import { PlacementClient } from "../../../src/client/client.js";
 import { clusterTransport } from "../../../src/client/cluster/node.js";
 import { resumeStream } from "../../../src/client/cluster/resume-stream.js";
@@ -30,8 +31,12 @@ async function startGroup(count: number) {
 }
 
 /** Resolves with a function that writes through `clusterTransport`, once that has learned its cluster. */
-async function writerTo(members: readonly TestAddress[]) {
-  const transport = clusterTransport({ endpoints: members.map(({ address }) => address), ...PATIENT });
+async function writerTo(members: readonly TestAddress[], clusterId?: string) {
+  const transport = clusterTransport({
+    endpoints: members.map(({ address }) => address),
+    clusterId,
+    ...PATIENT,
+  });
   onTestFinished(() => transport.close());
   const client = createClient(RaftClientService, transport);
   const write = (word: string, timeoutMs = PATIENT.deadlineMs) =>
@@ -115,6 +120,32 @@ test.each([
   };
   expect(await follow().catch((error: unknown) => errorDetail(error)?.reason)).toBe(end);
   if (end !== "otherCluster") expect((await client.members({})).clusterId).toBe("next");
+});
+
+test("a node rejects the first call of a client that is pinned to another id", async () => {
+  const { addresses } = await startGroup(1);
+  const endpoint = addresses[0]?.address ?? "";
+  const client = new PlacementClient({ endpoints: endpoint, clusterId: "production" });
+  onTestFinished(() => client.close());
+  await expect(client.watchMetrics(endpoint).next()).rejects.toMatchObject({ reason: "otherCluster" });
+});
+
+test.each([
+  { successor: "a fresh cluster", isRecovered: false },
+  { successor: "its own folder, recovered", isRecovered: true },
+])("a pinned client does not continue in $successor with another id", async ({ isRecovered }) => {
+  const members = await addressesFor(1);
+  const [at = expect.fail("there is one address")] = members;
+  const dataDir = join(temporaryFolder(), "node");
+  const own = await startWritable(at, { members, dataDir, clusterId: "production" });
+  const write = await writerTo(members, "production");
+  await own.close();
+  if (isRecovered) await recoverNode(dataDir, { newClusterId: "staging" });
+  const other = await startWritable(at, { members, clusterId: "staging", ...(isRecovered && { dataDir }) });
+  await other.node.leaderKnown(PATIENT);
+
+  await expect(write("lost", 3_000)).rejects.toThrow("belongs to another cluster");
+  expect(other.stateMachine.text).not.toContain("lost");
 });
 
 test("a client that has met only an earlier version is recognised by the cluster id", async () => {

@@ -11,6 +11,7 @@ import {
 } from "../../../protocol/folder-records.js";
 import { markAsNotStarted } from "../../../protocol/retry-safety.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
+import { PINNED } from "../../../rpc/wire/headers.js";
 import type { HostIdentities } from "./host-identities.js";
 
 export interface ClusterIdentityOptions {
@@ -47,16 +48,17 @@ export class ClusterIdentity {
     if (this.#recognised.has(expected)) return;
     const { identities, clusterId, manyGroups } = this.options;
     const { report } = identities;
-    const [records = "", name] = expected.split(" ", 2);
+    const [records = "", name, mode] = expected.split(" ", 3);
+    const hasOtherName = name !== undefined && name !== encodeURIComponent(clusterId);
     const folders: Folders = parseRecords(records)?.folders ?? new Map();
-    if (shareFolder(report.folders, folders)) {
+    // A recovery under a new cluster id keeps the folders.
+    if (shareFolder(report.folders, folders) && !(hasOtherName && mode === PINNED)) {
       if (this.#recognised.size >= MAX_REMEMBERED) this.#recognised.clear();
       this.#recognised.add(expected);
       return;
     }
     // With many groups, a caller may know only nodes that share no group with this one.
     const knowsAllNodes = folders.size > 0 && !manyGroups && identities.knowsAllMembers;
-    const hasOtherName = name !== undefined && name !== encodeURIComponent(clusterId);
     if (!knowsAllNodes && !hasOtherName && !areDifferentClusters(report.folders, folders)) return;
     const problem =
       "the node at this address belongs to another cluster than the caller, or has lost its data folder";
