@@ -287,7 +287,7 @@ test("a folder of format 1 can be migrated by the first program that opens it", 
 });
 
 // Each has the deposits 1, 2 and 4. A snapshot follows the first one, and a migration the second.
-describe.each([2, 3] as const)("format %i", (format) => {
+describe.each([2, 3, 4] as const)("format %i", (format) => {
   test.each<[string, Machine]>([
     ["memory", first],
     ["durable", durableFromTheStart()],

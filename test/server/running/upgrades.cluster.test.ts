@@ -241,7 +241,7 @@ test.each<[string, Machine, Machine]>([
   ["memory", first, renamedInMemory],
   ["durable", durableFromTheStart(), withTables("cents")],
 ])("a release with other names can be rolled back (%s)", async (name, right, wrong) => {
-  for (const format of [2, 3] as const) {
+  for (const format of [2, 3, 4] as const) {
     const dir = releasedFolder(format, name);
     await depositWith(wrong, dir, "typed");
     // A machine in memory also replays the deposit of the wrong release.
