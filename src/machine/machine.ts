@@ -1,6 +1,7 @@
 // A checked machine definition. It holds no state, so any number of nodes and groups can share it.
 
 import { plainOptions } from "../raft/core/plain-options.js";
+import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
 import type { StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
@@ -63,7 +64,7 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
     return (
       openCustom?.(openStore) ??
       openMemory?.(history) ??
-      new DurableBackend(() => tables, await openStore(), history)
+      new DurableBackend(() => tables, await openStore(), history, DEFAULT_LOGGER)
     );
   };
 

@@ -35,6 +35,7 @@ export class ReplicaState {
     public backend: StateBackend<unknown>,
     private readonly programFile: ProgramFile | undefined,
     private recorded: RequiredProgram | undefined,
+    private readonly logger: Logger,
   ) {
     if (backend instanceof DurableBackend) this.#durable = backend;
   }
@@ -44,21 +45,22 @@ export class ReplicaState {
     machine: Machine,
     dir: string | undefined,
     programFile: ProgramFile | undefined,
+    logger: Logger,
   ): Promise<ReplicaState> {
     const recorded = parseProgram(programFile?.read());
     if (recorded !== undefined) requireProgram(machine, recorded);
-    const backend = await openBackend(machine, dir);
+    const backend = await openBackend(machine, dir, logger);
     try {
       requireProgramFor(machine, backend.ledger);
     } catch (error) {
       await backend.close();
       throw error;
     }
-    return new ReplicaState(machine, dir, backend, programFile, recorded);
+    return new ReplicaState(machine, dir, backend, programFile, recorded, logger);
   }
 
   /** Records which program the state needs, unless it is still being replayed up to an earlier record. */
-  recordProgram(logger: Logger): void {
+  recordProgram(): void {
     const { recorded } = this;
     const { ledger } = this.backend;
     // In format 1, nothing may have confirmed that this program has the right kind of storage.
@@ -70,7 +72,7 @@ export class ReplicaState {
     try {
       this.programFile?.write(`${JSON.stringify(this.recorded)}\n`);
     } catch (error) {
-      logger.warn({ dir: this.dir, error }, "the version of the machine could not be recorded");
+      this.logger.warn({ dir: this.dir, error }, "the version of the machine could not be recorded");
     }
   }
 
@@ -79,11 +81,11 @@ export class ReplicaState {
   }
 
   /** Warns once about each table or field that the state has, but the definition does not declare. */
-  reportUndeclaredNames(logger: Logger): void {
+  reportUndeclaredNames(): void {
     const names = this.backend.undeclaredNames?.().filter((name) => !this.#reportedNames.has(name)) ?? [];
     if (names.length === 0) return;
     for (const name of names) this.#reportedNames.add(name);
-    logger.warn(
+    this.logger.warn(
       { names, needsAction: true },
       `the state has data under ${names.map((name) => JSON.stringify(name)).join(", ")}, which this program does not declare. ` +
         "It is kept until the next migration. If this release was meant to convert it, roll back, and give the release `previous` and `migrate`",
@@ -132,7 +134,7 @@ export class ReplicaState {
     const { history } = this.backend;
     const { openMemory } = definition.storage;
     if (openMemory === undefined) {
-      this.#durable ??= await openDurable(this.machine, this.dir, history);
+      this.#durable ??= await openDurable(this.machine, this.dir, history, this.logger);
       return this.#durable;
     }
     // A replica that adopts an older state must not find its former tables at the next start.
@@ -153,7 +155,11 @@ export async function openStore(dir: string | undefined): Promise<RecordStore> {
   return LmdbRecordStore.open(dir);
 }
 
-async function openBackend(machine: Machine, dir: string | undefined): Promise<StateBackend<unknown>> {
+async function openBackend(
+  machine: Machine,
+  dir: string | undefined,
+  logger: Logger,
+): Promise<StateBackend<unknown>> {
   const history = new ChangeHistory(machine.changeHistory);
   const { openMemory, openCustom } = machine.at(1).storage;
   if (openCustom !== undefined) return openCustom(() => openStore(dir));
@@ -161,7 +167,7 @@ async function openBackend(machine: Machine, dir: string | undefined): Promise<S
   if (mayHaveTables) await rm(draftFolder(dir), { recursive: true, force: true });
   if (openMemory !== undefined && !(mayHaveTables && existsSync(join(dir, MACHINE_FILE))))
     return openMemory(history);
-  const durable = await openDurable(machine, dir, history);
+  const durable = await openDurable(machine, dir, history, logger);
   if (openMemory === undefined || machine.at(durable.ledger.version).storage.tables !== undefined)
     return durable;
   // No migration has filled the file: it was interrupted, or a release without `previous` has created the file.
@@ -173,11 +179,13 @@ async function openDurable(
   machine: Machine,
   dir: string | undefined,
   history: ChangeHistory,
+  logger: Logger,
 ): Promise<StateBackend<unknown>> {
   return new DurableBackend(
     (version) => machine.at(version).storage.tables ?? [],
     await openStore(dir),
     history,
+    logger,
   );
 }
 

@@ -59,9 +59,15 @@ export async function openMachine<Types extends MachineTypes>(
   { dir, logger = DEFAULT_LOGGER, clock = systemClock }: OpenMachineOptions = {},
 ): Promise<TypedStateMachine<Types>> {
   dir &&= resolve(dir);
-  const state = await ReplicaState.open(machine, dir, dir === undefined ? undefined : programFileIn(dir));
+  logger = safeLogger(logger);
+  const state = await ReplicaState.open(
+    machine,
+    dir,
+    dir === undefined ? undefined : programFileIn(dir),
+    logger,
+  );
   try {
-    return new TypedStateMachine(machine, state, clock, safeLogger(logger));
+    return new TypedStateMachine(machine, state, clock, logger);
   } catch (error) {
     await state.close();
     throw error;
@@ -117,8 +123,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.#state = state;
     this.#migrator = new Migrator(state, clock, logger);
     this.#logger = logger;
-    state.recordProgram(logger);
-    state.reportUndeclaredNames(logger);
+    state.recordProgram();
+    state.reportUndeclaredNames();
     this.needsSnapshot = new Promise((resolve) => {
       this.#requestSnapshot = resolve;
     });
@@ -247,7 +253,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     }
     const last = outcomes.length < commands.length ? commands[outcomes.length - 1] : undefined;
     this.#backend.advance(last?.index ?? appliedIndex);
-    this.#state.recordProgram(this.#logger);
+    this.#state.recordProgram();
     this.history.notify();
     return outcomes;
   }
@@ -293,8 +299,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
     await this.#state.restore(appliedIndex, readRecords(body), this.clock);
-    this.#state.recordProgram(this.#logger);
-    this.#state.reportUndeclaredNames(this.#logger);
+    this.#state.recordProgram();
+    this.#state.reportUndeclaredNames();
     this.history.notify();
   }
 
@@ -318,8 +324,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     // The earlier commands of the batch may be flushed while the migration runs.
     this.#backend.advance(index - 1n);
     await this.#migrator.apply(entry, index);
-    this.#state.recordProgram(this.#logger);
-    this.#state.reportUndeclaredNames(this.#logger);
+    this.#state.recordProgram();
+    this.#state.reportUndeclaredNames();
     return Buffer.from(Outcome.applied);
   }
 
@@ -387,7 +393,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     if (initial !== undefined && record === undefined) return Buffer.from(NOT_A_COMMAND);
     yield* record ?? [];
     ledger.format = format;
-    this.#state.reportUndeclaredNames(this.#logger);
+    this.#state.reportUndeclaredNames();
     return Buffer.from(Outcome.applied);
   }
 

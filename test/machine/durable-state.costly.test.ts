@@ -1,9 +1,10 @@
 import { copyFileSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
-import { expect, expectTypeOf, test, vi } from "vitest";
+import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { BufferedRecords } from "../../src/machine/durable/buffered-records.js";
+import { LmdbRecordStore } from "../../src/machine/durable/lmdb-record-store.js";
 import { MemoryRecordStore } from "../../src/machine/durable/memory-record-store.js";
 import type { KeyPart } from "../../src/machine/durable/table-keys.js";
 import {
@@ -13,6 +14,8 @@ import {
   type TableRangeOptions,
   table,
 } from "../../src/machine/index.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import type { Logger } from "../../src/raft/runtime/ports.js";
 import { propertyRuns } from "../support/property.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { applyEntry, copyState, inChunks, snapshotOf, standalone } from "./support.js";
@@ -215,6 +218,46 @@ test("a range sees changes that are made while it is iterated", async () => {
   await commands.fill(6);
   await snapshotOf(stateMachine);
   expect(await commands.shift()).toEqual([0, 2, 2.5, 4]);
+});
+
+test.each([1, "yes", {}])("reverse: %j reverses the flushed and the buffered rows alike", async (reverse) => {
+  const { commands, queries, stateMachine } = await standalone(machine, { dir: temporaryFolder() });
+  const write = (...keys: number[]) => commands.write({ changes: keys.map((key) => [key, ""]) });
+  await write(1, 3, 5);
+  await snapshotOf(stateMachine);
+  await write(2, 4);
+  const rows = await queries.range(Object({ reverse }));
+  expect(rows.map(([key]) => key)).toEqual([5, 4, 3, 2, 1]);
+});
+
+test.each<[unknown, string]>([
+  ["ada/", "got a string"],
+  [["ada"], "got an array"],
+  [{ prefx: 1 }, 'no option "prefx"'],
+])("range(%j) yields the whole table, and warns once", async (options, problem) => {
+  const warn = vi.fn<Logger["warn"]>();
+  const { commands, queries } = await standalone(machine, { logger: { ...SILENT, warn } });
+  await commands.fill(2);
+  await queries.range({ prefix: undefined, start: 0, end: 1, reverse: true, limit: 1 });
+  expect(warn).not.toHaveBeenCalled();
+  for (let call = 0; call < 2; call += 1)
+    expect(await Reflect.apply(queries.range, undefined, [options])).toHaveLength(2);
+  expect(warn).toHaveBeenCalledExactlyOnceWith(
+    { table: "items", needsAction: true },
+    expect.stringContaining(problem),
+  );
+});
+
+test("the file reuses its pages after lmdb has thrown in a scan", async () => {
+  const dir = temporaryFolder();
+  const store = await LmdbRecordStore.open(dir);
+  onTestFinished(() => store.close());
+  const value = "x".repeat(100_000);
+  for (let index = 1n; index <= 20n; index += 1n) {
+    expect(() => store.scan({ start: "t".repeat(2_000), end: undefined }, 1)).toThrow(RangeError);
+    await store.write([["t", value]], index);
+  }
+  expect(statSync(join(dir, FILE)).size).toBeLessThan(10 * value.length);
 });
 
 test("an invalid key fails only its command, and a query cannot write", async () => {

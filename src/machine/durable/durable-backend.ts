@@ -2,7 +2,7 @@
 // together with the ledger and the applied index. After a crash, the log supplies the commands that the store lacks.
 
 import type { LogIndex } from "../../raft/core/types.js";
-import type { Cancel, StateContents, StateOwner } from "../../raft/runtime/ports.js";
+import type { Cancel, Logger, StateContents, StateOwner } from "../../raft/runtime/ports.js";
 import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/rows.js";
 import { systemClock } from "../../util/system-clock.js";
@@ -54,6 +54,7 @@ export class DurableBackend implements StateBackend<unknown> {
     private readonly tablesAt: (version: number) => readonly string[],
     store: RecordStore,
     readonly history: ChangeHistory,
+    private readonly logger: Logger,
   ) {
     this.#records = new BufferedRecords(store);
     this.#storedHistory = new StoredHistory(history);
@@ -209,6 +210,7 @@ export class DurableBackend implements StateBackend<unknown> {
 
   #openTables(): void {
     const access: RecordAccess = {
+      logger: this.logger,
       budget: () => this.#budget,
       get: (key) => this.#get(key),
       set: (key, value, before) => this.#set(key, value, before),

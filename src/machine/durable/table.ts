@@ -1,9 +1,11 @@
 // The typed tables through which handlers and queries use a durable state.
 
+import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
 import { type Budget, Cost, MAX_BYTES } from "../budget.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
+import { type CheckedRange, readRangeOptions } from "./range-options.js";
 import { decodeKey, encodeKey, encodePrefix, type TableKey } from "./table-keys.js";
 
 /** The result of `table()`. */
@@ -75,6 +77,7 @@ export type ReadTransaction<Tables> = {
 };
 
 export interface RecordAccess {
+  readonly logger: Logger;
   /** The budget of the running command. */
   budget(): Budget;
   get(key: string): string | undefined;
@@ -96,8 +99,12 @@ const DECODED_OBJECT_BYTES = 64;
 export class RecordTable implements Table<unknown, unknown> {
   readonly #prefix: string;
   readonly #records: RecordAccess;
+  #hasWarned = false;
 
-  constructor(name: string, records: RecordAccess) {
+  constructor(
+    readonly name: string,
+    records: RecordAccess,
+  ) {
     this.#prefix = `${RecordKind.table}${name}\0`;
     this.#records = records;
   }
@@ -124,11 +131,11 @@ export class RecordTable implements Table<unknown, unknown> {
   }
 
   *range(options: TableRangeOptions<unknown> = {}): IterableIterator<[unknown, unknown]> {
-    let remaining = options.limit ?? Number.POSITIVE_INFINITY;
-    if (!(remaining >= 0)) throw new TypeError(`limit must be 0 or more, but is ${remaining}`);
+    const range = readRangeOptions(options, this.#warnOnce);
+    let remaining = range.limit;
     if (remaining < 1) return;
     this.#records.budget().work(STEPS_PER_RECORD);
-    for (const [key, value] of this.#records.range(this.#boundsOf(options))) {
+    for (const [key, value] of this.#records.range(this.#boundsOf(range))) {
       this.#records.budget().work(STEPS_PER_RECORD);
       this.#records.budget().allocate(key.length);
       yield [decodeKey(key, this.#prefix.length), this.#decode(value)];
@@ -136,6 +143,21 @@ export class RecordTable implements Table<unknown, unknown> {
       if (remaining < 1) return;
     }
   }
+
+  /** Returns the rows in their stored form. */
+  records(): Iterable<StateRecord> {
+    return this.#records.range({ start: this.#prefix, end: this.#prefix + AFTER_PREFIX });
+  }
+
+  /** An error would change the outcome of commands that are already in the log. */
+  readonly #warnOnce = (problem: string): void => {
+    if (this.#hasWarned) return;
+    this.#hasWarned = true;
+    this.#records.logger.warn(
+      { table: this.name, needsAction: true },
+      `${problem}. The table ${JSON.stringify(this.name)} ignores it, and may return more rows than intended`,
+    );
+  };
 
   #read(recordKey: string): string | undefined {
     const text = this.#records.get(recordKey);
@@ -162,7 +184,7 @@ export class RecordTable implements Table<unknown, unknown> {
     return this.#prefix + encodeKey(key);
   }
 
-  #boundsOf({ prefix, start, end, reverse }: TableRangeOptions<unknown>): Bounds {
+  #boundsOf({ prefix, start, end, reverse }: CheckedRange): Bounds {
     let low = prefix === undefined ? this.#prefix : this.#prefix + encodePrefix(prefix);
     let high = low + AFTER_PREFIX;
     if (start !== undefined && this.#recordKey(start) > low) low = this.#recordKey(start);

@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
+import type { Logger } from "../../raft/runtime/ports.js";
 import type { Work } from "../../util/work.js";
 import { describeInitial, type StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
@@ -24,12 +25,12 @@ export class Draft {
   ) {}
 
   /** @param stateDir the folder of the replica's state */
-  static async open(target: Machine, stateDir: string | undefined): Promise<Draft> {
+  static async open(target: Machine, stateDir: string | undefined, logger: Logger): Promise<Draft> {
     const { openMemory, tables = [] } = target.storage;
     const history = new ChangeHistory(target.changeHistory);
     if (openMemory !== undefined) return new Draft(target, openMemory(history), undefined);
     const dir = stateDir && join(draftFolder(stateDir), randomUUID());
-    return new Draft(target, new DurableBackend(() => tables, await openStore(dir), history), dir);
+    return new Draft(target, new DurableBackend(() => tables, await openStore(dir), history, logger), dir);
   }
 
   /** Describes how the new state begins, which later releases may change. */

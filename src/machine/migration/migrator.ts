@@ -161,7 +161,7 @@ export class Migrator implements CommandFormats {
     const isWanted = (): boolean => !this.#isClosed && this.#isCurrent(position);
     let draft: Draft | undefined;
     try {
-      draft = await Draft.open(target, this.state.dir);
+      draft = await Draft.open(target, this.state.dir, this.logger);
       const entry: MigrationEntry = {
         kind: "migration",
         ...position,
@@ -191,7 +191,7 @@ export class Migrator implements CommandFormats {
   }
 
   async #follow(target: Machine, entry: MigrationEntry): Promise<Draft> {
-    const draft = await Draft.open(target, this.state.dir);
+    const draft = await Draft.open(target, this.state.dir, this.logger);
     try {
       await this.#fill(draft, entry);
       return draft;

@@ -15,6 +15,7 @@ import { safeLogger } from "../../raft/runtime/safe-logger.js";
 import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import { STOPPED_CLOCK } from "../time/stopped-clock.js";
 import { describeBytes, type MachineDriver } from "./machine-driver.js";
+import { stateCopy } from "./state-copy.js";
 import { TestReplica } from "./test-replica.js";
 
 /** @param next the release against which the test is written */
@@ -25,18 +26,14 @@ export function typedDriver(
 ): MachineDriver<TestReplica> {
   return {
     open: async ({ storage }) => {
-      const state = await ReplicaState.open(machine, undefined, programFileOn(storage));
-      const stateMachine = new TypedStateMachine(
-        machine,
-        state,
-        STOPPED_CLOCK,
-        safeLogger(logger ?? DEFAULT_LOGGER),
-      );
+      const log = safeLogger(logger ?? DEFAULT_LOGGER);
+      const state = await ReplicaState.open(machine, undefined, programFileOn(storage), log);
+      const stateMachine = new TypedStateMachine(machine, state, STOPPED_CLOCK, log);
       return {
         stateMachine,
         isStateComplete: true,
         state: () => plainState(detached(stateMachine.state)),
-        subject: () => detached(stateMachine.state),
+        subject: () => stateCopy(stateMachine),
         connect: (process, raft) => new TestReplica(process, raft, stateMachine, next),
       };
     },

@@ -65,7 +65,14 @@ export function scanKeys(table: StateTable | undefined, bounds: Bounds, limit: n
 /** A reverse range also includes the key `end` and the keys below `start`. */
 function rangeOf({ start, end, reverse = false }: Bounds): RangeOptions {
   const from = reverse ? end : start;
-  // Both bounds are always named, because lmdb's default skips the keys that begin with a byte below 5.
-  const range = { reverse, start: from === "" ? undefined : from, end: reverse ? undefined : end };
+  const range = {
+    reverse,
+    // Both bounds are always named, because lmdb's default skips the keys that begin with a byte below 5.
+    start: from === "" ? undefined : from,
+    end: reverse ? undefined : end,
+    // lmdb leaves its cursor open if it throws, as in a stack overflow. With a snapshot, that cursor would keep LMDB from ever
+    // reusing a page. A scan needs none, because it is synchronous.
+    snapshot: false,
+  };
   return range as RangeOptions;
 }
