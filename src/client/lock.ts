@@ -129,7 +129,7 @@ export async function acquireLock(
   const cancellation = abortedWith(signal, lease.signal);
   try {
     const { modRevision } = await client.set(key, value, { leaseId: lease.id, signal: cancellation.signal });
-    await waitForTurn(client, name, key, cancellation.signal, onWaiting);
+    await waitForLock(client, name, key, cancellation.signal, onWaiting);
     return new Lock(key, modRevision, lease, free);
   } catch (error) {
     // Read the reason first. Freeing revokes the lock's own lease, which would be mistaken for the reason.
@@ -212,7 +212,7 @@ export async function* observeLock(
   }
 }
 
-async function waitForTurn(
+async function waitForLock(
   client: LockClient,
   name: string,
   key: string,

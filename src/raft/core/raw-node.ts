@@ -444,7 +444,7 @@ export class RawNode {
 
   /**
    * Reports evidence that this follower's leader is gone. The node forgets the leader, so that it may vote, and campaigns before its
-   * election timeout when its turn comes. With `preVote` and `checkQuorum`, wrong reports on a minority of the voters do no harm.
+   * election timeout when its slot comes. With `preVote` and `checkQuorum`, wrong reports on a minority of the voters do no harm.
    * Ignored with `readOnlyOption: "leaseBased"`; an embedder with leases of its own must wait them out first.
    * @param successors The order in which voters campaign, two ticks apart. It should be the same on all nodes. A node that is not
    *   listed only votes.
@@ -453,7 +453,7 @@ export class RawNode {
     leaderUnreachable(this.raft, toIds("successors", successors));
   }
 
-  /** Cancels the turns that `reportLeaderUnreachable` has scheduled. The election timeout still applies. */
+  /** Cancels the slots that `reportLeaderUnreachable` has scheduled. The election timeout still applies. */
   cancelEarlyElection(): void {
     this.raft.earlyElection = undefined;
   }

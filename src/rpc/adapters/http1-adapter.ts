@@ -65,9 +65,9 @@ class Http1Stream implements HttpStream {
   #finish: Done | undefined;
   #unsentBytes = 0;
   #hasPaused = false;
-  /** The two reasons not to read: the call has paused the request, or a large request waits for its turn. */
+  /** The two reasons not to read: the call has paused the request, or a large request waits to be admitted. */
   #isPaused = false;
-  #awaitsTurn = false;
+  #awaitsAdmission = false;
 
   constructor(
     private readonly request: IncomingMessage,
@@ -100,8 +100,8 @@ class Http1Stream implements HttpStream {
     request.on("data", (piece: Buffer) => {
       if (!isOpen()) return;
       receiver.data(piece);
-      if (!isOpen() || !this.memory.connection.delaysUpload(this.#takeTurn)) return;
-      this.#awaitsTurn = true;
+      if (!isOpen() || !this.memory.connection.delaysUpload(this.#onAdmitted)) return;
+      this.#awaitsAdmission = true;
       this.#stopReading();
     });
     request.once("end", () => isOpen() && receiver.end());
@@ -116,7 +116,7 @@ class Http1Stream implements HttpStream {
 
   resume(): void {
     this.#isPaused = false;
-    if (!this.#awaitsTurn) this.request.resume();
+    if (!this.#awaitsAdmission) this.request.resume();
   }
 
   addHeaders(fields: HeaderFields): void {
@@ -160,8 +160,8 @@ class Http1Stream implements HttpStream {
     this.#hasPaused = true;
   }
 
-  readonly #takeTurn = (): void => {
-    this.#awaitsTurn = false;
+  readonly #onAdmitted = (): void => {
+    this.#awaitsAdmission = false;
     if (!this.#isPaused) this.request.resume();
   };
 

@@ -5,8 +5,8 @@
 export const LARGE_REQUEST_BYTES = 64 * 1024;
 const MAX_ADMITTED = 4;
 const POLL_MS = 10;
-/** A slow upload continues after this many polls, but no longer takes one of the turns. */
-const TURN_POLLS = 100;
+/** A slow upload continues after this many polls, but no longer takes one of the places. */
+const MAX_COUNTED_POLLS = 100;
 /** If no large request is served for this many polls, as with a hanging disk, waiting would only block the other calls of a connection. */
 const STUCK_POLLS = 200;
 
@@ -54,15 +54,15 @@ export class UploadGate {
     return this.#pollsWithoutProgress >= STUCK_POLLS;
   }
 
-  get #hasTurn(): boolean {
+  get #hasPlace(): boolean {
     let taken = 0;
-    for (const polls of this.#admitted.values()) if (polls < TURN_POLLS) taken += 1;
+    for (const polls of this.#admitted.values()) if (polls < MAX_COUNTED_POLLS) taken += 1;
     return this.#isStuck || (taken < MAX_ADMITTED && this.#handledBytes < this.maxBytes);
   }
 
   #enqueue(uploader: Uploader, resume: () => void): boolean {
     this.#timer ??= setInterval(() => this.#poll(), POLL_MS).unref();
-    const waits = this.#waiting.size > 0 || !this.#hasTurn;
+    const waits = this.#waiting.size > 0 || !this.#hasPlace;
     if (waits) this.#waiting.set(uploader, (this.#waiting.get(uploader) ?? new Set()).add(resume));
     else this.#admitted.set(uploader, 0);
     return waits;
@@ -70,7 +70,7 @@ export class UploadGate {
 
   #admit(): void {
     for (const uploader of this.#waiting.keys()) {
-      if (!this.#hasTurn) return;
+      if (!this.#hasPlace) return;
       this.#admitted.set(uploader, 0);
       this.#resume(uploader);
     }

@@ -58,7 +58,7 @@ export class CommandFormatMonitor {
 
   constructor(options: CommandFormatMonitorOptions) {
     this.#options = options;
-    const check = () => this.#checkInTurn();
+    const check = () => this.#queueCheck();
     const { node, clock, formats } = options;
     this.#cancels =
       formats === undefined ? [] : [node.on("leader", check), clock.every(CHECK_INTERVAL_MS, check)];
@@ -107,7 +107,7 @@ export class CommandFormatMonitor {
     );
   }
 
-  #checkInTurn(): void {
+  #queueCheck(): void {
     const { node, formats, queue } = this.#options;
     if (this.#isWaiting || formats === undefined || !node.isLeader || formats.allowed >= formats.newest)
       return;

@@ -33,7 +33,7 @@ export function etcdLock(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeof
       withEtcdErrors(() =>
         withLease(given, context, async (lease) => {
           const entry = await queue.enter(name, lease, undefined, context);
-          await queue.turn(name, entry, context);
+          await queue.untilFirst(name, entry, context);
           return { header: etcdHeader(parts, parts.machine.revision), key: entry.key };
         }),
       ),
@@ -64,7 +64,7 @@ export function etcdElection(parts: EtcdParts, store: EtcdStore): ServiceImpl<ty
         withLease(given, context, async (lease) => {
           const entry = await queue.enter(name, lease, value, context);
           const leader = { name, key: entry.key, rev: entry.revision, lease };
-          await queue.turn(name, entry, context);
+          await queue.untilFirst(name, entry, context);
           return { header: etcdHeader(parts, parts.machine.revision), leader };
         }),
       ),

@@ -109,9 +109,9 @@ export class EtcdQueue {
    * Resolves when every older key under the name is gone. Waits as long as the client does and this node is serving.
    * @throws ConnectError if this key is deleted first
    */
-  async turn(name: Uint8Array, place: OwnQueueEntry, context: HandlerContext): Promise<void> {
+  async untilFirst(name: Uint8Array, place: OwnQueueEntry, context: HandlerContext): Promise<void> {
     const wait = async function* (this: EtcdQueue, signal: AbortSignal) {
-      yield await this.#turn(name, place, context, signal);
+      yield await this.#untilFirst(name, place, context, signal);
     };
     try {
       for await (const _ of this.parts.calls.stream(context, wait.bind(this))) return;
@@ -147,7 +147,7 @@ export class EtcdQueue {
     );
   }
 
-  async #turn(
+  async #untilFirst(
     name: Uint8Array,
     { key, revision }: QueueEntry,
     context: HandlerContext,

@@ -123,7 +123,7 @@ class WatchStream {
     private readonly signal: AbortSignal,
   ) {
     const { machine, clock, watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = parts;
-    this.#queue = new WatchQueue(machine.history.turns, clock, () => this.#wakeup.wake());
+    this.#queue = new WatchQueue(machine.history.scheduler, clock, () => this.#wakeup.wake());
     this.#marksPerNotification = Math.ceil(watchProgressIntervalMs / ISOLATION_CHECK_MS);
     this.#markIntervalMs = watchProgressIntervalMs / this.#marksPerNotification;
   }
@@ -281,8 +281,8 @@ class WatchStream {
       const step = cursor.step();
       // The stream has one reservation, so it stays with this watch until the response is complete.
       if (step instanceof MemoryShortage)
-        return this.memory.reserve(step.bytes, this.signal).then(() => this.#serveInTurn(watch));
-      if (cursor.unfinished !== undefined) return this.#serveInTurn(watch);
+        return this.memory.reserve(step.bytes, this.signal).then(() => this.#serveWhenScheduled(watch));
+      if (cursor.unfinished !== undefined) return this.#serveWhenScheduled(watch);
       if (cursor.isReady) this.#queue.add(watch);
       if (step === undefined) return NO_RESPONSES;
       return step.events.length === 0 ? this.#notification(watch, step.revision) : this.#events(watch, step);
@@ -294,8 +294,8 @@ class WatchStream {
     }
   }
 
-  async #serveInTurn(watch: OpenWatch): Promise<readonly WatchResponse[]> {
-    await this.parts.machine.history.turns.next();
+  async #serveWhenScheduled(watch: OpenWatch): Promise<readonly WatchResponse[]> {
+    await this.parts.machine.history.scheduler.next();
     return this.#serve(watch);
   }
 

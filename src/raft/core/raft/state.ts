@@ -35,10 +35,10 @@ export interface FollowerRole {
   heldPreVote?: Message | undefined;
 }
 
-/** This node has evidence that its leader is gone, and waits for its turn to campaign. */
+/** This node has evidence that its leader is gone, and waits for its slot to campaign. */
 export interface EarlyElection {
-  ticksUntilTurn: number;
-  /** The ticks between two turns of this node. */
+  ticksUntilSlot: number;
+  /** The ticks between two slots of this node. */
   readonly roundTicks: number;
   /** Ticks until the early election ends and only the normal timeouts apply. */
   ticksLeft: number;

@@ -100,7 +100,7 @@ export class SnapshotFiles implements SnapshotStore {
   #unreadable: Snapshot | undefined;
   readonly #cleanUps = new SerialQueue();
   /** Serializes calls, so that two that receive or install the same body do not race while it is renamed. */
-  readonly #turns = new SerialQueue();
+  readonly #serial = new SerialQueue();
   #leftoversRemoved: Promise<void> | undefined;
 
   private constructor(dir: string, options: SnapshotFilesOptions) {
@@ -187,7 +187,7 @@ export class SnapshotFiles implements SnapshotStore {
       throw error;
     }
     this.#adopt(id, snapshot);
-    await this.#turns.add(() => this.#removeSkipped());
+    await this.#serial.add(() => this.#removeSkipped());
     await this.#cleanUp();
     return snapshot;
   }
@@ -212,11 +212,11 @@ export class SnapshotFiles implements SnapshotStore {
   }
 
   receive(descriptor: SnapshotDescriptor): Promise<SnapshotReceiver> {
-    return this.#turns.add(() => this.#receive(descriptor));
+    return this.#serial.add(() => this.#receive(descriptor));
   }
 
   install(snapshot: Snapshot): Promise<void> {
-    return this.#turns.add(() => this.#install(snapshot));
+    return this.#serial.add(() => this.#install(snapshot));
   }
 
   async #receive(descriptor: SnapshotDescriptor): Promise<SnapshotReceiver> {

@@ -93,7 +93,7 @@ export class FileReceiver implements SnapshotReceiver {
   }
 
   write(offset: number, data: Uint8Array): Promise<void> {
-    return this.#inTurn(async (handle) => {
+    return this.#serially(async (handle) => {
       if (offset !== this.#received) {
         throw this.#fault(
           "incomplete",
@@ -119,7 +119,7 @@ export class FileReceiver implements SnapshotReceiver {
   }
 
   finish(): Promise<void> {
-    return this.#inTurn(async (handle) => {
+    return this.#serially(async (handle) => {
       const complete = this.#received === Number(this.#descriptor.sizeBytes);
       if (!complete || this.#crc !== this.#descriptor.crc32) {
         await this.#end("failed");
@@ -150,12 +150,12 @@ export class FileReceiver implements SnapshotReceiver {
 
   async #close(reason: "suspended" | "superseded"): Promise<void> {
     if (this.#ended !== undefined) return;
-    await this.#inTurn(() => this.#end(reason)).catch((error: unknown) => {
+    await this.#serially(() => this.#end(reason)).catch((error: unknown) => {
       if (this.#ended === undefined) throw error;
     });
   }
 
-  #inTurn(run: (handle: FileHandle) => Promise<void>): Promise<void> {
+  #serially(run: (handle: FileHandle) => Promise<void>): Promise<void> {
     return this.#queue.add(async () => {
       const handle = this.#handle;
       if (handle === undefined) {

@@ -48,7 +48,7 @@ export class SnapshotSpace {
   /** Folders that may contain unused bodies. */
   readonly #folders = new Set<string>();
   /** Serializes reservations, so that each is checked together with all earlier ones. */
-  readonly #turns = new SerialQueue();
+  readonly #serial = new SerialQueue();
 
   /** @param folder any folder on the disk to account for */
   constructor(folder: string, options: SnapshotSpaceOptions = {}) {
@@ -83,7 +83,7 @@ export class SnapshotSpace {
    * @throws StorageFault `noSpace`
    */
   promise(held: HeldBody, file: string, missingBytes: () => number): Promise<void> {
-    return this.#turns.add(async () => {
+    return this.#serial.add(async () => {
       await this.#require(file, missingBytes());
       held.missingBytes = missingBytes;
     });
@@ -94,7 +94,7 @@ export class SnapshotSpace {
    * @throws StorageFault `noSpace`
    */
   check(file: string, moreBytes = 0): Promise<void> {
-    return this.#turns.add(() => this.#require(file, moreBytes));
+    return this.#serial.add(() => this.#require(file, moreBytes));
   }
 
   /**

@@ -44,8 +44,8 @@ interface GroupQueue {
   batchBytes: number;
 }
 
-/** The bytes that a group may add to an envelope before the next group's turn. */
-const TURN_BYTES = 32 * 1024;
+/** The bytes that a group may add to an envelope before the next group is served. */
+const QUANTUM_BYTES = 32 * 1024;
 
 export class GroupQueues {
   /** In round-robin order. No queue is empty. */
@@ -136,12 +136,12 @@ export class GroupQueues {
     let messages = 0;
     // A group with messages left moves to the end of the map, where this loop reaches it again.
     for (const queue of this.#queues.values()) {
-      const turnLimit = this.#queues.size === 1 ? Number.POSITIVE_INFINITY : TURN_BYTES;
-      let turnBytes = 0;
+      const quantum = this.#queues.size === 1 ? Number.POSITIVE_INFINITY : QUANTUM_BYTES;
+      let takenBytes = 0;
       let taken = 0;
       for (const next of queue.waiting) {
         const isFull = messages >= maxMessages || (messages > 0 && bytes + next.bytes > maxBytes);
-        if (isFull || (taken > 0 && turnBytes + next.bytes > turnLimit)) break;
+        if (isFull || (taken > 0 && takenBytes + next.bytes > quantum)) break;
         if (queue.batch === undefined) {
           queue.batch = [];
           filled.push(queue);
@@ -149,14 +149,14 @@ export class GroupQueues {
         queue.batch.push(next.message);
         taken += 1;
         messages += 1;
-        turnBytes += next.bytes;
+        takenBytes += next.bytes;
         bytes += next.bytes;
       }
       // The envelope is full. The next one starts with this group.
       if (taken === 0) break;
       queue.waiting.splice(0, taken);
-      queue.bytes -= turnBytes;
-      queue.batchBytes += turnBytes;
+      queue.bytes -= takenBytes;
+      queue.batchBytes += takenBytes;
       this.#queues.delete(queue.group);
       if (queue.waiting.length > 0) this.#queues.set(queue.group, queue);
     }

@@ -38,7 +38,7 @@ const MAX_ROUNDS = 20;
 const INCOMPLETE_STATE = create(KvStoreStateSchema);
 
 /** Runs one compaction per process at a time. Stores may share a disk, and concurrent copies could together fill it. */
-const turns = new SerialQueue();
+const compactions = new SerialQueue();
 
 /** The keys of the rows that were written since the file was pinned. Their values might not fit into memory. */
 type Changes = Map<TableName, Set<string>>;
@@ -70,7 +70,7 @@ export class KvFileCompaction {
    *   unchanged.
    */
   run(): Promise<boolean> {
-    this.#asked ??= turns
+    this.#asked ??= compactions
       .add(() => this.#begin())
       .finally(() => {
         this.#asked = undefined;

@@ -13,7 +13,7 @@ import { type Change, positionAfter, withoutPrevious } from "../tables/change-pa
 import { KvVersions } from "../tables/kv-versions.js";
 import { KvHistoryCleaner } from "./kv-history-cleaner.js";
 import { KvWatchers, type NotifyWatcher } from "./kv-watchers.js";
-import { WatchTurns } from "./watch-turns.js";
+import { WatchScheduler } from "./watch-scheduler.js";
 
 export interface KvEvent {
   readonly key: string;
@@ -64,8 +64,8 @@ const MIN_PROGRESS_MS = 1_000;
 const WATCH_HOLD_MS = 30_000;
 
 export class KvHistory {
-  /** The watches take turns to read. */
-  readonly turns: WatchTurns;
+  /** Decides when each watch may read. */
+  readonly scheduler: WatchScheduler;
   /** While it is set, little history is kept, so that deleting keys frees disk space. */
   isSpaceShort = false;
   readonly #given: KvHistoryLimits;
@@ -104,7 +104,7 @@ export class KvHistory {
     this.#clock = clock;
     this.#versions = versions;
     this.#cleaner = new KvHistoryCleaner(versions);
-    this.turns = new WatchTurns(clock);
+    this.scheduler = new WatchScheduler(clock);
   }
 
   /** Changes up to and including this revision are not kept. */
@@ -129,7 +129,7 @@ export class KvHistory {
 
   /** Whether there are any watches, including those that are busy with the last change. */
   get isWatched(): boolean {
-    return this.#hasWoken || this.#watchers.size > 0 || this.turns.areAwaited;
+    return this.#hasWoken || this.#watchers.size > 0 || this.scheduler.areAwaited;
   }
 
   /** A watch whose last response is of an earlier revision needs a progress notification, or it could soon not be resumed. */
@@ -229,7 +229,7 @@ export class KvHistory {
 
   /**
    * Keeps the changes from `revision` on for a watch that was up to date until then, whatever is compacted. A follower may apply a
-   * change and its compaction at once, and a watch may have to wait for its turn.
+   * change and its compaction at once, and a watch may have to wait for its slice.
    */
   holdFor(watch: object, revision: bigint): void {
     this.#woken.set(watch, { revision, untilMs: this.#clock.nowMs() + WATCH_HOLD_MS });

@@ -40,8 +40,8 @@ export async function* watchChanges(options: WatchOptions): AsyncGenerator<Watch
         await wakeup.wait();
         continue;
       }
-      const turn = history.turns.next();
-      if (turn !== undefined) await turn;
+      const slice = history.scheduler.next();
+      if (slice !== undefined) await slice;
       const step = signal.aborted ? undefined : cursor.step();
       if (step instanceof MemoryShortage) await memory.reserve(step.bytes, signal);
       else if (step !== undefined) yield step;

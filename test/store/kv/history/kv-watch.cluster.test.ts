@@ -214,7 +214,7 @@ test("a long scan yields the event loop and continues without going idle", async
   const other = { key: "other", record: undefined, previous: undefined };
   for (let number = 0; number < 9_000; number += 1) appendEvents(history, [other]);
   append(history, "k");
-  const turns = vi.spyOn(history.turns, "next");
+  const turns = vi.spyOn(history.scheduler, "next");
   const watch = watchOf(history, { clock });
   await watch.next();
   expect(await nextOf(watch)).toEqual([9_001n, 1]);
@@ -229,7 +229,7 @@ test("a watch waiting for its turn counts as active, and sends nothing if cancel
   const watch = watchOf(history, { clock, signal: controller.signal });
   await watch.next();
   // Another watch uses up this turn.
-  void history.turns.next();
+  void history.scheduler.next();
   clock.jump(100);
   const next = watch.next();
   expect([history.listeners, history.isWatched]).toEqual([0, true]);

@@ -1,6 +1,6 @@
 // An election that starts before the election timeout, because the embedder has evidence that the leader is gone.
 //
-// Only a node that has the evidence itself stops refusing votes, so a majority of the voters must have it. The voters take turns
+// Only a node that has the evidence itself stops refusing votes, so a majority of the voters must have it. The voters get time slots
 // to ask for pre-votes, in an order that they all derive alike, so that votes do not split.
 
 import { type Message, MessageType } from "../../../../gen/eraftpb_pb.js";
@@ -8,8 +8,8 @@ import { ACCEPTED, NO_NODE, type NodeId, type StepOutcome } from "../../types.js
 import type { RaftState } from "../state.js";
 import { isEqualCandidate, respondToVoteRequest, startElection } from "./election.js";
 
-/** The first tick may follow at once, so a turn of two ticks lasts at least one whole tick. */
-const TURN_TICKS = 2;
+/** The first tick may follow at once, so a slot of two ticks lasts at least one whole tick. */
+const SLOT_TICKS = 2;
 
 /** See `RawNode.reportLeaderUnreachable`. */
 export function leaderUnreachable(raft: RaftState, successors: readonly NodeId[]): void {
@@ -22,22 +22,22 @@ export function leaderUnreachable(raft: RaftState, successors: readonly NodeId[]
   const place = successors.indexOf(raft.id);
   if (place >= 0) {
     raft.earlyElection = {
-      ticksUntilTurn: place * TURN_TICKS,
-      roundTicks: successors.length * TURN_TICKS,
+      ticksUntilSlot: place * SLOT_TICKS,
+      roundTicks: successors.length * SLOT_TICKS,
       ticksLeft: settings.electionTick,
     };
   }
   if (heldPreVote !== undefined) handleVoteRequest(raft, heldPreVote);
-  takeTurnIfDue(raft);
+  campaignIfDue(raft);
 }
 
 export function tickEarlyElection(raft: RaftState): boolean {
   const { earlyElection } = raft;
   if (earlyElection === undefined) return false;
-  earlyElection.ticksUntilTurn -= 1;
+  earlyElection.ticksUntilSlot -= 1;
   earlyElection.ticksLeft -= 1;
   if (earlyElection.ticksLeft === 0) raft.earlyElection = undefined;
-  return takeTurnIfDue(raft);
+  return campaignIfDue(raft);
 }
 
 /** Handles a vote or pre-vote request, in any role. */
@@ -47,29 +47,29 @@ export function handleVoteRequest(raft: RaftState, message: Message): StepOutcom
   const { earlyElection } = raft;
   if (earlyElection === undefined) return ACCEPTED;
   if (granted) {
-    // The candidate gets a whole turn to win.
-    earlyElection.ticksUntilTurn = Math.max(earlyElection.ticksUntilTurn, TURN_TICKS);
+    // The candidate gets a whole slot to win.
+    earlyElection.ticksUntilSlot = Math.max(earlyElection.ticksUntilSlot, SLOT_TICKS);
   } else if (message.msgType === MessageType.MsgRequestPreVote) {
-    // This node is the better candidate, so it does not wait for that turn to pass.
-    earlyElection.ticksUntilTurn -= TURN_TICKS;
-    takeTurnIfDue(raft);
+    // This node is the better candidate, so it does not wait for that slot to pass.
+    earlyElection.ticksUntilSlot -= SLOT_TICKS;
+    campaignIfDue(raft);
   }
   return ACCEPTED;
 }
 
-/** On a slow network two turns overlap. If each pre-candidate granted the other's request, the vote would split, so the lower id wins. */
+/** On a slow network two slots overlap. If each pre-candidate granted the other's request, the vote would split, so the lower id wins. */
 function outranks(raft: RaftState, message: Message): boolean {
   const isRival = raft.role.kind === "preCandidate" && message.msgType === MessageType.MsgRequestPreVote;
   return isRival && message.term > raft.term && raft.id < message.from && isEqualCandidate(raft, message);
 }
 
-function takeTurnIfDue(raft: RaftState): boolean {
+function campaignIfDue(raft: RaftState): boolean {
   const { earlyElection } = raft;
-  if (earlyElection === undefined || earlyElection.ticksUntilTurn > 0) return false;
-  earlyElection.ticksUntilTurn = earlyElection.roundTicks;
+  if (earlyElection === undefined || earlyElection.ticksUntilSlot > 0) return false;
+  earlyElection.ticksUntilSlot = earlyElection.roundTicks;
   if (raft.defersElections || raft.log.isRestoring) return false;
   const { accepted } = startElection(raft, false);
-  // Without pre-votes the node is a candidate now. Voters that had no evidence yet ignore it, so it keeps its next turn.
+  // Without pre-votes the node is a candidate now. Voters that had no evidence yet ignore it, so it keeps its next slot.
   if (raft.role.kind === "candidate") raft.earlyElection = earlyElection;
   return accepted;
 }

@@ -6,14 +6,14 @@
 
 import type { Clock } from "../../../raft/runtime/ports.js";
 
-export const TURN_MS = 5;
+export const SLICE_MS = 5;
 /** A response takes less than this, so that watches leave most of the time to writes and other calls. */
 const PAUSE_PER_WATCH_MS = 0.05;
 /** Rounds of fewer than 100 watches follow each other at once. */
 const MIN_PAUSE_MS = 5;
 const MAX_PAUSE_MS = 50;
 
-export class WatchTurns {
+export class WatchScheduler {
   readonly #waiting = new Set<() => void>();
   #isActive = false;
   /** Until this time, the watches of the first round start at once. */
@@ -22,7 +22,7 @@ export class WatchTurns {
 
   constructor(private readonly clock: Pick<Clock, "nowMs" | "soon" | "after">) {}
 
-  /** Whether any watches are waiting for their turn. */
+  /** Whether any watches are waiting for their slice. */
   get areAwaited(): boolean {
     return this.#waiting.size > 0;
   }
@@ -36,7 +36,7 @@ export class WatchTurns {
     return undefined;
   }
 
-  /** Counts watches that have run within the turn of another one. */
+  /** Counts watches that have run within the slice of another one. */
   count(watches: number): void {
     this.#activate(this.clock.nowMs());
     this.#directCount += watches;
@@ -45,20 +45,20 @@ export class WatchTurns {
   #activate(nowMs: number): void {
     if (this.#isActive) return;
     this.#isActive = true;
-    this.#directUntilMs = nowMs + TURN_MS;
+    this.#directUntilMs = nowMs + SLICE_MS;
     this.clock.soon(() => void this.#runRounds());
   }
 
   async #runRounds(): Promise<void> {
     const { clock } = this;
     this.#directUntilMs = Number.NEGATIVE_INFINITY;
-    let turnEndMs = clock.nowMs() + TURN_MS;
+    let sliceEndMs = clock.nowMs() + SLICE_MS;
     do {
       const round = [...this.#waiting];
       for (const begin of round) {
-        if (clock.nowMs() >= turnEndMs) {
+        if (clock.nowMs() >= sliceEndMs) {
           await new Promise<void>((resolve) => clock.soon(resolve));
-          turnEndMs = clock.nowMs() + TURN_MS;
+          sliceEndMs = clock.nowMs() + SLICE_MS;
         }
         this.#waiting.delete(begin);
         begin();
