@@ -7,6 +7,8 @@ const COUNTERS = {
   proposalsApplied: 0,
   /** Accepted proposals that ended in an error, whether or not they were applied. */
   proposalsFailed: 0,
+  /** Commands that were refused with `inboxFull`, because the node was overloaded. */
+  proposalsRefused: 0,
   /** Calls of `proposeBatch`. proposalsApplied / proposalBatches is the average batch size. */
   proposalBatches: 0,
   messagesReceived: 0,

@@ -87,6 +87,11 @@ function writeServer(
     "Proposals of this node that failed.",
     counters.proposalsFailed,
   );
+  text.counter(
+    "server_proposals_refused_total",
+    "Commands that this node refused because of overload.",
+    counters.proposalsRefused,
+  );
   text.counter("server_slow_apply_total", "Slow calls of the state machine's apply.", counters.slowApplies);
   text.counter("server_slow_appends_total", "Slow writes to the log.", counters.slowAppends);
   text.counter("server_read_indexes_total", "Linearizable reads served by this node.", counters.readsServed);

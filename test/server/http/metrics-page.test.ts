@@ -102,6 +102,7 @@ test("every metric comes from the right field", () => {
       "server_leader_changes_seen_total = metrics.node.counters.leaderChanges",
       "server_entries_applied_total = metrics.node.counters.entriesApplied",
       "server_proposals_failed_total = metrics.node.counters.proposalsFailed",
+      "server_proposals_refused_total = metrics.node.counters.proposalsRefused",
       "server_slow_apply_total = metrics.node.counters.slowApplies",
       "server_slow_appends_total = metrics.node.counters.slowAppends",
       "server_read_indexes_total = metrics.node.counters.readsServed",

@@ -21,7 +21,10 @@ export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "me
   readonly isRemoved: boolean;
   readonly options: Pick<RaftNodeOptions, "id" | "applyGuard">;
   readonly peers: Pick<Peers, "adopt" | "membership" | "reportedRemoved">;
-  readonly requests: Pick<Requests, "confChanges" | "entryApplied" | "reads" | "skippedBySnapshot">;
+  readonly requests: Pick<
+    Requests,
+    "confChanges" | "entryApplied" | "proposals" | "reads" | "skippedBySnapshot"
+  >;
   readonly role: NodeRole;
   readonly snapshotting: Pick<Snapshotting, "commandApplied" | "progressed">;
 }
@@ -86,6 +89,7 @@ export class ApplyHandler implements ApplyObserver {
   progressed(index: LogIndex): void {
     const { requests, snapshotting } = this.context;
     requests.reads.applied();
+    requests.proposals.progressed(index);
     snapshotting.progressed(index);
     this.scheduleTurn();
   }

@@ -1,4 +1,4 @@
-// Tracks calls that resolve when an entry of this node's log is applied. A call is queued until the node's next turn, and then
+// Tracks calls that resolve when an entry of this node's log is applied. A call is queued until the leader appends it, and then
 // identified by its entry's index and term. Calls keep waiting when the leader is deposed, because the next leader may still
 // commit them.
 
@@ -31,6 +31,7 @@ export class EntryCalls<C extends EntryWaiter> {
    */
   #displaced: Map<number, C[]> | undefined;
   #count = 0;
+  #inLog = 0;
 
   constructor(
     private readonly context: Pick<NodeContext, "wake">,
@@ -41,6 +42,11 @@ export class EntryCalls<C extends EntryWaiter> {
   /** The number of pending calls, queued or in the log. */
   get count(): number {
     return this.#count;
+  }
+
+  /** The number of pending calls that are not in the log. */
+  get queued(): number {
+    return this.#count - this.#inLog;
   }
 
   add(call: C): void {
@@ -58,6 +64,7 @@ export class EntryCalls<C extends EntryWaiter> {
       if (2 * this.#endedInQueue > this.#queued.length) this.#queued = [...this.takeQueued()];
       return;
     }
+    this.#inLog -= 1;
     const index = Number(call.entryId.index);
     if (this.#appended.get(index) === call) {
       this.#appended.delete(index);
@@ -78,9 +85,24 @@ export class EntryCalls<C extends EntryWaiter> {
     return queued;
   }
 
+  /** Removes and returns the pending calls at the front of the queue, up to the first one that `accepts` leaves there. */
+  takeWhile(accepts: (call: C) => boolean): readonly C[] {
+    const queued = this.#queued;
+    if (queued.length === 0) return NONE;
+    // `accepts` may end calls, which compacts the queue.
+    this.#queued = [];
+    const stop = queued.findIndex((each) => !each.call.settled && !accepts(each));
+    const front = queued.splice(0, stop < 0 ? queued.length : stop);
+    const taken = front.filter(({ call }) => !call.settled);
+    this.#endedInQueue = Math.max(0, this.#endedInQueue - (front.length - taken.length));
+    this.#queued = this.#queued.length === 0 ? queued : queued.concat(this.#queued);
+    return taken;
+  }
+
   /** Records that the core has appended the call's entry. */
   appended(call: C, entryId: EntryId): void {
     call.entryId = entryId;
+    this.#inLog += 1;
     const index = Number(entryId.index);
     const before = this.#appended.get(index);
     if (before !== undefined) {

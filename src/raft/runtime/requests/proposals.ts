@@ -1,5 +1,5 @@
-// Tracks pending commands. They are queued until the node's next turn, proposed in batches, and resolved when their entry is
-// applied on this node. They keep waiting when the leader is deposed, because the next leader may still commit them.
+// Tracks pending commands. They are queued until the window has room for them, proposed in batches, and resolved when their entry
+// is applied on this node. They keep waiting when the leader is deposed, because the next leader may still commit them.
 
 import type { Entry } from "../../../gen/eraftpb_pb.js";
 import { isBytes } from "../../../util/bytes.js";
@@ -9,10 +9,11 @@ import type { LogIndex } from "../../core/types.js";
 import { invalid, RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
 import type { ProposalTrace, TraceProposal } from "../tracing.js";
+import { AppendWindow } from "./append-window.js";
 import type { Call, CallHooks, CallOptions, Calls } from "./calls.js";
 import { EntryCalls } from "./entry-calls.js";
 import { ProposalTraces } from "./proposal-traces.js";
-import { droppedBy, noSpace, notLeader, tooManyWaiting } from "./request-errors.js";
+import { droppedBy, noSpace, notLeader, overloaded, tooManyWaiting } from "./request-errors.js";
 
 const NO_CONTEXT = new Uint8Array(0);
 /** With fewer pending proposals the node has CPU time to spare, so waiting for a larger batch would only add latency. */
@@ -20,6 +21,10 @@ const BUSY_PROPOSALS = 8;
 /** A batch of this weight costs little more than its entries. Each of them weighs its size plus `ENTRY_WEIGHT`. */
 const FULL_BATCH_WEIGHT = 64 * 1024;
 const ENTRY_WEIGHT = 512;
+/** A flush that has taken this long leaves the rest of the queue to the next turn. */
+const MAX_FLUSH_MS = 10;
+/** Under overload, the front of the queue is always near its deadline. Without a margin, half of it would time out in the log. */
+const SHEDDING_MARGIN = 2;
 
 /** The log index of an applied command, and the state machine's result for it. */
 export interface ProposeResult {
@@ -41,6 +46,7 @@ export interface ProposalsOptions {
   readonly defaultDeadlineMs: number;
   /** The state machine's minimum time per command in recent calls. */
   readonly commandMs: () => number;
+  readonly appliedIndex: LogIndex;
   readonly traceProposal?: TraceProposal | undefined;
   /** Throws if the state machine refuses a command. */
   readonly check?: ((command: Uint8Array) => void) | undefined;
@@ -82,6 +88,9 @@ class Proposal implements CallHooks {
 
 export class Proposals {
   readonly #entries: EntryCalls<Proposal>;
+  readonly #window: AppendWindow;
+  /** Whether the last flush has left proposals in the queue, and whether one was too late since the queue was last empty. */
+  #backlog: "none" | "waiting" | "shedding" = "none";
   #traces: ProposalTraces | undefined;
   #bytes = 0;
   #queuedWeight = 0;
@@ -91,6 +100,7 @@ export class Proposals {
     private readonly options: ProposalsOptions,
   ) {
     this.#entries = new EntryCalls(context, "the command");
+    this.#window = new AppendWindow(context.clock, options.appliedIndex);
   }
 
   /** The number of pending proposals, queued or in the log. */
@@ -110,7 +120,7 @@ export class Proposals {
     this.options.check?.(data);
     if (space === "exhausted" || (space === "full" && callOptions?.essential !== true)) throw noSpace(space);
     if (this.count >= maxPending || this.#bytes + data.length > maxPendingBytes) {
-      throw tooManyWaiting(this.count, "proposals");
+      throw this.#refusal(tooManyWaiting(this.count, "proposals"));
     }
     this.#requireTime(callOptions);
     const proposal = new Proposal(data, this, calls, callOptions);
@@ -122,20 +132,42 @@ export class Proposals {
     return proposal.call.promise;
   }
 
-  /** Passes all queued proposals to the core, in order and in as few batches as the size limit allows. */
-  flush(node: RawNode): void {
-    const queued = this.#entries.takeQueued();
+  /**
+   * Passes queued proposals to the core, in order and in as few batches as the size limit allows.
+   * @param isWindowed whether those that do not fit into the window stay queued
+   */
+  flush(node: RawNode, isWindowed: boolean): void {
     this.#queuedWeight = 0;
-    for (let from = 0; from < queued.length; ) {
-      const to = endOfBatch(queued, from, this.options.batchBytes);
-      this.#propose(node, queued.slice(from, to));
-      from = to;
+    if (this.#entries.queued > 0) {
+      const { log } = node.raft;
+      const startedMs = this.context.clock.nowMs();
+      const lastIndex = log.lastIndex();
+      const taken = this.#take(Number(lastIndex - log.applied), isWindowed, startedMs);
+      for (let from = 0; from < taken.length; ) {
+        const to = endOfBatch(taken, from, this.options.batchBytes);
+        this.#propose(node, taken.slice(from, to));
+        from = to;
+      }
+      if (log.lastIndex() > lastIndex) this.#window.appended(log.lastIndex(), startedMs);
     }
+    if (this.#entries.queued === 0) this.#backlog = "none";
+    else if (this.#backlog === "none") this.#backlog = "waiting";
   }
 
   /** The commit index has advanced. */
   committed(index: LogIndex): void {
+    this.#window.committed(index);
     this.#traces?.committed(index);
+  }
+
+  /** The entries up to `index` are applied, which makes room in the window. */
+  progressed(index: LogIndex): void {
+    this.#window.applied(index);
+    if (this.#backlog !== "none") this.context.wake();
+  }
+
+  leaderChanged(): void {
+    this.#window.leaderChanged();
   }
 
   /** The entry was applied; `result` is undefined for an entry that carries no command. */
@@ -152,6 +184,7 @@ export class Proposals {
   }
 
   skippedBySnapshot(index: LogIndex): void {
+    this.#window.skipped(index);
     this.#entries.skippedBySnapshot(index);
   }
 
@@ -169,14 +202,56 @@ export class Proposals {
    */
   #requireTime(callOptions: ProposeOptions | undefined): void {
     const deadlineMs = callOptions?.deadlineMs ?? this.options.defaultDeadlineMs;
-    const waitMs = Math.round(this.count * this.options.commandMs());
+    // Only under overload does the window measure the node's full speed.
+    const entryMs = this.#backlog === "shedding" ? this.#window.entryMs : 0;
+    const waitMs = Math.round(this.count * Math.max(this.options.commandMs(), entryMs));
     // An invalid deadline is rejected later, with a specific error.
     if (!(deadlineMs > 0) || waitMs <= deadlineMs) return;
-    throw new RaftNodeError(
-      "inboxFull",
-      `the state machine needs about ${waitMs} ms for the ${this.count} queued proposals, and this one has a ` +
-        `deadline of ${deadlineMs} ms; slow down and retry`,
+    throw this.#refusal(
+      overloaded(
+        `the state machine needs about ${waitMs} ms for the ${this.count} queued proposals, and this one has a ` +
+          `deadline of ${deadlineMs} ms`,
+      ),
     );
+  }
+
+  /** Takes the proposals to append now from the queue, and refuses those that have waited too long to be applied in time. */
+  #take(unapplied: number, isWindowed: boolean, startedMs: number): readonly Proposal[] {
+    const size = isWindowed ? this.#window.size : Number.POSITIVE_INFINITY;
+    let ahead = unapplied;
+    if (ahead >= size) return [];
+    const fillsWindow = ahead + this.#entries.queued > size;
+    return this.#entries.takeWhile((proposal) => {
+      if (ahead >= size) return false;
+      const nowMs = this.context.clock.nowMs();
+      if (ahead > unapplied && nowMs - startedMs >= MAX_FLUSH_MS) {
+        this.context.wake();
+        return false;
+      }
+      if (
+        this.#backlog !== "none" &&
+        this.#isLate(proposal, this.#window.latencyMs(ahead, fillsWindow), nowMs)
+      )
+        this.#shed(proposal, nowMs);
+      else ahead += 1;
+      return true;
+    });
+  }
+
+  #isLate({ call }: Proposal, latencyMs: number, nowMs: number): boolean {
+    return call.deadlineAtMs - nowMs < latencyMs * (this.#backlog === "shedding" ? SHEDDING_MARGIN : 1);
+  }
+
+  #shed({ call }: Proposal, nowMs: number): void {
+    const waitedMs = Math.round(nowMs - call.startedMs);
+    const problem = `the leader is overloaded: after ${waitedMs} ms in its queue, the command would miss its deadline`;
+    call.reject(this.#refusal(overloaded(problem)));
+    this.#backlog = "shedding";
+  }
+
+  #refusal(error: RaftNodeError): RaftNodeError {
+    this.context.metrics.count("proposalsRefused");
+    return error;
   }
 
   #validate(data: Uint8Array): void {
@@ -225,6 +300,7 @@ export class Proposals {
 
   /** Called by the proposal itself. */
   expired({ entryId }: Proposal): RaftNodeError | undefined {
+    if (this.#backlog === "waiting") this.#backlog = "shedding";
     if (entryId === undefined || (this.context.isLeader && this.context.term === entryId.term))
       return undefined;
     return new RaftNodeError(

@@ -37,7 +37,17 @@ export function removedMeanwhile(): RaftNodeError {
 }
 
 export function tooManyWaiting(count: number, what: string): RaftNodeError {
-  return new RaftNodeError("inboxFull", `${count} ${what} are waiting; slow down and retry`);
+  return overloaded(`${count} ${what} are waiting`);
+}
+
+/** The error for a call that the node has no capacity for. It has no stack trace, which would be half the cost of a refusal. */
+export function overloaded(problem: string): RaftNodeError {
+  const { stackTraceLimit } = Error;
+  // Unlike an assignment, this does not throw under `--frozen-intrinsics`.
+  Reflect.set(Error, "stackTraceLimit", 0);
+  const error = new RaftNodeError("inboxFull", `${problem}; slow down and retry`);
+  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  return error;
 }
 
 export function noSpace(space: "full" | "exhausted"): RaftNodeError {

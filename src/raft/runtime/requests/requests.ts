@@ -38,6 +38,7 @@ export class Requests {
       batchBytes: limits.proposalBatchBytes,
       defaultDeadlineMs: limits.defaultDeadlineMs,
       commandMs,
+      appliedIndex: appliedIndex(),
       check: options.checkProposal,
       traceProposal: settings.traceProposal,
     });
@@ -68,7 +69,8 @@ export class Requests {
   flush(node: RawNode, acceptsEntries: boolean): void {
     const { role } = node.raft;
     if (acceptsEntries || role.kind !== "leader" || role.transferTarget !== undefined) {
-      this.proposals.flush(node);
+      // The core rejects proposals during a transfer, so the earlier ones do not wait for the window.
+      this.proposals.flush(node, role.kind === "leader" && !this.transfers.inProgress);
       this.confChanges.flush(node);
     }
     this.reads.flush(node);
@@ -89,6 +91,7 @@ export class Requests {
   }
 
   leaderChanged(): void {
+    this.proposals.leaderChanged();
     this.reads.leaderChanged();
     this.transfers.leaderChanged();
     this.leaderWaits.leaderChanged();
