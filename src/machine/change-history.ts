@@ -2,7 +2,6 @@
 // large buffers, because thousands of small objects that outlive a garbage collection would slow down every command.
 
 import type { LogIndex } from "../raft/core/types.js";
-import type { Cancel } from "../raft/runtime/ports.js";
 import type { ChangeHistoryLimits } from "./definition.js";
 import { ChangesCompacted } from "./errors.js";
 
@@ -17,8 +16,6 @@ export interface AppliedCommand {
 /** Chunks start small, because a process can have thousands of groups that are rarely written. */
 const FIRST_CHUNK_BYTES = 1024;
 const MAX_CHUNK_BYTES = 256 * 1024;
-/** While a feed waits for its turn, the lag is not its fault, so the history may grow to this multiple of its limits. */
-const WAITING_FACTOR = 8;
 
 /** A stored change is its index, its time and the length of its data, followed by its data and its outcome. */
 const NOW_AT = 8;
@@ -63,13 +60,22 @@ class Chunk {
     return this.#offsetAt(position + 1) - this.#offsetAt(position);
   }
 
-  firstAfter(index: LogIndex): AppliedCommand | undefined {
+  bytesFrom(position: number): number {
+    return this.#offsetAt(this.count) - this.#offsetAt(position);
+  }
+
+  positionAfter(index: LogIndex): number {
     let position = 0;
     for (let high = this.count; position < high; ) {
       const middle = (position + high) >>> 1;
       if (this.indexAt(middle) <= index) position = middle + 1;
       else high = middle;
     }
+    return position;
+  }
+
+  firstAfter(index: LogIndex): AppliedCommand | undefined {
+    const position = this.positionAfter(index);
     if (position === this.count) return undefined;
     const offset = this.#offsetAt(position);
     const outcomeAt = offset + HEADER_BYTES + this.#view.getUint32(offset + DATA_LENGTH_AT);
@@ -87,15 +93,12 @@ class Chunk {
 }
 
 export class ChangeHistory {
-  /** The number of feeds that wait for their turn. */
-  waitingFeeds = 0;
   #chunks: Chunk[] = [];
   /** The number of changes in the first chunk that have been dropped. */
   #dropped = 0;
   #count = 0;
   #bytes = 0;
   #compactedIndex: LogIndex = 0n;
-  readonly #listeners = new Set<() => void>();
 
   constructor(private readonly limits: ChangeHistoryLimits) {}
 
@@ -104,14 +107,7 @@ export class ChangeHistory {
     return this.#compactedIndex;
   }
 
-  get isWatched(): boolean {
-    return this.#listeners.size > 0;
-  }
-
-  get watchers(): number {
-    return this.#listeners.size;
-  }
-
+  /** The limits apply only at the next `trim`. */
   append(change: AppliedCommand): void {
     const size = HEADER_BYTES + change.data.length + change.outcome.length;
     let chunk = this.#chunks.at(-1);
@@ -124,9 +120,30 @@ export class ChangeHistory {
     chunk.append(change);
     this.#count += 1;
     this.#bytes += size;
-    const { maxChanges, maxBytes } = this.limits;
-    const factor = this.waitingFeeds > 0 ? WAITING_FACTOR : 1;
-    while (this.#count > factor * maxChanges || this.#bytes > factor * maxBytes) this.#dropOldest();
+  }
+
+  /**
+   * Drops the oldest changes, down to a multiple of the limits.
+   * @param keepAfter the changes after this index stay, whatever their size
+   */
+  trim(factor: number, keepAfter: LogIndex | undefined): void {
+    for (let chunk = this.#chunks[0]; chunk !== undefined; chunk = this.#chunks[0]) {
+      if (!this.#exceeds(factor, this.#count, this.#bytes)) return;
+      if (keepAfter !== undefined && chunk.indexAt(this.#dropped) > keepAfter) return;
+      this.#dropOldest(chunk);
+    }
+  }
+
+  /** Whether the changes after an index exceed a multiple of the limits. */
+  exceedsLimits(factor: number, after: LogIndex): boolean {
+    if (!this.#exceeds(factor, this.#count, this.#bytes)) return false;
+    let [count, bytes] = [0, 0];
+    for (const chunk of this.#chunks) {
+      const position = chunk.positionAfter(after);
+      count += chunk.count - position;
+      bytes += chunk.bytesFrom(position);
+    }
+    return this.#exceeds(factor, count, bytes);
   }
 
   /** Empties the history, because the state has been replaced. */
@@ -149,19 +166,11 @@ export class ChangeHistory {
     return this.#chunks[at]?.firstAfter(after) ?? this.#chunks[at + 1]?.firstAfter(after);
   }
 
-  /** Registers a listener for `notify`. */
-  watch(listener: () => void): Cancel {
-    this.#listeners.add(listener);
-    return () => this.#listeners.delete(listener);
+  #exceeds(factor: number, count: number, bytes: number): boolean {
+    return count > factor * this.limits.maxChanges || bytes > factor * this.limits.maxBytes;
   }
 
-  notify(): void {
-    for (const listener of this.#listeners) listener();
-  }
-
-  #dropOldest(): void {
-    const chunk = this.#chunks[0];
-    if (chunk === undefined) return;
+  #dropOldest(chunk: Chunk): void {
     this.#compactedIndex = chunk.indexAt(this.#dropped);
     this.#bytes -= chunk.sizeAt(this.#dropped);
     this.#count -= 1;

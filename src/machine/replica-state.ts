@@ -131,7 +131,8 @@ export class ReplicaState {
 
   async #backendFor(definition: Machine, clock: WorkClock): Promise<StateBackend<unknown>> {
     if (definition === this.definition) return this.backend;
-    const { history } = this.backend;
+    // Feeds read the old history until the new state takes over.
+    const history = new ChangeHistory(this.machine.changeHistory);
     const { openMemory } = definition.storage;
     if (openMemory === undefined) {
       this.#durable ??= await openDurable(this.machine, this.dir, history, this.logger);

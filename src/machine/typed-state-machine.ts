@@ -37,6 +37,7 @@ import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
 import { Migrator, type SliceClock } from "./migration/migrator.js";
 import { copyValue, encodeValue } from "./plain-data.js";
+import { OpenFeeds } from "./replica/open-feeds.js";
 import { TaskHealth } from "./replica/task-health.js";
 import { ReplicaState } from "./replica-state.js";
 import { otherStorage, programFileIn, requireProgramFor } from "./required-program.js";
@@ -101,7 +102,7 @@ function reject<Code extends string, Details>(
 export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implements StateMachine {
   readonly reuseRestoreBuffer = true;
   readonly commandFormats: CommandFormats | undefined;
-  readonly history: ChangeHistory;
+  readonly feeds: OpenFeeds = new OpenFeeds(this);
   /** An embedded node sets it. Without it, applying a command reads no clock. */
   commandMetrics: Pick<CommandMetrics, "measure"> | undefined;
   /** The failures of the `whileLeader` tasks of this replica. */
@@ -128,12 +129,16 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.needsSnapshot = new Promise((resolve) => {
       this.#requestSnapshot = resolve;
     });
-    this.history = state.backend.history;
     this.commandFormats = machine.version === 1 ? undefined : this.#migrator;
   }
 
   get #backend(): StateBackend<Types["state"]> {
     return this.#state.backend;
+  }
+
+  /** A migration replaces it together with the state. */
+  get history(): ChangeHistory {
+    return this.#backend.history;
   }
 
   /** The definition that applies now: `machine`, or a previous one until the state has been migrated. */
@@ -156,7 +161,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   get applyProgress(): number {
-    return this.#migrator.progress + this.#setupSlices;
+    return this.#migrator.progress + this.#setupSlices + this.feeds.waits;
   }
 
   /** The live state on this node. Do not change it: only this replica would have the change. */
@@ -212,7 +217,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   get isWatched(): boolean {
-    return this.history.isWatched;
+    return this.feeds.size > 0;
   }
 
   apply(
@@ -220,7 +225,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     appliedIndex: LogIndex,
     maxResultBytes?: number,
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]> {
-    const writable = this.#backend.whenWritable();
+    const writable = this.#backend.whenWritable() ?? this.feeds.holdCommands();
     if (writable !== undefined)
       return writable.then(() => this.apply(commands, appliedIndex, maxResultBytes));
     const outcomes: Uint8Array[] = [];
@@ -254,7 +259,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     const last = outcomes.length < commands.length ? commands[outcomes.length - 1] : undefined;
     this.#backend.advance(last?.index ?? appliedIndex);
     this.#state.recordProgram();
-    this.history.notify();
+    this.feeds.publish();
     return outcomes;
   }
 
@@ -301,7 +306,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     await this.#state.restore(appliedIndex, readRecords(body), this.clock);
     this.#state.recordProgram();
     this.#state.reportUndeclaredNames();
-    this.history.notify();
+    this.feeds.publish();
   }
 
   contents(): StateContents | Promise<StateContents | undefined> {

@@ -1,6 +1,7 @@
 import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import { defineDurableMachine, defineMachine } from "../../src/machine/index.js";
+import { BusyClock } from "../support/busy-clock.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { copyState, inChunks, snapshotOf, standalone } from "./support.js";
 
@@ -40,7 +41,8 @@ test("the feed yields newly applied commands, except rejected and duplicate ones
 });
 
 test("the feed resumes from a retained or future index, but not a compacted one", async () => {
-  const { commands, changes } = await standalone(machine);
+  // The history would grow for a feed that has had to wait for the event loop.
+  const { commands, changes } = await standalone(machine, { clock: new BusyClock() });
   const [slow, ahead] = [changes(), changes({ after: 4n }).next()];
   for (let count = 0; count < 5; count += 1) await commands.add(1);
 

@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { cpSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, expectTypeOf, onTestFinished, test } from "vitest";
 import { encodeEnableVersion, encodeMigration } from "../../src/machine/entry-format.js";
 import {
@@ -221,6 +222,28 @@ async function enable(stateMachine: TypedStateMachine, typedMachineFormat?: numb
 function balanceOf(stateMachine: TypedStateMachine, name: string): unknown {
   return stateMachine.runQuery((state) => stateMachine.definition.queries.get("balance")?.(state, name));
 }
+
+test.each<[string, Machine]>([
+  ["memory", inCents()],
+  ["tables", inTables()],
+])("a feed yields the same changes at every moment of a migration to %s", async (_, machine) => {
+  const old = await standalone(first);
+  for (let count = 0; count < 3; count += 1) await old.commands.deposit(deposit);
+  const { stateMachine, changes } = await standalone(machine, { dir: temporaryFolder() });
+  for (const data of old.log) await applyEntry(stateMachine, data);
+  let isMigrated = false;
+  const migration = enable(stateMachine).finally(() => {
+    isMigrated = true;
+  });
+  const counts = new Set<number>();
+  for (; !isMigrated; await nextTurn()) {
+    let count = 0;
+    for await (const _ of changes({ after: 0n, until: 3n })) count += 1;
+    counts.add(count);
+  }
+  await migration;
+  expect([...counts]).toEqual([3]);
+});
 
 test("entries that were written for the old state do not harm the new one", async () => {
   const old = await standalone(first);

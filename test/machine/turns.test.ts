@@ -1,5 +1,6 @@
 // Tests that the event loop keeps turning, however many feeds and commands wait.
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { defineMachine } from "../../src/machine/index.js";
@@ -85,4 +86,58 @@ test("feeds that wait for their turn get a burst that exceeds the history, which
   expect(await Promise.all(feeds)).toEqual(feeds.map(() => 20));
   await commands.work(0);
   await expect(changes({ after: 10n }).next()).rejects.toThrow("cannot resume");
+});
+
+test.each([
+  { feeds: 9, consumeMs: 5, pauses: false },
+  { feeds: 16, consumeMs: 1, pauses: false },
+  { feeds: 16, consumeMs: 1, pauses: true },
+])(
+  "commands wait for $feeds feeds that ask for their next change (pauses: $pauses)",
+  async ({ feeds, consumeMs, pauses }) => {
+    const { clock, commands, changes } = await start(10);
+    const follow = async () => {
+      let count = 0;
+      for await (const _ of changes({ until: 300n })) {
+        clock.jump(consumeMs);
+        count += 1;
+        if (pauses && count % 50 === 0) await nextTurn();
+      }
+      return count;
+    };
+    const counts = Promise.all(Array.from({ length: feeds }, follow));
+    const write = async () => {
+      for (let count = 0; count < 300; count += 1) {
+        await commands.work(0);
+        if (count % 10 === 0) await nextTurn();
+      }
+      expect(await counts).toEqual(Array(feeds).fill(300));
+    };
+    expect(await clock.longestTurnOf(write)).toBeLessThanOrEqual(100);
+  },
+);
+
+test("commands never wait for a feed that has stopped asking", async () => {
+  const { commands, changes } = await start(5);
+  const feeds = Array.from({ length: 20 }, () => changes());
+  await Promise.all([...feeds.map((feed) => feed.next()), commands.work(0)]);
+  for (let count = 0; count < 50; count += 1) await commands.work(0);
+  await expect(feeds[0]?.next()).rejects.toThrow("cannot resume");
+  await expect(changes({ after: 40n }).next()).rejects.toThrow("cannot resume");
+});
+
+test("a feed that asks gets a whole batch that exceeds the history", async () => {
+  const [leader, { stateMachine, changes }] = [await start(), await start(1)];
+  for (let count = 0; count < 20; count += 1) await leader.commands.work(0);
+  const follow = async () => {
+    let count = 0;
+    for await (const _ of changes({ until: 20n })) count += 1;
+    return count;
+  };
+  const following = follow();
+  await stateMachine.apply(
+    leader.log.map((data, at) => ({ index: BigInt(at + 1), term: 1n, data })),
+    20n,
+  );
+  expect(await following).toBe(20);
 });

@@ -3,7 +3,6 @@
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
-import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { quarantined } from "../../raft/runtime/requests/request-errors.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
@@ -14,6 +13,8 @@ import { ChangesCompacted } from "../errors.js";
 import type { Machine } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
+import type { OpenFeed } from "./open-feeds.js";
+import type { ReplicaServices } from "./replica-port.js";
 
 /** A command that was applied, as `Change<typeof machine>`. Rejected and repeated commands change nothing, and do not appear. */
 export type Change<M extends Machine = Machine> = {
@@ -50,9 +51,11 @@ const PROMPT_MS = 15;
 
 /** It is not a generator, because `return` must also end a `next` that is waiting. */
 export class ChangeFeed implements AsyncIterableIterator<Change> {
-  #after: LogIndex;
-  /** The time of the change at `#after`, until it has been compared with the history. */
-  #expectedNow: number | undefined;
+  readonly #progress: { -readonly [Key in keyof OpenFeed]: OpenFeed[Key] };
+  /** The number of calls of `next` that have not returned. */
+  #calls = 0;
+  /** The position at which the feed was opened, until it has been compared with the history. */
+  #unverified: { readonly now: number | undefined } | undefined;
   /** The leader's commit index, which includes every change that any node has yielded. */
   #committed: LogIndex | undefined;
   #isDone = false;
@@ -68,7 +71,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   /** @param stopped is aborted with an error when the node stops */
   constructor(
     private readonly stateMachine: TypedStateMachine,
-    private readonly node: Partial<Pick<RaftNode, "isQuarantined" | "readIndex">>,
+    private readonly port: Pick<ReplicaServices, "node" | "wasRecovered">,
     private readonly stopped: AbortSignal,
     { after = stateMachine.appliedIndex, until, signal }: ChangesOptions,
   ) {
@@ -82,10 +85,12 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     }
     if (until !== undefined && (typeof until !== "bigint" || until < 0n))
       throw invalid(`until must be a log index (a bigint such as 12n), but is ${shown(until)}`);
-    this.#after = index;
+    this.#progress = { after: index, isAsking: false, isDelayed: false, onChange: this.#onChange };
     this.#until = until;
     this.#turns = Turns.of(stateMachine.clock, "feeds");
-    this.#expectedNow = isChange ? after.now : undefined;
+    // Without a recovery, a bare index that the log has not reached is in the future.
+    if (isChange || port.wasRecovered?.() === true)
+      this.#unverified = { now: isChange ? after.now : undefined };
     this.#signal = checkedSignal(signal, invalid);
   }
 
@@ -94,16 +99,21 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   }
 
   async next(): Promise<IteratorResult<Change, undefined>> {
+    const progress = this.#progress;
+    this.#calls += 1;
+    progress.isAsking = true;
     try {
       while (!this.#isDone && this.#signal?.aborted !== true) {
-        if (this.node.isQuarantined === true) throw quarantined("readDropped");
+        if (this.port.node.isQuarantined === true) throw quarantined("readDropped");
         this.#stopWatching ??= this.#watch();
-        if (this.#expectedNow !== undefined) this.#requireSameHistory();
-        const applied = this.stateMachine.history.next(this.#after);
+        if (this.#unverified !== undefined) this.#requireSameHistory(this.#unverified.now);
+        const applied = this.stateMachine.history.next(progress.after);
         if (this.#endsBefore(applied)) return this.return();
-        if (applied === undefined) this.stopped.throwIfAborted();
-        else if (this.#takeTurn()) {
-          this.#after = applied.index;
+        if (applied === undefined) {
+          this.stopped.throwIfAborted();
+          progress.isDelayed = false;
+        } else if (this.#takeTurn()) {
+          progress.after = applied.index;
           return { done: false, value: this.#decode(applied) };
         }
         this.#endTurn();
@@ -112,6 +122,9 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     } catch (error) {
       this.#end();
       throw error;
+    } finally {
+      this.#calls -= 1;
+      progress.isAsking = this.#calls > 0;
     }
     return DONE;
   }
@@ -127,24 +140,24 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   }
 
   /** A cluster that was rebuilt or recovered uses indexes again, but at other times. @throws ChangesCompacted */
-  #requireSameHistory(): void {
+  #requireSameHistory(now: number | undefined): void {
     const { history, appliedIndex } = this.stateMachine;
-    const after = this.#after;
+    const { after } = this.#progress;
     if (after > appliedIndex && after <= (this.#committed ?? after)) {
       if (this.#committed === undefined) this.#askLeader();
       return;
     }
-    const found = after > history.compactedIndex ? history.next(after - 1n) : "compacted";
-    if (found !== "compacted" && (found?.index !== after || found.now !== this.#expectedNow)) {
+    const found = now !== undefined && after > history.compactedIndex ? history.next(after - 1n) : "unknown";
+    if (after > appliedIndex || (found !== "unknown" && (found?.index !== after || found.now !== now))) {
       const problem = "the change belongs to another cluster, or was lost";
       throw new ChangesCompacted(after, history.compactedIndex, problem);
     }
-    this.#expectedNow = undefined;
+    this.#unverified = undefined;
   }
 
   /** Either this node lags, or its group has never reached the index. Without a leader, the next applied entry asks again. */
   #askLeader(): void {
-    this.node.readIndex?.().then(
+    this.port.node.readIndex().then(
       (committed) => {
         this.#committed = committed;
         this.#wake();
@@ -154,7 +167,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   }
 
   #watch(): Cancel {
-    const cancels = [this.stateMachine.history.watch(this.#onChange), onAbortOf(this.stopped, this.#wake)];
+    const cancels = [this.stateMachine.feeds.add(this.#progress), onAbortOf(this.stopped, this.#wake)];
     if (this.#signal !== undefined) cancels.push(onAbortOf(this.#signal, () => this.#end()));
     return () => {
       for (const cancel of cancels) cancel();
@@ -182,10 +195,8 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   #awaitTurn(): void {
     if (this.#turn === "awaited") return;
     this.#turn = "awaited";
-    const { history } = this.stateMachine;
-    history.waitingFeeds += 1;
+    this.#progress.isDelayed = true;
     void this.#turns.runLater(() => {
-      history.waitingFeeds -= 1;
       this.#turn = "granted";
       this.#wake();
     });
@@ -193,7 +204,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
 
   readonly #onChange = (): void => {
     if (this.#waiting.length === 0 || this.#turn === "awaited") return;
-    if (this.stateMachine.history.watchers > MAX_WOKEN_AT_ONCE) {
+    if (this.stateMachine.feeds.size > MAX_WOKEN_AT_ONCE) {
       this.#awaitTurn();
       return;
     }

@@ -50,4 +50,7 @@ export interface ReplicaPort {
 }
 
 /** A port without its `write`, for which the typed API has a `CommandRoute`. */
-export type ReplicaServices = Omit<ReplicaPort, "write">;
+export interface ReplicaServices extends Omit<ReplicaPort, "write"> {
+  /** Whether the cluster may have used log indexes twice. Default: it has not. */
+  wasRecovered?(): boolean;
+}

@@ -111,7 +111,7 @@ export function routedReplica(
   return {
     commands: Object.fromEntries(commands),
     queries: Object.fromEntries(queries),
-    changes: (options = {}) => new ChangeFeed(stateMachine, port.node, stopped, options),
+    changes: (options = {}) => new ChangeFeed(stateMachine, port, stopped, options),
     whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, work),
   };
 }
