@@ -1,3 +1,4 @@
+import { inspect, isDeepStrictEqual } from "node:util";
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import { encodeCommand, encodeEnableVersion, encodeSetup } from "../../src/machine/entry-format.js";
@@ -9,6 +10,7 @@ import {
 } from "../../src/machine/index.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { testCluster } from "../../src/testing.js";
+import { durableFromTheStart } from "./releases.js";
 
 const machine = defineMachine({
   initial: { total: 0 },
@@ -36,6 +38,21 @@ test("a test cluster fails a reader that changes the state", async () => {
   expect(await node.read(({ state }) => structuredClone(state))).toEqual({ total: 0 });
   const change = node.read(({ state }) => Object.assign(state, { total: 1 }));
   await expect(change).rejects.toThrow("only inside a command handler");
+});
+
+test("assertions compare and print the rows that tables had when the state was read", async () => {
+  await using cluster = await testCluster({ machine: durableFromTheStart(1), size: 1 });
+  const node = await cluster.leader();
+  const before = node.state;
+  await node.commands.deposit({ name: "ada", amount: 5 });
+  const after = node.state;
+  await node.commands.ping();
+
+  expect([before.balances.get("ada"), after.balances.get("ada")]).toEqual([undefined, 5]);
+  expect(after).not.toEqual(before);
+  expect(after).toEqual(node.state);
+  expect([isDeepStrictEqual(after, before), isDeepStrictEqual(after, node.state)]).toEqual([false, true]);
+  expect(inspect(after)).toBe("{ balances: Map(1) { 'ada' => 5 } }");
 });
 
 test("a first command that fails while the initial state is recorded is known not to be applied", async () => {

@@ -1,7 +1,6 @@
 // A node of a test cluster that runs a typed machine.
 
 import type { Copied } from "../../machine/definition.js";
-import { detached } from "../../machine/detached.js";
 import { NEWEST_FORMAT } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";
 import { readOnlyError } from "../../machine/memory/scope.js";
@@ -18,6 +17,7 @@ import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import { messageOf } from "../../util/thrown.js";
 import type { NodeProcess } from "./node-process.js";
+import { stateCopy } from "./state-copy.js";
 import { TestNode } from "./test-node.js";
 import type { World } from "./world.js";
 
@@ -47,9 +47,9 @@ export class TestReplica<M extends Machine = Machine>
     this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));
   }
 
-  /** The state on this node, which may lag behind the leader's. A state in memory is copied, so that assertions can compare it. */
+  /** A copy of the state on this node, which may lag behind the leader's. Assertions can compare it, also if it consists of tables. */
   get state(): Copied<M["types"]["state"]> {
-    return detached(this.machine.state);
+    return stateCopy(this.machine);
   }
 
   /** @throws TypeError if `reader` changes a state in memory, which a real node would not notice before the next comparison */
