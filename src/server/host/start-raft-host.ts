@@ -213,7 +213,7 @@ function serveGroups<M extends StateMachine>(
   managed: ManagedHost,
 ) {
   const views = managed.groups;
-  const readiness = new HostReadiness(host, groups);
+  const readiness = new HostReadiness(host, groups, managed.directory);
   const hostRoutes = hostServiceRoutes(host, managed, groups);
   const toPeers = peerRoutes(host, (id, _, message) => groups.join(id, readInvitation(message)));
   const withoutGroup = routesWithoutGroup(host, groups);

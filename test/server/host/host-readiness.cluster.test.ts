@@ -10,6 +10,10 @@ import { begin, start } from "../host.js";
 
 const INJECTED = new Error("injected failure");
 
+function expecting(ids: readonly bigint[] = [], isComplete = true) {
+  return async () => ({ ids: new Set(ids), isComplete });
+}
+
 /** The possible states of a group in a process that has just started. */
 const CATCHING_UP = [false, true].flatMap((hasLeader) =>
   [false, true].flatMap((isWhole) => [9_999, 10_000].map((openForMs) => ({ hasLeader, isWhole, openForMs }))),
@@ -18,7 +22,7 @@ const CATCHING_UP = [false, true].flatMap((hasLeader) =>
 test("a process has caught up once each group is current or has long had no leader", async () => {
   const { host, groups } = await start();
   const queue = new GroupQueue(host.clock, 1_000);
-  const catchUp = () => new GroupsCatchUp(groups, queue, host.clock);
+  const catchUp = () => new GroupsCatchUp(groups, queue, host.clock, expecting());
   const openForMs = vi.spyOn(groups, "openForMs", "get").mockReturnValue(0);
   /** Opens a group and returns a function that sets its state. */
   const open = async (id: bigint) => {
@@ -57,7 +61,8 @@ test("a process has not caught up while a group without a leader waits for its t
   const queue = new GroupQueue(clock, 60_000, 1);
   const turns = [1, 2].map(() => queue.request("catchUp", () => {}));
   vi.spyOn(groups.find(7n)?.open?.group.node ?? expect.fail(), "leaderId", "get").mockReturnValue(undefined);
-  const catchUp = new GroupsCatchUp({ list: () => groups.list(), openForMs: 60_000 }, queue, host.clock);
+  vi.spyOn(groups, "openForMs", "get").mockReturnValue(60_000);
+  const catchUp = new GroupsCatchUp(groups, queue, host.clock, expecting());
   await clock.advance(20_000);
   expect(await catchUp.countMissing()).toBe(1);
   for (const turn of turns) turn.end();
@@ -65,9 +70,35 @@ test("a process has not caught up while a group without a leader waits for its t
   expect(await catchUp.countMissing()).toBe(0);
 });
 
+test("a process waits for the groups that only its peers know, while they keep arriving", async () => {
+  const { groups } = await start();
+  const clock = new ManualClock();
+  const catchUp = new GroupsCatchUp(groups, new GroupQueue(clock, 1_000), clock, expecting([7n, 8n, 9n]));
+  const missingAfter = (ms: number) => clock.advance(ms).then(() => catchUp.countMissing());
+  expect(await missingAfter(0)).toBe(3);
+  const arrived = (await groups.open(7n, begin())).started.node;
+  vi.spyOn(arrived, "leaderId", "get").mockReturnValue(1n);
+  vi.spyOn(arrived, "readIndex").mockResolvedValue(1n);
+  expect([await missingAfter(9_000), await missingAfter(9_999)]).toEqual([2, 2]);
+  const empty = (await groups.open(8n, { members: [] })).started.node;
+  const leader = vi.spyOn(empty, "leaderId", "get").mockReturnValue(2n);
+  expect(await missingAfter(1), "a leader is sending a snapshot").toBe(1);
+  leader.mockReturnValue(undefined);
+  expect(await missingAfter(0)).toBe(0);
+});
+
+test("a process waits for ten seconds if a live peer does not name its groups", async () => {
+  const { groups } = await start();
+  const clock = new ManualClock();
+  const catchUp = new GroupsCatchUp(groups, new GroupQueue(clock, 1_000), clock, expecting([], false));
+  expect(await catchUp.countMissing()).toBeUndefined();
+  await clock.advance(10_000);
+  expect(await catchUp.countMissing()).toBe(0);
+});
+
 test("a host reports why it is not ready, and whether it is alive", async () => {
   const { host, groups } = await start();
-  const readiness = new HostReadiness(host, groups);
+  const readiness = new HostReadiness(host, groups, { peers: () => [] });
   const reasons = async () => {
     const { ready, checks } = await readiness.check();
     const failed = checks.flatMap(({ name, ok, detail }) => (ok ? [] : `${name}: ${detail}`));

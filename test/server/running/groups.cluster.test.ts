@@ -65,6 +65,30 @@ describe("operating many groups", () => {
     expect(metrics).toContain("raftnode_server_out_of_space 0\n");
   });
 
+  test("a restarted process is ready once it has the groups that were created meanwhile", async () => {
+    const hosts = await startHosts(3);
+    await createEverywhere(hosts, 1);
+    await leaderOf(hosts, 1);
+    const { at, dataDir, host } = byId(hosts, 3n);
+    await expect.poll(() => host.group(1)?.node.leaderId).toBeDefined();
+    await host.close();
+    const others = hosts.slice(0, 2);
+    const members = hosts.map((each) => each.at);
+    await Promise.all(others.map((each) => each.host.createGroup({ id: 2, members })));
+    await leaderOf(others, 2);
+    const blocked = new BlockedTextStateMachine();
+    const group = (id: bigint) => (id === 2n ? { stateMachine: () => blocked } : SHARD);
+    const again = await start(at, dataDir, group, { http: "127.0.0.1:0" });
+    const url = `http://127.0.0.1:${again.host.httpAddress?.port}/readyz?verbose`;
+    const readyz = async () => (await fetch(url)).text();
+    await again.host.group(1)?.node.leaderKnown({ deadlineMs: 20_000 });
+    await again.host.group(1)?.node.readIndex({ deadlineMs: 20_000 });
+    expect(await readyz()).toContain("[-] groups:");
+    blocked.unblock();
+    await expect.poll(readyz).toMatch(/\nready\n$/);
+    expect(again.host.group(2)?.node.isMember).toBe(true);
+  });
+
   test("any process reports all processes and groups, including unhealthy ones", async () => {
     const hosts = await startHosts(2);
     for (const id of [1, 2]) await createEverywhere(hosts, id);

@@ -7,6 +7,8 @@ import {
   type ReadinessCheck,
   type ReadinessReports,
 } from "../../services/monitoring/readiness.js";
+import type { Directory } from "../directory/directory.js";
+import { askForExpectedGroups } from "../groups/expected-groups.js";
 import { isUnhealthy } from "../groups/group-list.js";
 import type { GroupView } from "../groups/group-view.js";
 import { GroupsCatchUp } from "../groups/groups-catch-up.js";
@@ -23,8 +25,11 @@ export class HostReadiness<M extends StateMachine> implements ReadinessReports {
   constructor(
     private readonly host: HostProcess,
     private readonly groups: HostedGroups<M>,
+    directory: Pick<Directory, "peers">,
   ) {
-    this.#catchUp = new GroupsCatchUp(groups, host.network.transport.liveness.queue, host.clock);
+    this.#catchUp = new GroupsCatchUp(groups, host.network.transport.liveness.queue, host.clock, () =>
+      askForExpectedGroups(host, directory.peers()),
+    );
     void host.fatal.then(() => {
       this.#isFatal = true;
     });
@@ -62,8 +67,9 @@ export class HostReadiness<M extends StateMachine> implements ReadinessReports {
   }
 }
 
-function groupsDetail(isOpening: boolean, missing: number, impaired: number): string {
+function groupsDetail(isOpening: boolean, missing: number | undefined, impaired: number): string {
   if (isOpening) return "the groups in the data folder are being opened";
+  if (missing === undefined) return "the other nodes have not said yet which groups this node belongs to";
   if (missing === 0 && impaired > 0) return `${impaired} groups cannot serve on this node: see /status`;
   return missing > 0
     ? `${missing} groups have not caught up with their leaders since the start`
