@@ -1,7 +1,7 @@
 // Diagnoses a cluster from the metrics of its nodes, and gives advice for each problem.
 
 import type { Member } from "../../gen/service_pb.js";
-import { maxOf } from "../../raft/core/types.js";
+import { maxOf, minOf } from "../../raft/core/types.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { checkAgreement } from "./check-agreement.js";
@@ -17,18 +17,18 @@ import {
 import { fullNodeFinding } from "./check-space.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { cannotServe } from "./impairment.js";
+import { lags } from "./lag.js";
 import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult, newestTerm } from "./node-result.js";
 
 /** Maximum clock skew. Raft does not need synchronized clocks, but certificates and comparing logs do. */
 const MAX_SKEW_MS = 2_500;
-/** A follower that is further behind than this counts as lagging. */
-export const MAX_LAG_ENTRIES = 1_000n;
 const MAX_PENDING_PROPOSALS = 1_000n;
 const MANY_VOTERS = 7;
 const CLUSTER = "cluster";
 
-export function checkCluster(results: readonly NodeResult[]): Finding[] {
+/** @param earlierCommit the commit index a moment before these results, if the nodes were queried twice */
+export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n): Finding[] {
   const allResponses = results.filter(hasResponded);
   const responses = firstOfEachNode(allResponses);
   const [first] = responses;
@@ -59,7 +59,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
     ...checkAgreement(
       responses.map(({ metrics: { id, agreement } }) => ({ node: id, group: undefined, agreement })),
     ),
-    ...checkProgress(responses, members, voters),
+    ...checkProgress(responses, members, voters, earlierCommit),
     ...checkSpace(responses, voters),
     ...checkDisks(responses),
     ...checkSnapshotFailures(responses),
@@ -222,6 +222,7 @@ function checkProgress(
   responses: readonly NodeResponse[],
   members: readonly Member[],
   voters: ReadonlySet<bigint>,
+  earlierCommit: bigint,
 ): Finding[] {
   const leader = leadersAmong(responses)[0]?.metrics;
   const commit = responses.reduce((most, { metrics }) => maxOf(most, metrics.commit), 0n);
@@ -231,7 +232,7 @@ function checkProgress(
     const lag = commit - applied;
     const learner = members.find((member) => member.id === id)?.learner === true;
     const name = `${learner ? "learner" : "node"} ${id}`;
-    if (lag > MAX_LAG_ENTRIES) {
+    if (lags(applied, commit, learner || voters.has(id) ? earlierCommit : 0n)) {
       const says = `it has applied ${applied} of ${commit} entries`;
       findings.push((voters.has(id) ? passing : warning)("lag", name, says, remedy("lagging")));
     } else if (learner) {
@@ -265,8 +266,7 @@ function checkProgress(
       findings.push(warn("peer", `node ${peer.id}`, says, remedy("awaitOperation")));
     }
   }
-  if (findings.length === 0)
-    findings.push(ok("lag", CLUSTER, `every node has applied all committed entries, up to ${commit}`));
+  if (findings.length === 0) findings.push(ok("lag", CLUSTER, describeProgress(responses, members, commit)));
   const changing = responses.filter(({ metrics }) => metrics.membership?.joint === true);
   if (changing.length > 0) {
     // A removed node may never learn that the change has finished.
@@ -276,8 +276,25 @@ function checkProgress(
   return findings;
 }
 
+function describeProgress(
+  responses: readonly NodeResponse[],
+  members: readonly Member[],
+  commit: bigint,
+): string {
+  const applied = members.flatMap(
+    ({ id }) => responses.find(({ metrics }) => metrics.id === id)?.metrics.applied ?? [],
+  );
+  const who = applied.length === members.length ? "every node" : "every node that responds";
+  const least = applied.reduce(minOf, commit);
+  return least === commit
+    ? `${who} has applied all committed entries, up to ${commit}`
+    : `${who} has applied at least ${least} of ${commit} committed entries`;
+}
+
 function checkSpace(responses: readonly NodeResponse[], voters: ReadonlySet<bigint>): Finding[] {
-  const other = responses.find(({ metrics }) => !metrics.outOfSpace && voters.has(metrics.id));
+  const [other] = responses
+    .filter(({ metrics }) => !metrics.outOfSpace && voters.has(metrics.id))
+    .sort((a, b) => Number(b.metrics.applied - a.metrics.applied));
   const leaders = leadersAmong(responses);
   return responses
     .filter(({ metrics }) => metrics.outOfSpace)

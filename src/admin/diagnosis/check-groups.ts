@@ -12,7 +12,6 @@ import {
   checkMigrations,
   checkSnapshotFailures,
   checkVersions,
-  MAX_LAG_ENTRIES,
 } from "./check-cluster.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions } from "./check-identity.js";
 import { checkProcesses } from "./check-processes.js";
@@ -22,6 +21,7 @@ import { countOf, type Finding, ok, passing, problem, warning } from "./finding.
 import { groupBy } from "./group-by.js";
 import { type GroupView, type HostFacts, hasMajority, isRunning, named, viewsOf } from "./group-view.js";
 import { cannotServe } from "./impairment.js";
+import { lags } from "./lag.js";
 import { hasResponded, type NodeResult } from "./node-result.js";
 
 const ALL = "cluster";
@@ -29,7 +29,11 @@ const ALL = "cluster";
 const UNEVEN_SHARE = 1.25;
 const UNEVEN_GROUPS = 10;
 
-export function checkGroups({ processes, groups, directory }: HostFacts): Finding[] {
+/** @param earlierCommits each group's commit index a moment before these reports, if the nodes were queried twice */
+export function checkGroups(
+  { processes, groups, directory }: HostFacts,
+  earlierCommits: ReadonlyMap<bigint, bigint> = new Map(),
+): Finding[] {
   const results = processes.map(nodeResult);
   const responses = results.filter(hasResponded);
   const mixed = checkClusterIds(responses);
@@ -56,7 +60,7 @@ export function checkGroups({ processes, groups, directory }: HostFacts): Findin
     ...checkOpening(views),
     ...checkQuorums({ processes, directory }, views),
     ...checkLeaders(views),
-    ...checkLag(views),
+    ...checkLag(views, earlierCommits),
     ...checkSnapshots(views),
     ...checkSpread(processes, views),
     ...checkSpace(processes),
@@ -189,13 +193,16 @@ function followedLeader({ processId, leaderId }: GroupReport): string {
     : `node ${processId} considers node ${leaderId} the leader`;
 }
 
-function checkLag(views: readonly GroupView[]): Finding[] {
+function checkLag(views: readonly GroupView[], earlierCommits: ReadonlyMap<bigint, bigint>): Finding[] {
   const behind = views.flatMap(({ id, voters, reports }) => {
     const commit = reports.reduce((most, report) => maxOf(most, report.commit), 0n);
     // Older versions report neither a term nor an applied index.
     const able = reports.filter((report) => isRunning(report) && report.term !== 0n);
     return able
-      .filter(({ processId, applied }) => voters.includes(processId) && commit - applied > MAX_LAG_ENTRIES)
+      .filter(
+        ({ processId, applied }) =>
+          voters.includes(processId) && lags(applied, commit, earlierCommits.get(id)),
+      )
       .map(({ processId, applied }) => ({ id, processId, applied, commit }));
   });
   return [...groupBy(behind, ({ processId }) => processId)].map(([id, groups]) => {

@@ -15,6 +15,7 @@ import {
 import { certificateProblem, readClientTls, readToken } from "../client-files.js";
 import { examine } from "../doctor/examine.js";
 import { printFindings } from "../doctor/print-findings.js";
+import type { Responses } from "../doctor/second-look.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import type { Output } from "../output.js";
 import { progressOn } from "../progress.js";
@@ -102,25 +103,34 @@ async function runChecks(
 }
 
 async function checkNodes(options: ClientOptions): Promise<Finding[]> {
+  const { group } = options;
+  const { lookTwiceIfBehind } = await import("../doctor/second-look.js");
+  const { responses, earlierCommits } = await lookTwiceIfBehind(() => queryCluster(options), systemClock);
+  const { checkWithComparison, replicasOfHost, replicasOfNodes } = await import(
+    "../doctor/compare-states.js"
+  );
+  if (!("groups" in responses)) {
+    const { checkCluster } = await import("../../admin/diagnosis/check-cluster.js");
+    const check = (): Finding[] => checkCluster(responses, earlierCommits.get(0n));
+    return checkWithComparison(check, replicasOfNodes(responses, group), options);
+  }
+  const { checkGroups } = await import("../../admin/diagnosis/check-groups.js");
+  const { checkPlacement } = await import("../../admin/diagnosis/check-placement.js");
+  const check = (): Finding[] => [...checkGroups(responses, earlierCommits), ...checkPlacement(responses)];
+  return checkWithComparison(check, replicasOfHost(responses, group !== undefined), options);
+}
+
+async function queryCluster(options: ClientOptions): Promise<Responses> {
   const { queryNodes } = await import("../doctor/query-nodes.js");
   const { queryHost, queryOneGroup } = await import("../groups/query-host.js");
   const { findScope } = await import("../groups/scope.js");
   const { group } = options;
   const scope = await findScope(options, "process");
   const ofGroup = group === undefined ? undefined : await queryOneGroup(options, group);
-  const { checkPlacement, hasSpareProcess } = await import("../../admin/diagnosis/check-placement.js");
+  const { hasSpareProcess } = await import("../../admin/diagnosis/check-placement.js");
   const isHost = scope.kind === "all" && (scope.isSingle !== true || hasSpareProcess(scope.host));
   const host = isHost ? await queryHost(options, "all") : ofGroup;
-  const { checkWithComparison, replicasOfHost, replicasOfNodes } = await import(
-    "../doctor/compare-states.js"
-  );
-  if (host === undefined || "failures" in host) {
-    const { checkCluster } = await import("../../admin/diagnosis/check-cluster.js");
-    const failures = scope.kind === "unknown" ? scope.failures : host?.failures;
-    const nodes = failures ?? (await queryNodes(options, { group, everyAddress: true }));
-    return checkWithComparison(() => checkCluster(nodes), replicasOfNodes(nodes, group), options);
-  }
-  const { checkGroups } = await import("../../admin/diagnosis/check-groups.js");
-  const check = (): Finding[] => [...checkGroups(host), ...checkPlacement(host)];
-  return checkWithComparison(check, replicasOfHost(host, group !== undefined), options);
+  if (host !== undefined && !("failures" in host)) return host;
+  const failures = scope.kind === "unknown" ? scope.failures : host?.failures;
+  return failures ?? queryNodes(options, { group, everyAddress: true });
 }
