@@ -22,7 +22,8 @@ export interface MemberAdmin {
   addLearner(id: bigint, address: string): Promise<GroupMembers>;
   changeMembership(members: readonly GroupMember[]): Promise<GroupMembers>;
   promote(id: bigint): Promise<GroupMembers>;
-  transfer(id: bigint): Promise<unknown>;
+  /** Transfers leadership to the voter that the leader finds most up to date, and resolves with its id. */
+  transfer(): Promise<bigint>;
   remove(id: bigint): Promise<GroupMembers>;
   /** Returns the message of an error with the reason `membershipRefused`, and undefined for any other. */
   refusalOf(error: unknown): string | undefined;
@@ -102,8 +103,9 @@ export async function replaceMember(
   if (!wasMember) observer.done(`node ${oldId} is not a member: it was removed before, or the id is wrong`);
   if (membership.members.every(({ id }) => id !== oldId)) return membership;
   if ((await admin.leader()).id === oldId) {
-    await admin.transfer(newId);
-    observer.done(`leadership was transferred from node ${oldId} to node ${newId}`);
+    // The new node has the log, but may be far from having applied it.
+    const leaderId = await admin.transfer();
+    observer.done(`leadership was transferred from node ${oldId} to node ${leaderId}`);
   }
   membership = await admin.remove(oldId);
   observer.done(

@@ -58,7 +58,7 @@ export function memberAdmin(client: MembershipClient, endpoints: readonly string
     addLearner: (id, address) => client.addLearner(id, address),
     changeMembership: (members) => client.changeMembership(members),
     promote: (id) => client.promote(id),
-    transfer: (id) => client.transfer(id),
+    transfer: () => client.transfer(),
     remove: (id) => client.remove(id),
     refusalOf: (error) =>
       error instanceof PlacementError && error.reason === "membershipRefused" ? error.message : undefined,

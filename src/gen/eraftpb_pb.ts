@@ -212,6 +212,7 @@ export type Message = Message$1<"eraftpb.Message"> & {
 
   /**
    * The field that raft-rs used before `priority` existed. Set to the same value when that is positive.
+   * raft-node extension: in responses to appends and heartbeats, the entries left to apply, if only they keep the sender from leading.
    *
    * @generated from field: uint64 deprecated_priority = 14;
    */

@@ -91,9 +91,9 @@ class Group implements MembershipClient {
     });
   }
 
-  async transfer(to?: bigint): Promise<bigint> {
+  async transfer(): Promise<bigint> {
     await this.#change("transfer", () => {
-      const next = this.members.find(({ id, learner }) => id === to && !learner);
+      const next = this.members.find(({ id, learner }) => id !== this.leaderId && !learner);
       if (next === undefined) throw refusal("it has no vote");
       this.leaderId = next.id;
       return this.members;
@@ -267,7 +267,7 @@ test("transfers leadership if the old member has become the leader meanwhile", a
     "node 4 is added as a learner at h:4",
     "waiting: it lags",
     "node 4 has caught up and is a voter",
-    "leadership was transferred from node 3 to node 4",
+    "leadership was transferred from node 3 to node 1",
     "node 3 is removed: stop it, and never start it again",
   ]);
 });

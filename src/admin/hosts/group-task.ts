@@ -181,10 +181,11 @@ class GroupAdmin implements MemberAdmin {
     return this.#changed(this.#client.updateAddress({ nodeId, address, force }, this.#call));
   }
 
-  async transfer(nodeId: NodeId): Promise<void> {
-    await this.#client.transferLeader({ nodeId }, this.#call);
+  async transfer(): Promise<NodeId> {
+    const { leaderId } = await this.#client.transferLeader({}, this.#call);
     const { membership } = await this.leader();
-    this.#adopt(nodeId, membership);
+    this.#adopt(leaderId, membership);
+    return leaderId;
   }
 
   refusalOf(error: unknown): string | undefined {

@@ -186,7 +186,10 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.snapshotReceivers;
   }
 
-  /** On a leader, returns whether the member has the disk space to take over writes, according to its last report. */
+  /**
+   * On a leader, returns whether the member can take over writes, according to its last report. It cannot if it lacks disk space,
+   * is slow or impaired, lags, or is about to stop.
+   */
   hasFreeSpace(id: NodeId): boolean {
     return this.#runtime.peers.hasFreeSpace(id);
   }
@@ -507,6 +510,7 @@ export class RaftNode implements AsyncDisposable {
       inboxMessages: runtime.inbox.size,
       readysInFlight: runtime.readysInFlight,
       slowWriteMs: runtime.slowWriteMs,
+      applyLagMs: runtime.applyLag.measureMs(),
       snapshotFailure: this.snapshotFailure,
       space: runtime.space,
     });

@@ -12,6 +12,7 @@ import { completeComparison } from "./comparison/options.js";
 import { Standing } from "./comparison/standing.js";
 import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
+import { ApplyLag } from "./health/apply-lag.js";
 import { Health } from "./health/health.js";
 import type { Impairment } from "./health/impairment.js";
 import { createLeaderLossDetector, type LeaderLossDetector } from "./leader-loss.js";
@@ -58,6 +59,7 @@ export class Runtime implements NodeContext {
   readonly inbox: Inbox;
   readonly requests: Requests;
   readonly snapshotting: Snapshotting;
+  readonly applyLag: ApplyLag;
   /** Undefined if this replica does not compare its state with the other members. */
   readonly comparison: Comparison | undefined;
   /** Undefined if this replica never sleeps. */
@@ -127,6 +129,7 @@ export class Runtime implements NodeContext {
       applying: () => options.applyGuard?.hold?.operation ?? this.#applier.operation,
       snapshotting: () => this.snapshotting.operation,
     });
+    this.applyLag = new ApplyLag(this.settings, this.#node.raft.log);
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
     const queue = options.liveness && (options.liveness.queue ?? new GroupQueue(clock, electionTimeoutMs));
@@ -517,6 +520,7 @@ export class Runtime implements NodeContext {
       tickIntervalMs: this.settings.tickIntervalMs,
       appendMonitor: this.#health.appends,
       isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving,
+      applyLag: this.applyLag,
       isAwaited: () => this.options.isAwaited?.() ?? true,
       mark: (messages) => {
         this.sleep?.mark(messages);
@@ -582,7 +586,7 @@ export class Runtime implements NodeContext {
       // A sleeping node has no ticks. Slow work wakes it, but a quarantine and a recovery do not.
       if (this.isAsleep ? this.isQuarantined || !this.#health.isFitToLead : this.#ticker.isDue)
         this.#checkHealth();
-      this.#node.deferElections(!this.#health.isFitToLead);
+      this.#node.deferElections(this.applyLag.lags() || !this.#health.isFitToLead);
       this.#loop.beginTurn();
       if (this.#loop.hasCapacity) this.#feed.feed();
       this.#loop.endTurn();

@@ -8,13 +8,24 @@ import { newMessage } from "../core/messages.js";
 import type { LogIndex, NodeId } from "../core/types.js";
 import { BOOTSTRAP_TERM } from "./membership/membership.js";
 
-// `priority` and `commit` of a follower's responses.
+// `priority`, `deprecated_priority` and `commit` of a follower's responses.
 
 const DECLINES_LEADERSHIP = 1n;
 
 /** Tells the leader that this node should not lead: it is out of space, slow, impaired, or about to stop. */
 export function markDeclinesLeadership(messages: readonly Message[]): void {
   for (const message of messages) if (respondsToLeader(message)) message.priority = DECLINES_LEADERSHIP;
+}
+
+/** Declines leadership only until this node has applied its backlog. An older leader sees only that it declines. */
+export function markLagging(messages: readonly Message[], backlog: bigint): void {
+  markDeclinesLeadership(messages);
+  for (const message of messages) if (respondsToLeader(message)) message.deprecatedPriority = backlog;
+}
+
+/** Returns how many committed entries the sender has yet to apply, if that is its only reason to decline leadership. */
+export function readBacklog({ deprecatedPriority }: Message): bigint | undefined {
+  return deprecatedPriority > 0n ? deprecatedPriority : undefined;
 }
 
 /** Whether the sender is fit to lead. Undefined if this kind of message does not say. */

@@ -64,6 +64,8 @@ export interface NodeStatus {
   readonly readysInFlight: number;
   /** The duration of the current or latest write to the log, if it has reached `limits.slowAppendMs` and is less than a minute old. */
   readonly slowWriteMs?: number | undefined;
+  /** How long committed entries wait to be applied, if that is half an election timeout or more. The node then lets others lead. */
+  readonly applyLagMs?: number | undefined;
   /** Why the latest attempt to create a snapshot has failed. Undefined once the node has a newer snapshot. */
   readonly snapshotFailure?: string | undefined;
   /** The state of the disk space for the log. */

@@ -11,7 +11,7 @@ import type { Peers } from "../membership/peers.js";
 import { asksForVote } from "../message-kinds.js";
 import type { NodeContext } from "../node-context.js";
 import type { Reads } from "../requests/reads.js";
-import { acceptsLeadership } from "../signals.js";
+import { acceptsLeadership, readBacklog } from "../signals.js";
 import { isComplete } from "../snapshots/snapshot-bodies.js";
 
 /** Limits warnings: a leader resends an ignored message with its heartbeats until an operator fixes the problem. */
@@ -74,7 +74,7 @@ export class MessageGate {
     // A forwarded request names the node that made it, not the node that sent it.
     if (message.term !== 0n && msgType !== MessageType.MsgTransferLeader) peers.recordContact(from);
     const hasSpace = acceptsLeadership(message);
-    if (hasSpace !== undefined) peers.spaceReported(from, hasSpace);
+    if (hasSpace !== undefined) peers.spaceReported(from, hasSpace, readBacklog(message));
     if (message.snapshot !== undefined && !isComplete(message.snapshot)) {
       const remedy =
         "transfer the leadership to a node that runs raft-node, or have this leader keep its whole log";

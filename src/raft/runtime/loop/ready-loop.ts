@@ -5,12 +5,13 @@ import { hasPendingConfChange } from "../../core/raft/membership/proposed-change
 import type { RawNode } from "../../core/raw-node.js";
 import type { Ready } from "../../core/ready.js";
 import type { LogIndex, NodeId, SoftState, Term } from "../../core/types.js";
+import type { ApplyLag } from "../health/apply-lag.js";
 import type { PendingWrite } from "../health/disk-lag.js";
 import type { SlownessMonitor } from "../health/slowness-monitor.js";
 import type { NodeContext } from "../node-context.js";
 import type { DurableLog, HardState, Message, PeerTransport, Snapshot } from "../ports.js";
 import type { Reads } from "../requests/reads.js";
-import { markDeclinesLeadership, markDeferrable, markRestoring } from "../signals.js";
+import { markDeclinesLeadership, markDeferrable, markLagging, markRestoring } from "../signals.js";
 import { Acknowledgements } from "./acknowledgements.js";
 import type { Applier } from "./applier.js";
 import { CommitNotices } from "./commit-notices.js";
@@ -29,6 +30,7 @@ export interface ReadyLoopParts {
   readonly tickIntervalMs: number;
   /** Whether leaders may transfer leadership to this node. */
   readonly isEligibleAsLeader: () => boolean;
+  readonly applyLag: Pick<ApplyLag, "lags">;
   readonly appendMonitor: Pick<SlownessMonitor, "ended">;
   /** Whether callers are waiting for entries to be applied on this node. */
   readonly isAwaited: () => boolean;
@@ -268,6 +270,7 @@ export class ReadyLoop {
     const { log } = this.parts.node.raft;
     if (log.isRestoring) markRestoring(messages, log.applied);
     if (!this.parts.isEligibleAsLeader()) markDeclinesLeadership(messages);
+    else if (this.parts.applyLag.lags()) markLagging(messages, log.committed - log.applied);
     this.parts.mark(messages);
     const needed = messages.filter(this.#acknowledgements.isNeeded);
     this.context.metrics.count("messagesSent", needed.length);

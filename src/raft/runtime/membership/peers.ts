@@ -28,7 +28,8 @@ export class Peers {
   #transport: PeerTransport | undefined;
   readonly #lastContactMs = new Map<NodeId, number>();
   // Most groups never need the next four collections, so they are created on first use.
-  #outOfSpace: Set<NodeId> | undefined;
+  /** The peers that decline leadership, each with its backlog if that is its only reason. */
+  #declining: Map<NodeId, bigint | undefined> | undefined;
   #removed: Set<NodeId> | undefined;
   /** The index at which each removed node was added again. */
   #returnedAt: Map<NodeId, LogIndex> | undefined;
@@ -104,14 +105,20 @@ export class Peers {
     if (isMember(this.#membership, id)) this.#lastContactMs.set(id, this.#awakeMs());
   }
 
-  spaceReported(id: NodeId, hasSpace: boolean): void {
-    if (hasSpace) this.#outOfSpace?.delete(id);
-    else if (isMember(this.#membership, id)) this.#outOfSpace = (this.#outOfSpace ?? new Set()).add(id);
+  spaceReported(id: NodeId, hasSpace: boolean, backlog?: bigint): void {
+    if (hasSpace) this.#declining?.delete(id);
+    else if (isMember(this.#membership, id))
+      this.#declining = (this.#declining ?? new Map()).set(id, backlog);
   }
 
-  /** False if the peer has reported to this leader that its log is out of space. */
+  /** False if the peer has reported to this leader that it should not lead, for lack of space or for another reason. */
   hasFreeSpace(id: NodeId): boolean {
-    return this.#outOfSpace?.has(id) !== true;
+    return this.#declining?.has(id) !== true;
+  }
+
+  /** How many entries the peer must apply before it accepts leadership: 0 if it does, and Infinity if that would not help. */
+  backlogOf(id: NodeId): number {
+    return this.hasFreeSpace(id) ? 0 : Number(this.#declining?.get(id) ?? Number.POSITIVE_INFINITY);
   }
 
   isActive(id: NodeId): boolean {
@@ -140,7 +147,7 @@ export class Peers {
   #remove(id: NodeId, address: string | undefined): void {
     this.#lastContactMs.delete(id);
     this.#returnedAt?.delete(id);
-    this.#outOfSpace?.delete(id);
+    this.#declining?.delete(id);
     this.refuse(id);
     if (address === undefined) return;
     const cancelTimer = this.options.clock.after(this.options.notifyRemovedMs, () => {

@@ -20,7 +20,7 @@ export interface AutomaticTransferContext extends Pick<NodeContext, "clock" | "i
   readonly isAsleep: boolean;
   readonly ledForMs: number;
   readonly options: { readonly id: NodeId };
-  readonly peers: Pick<Peers, "hasFreeSpace" | "isActive">;
+  readonly peers: Pick<Peers, "backlogOf" | "hasFreeSpace" | "isActive">;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
   coreStatus(): Status;
 }

@@ -107,17 +107,17 @@ export function canTakeOver(
 
 /**
  * Chooses the default target of a leadership transfer among the other voters. It prefers, in this order: active voters, those
- * that can take over immediately, those with free space, and the longest log.
+ * that can take over immediately, those that accept leadership or will do so soonest, and the longest log.
  */
 export function mostUpToDate(
   { progress = [], firstIndex }: Pick<Status, "progress" | "firstIndex">,
   leader: NodeId,
-  peers: Pick<Peers, "isActive" | "hasFreeSpace">,
+  peers: Pick<Peers, "backlogOf" | "isActive">,
 ): NodeId | undefined {
   const better = (a: ProgressStatus, b: ProgressStatus) => {
     if (peers.isActive(a.id) !== peers.isActive(b.id)) return peers.isActive(a.id);
     if (canTakeOver(a, firstIndex) !== canTakeOver(b, firstIndex)) return canTakeOver(a, firstIndex);
-    if (peers.hasFreeSpace(a.id) !== peers.hasFreeSpace(b.id)) return peers.hasFreeSpace(a.id);
+    if (peers.backlogOf(a.id) !== peers.backlogOf(b.id)) return peers.backlogOf(a.id) < peers.backlogOf(b.id);
     return a.matched > b.matched;
   };
   let best: ProgressStatus | undefined;
@@ -131,7 +131,7 @@ export function mostUpToDate(
 export interface TransferContext extends Pick<NodeContext, "isLeader" | "leaderId"> {
   readonly events: Pick<EventHub, "emit">;
   readonly options: { readonly id: NodeId };
-  readonly peers: Pick<Peers, "hasFreeSpace" | "isActive" | "membership">;
+  readonly peers: Pick<Peers, "backlogOf" | "isActive" | "membership">;
   readonly requests: { readonly transfers: Transfers };
   coreStatus(): Status;
 }

@@ -12,10 +12,10 @@ export interface ReadinessCheck {
    * - `running`: the node has not failed, is not stopping, and is not impaired.
    * - `member`: it belongs to the group. A removed node may still know a leader for a long time.
    * - `leader`: it knows a leader.
-   * - `applied`: it has caught up with all acknowledged writes since startup, and its applied index is close to its commit index.
+   * - `applied`: it has caught up with all acknowledged writes since startup, and committed entries neither pile up nor wait long.
    * - `space`: its log has enough free space for at least deletions.
    * - `disk`: a small file in its folder can be written and flushed.
-   * - `groups`: in a process with many groups, all those found at startup are open and have caught up, or are unable to.
+   * - `groups`: in a process with many groups, all those that it had at startup are open and have caught up, or are unable to.
    */
   readonly name: "running" | "member" | "leader" | "applied" | "space" | "disk" | "groups";
   readonly ok: boolean;
@@ -45,6 +45,8 @@ export interface ReadinessOptions {
 }
 
 const DEFAULT_MAX_APPLY_LAG = 5_000;
+/** Calls that need this node's state would exceed their default deadline. */
+const MAX_APPLY_LAG_MS = 5_000;
 /** Kept short, because probes wait for it. */
 const CATCH_UP_DEADLINE_MS = 1_000;
 
@@ -107,9 +109,13 @@ export class Readiness implements ReadinessReports {
   }
 
   #checkStatus(status: NodeStatus, hasCaughtUp: boolean): ReadinessCheck[] {
-    const { state, impairment, member, leaderId, commit, applied, space } = status;
+    const { state, impairment, member, leaderId, commit, applied, applyLagMs = 0, space } = status;
     const { maxApplyLag = DEFAULT_MAX_APPLY_LAG } = this.options;
     const lag = commit - applied;
+    const isLate = applyLagMs >= MAX_APPLY_LAG_MS;
+    const limit = isLate
+      ? `and have waited for ${applyLagMs} ms, limit ${MAX_APPLY_LAG_MS}`
+      : `limit ${maxApplyLag}`;
     return [
       {
         name: "running",
@@ -128,9 +134,9 @@ export class Readiness implements ReadinessReports {
       },
       {
         name: "applied",
-        ok: hasCaughtUp && lag <= BigInt(maxApplyLag),
+        ok: hasCaughtUp && lag <= BigInt(maxApplyLag) && !isLate,
         detail: hasCaughtUp
-          ? `${lag} committed entries are not applied yet, limit ${maxApplyLag}`
+          ? `${lag} committed entries are not applied yet, ${limit}`
           : "it has not caught up with its leader since it started",
       },
       { name: "space", ok: space !== "exhausted", detail: `log space: ${space}` },

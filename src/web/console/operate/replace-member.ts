@@ -47,7 +47,7 @@ function memberAdmin(signal: AbortSignal): MemberAdmin {
     addLearner: (nodeId, address) => admin.addLearner({ nodeId, address }, call).then(changed),
     changeMembership: (members) => admin.changeMembership({ members: [...members] }, call).then(changed),
     promote: (nodeId) => admin.promoteLearner({ nodeId }, call).then(changed),
-    transfer: (nodeId) => admin.transferLeader({ nodeId }, call),
+    transfer: () => admin.transferLeader({}, call).then(({ leaderId }) => leaderId),
     remove: (nodeId) => admin.removeNode({ nodeId }, call).then(changed),
     refusalOf: (error) => (reasonOf(error) === "membershipRefused" ? messageOf(error) : undefined),
   };

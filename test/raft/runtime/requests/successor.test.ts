@@ -7,7 +7,7 @@ import { progressOf } from "../../../support/progress.js";
 
 interface Candidate extends Partial<ProgressStatus> {
   readonly isSilent?: boolean;
-  readonly isFull?: boolean;
+  readonly backlog?: number;
 }
 
 const GOOD = { matched: 20n, committedIndex: 20n };
@@ -16,7 +16,9 @@ const GOOD = { matched: 20n, committedIndex: 20n };
 const RANKS: Readonly<Record<string, Candidate>> = {
   "is fully caught up": GOOD,
   "lacks some of the log": { ...GOOD, matched: 10n },
-  "has no free space": { ...GOOD, isFull: true },
+  "lags a little": { ...GOOD, backlog: 2 },
+  "lags far": { ...GOOD, backlog: 15 },
+  "has no free space": { ...GOOD, backlog: Number.POSITIVE_INFINITY },
   "restores a snapshot": { ...GOOD, committedIndex: 3n },
   "does not respond": { ...GOOD, isSilent: true },
 };
@@ -28,7 +30,7 @@ function chosen(...candidates: readonly Candidate[]): bigint | undefined {
   const others = candidates.map((candidate, nth) => progressOf({ ...candidate, id: BigInt(nth + 2) }));
   return mostUpToDate({ progress: [self, ...others, learner], firstIndex: 5n }, 1n, {
     isActive: (id) => at(id)?.isSilent !== true,
-    hasFreeSpace: (id) => at(id)?.isFull !== true,
+    backlogOf: (id) => at(id)?.backlog ?? 0,
   });
 }
 

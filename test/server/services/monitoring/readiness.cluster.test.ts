@@ -35,3 +35,11 @@ test("concurrent probes share one check, and checks stop once the node has caugh
   expect(await failed()).toEqual(["leader"]);
   expect(reads).toHaveLength(0);
 });
+
+test.each([
+  { applyLagMs: 4_999, ready: true },
+  { applyLagMs: 5_000, ready: false },
+])("a node with few entries to apply is ready unless they wait long: %o", async ({ applyLagMs, ready }) => {
+  const node = { status: () => nodeStatus({ commit: 900n, applied: 800n, applyLagMs }) };
+  expect(await new Readiness({ node, probeDisk: async () => {} }).check()).toMatchObject({ ready });
+});
