@@ -11,6 +11,7 @@ import { parseArgs } from "node:util";
 import { gzipSync } from "node:zlib";
 import { checkApi } from "./api.mjs";
 import { checkDocs } from "./docs.mjs";
+import { checkLastRelease } from "./last-release.mjs";
 import { readTestReport } from "./test-report.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
@@ -33,7 +34,12 @@ const TEST_SCRIPTS = {
   "long tests": { script: "test:long" },
 };
 
-/** Each step returns true if it passed. Otherwise it prints what is needed to fix the failure. */
+const testSteps = [
+  ...Object.keys(TEST_SCRIPTS).map((title) => [title, () => runTests(title)]),
+  ["users of the last release can upgrade", checkLastRelease],
+];
+
+/** Each step returns true if it passed, or "skipped". Otherwise it prints what is needed to fix the failure. */
 const steps = [
   ["generated code is up to date", generatedCodeIsUpToDate],
   ["proto files", () => runTool("@bufbuild/buf/bin/buf", ["lint"])],
@@ -46,7 +52,7 @@ const steps = [
   ["the core runs in a browser", coreBundlesForBrowsers],
   ["the API report is up to date", checkApi],
   ["documents agree with the program", checkDocs],
-  ...(flags["no-tests"] ? [] : Object.keys(TEST_SCRIPTS)).map((title) => [title, () => runTests(title)]),
+  ...(flags["no-tests"] ? [] : testSteps),
 ];
 
 try {
@@ -66,12 +72,12 @@ async function runAll() {
     const startedAt = performance.now();
     const passed = await run();
     const seconds = ((performance.now() - startedAt) / 1000).toFixed(1);
-    console.log(`=== ${title}: ${passed ? "ok" : "FAILED"} (${seconds} s)`);
+    console.log(`=== ${title}: ${verdictOf(passed)} (${seconds} s)`);
     results.push({ title, passed, seconds });
   }
   console.log("\n=== summary");
   for (const { title, passed, seconds } of results) {
-    console.log(`${passed ? "ok    " : "FAILED"} ${title} (${seconds} s)`);
+    console.log(`${verdictOf(passed).padEnd(7)} ${title} (${seconds} s)`);
   }
   const outcomes = results.map(outcomeOf);
   const failures = outcomes.flatMap((outcome) => outcome.failures);
@@ -83,8 +89,14 @@ async function runAll() {
   return results.every((result) => result.passed) ? 0 : 1;
 }
 
-/** Test steps count each test. Any other failed step counts as one failure. */
+function verdictOf(passed) {
+  if (passed === "skipped") return passed;
+  return passed ? "ok" : "FAILED";
+}
+
+/** The steps of `TEST_SCRIPTS` count each test. Any other step counts once if it has failed or was skipped. */
 function outcomeOf({ title, passed }) {
+  if (passed === "skipped") return { passed: 0, skipped: 1, failures: [] };
   if (!(title in TEST_SCRIPTS)) return { passed: 0, skipped: 0, failures: passed ? [] : [title] };
   const outcome = readTestReport(reportOf(title), root);
   if (passed || outcome.failures.length > 0) return outcome;

@@ -74,6 +74,23 @@ jobs:
         env:
           CHROMIUM: /usr/bin/google-chrome
 
+  last-release:
+    name: Upgrade from the last release
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          # The last release is built from the history.
+          fetch-depth: 0
+      - uses: actions/setup-node@v5
+        with:
+          node-version: lts/*
+          cache: npm
+      - run: npm ci
+      - run: npm run test:release
+
   site:
     name: Site
     runs-on: ubuntu-latest

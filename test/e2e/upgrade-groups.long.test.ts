@@ -1,5 +1,5 @@
 // Upgrades three nodes with many groups one by one, under writes. OLDER_CHECKOUT is the path of a built checkout of 0.2.0 or later;
-// without it the test is skipped.
+// without it the test is skipped. `npm run test:release` runs it against the last release.
 
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";

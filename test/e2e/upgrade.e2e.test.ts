@@ -1,5 +1,5 @@
 // Tests rolling upgrades with real nodes of an earlier version. OLDER_CHECKOUT is the path of a built checkout of any release;
-// without it the tests are skipped.
+// without it the tests are skipped. `npm run test:release` runs them against the last release.
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";

@@ -1,0 +1,160 @@
+// `npm run test:release` checks that whoever uses the last release can upgrade. It builds that release from git history in a
+// temporary folder, and runs the rolling upgrades against it. Then it replaces the release's build with the current one, and checks
+// the release's own examples and manual, unmodified.
+
+import { spawnSync } from "node:child_process";
+import {
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join, relative } from "node:path";
+import { fileURLToPath, pathToFileURL } from "node:url";
+import { ensureBuilt } from "./ensure-built.mjs";
+
+/** The commit of the last release. */
+const LAST_RELEASE = "66ebd2e2713d99228b929f4abfb7978c0a403b22";
+
+/** The tests of that commit that run its examples and the snippets of its manual. */
+const EXAMPLE_TESTS = [
+  "test/e2e/embedding.e2e",
+  "test/e2e/getting-started.e2e",
+  "test/e2e/package.long",
+  "test/e2e/placement-example/service.e2e",
+  "test/e2e/ready-loop.e2e",
+  "test/e2e/testing-as-a-user.e2e",
+  "test/server/running/counter.cluster",
+  "test/server/running/log-service.cluster",
+  "test/store/recipes.cluster",
+];
+/** The titles of the tests in those files that are about the package's layout or the wording of reports, which may change. */
+const OTHER_TITLES = ["the package ", "a stack trace", "from git", "loads", "simulation finds"];
+
+const root = dirname(dirname(fileURLToPath(import.meta.url)));
+const VITEST = join(root, "node_modules/vitest/vitest.mjs");
+const COMPILER = join(root, "node_modules/typescript/bin/tsc");
+
+/** @returns {Promise<boolean | "skipped">} whether all checks passed; problems are printed */
+export async function checkLastRelease() {
+  if (spawnSync("git", ["cat-file", "-e", `${LAST_RELEASE}^{commit}`], { cwd: root }).status !== 0) {
+    console.log(
+      `Skipped: the git history lacks ${LAST_RELEASE}. In a shallow clone, run \`git fetch --unshallow\`.`,
+    );
+    return "skipped";
+  }
+  await ensureBuilt();
+  const scratch = realpathSync(mkdtempSync(join(tmpdir(), "raft-node-last-release-")));
+  try {
+    const release = join(scratch, "release");
+    if (!(await step("build it", () => build(release)))) return false;
+    const results = [await step("rolling upgrades", () => upgradesWork(release))];
+    installCurrentPackage(release);
+    results.push(
+      await step("types of its examples", () => run(process.execPath, [COMPILER], release)),
+      await step("types of its snippets", () => snippetsCompile(release)),
+      await step("its examples and snippets run", () => examplesRun(release)),
+    );
+    return results.every(Boolean);
+  } finally {
+    rmSync(scratch, { recursive: true, force: true });
+  }
+}
+
+async function step(title, check) {
+  const startedAt = performance.now();
+  const passed = await check();
+  const seconds = ((performance.now() - startedAt) / 1000).toFixed(1);
+  console.log(`--- last release, ${title}: ${passed ? "ok" : "FAILED"} (${seconds} s)`);
+  return passed;
+}
+
+function build(release) {
+  const archive = `${release}.tar`;
+  mkdirSync(release);
+  return (
+    run("git", ["archive", "--output", archive, LAST_RELEASE], root) &&
+    run("tar", ["-xf", archive], release) &&
+    installDependencies(release) &&
+    run(process.execPath, ["scripts/ensure-built.mjs"], release)
+  );
+}
+
+/** The release runs with its own versions of the dependencies. If this checkout has them all, no registry is needed. */
+function installDependencies(release) {
+  const [older, current] = [release, root].map((folder) => readJson(folder, "package-lock.json").packages);
+  if (Object.keys(older).some((path) => path !== "" && older[path].version !== current[path]?.version))
+    return run("npm", ["ci", "--ignore-scripts", "--prefer-offline", "--no-audit", "--no-fund"], release);
+  linkDependencies(release);
+  return true;
+}
+
+function linkDependencies(release) {
+  rmSync(join(release, "node_modules"), { recursive: true, force: true });
+  symlinkSync(join(root, "node_modules"), join(release, "node_modules"));
+}
+
+function upgradesWork(release) {
+  return run(process.execPath, [VITEST, "run", "test/e2e/upgrade"], root, { OLDER_CHECKOUT: release });
+}
+
+/** Afterwards, the folder is the current package with the release's examples, manual and tests. */
+function installCurrentPackage(release) {
+  rmSync(join(release, "dist"), { recursive: true });
+  for (const name of ["dist", "package-lock.json"])
+    cpSync(join(root, name), join(release, name), { recursive: true });
+  linkDependencies(release);
+  // Without scripts, packing cannot build the release's sources again.
+  writeJson(release, "package.json", { ...readJson(root, "package.json"), scripts: {} });
+  // Without paths, `raft-node` resolves through the `exports` of package.json.
+  const { compilerOptions } = readJson(release, "tsconfig.json");
+  writeJson(release, "tsconfig.json", {
+    compilerOptions: { ...compilerOptions, paths: {} },
+    include: ["examples"],
+  });
+}
+
+/** Uses the release's own scripts, which know how its manual marks fragments. */
+async function snippetsCompile(release) {
+  const load = (name) => import(pathToFileURL(join(release, "scripts", name)).href);
+  const [{ pagePaths }, { snippetErrors }] = await Promise.all([load("docs.mjs"), load("snippets.mjs")]);
+  const errors = snippetErrors(
+    new Map(pagePaths().map((path) => [path, readFileSync(join(release, path), "utf8")])),
+  );
+  for (const error of errors) console.error(error);
+  return errors.length === 0;
+}
+
+function examplesRun(release) {
+  const config = join(root, "scripts/last-release.vitest.mjs");
+  const titles = `^(?!.*(${OTHER_TITLES.join("|")}))`;
+  const args = ["run", "--root", release, "--config", config, "--testNamePattern", titles, ...EXAMPLE_TESTS];
+  return run(process.execPath, [VITEST, ...args], release);
+}
+
+function run(program, args, cwd, env = {}) {
+  const { status, error } = spawnSync(program, args, {
+    cwd,
+    stdio: "inherit",
+    env: { ...process.env, ...env },
+  });
+  if (error !== undefined) console.error(error.message);
+  return status === 0;
+}
+
+function readJson(folder, name) {
+  return JSON.parse(readFileSync(join(folder, name), "utf8"));
+}
+
+function writeJson(folder, name, value) {
+  writeFileSync(join(folder, name), JSON.stringify(value));
+}
+
+if (process.argv[1] !== undefined && relative(process.argv[1], fileURLToPath(import.meta.url)) === "") {
+  process.exitCode = (await checkLastRelease()) ? 0 : 1;
+}

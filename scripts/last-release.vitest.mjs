@@ -1,0 +1,22 @@
+// Configures Vitest for the tests of the last release, in whose folder last-release.mjs has installed the current package. The
+// release's own configuration would build its sources again, and resolve `raft-node` to them.
+
+export default {
+  resolve: {
+    // The tests import from the sources what they pass to the examples.
+    alias: [
+      { find: /^.*\/src\/client\/(client|error)\.js$/, replacement: "raft-node/client" },
+      { find: /^.*\/src\/testing\.js$/, replacement: "raft-node/testing" },
+    ],
+  },
+  test: {
+    cache: false,
+    maxWorkers: 3,
+    server: { deps: { external: [/\/dist\/.*\.js$/] } },
+    env: { MACHINE_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS ?? "" },
+    // The timeouts only catch hangs, so that a busy machine does not fail a test.
+    testTimeout: 480_000,
+    hookTimeout: 480_000,
+    expect: { poll: { timeout: 60_000 } },
+  },
+};
