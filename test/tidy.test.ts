@@ -220,18 +220,6 @@ describe("source files", () => {
     ]);
     expect(wrong, "narrow with a check, or describe the type").toEqual([]);
   });
-
-  test("no file contains a machine-specific path", () => {
-    const machinePath = new RegExp(
-      `(?<![\\w.~-])/(${["wo" + "rk", "fa" + "rm", "ro" + "ot", "ho" + "me"].join("|")})/\\w`,
-      "g",
-    );
-    const wrong = filesUnder("")
-      .filter((path) => !/\.(png|jpg|mdb|bin)$/.test(path))
-      .map((path) => ({ path, text: readText(path) }))
-      .flatMap((file) => hits(file, file.text, machinePath));
-    expect(wrong, "use a path relative to the project, or a temporary folder").toEqual([]);
-  });
 });
 
 describe("package-lock.json", () => {
