@@ -12,7 +12,8 @@ COPY types types
 # The playground includes the scenarios.
 COPY test/raft/scenarios test/raft/scenarios
 COPY src src
-RUN npm run build && npm prune --omit=dev
+# The compiler's source maps point to src/, which the image leaves out.
+RUN npm run build && find dist -name "*.map" -delete && npm prune --omit=dev
 
 FROM node:26-trixie-slim
 # The user has a numeric id, so that Kubernetes can verify that it is not root. It owns the volumes.

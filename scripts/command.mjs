@@ -1,9 +1,9 @@
 // Bundles the `placement-center` command. This halves its startup time, because Node.js would otherwise resolve and read 340
 // files.
 
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { dirname, join, relative } from "node:path";
-import { COMPACT } from "./library.mjs";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join, relative } from "node:path";
+import { HASHED_NAME, writeBundles } from "./bundles.mjs";
 import { licenses } from "./licenses.mjs";
 
 /** These packages stay external, because they have their own binaries or worker threads, or are not ES modules. */
@@ -16,11 +16,11 @@ const ENTRY_POINTS = ["main.js", "program.js", "config/settings.js"];
 export async function bundleCommand(root) {
   const { build } = await import("esbuild");
   const folder = join(root, "dist", "cli");
-  const { metafile, outputFiles } = await build({
-    ...COMPACT,
+  const result = await build({
     absWorkingDir: root,
     entryPoints: ENTRY_POINTS.map((file) => join(folder, file)),
     outdir: folder,
+    chunkNames: HASHED_NAME,
     bundle: true,
     splitting: true,
     format: "esm",
@@ -33,11 +33,8 @@ export async function bundleCommand(root) {
     plugins: [{ name: "places", setup: (bundler) => keepPlaces(bundler, folder) }],
   });
   rmSync(folder, { recursive: true });
-  for (const { path, contents } of outputFiles) {
-    mkdirSync(dirname(path), { recursive: true });
-    writeFileSync(path, contents);
-  }
-  writeFileSync(join(folder, "licenses.txt"), licenses(root, Object.keys(metafile.inputs)));
+  writeBundles(root, result);
+  writeFileSync(join(folder, "licenses.txt"), licenses(root, Object.keys(result.metafile.inputs)));
 }
 
 /** Rewrites `import.meta.url`, so that bundled modules still find files relative to their original location. */

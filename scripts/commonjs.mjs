@@ -4,7 +4,7 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
-import { COMPACT } from "./library.mjs";
+import { withSourcePaths } from "./bundles.mjs";
 import { licenses } from "./licenses.mjs";
 
 const BUNDLE = "dist/commonjs.cjs";
@@ -29,7 +29,6 @@ export async function writeCommonJs(root) {
   );
   const getters = entries.map(({ own, module }) => `get "${own}"() { return require("${module}"); }`);
   const { metafile, outputFiles } = await build({
-    ...COMPACT,
     absWorkingDir: root,
     stdin: { contents: `module.exports = { ${getters.join(", ")} };`, resolveDir: root },
     bundle: true,
@@ -42,7 +41,10 @@ export async function writeCommonJs(root) {
     logLevel: "error",
     plugins: [{ name: "dependencies", setup: leaveDependenciesOut }],
   });
-  const code = outputFiles[0].text.replaceAll(/\binstanceof\s+Error\b/g, "instanceof AnyError");
+  const code = withSourcePaths(outputFiles[0].text).replaceAll(
+    /\binstanceof\s+Error\b/g,
+    "instanceof AnyError",
+  );
   writeFileSync(
     join(root, BUNDLE),
     `/*!\n${licenses(root, Object.keys(metafile.inputs))}*/\n${HEAD}\n${code}`,

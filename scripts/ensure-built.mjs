@@ -75,6 +75,7 @@ function sourceFingerprint() {
     "tsconfig.build.json",
     "tsconfig.pages.json",
     "package.json",
+    "scripts/bundles.mjs",
     "scripts/command.mjs",
     "scripts/commonjs.mjs",
     "scripts/declarations.mjs",

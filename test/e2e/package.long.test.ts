@@ -1,7 +1,7 @@
 // Tests the package as users get it: installed by npm into an empty project, from a release archive and from git.
 
 import { execFileSync, spawnSync } from "node:child_process";
-import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, posix } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
@@ -22,10 +22,9 @@ let packedBytes = 0;
 beforeAll(() => {
   // dist/ was built before the tests.
   const output = npm(PROJECT_ROOT, "pack", "--json", "--ignore-scripts", "--pack-destination", releases);
-  const [tarball]: { filename: string; unpackedSize: number; files: { path: string }[] }[] =
-    JSON.parse(output);
+  const [tarball]: { filename: string; size: number; files: { path: string }[] }[] = JSON.parse(output);
   packed = tarball?.files.map(({ path }) => path) ?? [];
-  packedBytes = tarball?.unpackedSize ?? 0;
+  packedBytes = tarball?.size ?? 0;
   project.install(join(releases, tarball?.filename ?? ""));
   linkExamplePackages(project);
 }, INSTALLED_WITHIN_MS);
@@ -48,20 +47,29 @@ test("the package has the pages that its docs link to, and no build files", () =
   );
   expect(missing).toEqual([]);
   const known =
-    /^(dist\/.+\.(js|js\.map|d\.c?ts|cjs)|dist\/(cli|console|playground)\/.+\.(html|css|svg|txt)|(docs|deploy|proto|examples)\/.+|[A-Z]+(\.md)?|package\.json)$/;
+    /^(dist\/.+\.(js|d\.c?ts|cjs)|dist\/(cli|console|playground)\/.+\.(html|css|svg|txt)|(docs|deploy|proto|examples)\/.+|[A-Z]+(\.md)?|package\.json)$/;
   expect(packed.filter((path) => !known.test(path))).toEqual([]);
 });
 
-test("the package is smaller than 10 MB", () => {
-  expect(packedBytes).toBeLessThan(10_000_000);
+test("the archive is smaller than 5 MB", () => {
+  expect(packedBytes).toBeLessThan(5_000_000);
 });
 
-test("a stack trace names the function, and with source maps its file and line", () => {
+test.each([
+  { edition: "ES modules", flags: [], name: /chunks\/raft\.core[\w.-]*\.js$/ },
+  { edition: "CommonJS", flags: ["--no-experimental-require-module"], name: /commonjs\.cjs$/ },
+])("a stack trace of $edition leads to the statement that has thrown", ({ flags, name }) => {
   project.write("trace.cjs", TRACE);
-  const [, file = "", line] =
-    /at .+ \(.*raft-node\/(src\/.+\.ts):(\d+)/.exec(project.node("--enable-source-maps", "trace.cjs")) ?? [];
-  expect(readText(file).split("\n")[Number(line) - 1]).toContain("throw new");
-  expect(project.node("--no-experimental-require-module", "trace.cjs")).toContain("at new RawNode (");
+  const trace = project.node(...flags, "trace.cjs");
+  const [, file = "", line] = /at .+ \((?:file:\/\/)?(.+):(\d+):\d+\)/.exec(trace) ?? [];
+  expect(trace).toContain("at new RawNode (");
+  expect(file).toMatch(name);
+  expect(readFileSync(file, "utf8").split("\n")[Number(line) - 1]).toMatch(/^ +(if \(.*\) )?throw new/);
+});
+
+test("no published file refers to a source map", () => {
+  const scripts = packed.filter((path) => /\.c?js$/.test(path));
+  expect(scripts.filter((path) => readText(path).includes("//# sourceMappingURL="))).toEqual([]);
 });
 
 test("every entry point loads, and has types for ES modules and CommonJS", () => {
@@ -321,8 +329,8 @@ const session = new Session();
 session.connect();
 session.on("Debugger.scriptParsed", ({ params }) => urls.push(params.url));
 session.post("Debugger.enable");
-const maps = urls.filter((url) => url.includes("/raft-node/dist/")).map((url) => readFileSync(new URL(url + ".map")));
-console.log(JSON.stringify(maps.flatMap((map) => JSON.parse(map).sources).map((path) => path.split("src/")[1])));
+const code = urls.filter((url) => url.includes("/raft-node/dist/")).map((url) => readFileSync(new URL(url))).join("");
+console.log(JSON.stringify(code.match(/(?<=^[/][/] src[/]).+/gm)));
 `;
 
 const TRACE = `
