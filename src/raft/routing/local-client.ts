@@ -119,8 +119,12 @@ export class LocalClient {
   }
 
   /** Makes one attempt, for a caller that runs its own request in `retrier`. It may throw synchronously. */
-  attempt(command: Uint8Array, request: RoutedRequest): Promise<ProposeResult> {
-    return this.options.router.attempt(request, this.#writeOf(command, request, NO_OPTIONS));
+  attempt(
+    command: Uint8Array,
+    request: RoutedRequest,
+    options: GroupWriteOptions = NO_OPTIONS,
+  ): Promise<ProposeResult> {
+    return this.options.router.attempt(request, this.#writeOf(command, request, options));
   }
 
   read<T>(reader: () => T | Promise<T>, options: StateReadOptions = NO_OPTIONS): Promise<T> {

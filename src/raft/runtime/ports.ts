@@ -216,6 +216,18 @@ export interface StateMachine {
   checkProposal?(command: Uint8Array): void;
 
   /**
+   * Runs on the leader as a command is appended, and returns the data of its entry. So the log can carry the effect of a command
+   * instead of the command. Calls are in log order, and begin when the leader has applied all entries of earlier terms. The entry
+   * may still be refused or lost, and a later call then names its index again.
+   *
+   * Returning a promise leaves the command out for now: the method gets the same bytes again when the promise has resolved.
+   * @throws RaftNodeError for the proposer. Any other exception stops the node.
+   */
+  readonly evaluate?:
+    | ((command: Uint8Array, position: AppendPosition) => Uint8Array | Promise<void>)
+    | undefined;
+
+  /**
    * A counter that a long, asynchronous `apply` increments as it works. The call is reported as hanging only if the counter stays
    * the same for `hangTimeoutMs`. If absent, the whole call must end within that time.
    */
@@ -308,6 +320,14 @@ export interface StateMachine {
 
   /** Makes all applied commands durable and closes the files. */
   close(): Promise<void>;
+}
+
+/** The place in the leader's log for which a command is evaluated. */
+export interface AppendPosition {
+  readonly index: LogIndex;
+  readonly term: Term;
+  /** The size limit of the entry's data. */
+  readonly maxBytes: number;
 }
 
 /** The group for which a state was written. */

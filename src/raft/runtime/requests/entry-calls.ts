@@ -85,18 +85,23 @@ export class EntryCalls<C extends EntryWaiter> {
     return queued;
   }
 
-  /** Removes and returns the pending calls at the front of the queue, up to the first one that `accepts` leaves there. */
-  takeWhile(accepts: (call: C) => boolean): readonly C[] {
+  /** Removes the pending calls at the front of the queue, up to the first one that `accepts` leaves there. */
+  removeWhile(accepts: (call: C) => boolean): void {
     const queued = this.#queued;
-    if (queued.length === 0) return NONE;
     // `accepts` may end calls, which compacts the queue.
     this.#queued = [];
     const stop = queued.findIndex((each) => !each.call.settled && !accepts(each));
     const front = queued.splice(0, stop < 0 ? queued.length : stop);
-    const taken = front.filter(({ call }) => !call.settled);
-    this.#endedInQueue = Math.max(0, this.#endedInQueue - (front.length - taken.length));
+    const ended = front.filter(({ call }) => call.settled);
+    this.#endedInQueue = Math.max(0, this.#endedInQueue - ended.length);
     this.#queued = this.#queued.length === 0 ? queued : queued.concat(this.#queued);
-    return taken;
+  }
+
+  /** Returns a removed call to the front of the queue. */
+  putBack(waiter: C): void {
+    if (waiter.call.settled) return;
+    this.#queued.unshift(waiter);
+    this.context.wake();
   }
 
   /** Records that the core has appended the call's entry. */

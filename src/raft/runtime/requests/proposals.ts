@@ -12,6 +12,7 @@ import type { ProposalTrace, TraceProposal } from "../tracing.js";
 import { AppendWindow } from "./append-window.js";
 import type { Call, CallHooks, CallOptions, Calls } from "./calls.js";
 import { EntryCalls } from "./entry-calls.js";
+import { type Evaluate, Evaluation } from "./evaluation.js";
 import { ProposalTraces } from "./proposal-traces.js";
 import { droppedBy, noSpace, notLeader, overloaded, tooManyWaiting } from "./request-errors.js";
 
@@ -50,6 +51,7 @@ export interface ProposalsOptions {
   readonly traceProposal?: TraceProposal | undefined;
   /** Throws if the state machine refuses a command. */
   readonly check?: ((command: Uint8Array) => void) | undefined;
+  readonly evaluate?: Evaluate | undefined;
 }
 
 /** A pending proposal. The same object is the input to the core and the hooks of its call. */
@@ -59,13 +61,16 @@ class Proposal implements CallHooks {
   /** The position of the entry. Undefined while the proposal is queued, and so certainly not applied. */
   entryId: EntryId | undefined;
   trace: ProposalTrace | undefined;
+  /** The data of the entry: the command, unless the state machine has evaluated it. */
+  data: Uint8Array;
 
   constructor(
-    readonly data: Uint8Array,
+    readonly command: Uint8Array,
     private readonly proposals: Proposals,
     calls: Calls,
     callOptions: CallOptions | undefined,
   ) {
+    this.data = command;
     this.call = calls.open("proposal", callOptions, this);
   }
 
@@ -142,7 +147,9 @@ export class Proposals {
       const { log } = node.raft;
       const startedMs = this.context.clock.nowMs();
       const lastIndex = log.lastIndex();
-      const taken = this.#take(Number(lastIndex - log.applied), isWindowed, startedMs);
+      const { evaluate, maxCommandBytes } = this.options;
+      const evaluation = evaluate && Evaluation.begin(node, evaluate, maxCommandBytes());
+      const taken = this.#take(Number(lastIndex - log.applied), isWindowed, startedMs, evaluation);
       for (let from = 0; from < taken.length; ) {
         const to = endOfBatch(taken, from, this.options.batchBytes);
         this.#propose(node, taken.slice(from, to));
@@ -216,15 +223,22 @@ export class Proposals {
   }
 
   /** Takes the proposals to append now from the queue, and refuses those that have waited too long to be applied in time. */
-  #take(unapplied: number, isWindowed: boolean, startedMs: number): readonly Proposal[] {
+  #take(
+    unapplied: number,
+    isWindowed: boolean,
+    startedMs: number,
+    evaluation: Evaluation | undefined,
+  ): readonly Proposal[] {
     const size = isWindowed ? this.#window.size : Number.POSITIVE_INFINITY;
     let ahead = unapplied;
+    let hasBegun = false;
     if (ahead >= size) return [];
     const fillsWindow = ahead + this.#entries.queued > size;
-    return this.#entries.takeWhile((proposal) => {
-      if (ahead >= size) return false;
+    const taken: Proposal[] = [];
+    this.#entries.removeWhile((proposal) => {
+      if (ahead >= size || evaluation?.isOpen === false) return false;
       const nowMs = this.context.clock.nowMs();
-      if (ahead > unapplied && nowMs - startedMs >= MAX_FLUSH_MS) {
+      if (hasBegun && nowMs - startedMs >= MAX_FLUSH_MS) {
         this.context.wake();
         return false;
       }
@@ -233,9 +247,26 @@ export class Proposals {
         this.#isLate(proposal, this.#window.latencyMs(ahead, fillsWindow), nowMs)
       )
         this.#shed(proposal, nowMs);
-      else ahead += 1;
+      else if (evaluation === undefined || this.#evaluate(proposal, evaluation))
+        ahead = unapplied + taken.push(proposal);
+      hasBegun = true;
       return true;
     });
+    // The state machine may have cancelled a call, whose caller then knows that it is not applied.
+    return evaluation === undefined ? taken : taken.filter(({ call }) => !call.settled);
+  }
+
+  /** Returns whether the proposal is to be appended now. */
+  #evaluate(proposal: Proposal, evaluation: Evaluation): boolean {
+    const result = evaluation.next(proposal.command);
+    if (result instanceof Promise)
+      result.then(
+        () => this.#entries.putBack(proposal),
+        (error: unknown) => this.context.fail(error),
+      );
+    else if (result instanceof RaftNodeError) proposal.call.reject(result);
+    else proposal.data = result;
+    return isBytes(result);
   }
 
   #isLate({ call }: Proposal, latencyMs: number, nowMs: number): boolean {
@@ -316,7 +347,7 @@ export class Proposals {
 
   /** Called by the proposal itself. */
   ended(proposal: Proposal): void {
-    this.#bytes -= proposal.data.length;
+    this.#bytes -= proposal.command.length;
     this.#entries.ended(proposal);
   }
 }

@@ -6,6 +6,7 @@ import type { LogIndex } from "../../core/types.js";
 import { ConfChanges } from "../membership/conf-changes.js";
 import type { NodeContext } from "../node-context.js";
 import type { NodeSettings } from "../settings.js";
+import type { Evaluate } from "./evaluation.js";
 import { LeaderWaits } from "./leader-waits.js";
 import { Proposals } from "./proposals.js";
 import { Reads, type ReadsOptions } from "./reads.js";
@@ -19,6 +20,8 @@ export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex
   readonly commandMs: () => number;
   /** See `StateMachine.checkProposal`. */
   readonly checkProposal?: (command: Uint8Array) => void;
+  /** See `StateMachine.evaluate`. */
+  readonly evaluate?: Evaluate | undefined;
 }
 
 export class Requests {
@@ -40,6 +43,7 @@ export class Requests {
       commandMs,
       appliedIndex: appliedIndex(),
       check: options.checkProposal,
+      evaluate: options.evaluate,
       traceProposal: settings.traceProposal,
     });
     this.confChanges = new ConfChanges(context);
