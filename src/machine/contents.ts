@@ -9,6 +9,7 @@ import { ObjectMap } from "./memory/object-tables.js";
 import { type Listing, PinnedValues } from "./memory/pinned-values.js";
 import { isObject } from "./object-kinds.js";
 import { decodeValue } from "./plain-data.js";
+import { RecordKind } from "./records.js";
 
 /** An object with at most this many values inside is one record. Whether it is shared or copied then makes no difference. */
 const MAX_INLINE_VALUES = 32;
@@ -25,6 +26,11 @@ export function tableContents({ records, release }: PinnedRecords): StateContent
 
 function* rowRecords(rows: PinnedRecords["records"]): Generator<ContentRecord> {
   for (const [stored, text] of rows) {
+    // The catalog and the indexes of a database are compared as they are.
+    if (stored[0] !== RecordKind.table) {
+      yield [JSON.stringify(stored), text];
+      continue;
+    }
     const pin = new PinnedValues();
     const nameEnd = stored.indexOf("\0");
     const key = inline(decodeKey(stored.slice(nameEnd + 1)), Number.POSITIVE_INFINITY, pin);

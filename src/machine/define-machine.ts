@@ -1,7 +1,8 @@
 // The functions with which users define a typed state machine.
 
 import type { InferredTypes, MachineOptions, MigrationOptions, ReadonlyState } from "./definition.js";
-import type { ReadTransaction, TableDefinition, Transaction } from "./durable/table.js";
+import type { ReadTransaction, Transaction } from "./durable/table.js";
+import { indexesOf, type TableDefinition } from "./durable/table-definition.js";
 import { entriesOf, Machine } from "./machine.js";
 import { MemoryBackend, type MemoryStateOptions } from "./memory/memory-backend.js";
 
@@ -92,12 +93,17 @@ export function defineDurableMachine<
   InferredTypes<ReadTransaction<Tables> | NoInfer<Previous>["types"]["state"], Commands, Queries>,
   ReadTransaction<Tables>
 > {
-  const names = entriesOf(definition?.tables, "tables", "an object such as { topics: table() }").map(
-    ([name]) => name,
-  );
-  const invalid = names.find((name) => !TABLE_NAME.test(name));
-  if (invalid !== undefined) {
-    throw new TypeError(`the name of tables.${invalid} must have 1 to 64 ASCII letters, digits, _, $ or -`);
-  }
-  return new Machine(definition, { tables: names });
+  const tables = tablesOf(definition);
+  const indexed = tables.find(([, table]) => Object.keys(indexesOf(table) ?? {}).length > 0);
+  if (indexed !== undefined)
+    throw new TypeError(`tables.${indexed[0]} has an index, which needs defineDatabase`);
+  return new Machine(definition, { tables: tables.map(([name]) => name) });
+}
+
+/** @throws TypeError if a name is invalid */
+export function tablesOf(definition: { readonly tables: unknown }): [name: string, table: unknown][] {
+  const tables = entriesOf(definition?.tables, "tables", "an object such as { topics: table() }");
+  const invalid = tables.find(([name]) => !TABLE_NAME.test(name));
+  if (invalid === undefined) return tables;
+  throw new TypeError(`the name of tables.${invalid[0]} must have 1 to 64 ASCII letters, digits, _, $ or -`);
 }

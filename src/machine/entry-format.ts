@@ -178,6 +178,8 @@ export const Outcome = {
   expired: "E",
   /** The entry was not applied, because another definition has parsed its input. The `since` of the current one follows. */
   outdated: "O",
+  /** The entry of a database was not applied, because its handler has not run on the current state. */
+  stale: "S",
 } as const;
 
 export function outcomeText(bytes: Uint8Array): string {

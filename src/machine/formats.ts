@@ -52,11 +52,27 @@ const FORMATS = [
       "splitState",
     ],
   },
+  {
+    format: 5,
+    features: [
+      // The state is a database, whose entries carry writes. No other kind of machine enables this format.
+      "database",
+    ],
+  },
 ] as const;
 
 export type Feature = (typeof FORMATS)[number]["features"][number];
 
 export const NEWEST_FORMAT = Math.max(...FORMATS.map(({ format }) => format));
+
+/** The format that machines which replicate commands enable by themselves. */
+export const NEWEST_COMMAND_FORMAT = 4;
+
+/**
+ * Every release of a database has this version, which is above that of any machine that it can follow. So the steps that enable a
+ * version also make a state a database.
+ */
+export const DATABASE_VERSION = 0xffff;
 
 const FIRST_FORMAT_WITH = Object.fromEntries(
   FORMATS.flatMap(({ format, features }) => features.map((feature): [Feature, number] => [feature, format])),

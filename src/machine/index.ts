@@ -1,6 +1,20 @@
 // The public API of typed state machines.
 
 export { CommandRejected } from "../protocol/command-rejected.js";
+export { type DatabaseOptions, defineDatabase } from "./database/define-database.js";
+export type {
+  Backfill,
+  DatabaseCommand,
+  DatabaseRangeOptions,
+  DatabaseReadTransaction,
+  DatabaseTable,
+  DatabaseTransaction,
+  DatabaseTypes,
+  IndexRangeOptions,
+  ReadonlyDatabaseTable,
+  RowChange,
+  TableIndex,
+} from "./database/definition.js";
 export { defineDurableMachine, defineMachine } from "./define-machine.js";
 export type {
   ChangeHistoryLimits,
@@ -11,22 +25,22 @@ export type {
   QueryDefinitions,
   ReadonlyState,
 } from "./definition.js";
-export {
-  type KeyPrefix,
-  type ReadonlyTable,
-  type ReadTransaction,
-  type Table,
-  type TableDefinition,
-  type TableRangeOptions,
-  type Transaction,
-  table,
+export type {
+  KeyPrefix,
+  ReadonlyTable,
+  ReadTransaction,
+  Table,
+  TableRangeOptions,
+  Transaction,
 } from "./durable/table.js";
+export { type TableBuilder, type TableDefinition, table } from "./durable/table-definition.js";
 export { ChangesCompacted, CommandFailed, type Rejection } from "./errors.js";
 export type { InputSchema } from "./input.js";
 export type { Machine } from "./machine.js";
 export type { MemoryStateOptions } from "./memory/memory-backend.js";
 export type { Change, ChangesOptions } from "./replica/change-feed.js";
 export type { CommandOptions } from "./replica/command-sender.js";
+export type { BackfillWaitOptions } from "./replica/database-replica.js";
 export {
   type HeartbeatOptions,
   type HeartbeatTracker,

@@ -66,6 +66,22 @@ export function inputCodec(command: string, schema: InputSchema | undefined): In
   return "~standard" in schema ? standardCodec(command, schema) : protobufCodec(command, schema);
 }
 
+/** Encodes the input of a database's command as the caller has passed it, because the leader validates it. */
+export function unvalidatedCodec(command: string): InputCodec {
+  return {
+    encode: (input) => encodePlain(command, input),
+    decode: (payload) => decodeValue(payload.toString()),
+  };
+}
+
+function encodePlain(command: string, input: unknown): string {
+  try {
+    return encodeValue(input, { maxDepth: MAX_DEPTH });
+  } catch (error) {
+    throw invalidInput(command, messageOf(error), error);
+  }
+}
+
 function withoutInput(command: string): InputCodec {
   return {
     encode(input) {
@@ -100,11 +116,7 @@ function standardCodec(command: string, schema: StandardSchema): InputCodec {
     if (validation.issues !== undefined && validation.issues !== null) {
       throw invalidInput(command, describeIssues(validation.issues), validation.issues);
     }
-    try {
-      return encodeValue(validation.value, { maxDepth: MAX_DEPTH });
-    } catch (error) {
-      throw invalidInput(command, messageOf(error), error);
-    }
+    return encodePlain(command, validation.value);
   };
   return {
     encode(input) {

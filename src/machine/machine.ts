@@ -4,16 +4,23 @@ import { plainOptions } from "../raft/core/plain-options.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
 import type { StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";
+import type { DatabaseSchema } from "./database/schema.js";
+import { decodeWrites } from "./database/writes-entry.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
 import { DurableBackend } from "./durable/durable-backend.js";
 import type { RecordStore } from "./durable/record-store.js";
+import { openTables } from "./durable/table.js";
 import { decodeEntry, MAX_NAME_BYTES, MAX_VERSION } from "./entry-format.js";
-import { type InputCodec, inputCodec, isInputSchema } from "./input.js";
+import { DATABASE_VERSION } from "./formats.js";
+import { type InputCodec, inputCodec, isInputSchema, unvalidatedCodec } from "./input.js";
 
 export interface CompiledCommand {
   readonly name: string;
   readonly since: number;
+  /** Encodes the input on the calling node. */
   readonly input: InputCodec;
+  /** Validates the input. It is the same as `input`, except in a database, where the leader uses it. */
+  readonly schema: InputCodec;
   readonly apply: (state: unknown, input: unknown, context: CommandContext) => unknown;
 }
 
@@ -23,11 +30,13 @@ type Migrate = (state: unknown, old: unknown, context: Pick<CommandContext, "now
 
 type OpenBackend<State> = (openStore: () => Promise<RecordStore>) => Promise<StateBackend<State>>;
 
-/** Where a definition keeps its state. Exactly one of the fields is set. */
+/** Where a definition keeps its state. Exactly one of the first three fields is set. */
 interface StateStorage {
   readonly tables?: readonly string[];
   readonly openMemory?: (history: ChangeHistory) => StateBackend<unknown>;
   readonly openCustom?: OpenBackend<unknown>;
+  /** It is set if the tables are those of a database. */
+  readonly database?: DatabaseSchema;
 }
 
 /** Definitions also come from JavaScript, so nothing is assumed about them. */
@@ -40,7 +49,10 @@ interface UncheckedDefinition {
   readonly changeHistory?: Partial<ChangeHistoryLimits>;
 }
 
-/** The result of `defineMachine` or `defineDurableMachine`. Pass it as the `machine` option of `embedRaftNode`, `testCluster` or `simulate`. */
+/**
+ * The result of `defineDatabase`, `defineMachine` or `defineDurableMachine`. Pass it as the `machine` option of `embedRaftNode`,
+ * `testCluster` or `simulate`.
+ */
 export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types["state"]> {
   /** Carries the inferred types. It has no value at run time. */
   declare readonly types: Types;
@@ -64,7 +76,12 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
     return (
       openCustom?.(openStore) ??
       openMemory?.(history) ??
-      new DurableBackend(() => tables, await openStore(), history, DEFAULT_LOGGER)
+      new DurableBackend(
+        (_, records) => openTables(tables, records),
+        await openStore(),
+        history,
+        DEFAULT_LOGGER,
+      )
     );
   };
 
@@ -76,9 +93,9 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
     this.storage = typeof storage === "function" ? { openCustom: storage } : storage;
     this.previous = checkMigration(definition, this.storage);
     this.migrate = definition.migrate as Migrate | undefined;
-    this.since = (this.previous?.version ?? 0) + 1;
+    this.since = this.isDatabase ? DATABASE_VERSION : (this.previous?.version ?? 0) + 1;
     const commands = entriesOf(definition.commands, "commands").map(([name, value]) =>
-      compile(name, value, this.previous?.commands.get(name)?.since ?? this.since),
+      compile(name, value, this.previous?.commands.get(name)?.since ?? this.since, this.isDatabase),
     );
     const newest = Math.max(this.since, ...commands.map(({ since }) => since));
     const { version = newest, queries = {}, changeHistory = {} } = definition;
@@ -94,6 +111,22 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
     };
   }
 
+  get isDatabase(): boolean {
+    return this.storage.database !== undefined;
+  }
+
+  /** Whether it is a database without `previous`, which cannot apply the entries of other kinds of machine. */
+  get isOnlyDatabase(): boolean {
+    return this.isDatabase && this.previous === undefined;
+  }
+
+  /** Returns the definition that follows one of the previous ones. */
+  after(definition: Machine): Machine {
+    return this.previous === undefined || this.previous === definition
+      ? this
+      : this.previous.after(definition);
+  }
+
   /** Returns the definition that applies while this version is enabled. */
   at(version: number): Machine {
     return version < this.since && this.previous !== undefined ? this.previous.at(version) : this;
@@ -106,10 +139,15 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
 
   /** Decodes the data of a log entry, for diagnostics. Returns undefined if it is not a command of this machine. */
   decodeCommand(data: Uint8Array): { readonly name: string; readonly input: unknown } | undefined {
-    const entry = decodeEntry(data);
+    const entry = decodeWrites(data)?.command ?? decodeEntry(data);
     if (entry?.kind !== "command") return undefined;
-    const command = this.at(entry.parsedBy ?? this.version).findCommand(entry.name);
-    return command && { name: command.name, input: command.input.decode(entry.payload) };
+    const { name, payload } = entry;
+    if (this.isDatabase && entry.parsedBy === DATABASE_VERSION)
+      return { name, input: unvalidatedCodec(name).decode(payload) };
+    const command = this.at(
+      entry.parsedBy ?? (this.isDatabase ? DATABASE_VERSION - 1 : this.version),
+    ).findCommand(name);
+    return command && { name, input: command.input.decode(payload) };
   }
 }
 
@@ -124,6 +162,14 @@ function checkMigration(
       "previous must be the machine to migrate from: the result of defineMachine or defineDurableMachine",
     );
   }
+  if (previous.isDatabase)
+    throw new TypeError(
+      "previous is a database, which needs no migration: edit its definition, and use backfills",
+    );
+  if (storage.database !== undefined && previous.version === DATABASE_VERSION)
+    throw new TypeError(`previous must have a version below ${DATABASE_VERSION} to become a database`);
+  if (storage.database !== undefined && previous.storage.tables !== undefined && migrate === undefined)
+    return previous;
   if (typeof migrate !== "function" || migrate.constructor.name.startsWith("Async")) {
     throw new TypeError(
       "migrate must be a function or a generator that is not async, as in *migrate(state, old) { … }",
@@ -137,40 +183,62 @@ function checkMigration(
   return previous;
 }
 
-function compile(name: string, definition: unknown, earliest: number): CompiledCommand {
+function compile(
+  name: string,
+  definition: unknown,
+  earliest: number,
+  isOfDatabase: boolean,
+): CompiledCommand {
   const path = `commands.${name}`;
-  const {
-    input,
-    since = earliest,
-    apply,
-    ...others
-  } = Object.fromEntries(
+  const options = Object.fromEntries(
     entriesOf(plainOptions(definition, ["input", "since", "apply"]), path, "{ input, apply }"),
   );
-  const [unknown] = Object.keys(others);
-  if (unknown !== undefined)
-    throw new TypeError(`${path}.${unknown} is not an option: a command has input, since and apply`);
+  if (isOfDatabase) requireKnownOptions(options, ["input", "apply"], `${path}.`, "a database's command");
+  else requireKnownOptions(options, ["input", "since", "apply"], `${path}.`, "a command");
+  const { input, since = earliest, apply } = options;
   if (!name.isWellFormed() || Buffer.byteLength(name) > MAX_NAME_BYTES) {
     throw new TypeError(`the name of ${path} must be valid Unicode of at most ${MAX_NAME_BYTES} bytes`);
   }
-  if (typeof apply !== "function") throw new TypeError(`${path}.apply must be a function`);
-  // An async handler would continue to change the state after its command has ended.
-  if (apply.constructor.name === "AsyncFunction") {
-    throw new TypeError(
-      `${path}.apply must not be async: do asynchronous work first, and pass its result as input`,
-    );
-  }
+  requireSynchronous(apply, `${path}.apply`);
   if (input !== undefined && !isInputSchema(input)) {
     throw new TypeError(
       `${path}.input must be a protobuf message schema or a Standard Schema, such as z.object({ … })`,
     );
   }
+  const schema = inputCodec(name, input);
   return {
     name,
     since: integerIn(since, earliest, MAX_VERSION, `${path}.since`),
-    input: inputCodec(name, input),
-    apply: apply as CompiledCommand["apply"],
+    input: isOfDatabase ? unvalidatedCodec(name) : schema,
+    schema,
+    apply,
   };
+}
+
+/** @param owner names the thing that has the options, as in "a command" */
+export function requireKnownOptions(
+  options: object,
+  names: readonly string[],
+  path: string,
+  owner: string,
+): void {
+  const unknown = Object.keys(options).find((name) => !names.includes(name));
+  if (unknown === undefined) return;
+  throw new TypeError(
+    `${path}${unknown} is not an option: ${owner} has ${names.slice(0, -1).join(", ")} and ${names.at(-1)}`,
+  );
+}
+
+export function requireSynchronous(
+  handler: unknown,
+  path: string,
+): asserts handler is (...args: unknown[]) => unknown {
+  if (typeof handler !== "function") throw new TypeError(`${path} must be a function`);
+  // An async handler would continue to change the state after its command has ended.
+  if (handler.constructor.name === "AsyncFunction")
+    throw new TypeError(
+      `${path} must not be async: do asynchronous work first, and pass its result as input`,
+    );
 }
 
 function checkQuery(name: string, query: unknown): Query {

@@ -19,6 +19,10 @@ export const RecordKind = {
   table: "t",
   /** Which fields of `initial` the log has recorded. */
   initialFields: "u",
+  /** The indexes and backfills of a database. */
+  catalog: "w",
+  /** One row in an index of a database. */
+  index: "x",
 } as const;
 
 export function isLedgerKey(key: string): boolean {

@@ -8,9 +8,11 @@ import type { Logger } from "../raft/runtime/ports.js";
 import type { WorkClock } from "../util/work.js";
 import type { PinnedRecords, StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";
+import { openDatabaseTables } from "./database/database-table.js";
 import { DurableBackend } from "./durable/durable-backend.js";
 import { MemoryRecordStore } from "./durable/memory-record-store.js";
 import { MACHINE_FILE, type RecordBatches, type RecordStore } from "./durable/record-store.js";
+import { openTables } from "./durable/table.js";
 import { hasFeature } from "./formats.js";
 import { Ledger } from "./ledger/ledger.js";
 import type { Machine } from "./machine.js";
@@ -82,6 +84,8 @@ export class ReplicaState {
 
   /** Warns once about each table or field that the state has, but the definition does not declare. */
   reportUndeclaredNames(): void {
+    // Any release of a database may leave a table out.
+    if (this.backend.ledger.isDatabase) return;
     const names = this.backend.undeclaredNames?.().filter((name) => !this.#reportedNames.has(name)) ?? [];
     if (names.length === 0) return;
     for (const name of names) this.#reportedNames.add(name);
@@ -183,7 +187,10 @@ async function openDurable(
   logger: Logger,
 ): Promise<StateBackend<unknown>> {
   return new DurableBackend(
-    (version) => machine.at(version).storage.tables ?? [],
+    (version, records) => {
+      const { tables = [], database } = machine.at(version).storage;
+      return database === undefined ? openTables(tables, records) : openDatabaseTables(database, records);
+    },
     await openStore(dir),
     history,
     logger,

@@ -4,7 +4,7 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { WrongRelease } from "./errors.js";
-import { isSupportedFormat } from "./formats.js";
+import { DATABASE_VERSION, hasFeature, isSupportedFormat } from "./formats.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { Machine } from "./machine.js";
 
@@ -57,7 +57,8 @@ export function parseProgram(text: string | undefined): RequiredProgram | undefi
 }
 
 /** Describes the part of a program that has brought the state to this format and version. */
-export function programOf(machine: Machine, { format, version }: Ledger): RequiredProgram {
+export function programOf(machine: Machine, { format, version, isDatabase }: Ledger): RequiredProgram {
+  if (isDatabase) return { format, version, stages: [{ since: DATABASE_VERSION, storage: "tables" }] };
   const stages = definitionsOf(machine.at(version)).map((stage) => ({
     since: stage.since,
     storage: storageOf(stage),
@@ -68,17 +69,35 @@ export function programOf(machine: Machine, { format, version }: Ledger): Requir
 /** A ledger names only the latest migration. @throws WrongRelease */
 export function requireProgramFor(
   machine: Machine,
-  { format, version, migratedTo = 1 }: Pick<Ledger, "format" | "version" | "migratedTo">,
+  {
+    format,
+    version,
+    migratedTo = 1,
+    isBlank = false,
+  }: Pick<Ledger, "format" | "version" | "migratedTo"> & { readonly isBlank?: boolean },
 ): void {
+  if (machine.isOnlyDatabase && isBlank && format === 1 && version === 1) return;
   requireProgram(machine, { format, version, stages: [{ since: migratedTo }] });
 }
 
 /** @throws WrongRelease */
+export function requireSupportedFormat(format: number): void {
+  if (isSupportedFormat(format)) return;
+  throw new WrongRelease(
+    `the cluster uses format ${format} of typed machines: upgrade raft-node on this node`,
+  );
+}
+
+/** @throws WrongRelease */
 export function requireProgram(machine: Machine, { format, version, stages }: RequiredProgram): void {
-  if (!isSupportedFormat(format))
+  requireSupportedFormat(format);
+  if (hasFeature(format, "database")) {
+    if (machine.isDatabase) return;
     throw new WrongRelease(
-      `the cluster uses format ${format} of typed machines: upgrade raft-node on this node`,
+      "the cluster's state is a database, and cannot go back to another kind of machine: start a release that uses defineDatabase",
     );
+  }
+  if (machine.isOnlyDatabase) throw needsPrevious();
   const [first] = stages;
   // A release that has forgotten `previous` also has a version that is too low, but a higher one would not correct it.
   if (first?.storage === "memory" && storageOf(machine.at(1)) === "tables") throw otherStorage(1, "memory");
@@ -100,6 +119,12 @@ export function requireProgram(machine: Machine, { format, version, stages }: Re
   if (since === stages.at(-1)?.since) return;
   throw new WrongRelease(
     `the cluster has enabled version ${version} without this program's migration to version ${since}: \`previous\` must be the machine of the last deployed release`,
+  );
+}
+
+export function needsPrevious(): WrongRelease {
+  return new WrongRelease(
+    "this node's data was written by defineMachine or defineDurableMachine, and is not a database yet: start a release whose database has that machine as `previous`",
   );
 }
 

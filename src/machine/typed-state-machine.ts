@@ -15,23 +15,18 @@ import type {
 import { safeLogger } from "../raft/runtime/safe-logger.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
 import { systemClock } from "../util/system-clock.js";
-import { messageOf } from "../util/thrown.js";
 import { Turns } from "../util/turns.js";
 import { runInSlices, type Work } from "../util/work.js";
 import { describeInitial, type StateBackend } from "./backend.js";
 import { Budget, MAX_RESULT_LENGTH } from "./budget.js";
 import type { ChangeHistory } from "./change-history.js";
+import { Database } from "./database/database.js";
+import { decodeWrites } from "./database/writes-entry.js";
 import type { CommandContext, MachineTypes } from "./definition.js";
-import {
-  decodeEntry,
-  encodeSetup,
-  type MachineEntry,
-  type MigrationEntry,
-  Outcome,
-  type SetupEntry,
-} from "./entry-format.js";
+import { decodeEntry, encodeSetup, type MigrationEntry, Outcome, type SetupEntry } from "./entry-format.js";
 import { Rejection, RuntimeLimitExceeded, WrongRelease } from "./errors.js";
-import { hasFeature, isSupportedFormat } from "./formats.js";
+import { formatWith, hasFeature, isSupportedFormat } from "./formats.js";
+import { MAX_MESSAGE_LENGTH, reportFailure } from "./handler-failure.js";
 import type { CommandMetrics } from "./inspection/command-metrics.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
@@ -40,7 +35,7 @@ import { copyValue, encodeValue } from "./plain-data.js";
 import { OpenFeeds } from "./replica/open-feeds.js";
 import { TaskHealth } from "./replica/task-health.js";
 import { ReplicaState } from "./replica-state.js";
-import { otherStorage, programFileIn, requireProgramFor } from "./required-program.js";
+import { needsPrevious, otherStorage, programFileIn, requireProgramFor } from "./required-program.js";
 import { runtimeLimitIn } from "./runtime-limits.js";
 import { readRecords, writeRecords } from "./snapshot-body.js";
 
@@ -77,18 +72,8 @@ export async function openMachine<Types extends MachineTypes>(
 
 const NOT_A_COMMAND = `${Outcome.invalid}the bytes are not a typed command: use replica.commands instead of write`;
 
-const MAX_MESSAGE_LENGTH = 4_096;
 /** The node sizes a batch by the commands before it, which may have been much cheaper. */
 const MAX_BATCH_MS = 10;
-
-/** A handler can throw anything, even its input. */
-function describeThrown(thrown: unknown): string {
-  try {
-    return String(messageOf(thrown));
-  } catch {
-    return "the handler threw a value that is not an Error";
-  }
-}
 
 function reject<Code extends string, Details>(
   code: Code,
@@ -103,8 +88,11 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   readonly reuseRestoreBuffer = true;
   readonly commandFormats: CommandFormats | undefined;
   readonly feeds: OpenFeeds = new OpenFeeds(this);
+  /** Undefined if the machine replicates commands. */
+  readonly database: Database | undefined;
+  readonly evaluate: StateMachine["evaluate"];
   /** An embedded node sets it. Without it, applying a command reads no clock. */
-  commandMetrics: Pick<CommandMetrics, "measure"> | undefined;
+  commandMetrics: Pick<CommandMetrics, "measure" | "record"> | undefined;
   /** The failures of the `whileLeader` tasks of this replica. */
   readonly leaderTasks = new TaskHealth();
   /** Resolves if the log lacks the initial values of the state, so that a snapshot should save it. */
@@ -130,6 +118,11 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
       this.#requestSnapshot = resolve;
     });
     this.commandFormats = machine.version === 1 ? undefined : this.#migrator;
+    const { commands, storage } = machine;
+    const metrics = (): TypedStateMachine["commandMetrics"] => this.commandMetrics;
+    this.database =
+      storage.database && new Database(state, { commands, schema: storage.database, clock, logger, metrics });
+    this.evaluate = this.database?.evaluate.bind(this.database);
   }
 
   get #backend(): StateBackend<Types["state"]> {
@@ -181,7 +174,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   /** The part of the replicated state that belongs to the library. */
-  get ledger(): Readonly<Pick<Ledger, "format" | "nowMs" | "isBlank" | "findKey">> {
+  get ledger(): Readonly<Pick<Ledger, "format" | "nowMs" | "isBlank" | "isDatabase" | "findKey">> {
     return this.#backend.ledger;
   }
 
@@ -233,8 +226,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
       let bytes = 0;
       const endMs = this.clock.nowMs() + MAX_BATCH_MS;
       for (const command of commands) {
-        const entry = decodeEntry(command.data);
-        const outcome = this.#applyEntry(entry, command);
+        const outcome = this.#applyEntry(command);
         if (outcome instanceof Promise) {
           const rest = commands.slice(outcomes.length + 1);
           // If a later command threw, these outcomes would be lost.
@@ -258,6 +250,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     }
     const last = outcomes.length < commands.length ? commands[outcomes.length - 1] : undefined;
     this.#backend.advance(last?.index ?? appliedIndex);
+    this.database?.applied();
     this.#state.recordProgram();
     this.feeds.publish();
     return outcomes;
@@ -268,7 +261,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     const entry = decodeEntry(data);
     if (entry === undefined) return;
     this.#migrator.check(entry);
-    if (entry.kind === "migration") return;
+    if (entry.kind === "migration" || this.database?.accepts(entry) === true) return;
     if (entry.kind === "setup" && this.#isOfOtherStorage(entry.payload))
       throw invalid("the caller's machine and the leader's keep their state in different kinds of storage");
     if (entry.kind !== "command") {
@@ -291,7 +284,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   commandName(data: Uint8Array): string | undefined {
-    const entry = decodeEntry(data);
+    const entry = decodeWrites(data)?.command ?? decodeEntry(data);
     return entry?.kind === "command" ? entry.name : undefined;
   }
 
@@ -304,6 +297,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
     await this.#state.restore(appliedIndex, readRecords(body), this.clock);
+    this.database?.replaced(appliedIndex);
     this.#state.recordProgram();
     this.#state.reportUndeclaredNames();
     this.feeds.publish();
@@ -329,14 +323,29 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     // The earlier commands of the batch may be flushed while the migration runs.
     this.#backend.advance(index - 1n);
     await this.#migrator.apply(entry, index);
+    this.database?.replaced(index);
     this.#state.recordProgram();
     this.#state.reportUndeclaredNames();
     return Buffer.from(Outcome.applied);
   }
 
-  #applyEntry(entry: MachineEntry | undefined, { data, index }: Command): Uint8Array | Promise<Uint8Array> {
+  #becomeDatabase(index: LogIndex): Uint8Array | Promise<Uint8Array> {
+    const done = (): Uint8Array => {
+      this.database?.replaced(index);
+      this.#state.recordProgram();
+      return Buffer.from(Outcome.applied);
+    };
+    return this.#migrator.becomeDatabase(index)?.then(done) ?? done();
+  }
+
+  #applyEntry(logged: Command): Uint8Array | Promise<Uint8Array> {
+    const { data, index } = logged;
     const { ledger } = this.#backend;
+    if (this.database?.isActive === true) return this.database.apply(logged) ?? Buffer.from(NOT_A_COMMAND);
+    const entry = decodeEntry(data);
     if (entry === undefined) return Buffer.from(NOT_A_COMMAND);
+    if (entry.kind === "setup" && entry.format === formatWith("database")) return this.#becomeDatabase(index);
+    if (this.machine.isOnlyDatabase) throw needsPrevious();
     if (entry.kind === "enableVersion") {
       const version = Math.max(ledger.version, entry.version);
       requireProgramFor(this.machine, { format: ledger.format, version, migratedTo: ledger.migratedTo });
@@ -448,14 +457,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
         limit,
         !hasFeature(this.#backend.ledger.format, "runtimeLimits"),
       );
-    const message = describeThrown(reason);
+    const message = reportFailure(this.#logger, { command: name, index }, reason);
     const start = message.slice(0, MAX_MESSAGE_LENGTH);
-    // A message may repeat the input, and a logger makes several copies of it.
-    const error = start === message ? reason : { message: start };
-    this.#logger.error(
-      { command: name, index, error },
-      "a command handler threw; its changes were rolled back",
-    );
     return Outcome.failed + (hasFeature(this.#backend.ledger.format, "boundedOutcomes") ? start : message);
   }
 

@@ -5,7 +5,7 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
-import { NEWEST_FORMAT } from "../../src/machine/formats.js";
+import { NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js";
 import { formatWith } from "../../src/store/kv/commands/kv-formats.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
@@ -200,7 +200,7 @@ test.skipIf(!hasTypedMachines).each([
         ...enabled,
         lost: [...results.keys()].filter((item) => !amounts.has(item)),
         wrong: paid.filter(([, amount]) => amount !== 1),
-      }).toEqual({ format: NEWEST_FORMAT, version: 2, lost: [], wrong: [] });
+      }).toEqual({ format: NEWEST_COMMAND_FORMAT, version: 2, lost: [], wrong: [] });
     }
     expect(payments().filter(([item, index]) => results.get(item) !== index)).toEqual([]);
     expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);

@@ -3,7 +3,7 @@
 import { onTestFinished } from "vitest";
 import type { MachineTypes } from "../../src/machine/definition.js";
 import { decodeEntry } from "../../src/machine/entry-format.js";
-import { NEWEST_FORMAT } from "../../src/machine/formats.js";
+import { NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js";
 import { createReplica, type Machine, openMachine, type ReplicaPort } from "../../src/machine/index.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { Clock, Logger, StateMachine } from "../../src/raft/runtime/ports.js";
@@ -41,7 +41,7 @@ export async function standalone<Types extends MachineTypes>(
   {
     dir,
     logger = SILENT,
-    format = NEWEST_FORMAT,
+    format = NEWEST_COMMAND_FORMAT,
     clock,
   }: { dir?: string | undefined; logger?: Logger; format?: number; clock?: WorkClock } = {},
 ) {

@@ -1,8 +1,9 @@
-// The current records of a durable machine: its store, overlaid with the changes that have not been written yet.
+// Ordered records, overlaid with changes that they do not contain yet. A durable machine's store is overlaid with the changes that
+// wait for the disk, and on the leader of a database, that in turn with the writes of the entries in flight.
 
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Bounds, Chunk, Row } from "../../util/rows.js";
-import { WriteBuffers } from "../../util/write-buffer.js";
+import { type BufferedRow, type WriteBatch, WriteBuffers } from "../../util/write-buffer.js";
 import type { StateRecord } from "../records.js";
 import { EmptySpans } from "./empty-spans.js";
 import type { RecordStore } from "./record-store.js";
@@ -20,8 +21,10 @@ function precedes([key]: StateRecord, buffered: Row<string> | undefined, reverse
   return buffered === undefined || (reverse ? key > buffered.key : key < buffered.key);
 }
 
-export class BufferedRecords {
-  #store: RecordStore;
+export type RecordSource = Pick<RecordStore, "get" | "scan">;
+
+export class BufferedRecords<Store extends RecordSource = RecordStore> {
+  #store: Store;
   #buffers = new WriteBuffers();
   /** Counts the changes of the store, so that iterations notice when their page is out of date. */
   #storeVersion = 0;
@@ -29,11 +32,11 @@ export class BufferedRecords {
   #version = 0;
   #empty = new EmptySpans();
 
-  constructor(store: RecordStore) {
+  constructor(store: Store) {
     this.#store = store;
   }
 
-  get store(): RecordStore {
+  get store(): Store {
     return this.#store;
   }
 
@@ -56,13 +59,13 @@ export class BufferedRecords {
    * Each step yields the record that follows the previous one at that moment. The result therefore does not depend on which layer
    * holds a record, which differs from node to node.
    */
-  *range(bounds: Bounds): Generator<StateRecord> {
+  *range(bounds: Bounds, firstPageRecords: number = FIRST_PAGE_RECORDS): Generator<StateRecord> {
     const { reverse = false } = bounds;
     let { start, end = END_OF_KEYS } = bounds;
     let pageVersion: number | undefined;
     /** The next records of the store, last one first. Undefined when the store has no more. */
     let page: StateRecord[] | undefined;
-    let pageRecords = FIRST_PAGE_RECORDS;
+    let pageRecords = firstPageRecords;
     /** Where the search for the next record began, and how many deleted ones it has passed. */
     let origin = reverse ? end : start;
     let passed = 0;
@@ -113,18 +116,29 @@ export class BufferedRecords {
     }
   }
 
-  /** Writes the pending changes, which stay readable meanwhile. */
-  async flush(appliedIndex: LogIndex): Promise<void> {
+  /** The pending changes stay readable until the store has them. */
+  closeBatch(): WriteBatch<BufferedRow> {
     const { rows, written } = this.#buffers.closeBatch();
+    return {
+      rows,
+      written: () => {
+        written();
+        this.#storeChanged();
+      },
+    };
+  }
+
+  /** Writes the pending changes to the store. */
+  async flush(this: BufferedRecords, appliedIndex: LogIndex): Promise<void> {
+    const { rows, written } = this.closeBatch();
     await this.#store.write(
       rows.map(({ key, encoded }) => [key, encoded]),
       appliedIndex,
     );
     written();
-    this.#storeChanged();
   }
 
-  replaceStore(store: RecordStore, pending: "keep" | "discard"): void {
+  replaceStore(store: Store, pending: "keep" | "discard"): void {
     this.#store = store;
     if (pending === "discard") this.#buffers = new WriteBuffers();
     this.#storeChanged();

@@ -16,9 +16,9 @@ import { hasFeature } from "../formats.js";
 import { Ledger } from "../ledger/ledger.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
 import { decodeHistory, StoredHistory } from "../stored-history.js";
-import { BufferedRecords } from "./buffered-records.js";
+import { BufferedRecords, type RecordSource } from "./buffered-records.js";
 import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
-import { type RecordAccess, RecordTable } from "./table.js";
+import type { RecordAccess, RecordTable } from "./table.js";
 
 const MIB = 1024 * 1024;
 const FLUSH_DELAY_MS = 100;
@@ -33,6 +33,15 @@ export class DurableBackend implements StateBackend<unknown> {
   state: Readonly<Record<string, RecordTable>> = {};
   appliedIndex: LogIndex = 0n;
   changeChecksum = 0;
+  /** The applied records, over which the leader of a database lays its entries in flight. */
+  readonly records: RecordSource = {
+    get: (key) => this.#get(key),
+    scan: (bounds, limit) => {
+      const page: StateRecord[] = [];
+      for (const record of this.#range(bounds, limit)) if (page.push(record) >= limit) break;
+      return page;
+    },
+  };
   readonly #records: BufferedRecords;
   readonly #storedHistory: StoredHistory;
   /** The previous values of the records that the current command has changed. Undefined between commands. */
@@ -49,9 +58,9 @@ export class DurableBackend implements StateBackend<unknown> {
   #closing: Promise<void> | undefined;
   #compactions = 0;
 
-  /** @param tablesAt returns the names of the tables in a version of the machine */
+  /** @param tablesAt opens the tables of a version of the machine */
   constructor(
-    private readonly tablesAt: (version: number) => readonly string[],
+    private readonly tablesAt: (version: number, records: RecordAccess) => DurableBackend["state"],
     store: RecordStore,
     readonly history: ChangeHistory,
     private readonly logger: Logger,
@@ -89,13 +98,13 @@ export class DurableBackend implements StateBackend<unknown> {
 
   commit(): void {
     // A handler may have caught the error.
-    this.#requireIntact();
+    this.requireIntact();
     this.#budget.check();
     this.#undo = undefined;
   }
 
   rollback(): void {
-    this.#requireIntact();
+    this.requireIntact();
     for (const [key, value] of this.#undo?.reverse() ?? []) this.#records.set(key, value);
     this.#undo = undefined;
   }
@@ -104,8 +113,24 @@ export class DurableBackend implements StateBackend<unknown> {
     this.#budget = Budget.UNLIMITED;
   }
 
+  /** Applies the writes that the leader of a database has recorded. */
+  write(changes: readonly RecordChange[]): void {
+    for (const [key, value] of changes) this.#change(key, value);
+  }
+
+  /** The rows stay where they are. */
+  becomeDatabase(): void {
+    this.ledger.becomeDatabase();
+    this.#openTables();
+  }
+
+  /** @throws the first error of the storage */
+  requireIntact(): void {
+    if (this.#fault !== undefined) throw this.#fault;
+  }
+
   whenWritable(): Promise<void> | undefined {
-    this.#requireIntact();
+    this.requireIntact();
     return this.isFull ? this.#flush() : undefined;
   }
 
@@ -216,14 +241,11 @@ export class DurableBackend implements StateBackend<unknown> {
       set: (key, value, before) => this.#set(key, value, before),
       range: (bounds) => this.#range(bounds),
     };
-    const names = this.tablesAt(this.ledger.version);
-    this.state = Object.freeze(
-      Object.fromEntries(names.map((name) => [name, new RecordTable(name, access)])),
-    );
+    this.state = this.tablesAt(this.ledger.version, access);
   }
 
   #get(key: string): string | undefined {
-    this.#requireIntact();
+    this.requireIntact();
     try {
       return this.#records.get(key);
     } catch (error) {
@@ -231,10 +253,10 @@ export class DurableBackend implements StateBackend<unknown> {
     }
   }
 
-  *#range(bounds: Bounds): Generator<StateRecord> {
-    this.#requireIntact();
+  *#range(bounds: Bounds, firstPageRecords?: number): Generator<StateRecord> {
+    this.requireIntact();
     try {
-      yield* this.#records.range(bounds);
+      yield* this.#records.range(bounds, firstPageRecords);
     } catch (error) {
       throw this.#readFailure(error);
     }
@@ -248,13 +270,13 @@ export class DurableBackend implements StateBackend<unknown> {
 
   #set(key: string, value: string | undefined, before: string | undefined): void {
     if (this.#undo === undefined) throw new TypeError("a table can be changed only inside a command handler");
-    this.changeChecksum = (this.changeChecksum + hash32(value ?? "\0", hash32(key))) | 0;
     this.#undo.push([key, before]);
-    this.#records.set(key, value);
+    this.#change(key, value);
   }
 
-  #requireIntact(): void {
-    if (this.#fault !== undefined) throw this.#fault;
+  #change(key: string, value: string | undefined): void {
+    this.changeChecksum = (this.changeChecksum + hash32(value ?? "\0", hash32(key))) | 0;
+    this.#records.set(key, value);
   }
 
   #enqueue<T>(task: () => Promise<T>): Promise<T> {
@@ -274,7 +296,7 @@ export class DurableBackend implements StateBackend<unknown> {
   async #writePending(): Promise<void> {
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
-    this.#requireIntact();
+    this.requireIntact();
     if (this.#records.store.appliedIndex === this.appliedIndex) return;
     const changes = hasFeature(this.ledger.format, "storedHistory")
       ? this.#storedHistory.takeChanges(this.appliedIndex)

@@ -9,7 +9,12 @@ export interface CheckedRange {
   readonly limit: number;
 }
 
-const OPTION_NAMES: ReadonlySet<string> = new Set(["prefix", "start", "end", "reverse", "limit"]);
+export interface CheckedPage extends CheckedRange {
+  readonly after: unknown;
+}
+
+const OPTIONS = ["prefix", "start", "end", "reverse", "limit"];
+const DATABASE_OPTIONS = ["after", ...OPTIONS];
 
 /**
  * Reads each option once.
@@ -17,23 +22,35 @@ const OPTION_NAMES: ReadonlySet<string> = new Set(["prefix", "start", "end", "re
  * @throws TypeError if the options are null, or the limit is invalid
  */
 export function readRangeOptions(options: unknown, onIgnored: (problem: string) => void): CheckedRange {
-  if (options === null) throw new TypeError("the options of range must be an object, but are null");
-  const problem = ignoredIn(options);
+  const problem = ignoredIn(options, OPTIONS);
   if (problem !== undefined) onIgnored(problem);
+  return readKnown(options);
+}
+
+/** Reads the options of a range in a database. @throws TypeError if one is unknown or invalid */
+export function readStrictRangeOptions(options: unknown): CheckedPage {
+  const problem = ignoredIn(options, DATABASE_OPTIONS);
+  if (problem !== undefined) throw new TypeError(problem);
+  const { prefix, start, end, reverse, limit } = readKnown(options);
+  return { prefix, start, end, reverse, limit, after: Object(options).after };
+}
+
+function readKnown(options: unknown): CheckedRange {
   const { prefix, start, end, reverse, limit: givenLimit }: Partial<CheckedRange> = Object(options);
   const limit = givenLimit ?? Number.POSITIVE_INFINITY;
   if (!(limit >= 0)) throw new TypeError(`limit must be 0 or more, but is ${limit}`);
   return { prefix, start, end, reverse: Boolean(reverse), limit };
 }
 
-function ignoredIn(options: unknown): string | undefined {
+function ignoredIn(options: unknown, names: readonly string[]): string | undefined {
+  if (options === null) throw new TypeError("the options of range must be an object, but are null");
   if (typeof options !== "object" || Array.isArray(options)) {
     const kind = Array.isArray(options) ? "an array" : `a ${typeof options}`;
     return `range takes an object, as in range({ prefix }), but got ${kind}`;
   }
   for (const name in options) {
-    if (!OPTION_NAMES.has(name))
-      return `range has no option ${JSON.stringify(name)}: its options are prefix, start, end, reverse and limit`;
+    if (!names.includes(name))
+      return `range has no option ${JSON.stringify(name)}: its options are ${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
   }
   return undefined;
 }

@@ -26,11 +26,13 @@ const PRINTABLE_ASCII = /^[ -~]*$/;
 const scratch = Buffer.alloc(BIGINT_BYTES);
 const scratchView = new DataView(scratch.buffer, scratch.byteOffset);
 
+export class KeyTooLong extends TypeError {}
+
 /** @throws TypeError if the key is invalid or too long */
 export function encodeKey(key: unknown): string {
-  const encoded = Array.isArray(key) ? TUPLE + key.map(encodePart).join("") : encodePart(key);
+  const encoded = encodeAnyLength(key);
   if (encoded.length <= MAX_KEY_BYTES) return encoded;
-  throw new TypeError(
+  throw new KeyTooLong(
     `a key may have at most ${MAX_KEY_BYTES} bytes when encoded, but this one has ${encoded.length}`,
   );
 }
@@ -39,6 +41,27 @@ export function encodeKey(key: unknown): string {
 export function encodePrefix(prefix: unknown): string {
   const encoded = encodeKey(prefix);
   return typeof prefix === "string" ? encoded.slice(0, -END_OF_STRING.length) : encoded;
+}
+
+/** Like `encodeKey`, for the bound of a range. A longer bound is cut where that changes no comparison with a key. */
+export function encodeBound(key: unknown): string {
+  return encodeAnyLength(key).slice(0, MAX_KEY_BYTES + 1);
+}
+
+/** Like `encodePrefix`, but a prefix that is too long matches no key. */
+export function encodePrefixBound(prefix: unknown): string {
+  const encoded = encodeBound(prefix);
+  return typeof prefix === "string" ? encoded.slice(0, -END_OF_STRING.length) : encoded;
+}
+
+function encodeAnyLength(key: unknown): string {
+  return Array.isArray(key) ? TUPLE + key.map(encodePart).join("") : encodePart(key);
+}
+
+export function isKeyPart(part: unknown): part is KeyPart {
+  if (typeof part === "string") return part.isWellFormed();
+  if (typeof part === "number") return !Number.isNaN(part);
+  return typeof part === "bigint" && part >= -BIGINT_OFFSET && part < BIGINT_OFFSET;
 }
 
 /** @param start where the key begins in `encoded` */
@@ -60,23 +83,22 @@ export function decodeKey(encoded: string, start = 0): TableKey {
   return isTuple ? parts : "";
 }
 
-function encodePart(part: unknown): string {
-  if (typeof part === "string" && part.isWellFormed()) {
-    if (PRINTABLE_ASCII.test(part)) return STRING + part + END_OF_STRING;
-    const bytes = Buffer.from(part).toString("latin1");
-    return (
-      STRING + bytes.replaceAll(ESCAPE, `${ESCAPE}\x02`).replaceAll("\0", `${ESCAPE}\x01`) + END_OF_STRING
+/** No encoded part is the beginning of another. @throws TypeError if it cannot be part of a key */
+export function encodePart(part: unknown): string {
+  if (!isKeyPart(part)) {
+    throw new TypeError(
+      `a key must be a valid Unicode string, a number, a bigint of up to 64 bits, or an array of those, but contains ${String(part)}`,
     );
   }
-  if (typeof part === "number" && !Number.isNaN(part)) return NUMBER + encodeNumber(part);
-  if (typeof part === "bigint" && part >= -BIGINT_OFFSET && part < BIGINT_OFFSET) {
+  if (typeof part === "number") return NUMBER + encodeNumber(part);
+  if (typeof part === "bigint") {
     scratch.writeUInt8(part < 0n ? 0 : 1);
     scratch.writeBigUInt64BE(BigInt.asUintN(64, part), 1);
     return BIGINT + scratch.toString("latin1");
   }
-  throw new TypeError(
-    `a key must be a valid Unicode string, a number, a bigint of up to 64 bits, or an array of those, but contains ${String(part)}`,
-  );
+  if (PRINTABLE_ASCII.test(part)) return STRING + part + END_OF_STRING;
+  const bytes = Buffer.from(part).toString("latin1");
+  return STRING + bytes.replaceAll(ESCAPE, `${ESCAPE}\x02`).replaceAll("\0", `${ESCAPE}\x01`) + END_OF_STRING;
 }
 
 function decodePart(kind: string | undefined, bytes: string): KeyPart {

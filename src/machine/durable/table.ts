@@ -6,25 +6,8 @@ import { type Budget, Cost, MAX_BYTES } from "../budget.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import { type CheckedRange, readRangeOptions } from "./range-options.js";
+import type { TableDefinition } from "./table-definition.js";
 import { decodeKey, encodeKey, encodePrefix, type TableKey } from "./table-keys.js";
-
-/** The result of `table()`. */
-export interface TableDefinition<Key extends TableKey = TableKey, Value = unknown> {
-  readonly kind: "table";
-  /** Carries the types. It has no value at run time. */
-  readonly types?: { readonly key: Key; readonly value: Value };
-}
-
-/**
- * Declares a table of a durable machine. A key is a string, a number, a bigint or a tuple of those, of at most 1,024 bytes. A value
- * is plain data, which includes protobuf messages.
- *
- * @example
- * tables: { topics: table<string, Topic>(), offsets: table<[topic: string, partition: number], bigint>() }
- */
-export function table<Key extends TableKey, Value>(): TableDefinition<Key, Value> {
-  return { kind: "table" };
-}
 
 /** A tuple key, or its leading elements. */
 export type KeyPrefix<Key> = Key extends readonly [...infer Head, unknown]
@@ -63,8 +46,8 @@ export interface Table<Key, Value> extends ReadonlyTable<Key, Value> {
   delete(key: Key): boolean;
 }
 
-type KeyOf<Definition> = Definition extends TableDefinition<infer Key, unknown> ? Key : never;
-type ValueOf<Definition> = Definition extends TableDefinition<TableKey, infer Value> ? Value : never;
+export type KeyOf<Definition> = Definition extends TableDefinition<infer Key, unknown> ? Key : never;
+export type ValueOf<Definition> = Definition extends TableDefinition<TableKey, infer Value> ? Value : never;
 
 /** The first argument of the handlers of a durable machine. */
 export type Transaction<Tables> = {
@@ -87,7 +70,7 @@ export interface RecordAccess {
 }
 
 /** No encoded key continues with this byte, so it ends the range of a prefix. */
-const AFTER_PREFIX = "\xff";
+export const AFTER_PREFIX = "\xff";
 
 /** The cost of one access to a record, in steps. */
 const STEPS_PER_RECORD = 10;
@@ -95,6 +78,17 @@ const STEPS_PER_ENCODED_OBJECT = 10;
 const CHARACTERS_PER_STEP = 256;
 /** An estimate of the memory of one decoded object. */
 const DECODED_OBJECT_BYTES = 64;
+
+export function tablePrefix(name: string): string {
+  return `${RecordKind.table}${name}\0`;
+}
+
+export function openTables(
+  names: readonly string[],
+  records: RecordAccess,
+): Readonly<Record<string, RecordTable>> {
+  return Object.freeze(Object.fromEntries(names.map((name) => [name, new RecordTable(name, records)])));
+}
 
 export class RecordTable implements Table<unknown, unknown> {
   readonly #prefix: string;
@@ -105,7 +99,7 @@ export class RecordTable implements Table<unknown, unknown> {
     readonly name: string,
     records: RecordAccess,
   ) {
-    this.#prefix = `${RecordKind.table}${name}\0`;
+    this.#prefix = tablePrefix(name);
     this.#records = records;
   }
 
@@ -132,10 +126,19 @@ export class RecordTable implements Table<unknown, unknown> {
 
   *range(options: TableRangeOptions<unknown> = {}): IterableIterator<[unknown, unknown]> {
     const range = readRangeOptions(options, this.#warnOnce);
-    let remaining = range.limit;
+    if (range.limit >= 1) yield* this.decodeRows(this.#records.range(this.#boundsOf(range)), range.limit);
+  }
+
+  /** Returns the same table on other records. */
+  on(records: RecordAccess): RecordTable {
+    return new RecordTable(this.name, records);
+  }
+
+  protected *decodeRows(records: Iterable<StateRecord>, limit: number): IterableIterator<[unknown, unknown]> {
+    let remaining = limit;
     if (remaining < 1) return;
     this.#records.budget().work(STEPS_PER_RECORD);
-    for (const [key, value] of this.#records.range(this.#boundsOf(range))) {
+    for (const [key, value] of records) {
       this.#records.budget().work(STEPS_PER_RECORD);
       this.#records.budget().allocate(key.length);
       yield [decodeKey(key, this.#prefix.length), this.#decode(value)];
@@ -144,7 +147,7 @@ export class RecordTable implements Table<unknown, unknown> {
     }
   }
 
-  /** Returns the rows in their stored form. */
+  /** Returns the records that the table consists of. */
   records(): Iterable<StateRecord> {
     return this.#records.range({ start: this.#prefix, end: this.#prefix + AFTER_PREFIX });
   }

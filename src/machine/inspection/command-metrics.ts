@@ -36,13 +36,17 @@ export class CommandMetrics {
 
   /** Runs a command, and returns its outcome. */
   measure(name: string, execute: () => string): string {
-    const counts = this.#countsOf(name);
     const startMs = performance.now();
     const outcome = execute();
-    counts.duration.record(performance.now() - startMs);
+    this.record(name, outcome, performance.now() - startMs);
+    return outcome;
+  }
+
+  record(name: string, outcome: string, durationMs: number): void {
+    const counts = this.#countsOf(name);
+    counts.duration.record(durationMs);
     if (outcome[0] === Outcome.rejected) counts.rejections += 1;
     if (outcome[0] === Outcome.failed) counts.failures += 1;
-    return outcome;
   }
 
   #countsOf(name: string): CommandCounts {

@@ -4,7 +4,7 @@ import { type LogIndex, maxOf } from "../../raft/core/types.js";
 import { finish, type Work } from "../../util/work.js";
 import { type CommandEntry, MAX_VERSION, Outcome } from "../entry-format.js";
 import { fingerprintOfBytes } from "../fingerprint.js";
-import { hasFeature } from "../formats.js";
+import { DATABASE_VERSION, formatWith, hasFeature } from "../formats.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import { IdempotencyKeys, type KeyedOutcome } from "./idempotency-keys.js";
@@ -35,6 +35,12 @@ interface Header {
   readonly migratedTo?: number | undefined;
   readonly latestMs?: number;
   readonly keyClockMs?: number;
+  readonly lastWrites?: string;
+}
+
+/** Returns the `now` of a command that was sent at `timeMs`. */
+export function timeAfter(nowMs: number, timeMs: number): number {
+  return timeMs > nowMs || timeMs < nowMs - MAX_CLOCK_SKEW_MS ? timeMs : nowMs;
 }
 
 export class Ledger {
@@ -46,6 +52,8 @@ export class Ledger {
   format = 1;
   /** The version that the latest migration has enabled. */
   migratedTo: number | undefined;
+  /** In a database, the ID of the last entry whose writes were applied. */
+  lastWrites = "";
   /** The highest `nowMs` so far. */
   #latestMs = 0;
   /** The time by which idempotency keys age. */
@@ -70,6 +78,10 @@ export class Ledger {
     );
   }
 
+  get isDatabase(): boolean {
+    return hasFeature(this.format, "database");
+  }
+
   /** The index of the latest command that was not a repetition, or 0. */
   get lastCommandIndex(): LogIndex {
     const indexes = [...this.#sessions.names()].map((name) => this.#sessions.get(name)?.lastIndex ?? 0n);
@@ -81,9 +93,20 @@ export class Ledger {
     return this.#keys.get(key);
   }
 
+  /** Whether `once` would decide the outcome of a command without applying it. */
+  knows({ id, idempotencyKey }: CommandEntry): boolean {
+    return this.#sessions.admit(id).kind !== "new" || this.#keys.get(idempotencyKey) !== undefined;
+  }
+
+  becomeDatabase(): void {
+    this.format = formatWith("database");
+    this.version = DATABASE_VERSION;
+    this.migratedTo = DATABASE_VERSION;
+  }
+
   /**
-   * Returns the outcome of a command, and calls `apply` for it unless the command is a repetition. If `apply` throws, the command
-   * leaves no trace.
+   * Returns the outcome of a command, and calls `apply` for it unless the command is a repetition. If `apply` throws or returns
+   * `Outcome.stale`, the command leaves no trace.
    */
   once(entry: CommandEntry, index: LogIndex, apply: () => string): string {
     this.#sessions.expire(index);
@@ -93,7 +116,7 @@ export class Ledger {
     const { nowMs, migratedTo = 1 } = this;
     if (hasFeature(this.format, "parsedBy") && (entry.parsedBy ?? 1) !== migratedTo)
       return Outcome.outdated + migratedTo;
-    if (entry.timeMs > nowMs || entry.timeMs < nowMs - MAX_CLOCK_SKEW_MS) this.nowMs = entry.timeMs;
+    this.nowMs = timeAfter(nowMs, entry.timeMs);
     // In earlier formats, a command can expire its own key.
     if (!hasFeature(this.format, "keyClock") && this.#keys.get(entry.idempotencyKey) !== undefined)
       this.#ageKeys();
@@ -103,6 +126,10 @@ export class Ledger {
     } catch (error) {
       this.nowMs = nowMs;
       throw error;
+    }
+    if (outcome === Outcome.stale) {
+      this.nowMs = nowMs;
+      return outcome;
     }
     this.#ageKeys();
     const kept =
@@ -138,6 +165,7 @@ export class Ledger {
       return `${Outcome.invalid}idempotencyKey ${JSON.stringify(key)} was already used for a different command or input`;
     }
     const outcome = apply();
+    if (outcome === Outcome.stale) return outcome;
     this.#ageKeys();
     // After a failure, the caller can retry with the same key once the handler is fixed.
     if (!outcome.startsWith(Outcome.failed))
@@ -159,9 +187,9 @@ export class Ledger {
   }
 
   /** Returns all records as they are once a migration has enabled `version`. */
-  *recordsAfterMigration(version: number): Iterable<StateRecord> {
+  *recordsAfterMigration(version: number, format: number = this.format): Iterable<StateRecord> {
     for (const [key, text] of this.records())
-      yield [key, key === RecordKind.header ? this.#encodeHeader(version, version) : text];
+      yield [key, key === RecordKind.header ? this.#encodeHeader(format, version, version) : text];
   }
 
   /** Returns the records that changed since the last call. A deleted record has the value undefined. */
@@ -195,6 +223,7 @@ export class Ledger {
       this.version = header.machineVersion ?? header.version;
       this.format = header.format ?? 1;
       this.migratedTo = header.migratedTo;
+      this.lastWrites = header.lastWrites ?? "";
       this.#sessions.load(sessions, header.forgottenIndex);
       loadKeys();
       this.#changed &&= new Set();
@@ -210,11 +239,11 @@ export class Ledger {
       const entry = this.#keys.get(keyText(key.slice(1)));
       return entry && encodeKeyed(entry);
     }
-    return this.#encodeHeader(this.version, this.migratedTo);
+    return this.#encodeHeader(this.format, this.version, this.migratedTo);
   }
 
-  #encodeHeader(version: number, migratedTo: number | undefined): string {
-    const { nowMs, format } = this;
+  #encodeHeader(format: number, version: number, migratedTo: number | undefined): string {
+    const { nowMs, lastWrites } = this;
     const header: Header = { nowMs, version, forgottenIndex: this.#sessions.forgottenRevision };
     return encodeValue(
       !hasFeature(format, "namedFormat")
@@ -226,6 +255,7 @@ export class Ledger {
             machineVersion: version,
             ...(migratedTo && { migratedTo }),
             ...(hasFeature(format, "keyClock") && { latestMs: this.#latestMs, keyClockMs: this.#keyClockMs }),
+            ...(hasFeature(format, "database") && { lastWrites }),
           },
     );
   }

@@ -9,7 +9,7 @@ import { describeInitial, type StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
 import { ChangeHistory } from "../change-history.js";
 import { DurableBackend } from "../durable/durable-backend.js";
-import { RecordTable } from "../durable/table.js";
+import { openTables, RecordTable } from "../durable/table.js";
 import { hasFeature } from "../formats.js";
 import type { Machine } from "../machine.js";
 import { decodeInitialState } from "../memory/initial-fields.js";
@@ -30,7 +30,11 @@ export class Draft {
     const history = new ChangeHistory(target.changeHistory);
     if (openMemory !== undefined) return new Draft(target, openMemory(history), undefined);
     const dir = stateDir && join(draftFolder(stateDir), randomUUID());
-    return new Draft(target, new DurableBackend(() => tables, await openStore(dir), history, logger), dir);
+    return new Draft(
+      target,
+      new DurableBackend((_, records) => openTables(tables, records), await openStore(dir), history, logger),
+      dir,
+    );
   }
 
   /** Describes how the new state begins, which later releases may change. */

@@ -13,6 +13,7 @@ import { messageOf } from "../../util/thrown.js";
 import { Turns } from "../../util/turns.js";
 import { runInSlices, type Work } from "../../util/work.js";
 import { describeInitial } from "../backend.js";
+import { DurableBackend } from "../durable/durable-backend.js";
 import {
   encodeEnableVersion,
   encodeMigration,
@@ -21,10 +22,11 @@ import {
   type MigrationEntry,
 } from "../entry-format.js";
 import { WrongRelease } from "../errors.js";
-import { formatWith, hasFeature, NEWEST_FORMAT } from "../formats.js";
+import { DATABASE_VERSION, formatWith, hasFeature, NEWEST_FORMAT } from "../formats.js";
 import type { Machine } from "../machine.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
 import type { ReplicaState } from "../replica-state.js";
+import { needsPrevious, otherStorage, requireProgramFor } from "../required-program.js";
 import { StoredHistory } from "../stored-history.js";
 import { Draft } from "./draft.js";
 
@@ -50,6 +52,7 @@ export class Migrator implements CommandFormats {
   #retryAtMs = 0;
   #isHoldingCommands = false;
   #isApplying = false;
+  #isMovingIn = false;
   #trial: Migrated | undefined;
   /** Settles when the leader's run has stopped using files. */
   #running: Promise<unknown> | undefined;
@@ -70,7 +73,9 @@ export class Migrator implements CommandFormats {
   }
 
   get allowed(): number {
-    return this.state.backend.ledger.version;
+    const { machine, backend } = this.state;
+    // The first command of a new database makes the state one, without waiting for every member.
+    return machine.isOnlyDatabase ? machine.version : backend.ledger.version;
   }
 
   allow(version: number): Uint8Array {
@@ -81,8 +86,10 @@ export class Migrator implements CommandFormats {
   async enable(version: number, leader: FormatProposer): Promise<void> {
     while (this.allowed < version) {
       const { definition, machine } = this.state;
+      const target = machine.after(definition);
       if (version <= definition.version) await leader.propose(this.allow(version));
-      else await this.#lead(machine.at(definition.version + 1), leader);
+      else if (target.migrate === undefined) await this.#moveIn(leader);
+      else await this.#lead(target, leader);
     }
   }
 
@@ -90,6 +97,11 @@ export class Migrator implements CommandFormats {
   check(entry: MachineEntry): void {
     if (entry.kind === "migration") {
       if (!this.#wasTried(entry)) throw invalid("only the leader can propose a migration");
+    } else if (entry.kind === "setup" && entry.format === formatWith("database") && !this.#mayMoveIn) {
+      throw new RaftNodeError(
+        "proposalDropped",
+        "the state is not a database yet: every node must run one first",
+      );
     } else if (this.#isHoldingCommands) {
       throw new RaftNodeError(
         "proposalDropped",
@@ -112,7 +124,7 @@ export class Migrator implements CommandFormats {
     this.#isApplying = true;
     try {
       draft ??= await this.#follow(target, entry);
-      await this.#install(draft, version, index);
+      await this.#install(draft, target, index);
     } finally {
       this.#isApplying = false;
       await draft?.discard();
@@ -125,6 +137,35 @@ export class Migrator implements CommandFormats {
     this.#isClosed = true;
     await this.#running;
     await this.#takeTrial()?.discard();
+  }
+
+  /** Makes the state a database, with the tables that it has. A state in memory has none, and must be blank. */
+  becomeDatabase(index: LogIndex): Promise<void> | undefined {
+    const { backend, machine } = this.state;
+    const { ledger } = backend;
+    const format = formatWith("database");
+    requireProgramFor(machine, { format, version: DATABASE_VERSION, migratedTo: DATABASE_VERSION });
+    if (ledger.isDatabase) return undefined;
+    if (machine.isOnlyDatabase && !ledger.isBlank) throw needsPrevious();
+    if (backend instanceof DurableBackend) return void backend.becomeDatabase();
+    if (!ledger.isBlank) throw otherStorage(ledger.version, "tables");
+    const records = ledger.recordsAfterMigration(DATABASE_VERSION, format);
+    return this.state.restore(index, inBatches(records, this.clock), this.clock);
+  }
+
+  get #mayMoveIn(): boolean {
+    const { machine, backend } = this.state;
+    return this.#isMovingIn || machine.isOnlyDatabase || backend.ledger.isDatabase;
+  }
+
+  /** Commands need not wait: those behind the entry have no effect, and are sent to the database again. */
+  #moveIn(leader: FormatProposer): Promise<unknown> {
+    this.#isMovingIn = true;
+    try {
+      return leader.propose(encodeSetup(formatWith("database"), ""));
+    } finally {
+      this.#isMovingIn = false;
+    }
   }
 
   async #lead(target: Machine, leader: FormatProposer): Promise<void> {
@@ -245,13 +286,16 @@ export class Migrator implements CommandFormats {
   }
 
   /** Installs the draft like a snapshot, together with the ledger and the change history of the old state. */
-  async #install(draft: Draft, version: number, index: LogIndex): Promise<void> {
+  async #install(draft: Draft, target: Machine, index: LogIndex): Promise<void> {
     const { ledger, history } = this.state.backend;
     const changes = new StoredHistory(history).records(index);
     const pinned = await draft.backend.pin();
     function* records(): Generator<StateRecord> {
       yield* changes;
-      yield* ledger.recordsAfterMigration(version);
+      yield* ledger.recordsAfterMigration(
+        target.since,
+        target.isDatabase ? formatWith("database") : ledger.format,
+      );
       for (const record of pinned.records) if (record[0] >= RecordKind.state) yield record;
     }
     const onBatch = (): void => {

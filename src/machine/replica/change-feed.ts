@@ -8,6 +8,8 @@ import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
 import { Turns } from "../../util/turns.js";
 import type { AppliedCommand } from "../change-history.js";
+import { changeOf } from "../database/changes.js";
+import { decodeWrites } from "../database/writes-entry.js";
 import { outcomeText } from "../entry-format.js";
 import { ChangesCompacted } from "../errors.js";
 import type { Machine } from "../machine.js";
@@ -16,8 +18,13 @@ import type { TypedStateMachine } from "../typed-state-machine.js";
 import type { OpenFeed } from "./open-feeds.js";
 import type { ReplicaServices } from "./replica-port.js";
 
-/** A command that was applied, as `Change<typeof machine>`. Rejected and repeated commands change nothing, and do not appear. */
-export type Change<M extends Machine = Machine> = {
+/**
+ * A command that was applied, as `Change<typeof machine>`. Rejected and repeated commands change nothing, and do not appear. In a
+ * database, a change also has the `rows` that it wrote or deleted, and each batch of a backfill is a change without a command.
+ */
+export type Change<M extends Machine = Machine> = CommandChange<M> | BackfillChange<M["types"]>;
+
+type CommandChange<M extends Machine> = {
   [Name in keyof M["types"]["commands"]]: {
     /** The log index, which is the same on every node. Pass it, or the change, as `after` to resume. */
     readonly index: LogIndex;
@@ -27,8 +34,27 @@ export type Change<M extends Machine = Machine> = {
     readonly command: Name;
     readonly input: M["types"]["commands"][Name]["parsedInput"];
     readonly result: M["types"]["commands"][Name]["result"];
-  };
+  } & RowsOf<M["types"]>;
 }[keyof M["types"]["commands"]];
+
+type RowsOf<Types> = Types extends { readonly rows: infer Rows }
+  ? {
+      /** The rows that the command has written or deleted. Undefined if a handler of `previous` has run it. */
+      readonly rows: Rows;
+    }
+  : unknown;
+
+type BackfillChange<Types> = Types extends { readonly rows: infer Rows; readonly backfills: infer Name }
+  ? Name extends string
+    ? {
+        readonly index: LogIndex;
+        readonly now: number;
+        readonly command: undefined;
+        readonly backfill: Name;
+        readonly rows: NonNullable<Rows>;
+      }
+    : never
+  : never;
 
 /** Options of `replica.changes`. */
 export interface ChangesOptions {
@@ -223,7 +249,16 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   }
 
   #decode({ index, now, data, outcome }: AppliedCommand): Change {
-    const { name = "", input } = this.stateMachine.machine.decodeCommand(data) ?? {};
+    const { machine } = this.stateMachine;
+    const writes = decodeWrites(data);
+    if (writes !== undefined) return { index, now, ...changeOf(writes) } as Change;
+    if (machine.isOnlyDatabase)
+      throw new ChangesCompacted(
+        index - 1n,
+        index,
+        "the next change is from before the state became a database",
+      );
+    const { name = "", input } = machine.decodeCommand(data) ?? {};
     return { index, now, command: name, input, result: decodeValue(outcomeText(outcome).slice(1)) };
   }
 }

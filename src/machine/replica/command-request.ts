@@ -1,6 +1,10 @@
 // The retries of typed commands and setup entries. Applying one of them twice has no effect, so an unknown outcome is retried too.
 
-import { LocalRequest, type StateCallOptions } from "../../raft/routing/local-client.js";
+import {
+  type GroupWriteOptions,
+  LocalRequest,
+  type StateCallOptions,
+} from "../../raft/routing/local-client.js";
 import type { RoutedRequest } from "../../raft/routing/request.js";
 import { Retrier } from "../../raft/routing/retrier.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
@@ -12,7 +16,11 @@ import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
 export interface CommandRoute {
   readonly retrier: Retrier;
   /** Makes one attempt. It may throw synchronously. */
-  attempt(command: Uint8Array, request: RoutedRequest): Promise<ProposeResult>;
+  attempt(
+    command: Uint8Array,
+    request: RoutedRequest,
+    options?: Pick<GroupWriteOptions, "alwaysForward">,
+  ): Promise<ProposeResult>;
 }
 
 /** Returns the route of a port that finds the leader itself. */

@@ -38,11 +38,13 @@ export interface CommandOptions extends StateCallOptions {
   readonly idempotencyKey?: string | undefined;
 }
 
+type SentCommand = Pick<CompiledCommand, "name" | "since" | "input">;
+
 type Versions = Pick<TypedStateMachine, "machine" | "commandFormats" | "migrationFailure">;
 
 /** The parts of a command's entry that all of its attempts share. */
 interface Contents {
-  readonly command: CompiledCommand;
+  readonly command: SentCommand;
   readonly key: string;
   readonly fingerprint: string | undefined;
   readonly payload: Payload;
@@ -121,7 +123,7 @@ export class CommandSender {
    * @param pendingKey replaces the key in `options`
    */
   send(
-    command: CompiledCommand,
+    command: SentCommand,
     input: unknown,
     options: CommandOptions = {},
     fingerprint?: string,
@@ -182,6 +184,8 @@ export class CommandSender {
       const problem = `the state was migrated to version ${this.#knownVersion} while command ${name} was sent`;
       throw new RaftNodeError("proposalDropped", problem);
     }
+    if (outcome === Outcome.stale)
+      throw new RaftNodeError("proposalDropped", `the state changed while the leader ran command ${name}`);
     request.releaseId();
     // After its session has expired, a command can start again under a new ID, unless an attempt may have been applied.
     request.mayRetry = outcome === Outcome.expired && request.attempts.outcome === "notApplied";

@@ -4,7 +4,7 @@
 import type { RoutedRequest } from "../../raft/routing/request.js";
 import { factsOf, withFacts } from "../../raft/runtime/error-facts.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import { NEWEST_FORMAT } from "../formats.js";
+import { formatWith, NEWEST_COMMAND_FORMAT } from "../formats.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
 import { GroupClock } from "./group-clock.js";
@@ -86,11 +86,13 @@ export class GroupSetup {
       reports = await this.#survey(true);
     }
     const formats = reports.map((report) => report?.format ?? 1);
-    const format = Math.max(this.format, Math.min(NEWEST_FORMAT, ...formats));
+    // A new database has no earlier format to fall back on.
+    const oldest = this.stateMachine.machine.isOnlyDatabase ? formatWith("database") : this.format;
+    const format = Math.max(oldest, Math.min(NEWEST_COMMAND_FORMAT, ...formats));
     if (format > this.#writtenFormat && this.stateMachine.needsSetup(format))
       await this.#record(format, deadlineMs);
     this.#isRecorded = true;
-    if (format === NEWEST_FORMAT && !reports.includes(undefined))
+    if (format >= NEWEST_COMMAND_FORMAT && !reports.includes(undefined))
       this.#repeatAtMs = port.clock.nowMs() + REPEAT_MS;
   }
 

@@ -10,6 +10,13 @@ import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
 import { type CommandRoute, routeOf } from "./command-request.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
+import {
+  type BackfillWaitOptions,
+  type SendCommand,
+  startUpkeep,
+  strictly,
+  waitForBackfill,
+} from "./database-replica.js";
 import { GroupSetup } from "./group-setup.js";
 import { KeyedCommands } from "./keyed-commands.js";
 import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
@@ -67,6 +74,15 @@ export interface Replica<M extends Machine = Machine> {
    * Let the command handler make the decision, or use `term` as a fencing token.
    */
   whileLeader(work: LeaderWork): LeaderTask;
+  /**
+   * Resolves when a backfill of a database has visited every row, and this node has applied that. It keeps waiting while the
+   * backfill is paused.
+   * @throws RaftNodeError `aborted`, or `nodeStopped` when this node stops
+   */
+  waitForBackfill(
+    name: M["types"] extends { readonly backfills: infer Name } ? Name : never,
+    options?: BackfillWaitOptions,
+  ): Promise<void>;
 }
 
 /** Creates the typed API for a running node. `embedRaftNode` and `testCluster` do that for you; with a bare `RaftNode`, call it yourself. */
@@ -89,20 +105,21 @@ export function routedReplica(
   port: ReplicaServices,
   route: CommandRoute,
 ): Replica {
-  const { machine } = stateMachine;
-  const sender = new CommandSender(port, route, new GroupSetup(stateMachine, port, route), stateMachine);
+  const { machine, database } = stateMachine;
+  const setup = new GroupSetup(stateMachine, port, route);
+  const sender = new CommandSender(port, route, setup, stateMachine);
   const keyed = new KeyedCommands(sender, stateMachine, port);
   const stopped = stopSignal(port.node);
-  const commandFunction = (command: CompiledCommand): unknown =>
-    Object.assign(
-      (input: unknown, options?: CommandOptions) =>
-        options?.idempotencyKey === undefined
-          ? sender.send(command, input, options)
-          : keyed.send(command, input, options),
-      {
-        isRejection: (error: unknown) => error instanceof CommandRejected && error.command === command.name,
-      },
-    );
+  if (database !== undefined) startUpkeep(database, { stateMachine, port, route, setup, stopped });
+  const commandFunction = (command: CompiledCommand): unknown => {
+    const send: SendCommand = (input, options) =>
+      options?.idempotencyKey === undefined
+        ? sender.send(command, input, options)
+        : keyed.send(command, input, options);
+    return Object.assign(database === undefined ? send : strictly(command, send), {
+      isRejection: (error: unknown) => error instanceof CommandRejected && error.command === command.name,
+    });
+  };
   const commands = [...machine.commands].map(([name, command]) => [name, commandFunction(command)]);
   const queries = [...machine.queries.keys()].map((name) => [
     name,
@@ -113,6 +130,7 @@ export function routedReplica(
     queries: Object.fromEntries(queries),
     changes: (options = {}) => new ChangeFeed(stateMachine, port, stopped, options),
     whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, work),
+    waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
   };
 }
 

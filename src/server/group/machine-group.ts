@@ -2,7 +2,7 @@
 
 import { randomInt } from "node:crypto";
 import type { ConnectRouter } from "@connectrpc/connect";
-import { NEWEST_FORMAT } from "../../machine/formats.js";
+import { NEWEST_COMMAND_FORMAT } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
 import { type Replica, routedReplica } from "../../machine/replica/replica.js";
 import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
@@ -28,7 +28,7 @@ export interface MachineGroup<M extends Machine = Machine>
 /** The options of one Raft group that runs a typed machine. */
 export interface MachineGroupOptions<M extends Machine = Machine>
   extends Omit<GroupOptions<TypedStateMachine<M["types"]>>, "stateMachine" | "routes" | "onOpen"> {
-  /** The result of `defineMachine` or `defineDurableMachine`. */
+  /** The result of `defineDatabase`, `defineMachine` or `defineDurableMachine`. */
   readonly machine: M;
   /** Your own Connect services, which are served on the node's listeners. */
   readonly routes?: ((replica: MachineGroup<M>) => (router: ConnectRouter) => void) | undefined;
@@ -47,7 +47,7 @@ export function resolveMachine<Options extends object>(
   const { machine } = options;
   if (!(machine instanceof Machine)) {
     throw invalid(
-      `machine must be the result of defineMachine or defineDurableMachine, but is ${shown(machine)}`,
+      `machine must be the result of defineDatabase, defineMachine or defineDurableMachine, but is ${shown(machine)}`,
     );
   }
   if ("stateMachine" in options && options.stateMachine !== undefined) {
@@ -122,7 +122,7 @@ async function surveyProcesses(
   const others = memberIds(membership).filter((id) => id !== node.id);
   const reports = await Promise.all(others.map((id) => peers.of(id, membership.addresses.get(id))));
   // Only the decision for a newer format depends on every member.
-  const allowsNewer = [...reports, { format: NEWEST_FORMAT }].every(
+  const allowsNewer = [...reports, { format: NEWEST_COMMAND_FORMAT }].every(
     (report) => (report?.format ?? 1) > stateMachine.ledger.format,
   );
   const isComplete = !allowsNewer || ((await knowsAllMembers(node)) && node.membership === membership);

@@ -11,29 +11,25 @@ import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 
-/** A read-only table with the rows that another one has now. */
-class TableCopy extends RecordTable {
-  /** Assertions compare enumerable own properties. This one is a getter, because most copies are never compared. */
-  declare readonly rows: ReadonlyMap<unknown, unknown>;
-
-  constructor(source: RecordTable) {
-    const records = new BufferedRecords(new MemoryRecordStore());
-    for (const [key, value] of source.records()) records.set(key, value);
-    super(source.name, {
-      logger: DEFAULT_LOGGER,
-      budget: () => Budget.UNLIMITED,
-      get: (key) => records.get(key),
-      set: () => {
-        throw new TypeError("a table can be changed only inside a command handler");
-      },
-      range: (bounds) => records.range(bounds),
-    });
-    Object.defineProperty(this, "rows", { enumerable: true, get: () => new Map(this.range()) });
-  }
-
-  [inspect.custom](): unknown {
-    return this.rows;
-  }
+/** Returns a read-only table with the rows that another one has now. */
+function copyTable(source: RecordTable): RecordTable {
+  const records = new BufferedRecords(new MemoryRecordStore());
+  for (const [key, value] of source.records()) records.set(key, value);
+  const copy = source.on({
+    logger: DEFAULT_LOGGER,
+    budget: () => Budget.UNLIMITED,
+    get: (key) => records.get(key),
+    set: () => {
+      throw new TypeError("a table can be changed only inside a command handler");
+    },
+    range: (bounds) => records.range(bounds),
+  });
+  const rows = (): ReadonlyMap<unknown, unknown> => new Map(copy.range());
+  // Assertions compare enumerable own properties. This one is a getter, because most copies are never compared.
+  return Object.defineProperties(copy, {
+    rows: { enumerable: true, get: rows },
+    [inspect.custom]: { value: rows },
+  });
 }
 
 /** The latest copy of each set of tables. Tests poll the state, and read it once for each row. */
@@ -50,7 +46,7 @@ export function stateCopy<Types extends MachineTypes>({
 function copyTables(source: Readonly<Record<string, RecordTable>>, appliedIndex: LogIndex): object {
   const latest = latestCopies.get(source);
   if (latest?.appliedIndex === appliedIndex) return latest.tables;
-  const copies = Object.entries(source).map(([name, table]) => [name, new TableCopy(table)]);
+  const copies = Object.entries(source).map(([name, table]) => [name, copyTable(table)]);
   const tables: object = Object.freeze(Object.fromEntries(copies));
   latestCopies.set(source, { appliedIndex, tables });
   return tables;

@@ -30,6 +30,7 @@ export class TestReplica<M extends Machine = Machine>
   readonly queries: Replica<M>["queries"];
   readonly changes: Replica<M>["changes"];
   readonly whileLeader: Replica<M>["whileLeader"];
+  readonly waitForBackfill: Replica<M>["waitForBackfill"];
 
   /** @param next the release whose commands and queries the test may call, even on a node that lacks them */
   constructor(process: NodeProcess, raft: RaftNode, machine: TypedStateMachine<M["types"]>, next: Machine) {
@@ -44,6 +45,7 @@ export class TestReplica<M extends Machine = Machine>
       ...advancingTime(replica.queries, process),
     };
     this.changes = replica.changes;
+    this.waitForBackfill = (name, options) => process.call(() => replica.waitForBackfill(name, options));
     this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));
   }
 

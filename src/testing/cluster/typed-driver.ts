@@ -4,6 +4,7 @@ import { inspect } from "node:util";
 import { detached } from "../../machine/detached.js";
 import { RecordTable } from "../../machine/durable/table.js";
 import { decodeEntry, Outcome } from "../../machine/entry-format.js";
+import { hasFeature } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";
 import { decodeValue } from "../../machine/plain-data.js";
 import { ReplicaState } from "../../machine/replica-state.js";
@@ -41,6 +42,8 @@ export function typedDriver(
       const entry = decodeEntry(data);
       if (entry?.kind === "enableVersion") return `(version ${entry.version} is enabled)`;
       if (entry?.kind === "migration") return `(the migration to version ${entry.version})`;
+      if (entry?.kind === "setup" && hasFeature(entry.format, "database"))
+        return "(the state becomes a database)";
       if (entry?.kind === "setup") return "(the initial state is recorded)";
       const command = machine.decodeCommand(data);
       if (command === undefined) return describeBytes(data);
@@ -49,6 +52,7 @@ export function typedDriver(
     describeResult: (result) => {
       const text = detailOf(result);
       if (result.startsWith(Outcome.applied)) return show(decodeValue(text));
+      if (result === Outcome.stale) return "run again on a newer state";
       if (result.startsWith(Outcome.outdated)) return "sent again after the migration";
       return result.startsWith(Outcome.rejected) ? `rejected ${show(decodeValue(text))}` : `failed: ${text}`;
     },

@@ -77,9 +77,12 @@ export class Mistakes {
 /** Returns the earlier releases and the forgetful copies of this one that cannot continue the state. */
 function wrongReleases({ machine, definition, ledger, commandFormats }: TypedStateMachine): Machine[] {
   if (!hasFeature(ledger.format, "exactValues")) return [];
+  const { database: _, ...storage } = machine.storage;
+  if (ledger.isDatabase) return [new Machine({ commands: {} }, storage)];
+  if (machine.isDatabase) return [new Machine({ commands: {} }, machine.storage)];
   const version = commandFormats?.allowed ?? 1;
   const releases = [...new Set([1, machine.version])].map(
-    (own) => new Machine({ version: own, commands: {} }, machine.storage),
+    (own) => new Machine({ version: own, commands: {} }, storage),
   );
   for (let earlier = machine.previous; earlier !== undefined; earlier = earlier.previous)
     releases.push(earlier);

@@ -1,0 +1,85 @@
+// The catalog is one record of a database. It has the indexes and backfills, their progress, and what each member's release
+// declares. It is replicated like a row, so any leader can maintain an index and continue the work of its predecessor.
+
+import { RecordKind } from "../records.js";
+
+/** An index is identified by its table and fields. Its name exists only in the program. */
+export interface IndexSpec {
+  readonly table: string;
+  readonly fields: readonly string[];
+}
+
+/** The records that a pass over a table or an index has yet to visit. */
+export interface Cursor {
+  readonly start: string;
+  readonly end: string;
+  /** How many it has visited. */
+  readonly rows: number;
+}
+
+export interface StoredIndex extends IndexSpec {
+  /** It is part of the index's record keys, and is never used again. */
+  readonly id: number;
+  readonly state: "building" | "ready" | "removing";
+  readonly cursor: Cursor;
+}
+
+export interface StoredBackfill {
+  readonly name: string;
+  readonly table: string;
+  readonly isComplete: boolean;
+  readonly cursor: Cursor;
+  /** Why the last batch has stopped. */
+  readonly failure?: { readonly row: string; readonly error: string } | undefined;
+}
+
+/** What the release of one member declares. */
+export interface Declaration {
+  readonly member: string;
+  readonly indexes: readonly IndexSpec[];
+  readonly backfills: readonly string[];
+}
+
+export interface Catalog {
+  /** A member that declares nothing has no entry. */
+  readonly declarations: readonly Declaration[];
+  readonly indexes: readonly StoredIndex[];
+  readonly backfills: readonly StoredBackfill[];
+  readonly nextIndexId: number;
+}
+
+export const EMPTY_CATALOG: Catalog = { declarations: [], indexes: [], backfills: [], nextIndexId: 1 };
+
+/** Reads the catalog, and parses it only when it has changed. */
+export class CatalogReader {
+  #text: string | undefined;
+  #catalog = EMPTY_CATALOG;
+
+  constructor(private readonly records: { get(key: string): string | undefined }) {}
+
+  read(): Catalog {
+    const text = this.records.get(RecordKind.catalog);
+    if (text !== this.#text) {
+      this.#catalog = text === undefined ? EMPTY_CATALOG : JSON.parse(text);
+      this.#text = text;
+    }
+    return this.#catalog;
+  }
+}
+
+export function isSameIndex(a: IndexSpec, b: IndexSpec): boolean {
+  return (
+    a.table === b.table &&
+    a.fields.length === b.fields.length &&
+    a.fields.every((field, at) => field === b.fields[at])
+  );
+}
+
+/** Returns the index, unless it does not exist or is being removed. */
+export function findIndex({ indexes }: Catalog, spec: IndexSpec): StoredIndex | undefined {
+  return indexes.find((index) => index.state !== "removing" && isSameIndex(index, spec));
+}
+
+export function findBackfill({ backfills }: Catalog, name: string): StoredBackfill | undefined {
+  return backfills.find((backfill) => backfill.name === name);
+}

@@ -1,0 +1,124 @@
+// The function with which users define a database.
+
+import { plainOptions } from "../../raft/core/plain-options.js";
+import { shown } from "../../util/shown.js";
+import { tablesOf } from "../define-machine.js";
+import type { ChangeHistoryLimits, MigrationOptions, QueryDefinitions } from "../definition.js";
+import type { Transaction } from "../durable/table.js";
+import { type IndexFields, indexesOf, type TableDefinition } from "../durable/table-definition.js";
+import { entriesOf, Machine, requireKnownOptions, requireSynchronous } from "../machine.js";
+import type {
+  Backfill,
+  DatabaseCommand,
+  DatabaseReadTransaction,
+  DatabaseTransaction,
+  DatabaseTypes,
+  RowChange,
+  StrictCommands,
+} from "./definition.js";
+import type { CompiledBackfill } from "./schema.js";
+import { isUpkeep } from "./upkeep/commands.js";
+
+/** The argument of `defineDatabase`. */
+export interface DatabaseOptions<
+  Tables,
+  Schemas,
+  Commands,
+  Queries,
+  Backfills extends string,
+  Previous extends Machine,
+> {
+  /** The tables by name, each declared with `table<Key, Value>()`. A table that a release does not declare keeps its rows. */
+  readonly tables: Tables;
+  /** The commands by name. A release may add, edit, rename or remove any of them. */
+  readonly commands: {
+    readonly [Name in keyof Schemas]: DatabaseCommand<DatabaseTransaction<NoInfer<Tables>>, Schemas[Name]>;
+  } & Commands &
+    NoInfer<StrictCommands<Commands>>;
+  /** The queries by name, as in `{ topic: ({ topics }, name: string) => topics.get(name) }`. */
+  readonly queries?: Queries & QueryDefinitions<DatabaseReadTransaction<NoInfer<Tables>>>;
+  /** The backfills by name. Each runs once, in the order of declaration, when every member's release declares it. */
+  readonly backfills?: { readonly [_ in Backfills]: Backfill<NoInfer<Tables>> };
+  /** How many changes each node retains, also across restarts, for `replica.changes()`. Default: 10,000 changes and 8 MiB. */
+  readonly changeHistory?: Partial<ChangeHistoryLimits>;
+  /** The deployed machine that becomes this database, unchanged. Its handlers run until all members have been upgraded. */
+  readonly previous?: Previous;
+  /** Fills the tables from the state of `previous`. Only a machine in memory needs it: a durable one keeps its tables. */
+  readonly migrate?: MigrationOptions<Transaction<NoInfer<Tables>>, Previous>["migrate"] & {};
+}
+
+const OPTIONS = ["tables", "commands", "queries", "backfills", "changeHistory", "previous", "migrate"];
+
+/**
+ * Defines a replicated database: ordered tables, and the commands and queries that use them. The leader runs each handler, and the
+ * other nodes receive the rows that it wrote. A handler can therefore be any synchronous code, and any release may change it.
+ *
+ * @example
+ * const machine = defineDatabase({
+ *   tables: { balances: table<string, number>() },
+ *   commands: {
+ *     deposit: {
+ *       input: z.object({ account: z.string(), amount: z.number() }),
+ *       apply: ({ balances }, { account, amount }) => balances.put(account, (balances.get(account) ?? 0) + amount),
+ *     },
+ *   },
+ *   queries: { balance: ({ balances }, account: string) => balances.get(account) },
+ * });
+ * const replica = await embedRaftNode({ id, clusterId, dataDir, members, machine });
+ * await replica.commands.deposit({ account: "ada", amount: 5 });
+ *
+ * @throws TypeError naming what is wrong with the definition
+ */
+export function defineDatabase<
+  Tables extends Record<string, TableDefinition>,
+  Schemas,
+  Commands,
+  Queries,
+  Backfills extends string = never,
+  Previous extends Machine = never,
+>(
+  definition: DatabaseOptions<Tables, Schemas, Commands, Queries, Backfills, Previous>,
+): Machine<
+  DatabaseTypes<
+    DatabaseReadTransaction<Tables> | NoInfer<Previous>["types"]["state"],
+    Commands,
+    Queries,
+    readonly RowChange<Tables>[] | ([Previous] extends [never] ? never : undefined),
+    Backfills
+  >,
+  DatabaseReadTransaction<Tables>
+> {
+  const tables = new Map(tablesOf(definition).map(([name, table]) => [name, checkTable(name, table)]));
+  requireKnownOptions(definition, OPTIONS, "", "a database");
+  const reserved = entriesOf(definition.commands, "commands").find(([name]) => isUpkeep(name));
+  if (reserved !== undefined) throw new TypeError(`the name of commands.${reserved[0]} is reserved`);
+  const backfills = new Map(
+    entriesOf(definition.backfills ?? {}, "backfills").map(([name, backfill]) => [
+      name,
+      checkBackfill(`backfills.${name}`, backfill, tables),
+    ]),
+  );
+  return new Machine(definition, { tables: [...tables.keys()], database: { tables, backfills } });
+}
+
+function checkTable(name: string, definition: unknown): IndexFields {
+  const indexes = indexesOf(definition);
+  if (indexes !== undefined) return indexes;
+  throw new TypeError(`tables.${name} must be the result of table(), but is ${shown(definition)}`);
+}
+
+function checkBackfill(
+  path: string,
+  definition: unknown,
+  tables: ReadonlyMap<string, unknown>,
+): CompiledBackfill {
+  const options = Object.fromEntries(
+    entriesOf(plainOptions(definition, ["table", "apply"]), path, "{ table, apply }"),
+  );
+  requireKnownOptions(options, ["table", "apply"], `${path}.`, "a backfill");
+  const { table, apply } = options;
+  if (typeof table !== "string" || !tables.has(table))
+    throw new TypeError(`${path}.table must be the name of a declared table, but is ${shown(table)}`);
+  requireSynchronous(apply, `${path}.apply`);
+  return { table, apply };
+}

@@ -1,0 +1,136 @@
+// The types with which users describe a database, and the types that are inferred from that description.
+
+import type { CommandContext, CommandDefinition, InferredTypes } from "../definition.js";
+import type { KeyOf, KeyPrefix, ReadonlyTable, Table, TableRangeOptions, ValueOf } from "../durable/table.js";
+import type { FieldOf, IndexValue } from "../durable/table-definition.js";
+
+/** Selects a range of keys in a table of a database. */
+export interface DatabaseRangeOptions<Key, Value> extends TableRangeOptions<Key> {
+  /** Continues after this row, usually the last `[key, value]` of the previous page. The row need not exist any more. */
+  readonly after?: readonly [key: Key, value?: Value] | undefined;
+}
+
+/** The values of the fields of an index, in their declared order. */
+export type IndexKey<Value, Fields> = {
+  readonly [At in keyof Fields]: unknown extends Value ? IndexValue : NonNullable<FieldOf<Value, Fields[At]>>;
+};
+
+/** Selects a range in an index. Each bound is an array with the values of the first fields, as in `{ prefix: ["eu"] }`. */
+export interface IndexRangeOptions<Key, Value, Fields>
+  extends Pick<TableRangeOptions<Key>, "reverse" | "limit"> {
+  /** Selects the rows whose first fields equal these values. */
+  readonly prefix?: KeyPrefix<IndexKey<Value, Fields>> | undefined;
+  /** The lower bound, inclusive. */
+  readonly start?: KeyPrefix<IndexKey<Value, Fields>> | undefined;
+  /** The upper bound, exclusive. */
+  readonly end?: KeyPrefix<IndexKey<Value, Fields>> | undefined;
+  /** Continues after this row, usually the last `[key, value]` of the previous page. Its value needs only the indexed fields. */
+  readonly after?: readonly [key: Key, value: Partial<Value> | Value] | undefined;
+}
+
+/** A secondary index of a table. */
+export interface TableIndex<Key, Value, Fields> {
+  /**
+   * Iterates lazily over the table's `[key, value]` pairs, in the order of the indexed fields and then of the key. While the index
+   * is being built, the command or query waits.
+   */
+  range(options?: IndexRangeOptions<Key, Value, Fields>): IterableIterator<[Key, Value]>;
+}
+
+/** A table of a database, as queries see it. */
+export interface ReadonlyDatabaseTable<Key, Value, Indexes = unknown> extends ReadonlyTable<Key, Value> {
+  /** Iterates lazily over `[key, value]` pairs in key order. The table may be changed during the iteration. */
+  range(options?: DatabaseRangeOptions<Key, Value>): IterableIterator<[Key, Value]>;
+  /** Returns an index that was declared with `table().index(name, fields)`. */
+  index<Name extends keyof Indexes>(name: Name): TableIndex<Key, Value, Indexes[Name]>;
+}
+
+/** A table of a database, as handlers see it. Reads include the handler's own writes. */
+export interface DatabaseTable<Key, Value, Indexes = unknown>
+  extends ReadonlyDatabaseTable<Key, Value, Indexes>,
+    Pick<Table<Key, Value>, "put" | "delete"> {}
+
+type IndexesOf<Definition> = Definition extends { readonly indexes: infer Indexes } ? Indexes : unknown;
+
+/** The first argument of the handlers of a database. */
+export type DatabaseTransaction<Tables> = {
+  readonly [Name in keyof Tables]: DatabaseTable<
+    KeyOf<Tables[Name]>,
+    ValueOf<Tables[Name]>,
+    IndexesOf<Tables[Name]>
+  >;
+};
+
+/** The first argument of the queries of a database. */
+export type DatabaseReadTransaction<Tables> = {
+  readonly [Name in keyof Tables]: ReadonlyDatabaseTable<
+    KeyOf<Tables[Name]>,
+    ValueOf<Tables[Name]>,
+    IndexesOf<Tables[Name]>
+  >;
+};
+
+/** One command of a database: its input schema and its handler. */
+export interface DatabaseCommand<State, Schema> {
+  /**
+   * A protobuf message schema, or a schema of a Standard Schema library such as zod or valibot. The leader validates the input with
+   * it. Omit it for a command without input.
+   */
+  readonly input?: CommandDefinition<State, Schema>["input"] & {};
+  /**
+   * Changes the tables and returns the caller's result, or a rejection. It runs on the leader, and may be any synchronous code. It
+   * can run again after a change of leader, but its writes take effect once. If it throws, the caller gets a `CommandFailed`.
+   */
+  readonly apply: CommandDefinition<State, Schema>["apply"];
+}
+
+/** Turns an asynchronous handler or an unknown option into a type error. */
+export type StrictCommands<Commands> = {
+  readonly [Name in keyof Commands]: {
+    readonly [Option in keyof Commands[Name]]: Option extends "apply"
+      ? Synchronous<Commands[Name][Option]>
+      : Option extends "input"
+        ? unknown
+        : never;
+  };
+};
+
+type Synchronous<Handler> = Handler extends (...args: never) => infer Result
+  ? unknown extends Result
+    ? unknown
+    : [Extract<Result, PromiseLike<unknown>>] extends [never]
+      ? unknown
+      : "a handler must not be async"
+  : unknown;
+
+/** A function that the leader calls once for each row of a table, in small batches between commands. */
+export type Backfill<Tables> = {
+  readonly [Name in keyof Tables]: {
+    /** The table whose rows are visited, in key order. */
+    readonly table: Name;
+    /** Writes to any table, as a handler does. If it throws, the backfill pauses in front of the row. */
+    readonly apply: (
+      tables: DatabaseTransaction<Tables>,
+      row: [key: KeyOf<Tables[Name]>, value: ValueOf<Tables[Name]>],
+      context: Pick<CommandContext, "now" | "index">,
+    ) => void;
+  };
+}[keyof Tables];
+
+/** A row that a change has written or deleted. Comparing `table` narrows the types of `key` and `value`. */
+export type RowChange<Tables> = {
+  [Name in keyof Tables]: { readonly table: Name; readonly key: KeyOf<Tables[Name]> } & (
+    | { readonly deleted: false; readonly value: ValueOf<Tables[Name]> }
+    | { readonly deleted: true; readonly value: undefined }
+  );
+}[keyof Tables];
+
+/** The types that are inferred from the definition of a database. It is exported because declaration files name it. */
+export type DatabaseTypes<State, Commands, Queries, Rows, Backfills> = InferredTypes<
+  State,
+  Commands,
+  Queries
+> & {
+  readonly rows: Rows;
+  readonly backfills: Backfills;
+};

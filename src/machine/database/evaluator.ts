@@ -1,0 +1,201 @@
+// Runs the commands of a database on the leader, and turns each into the entry that carries its writes.
+
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { AppendPosition, Logger } from "../../raft/runtime/ports.js";
+import type { WorkClock } from "../../util/work.js";
+import type { CommandContext } from "../definition.js";
+import type { DurableBackend } from "../durable/durable-backend.js";
+import type { RecordChange } from "../durable/record-store.js";
+import { type CommandEntry, encodeCommand, Outcome } from "../entry-format.js";
+import { MAX_MESSAGE_LENGTH, reportFailure } from "../handler-failure.js";
+import type { Payload } from "../input.js";
+import type { CommandMetrics } from "../inspection/command-metrics.js";
+import { timeAfter } from "../ledger/ledger.js";
+import type { CompiledCommand, Machine } from "../machine.js";
+import { decodeValue, encodeValue } from "../plain-data.js";
+import { IndexNotReady, openDatabaseTables } from "./database-table.js";
+import { namesOf, PendingWrites } from "./pending-writes.js";
+import { runHandler } from "./run-handler.js";
+import type { DatabaseSchema } from "./schema.js";
+import { Transaction } from "./transaction.js";
+import { isUpkeep, type UpkeepCommand } from "./upkeep/commands.js";
+import { runUpkeep } from "./upkeep/steps.js";
+import { encodeWrites } from "./writes-entry.js";
+
+export interface EvaluatorParts {
+  readonly commands: Machine["commands"];
+  readonly schema: DatabaseSchema;
+  readonly backend: DurableBackend;
+  readonly clock: WorkClock;
+  readonly logger: Logger;
+  readonly metrics: () => Pick<CommandMetrics, "record"> | undefined;
+}
+
+/** The work of one entry. */
+interface Job {
+  /** The input as the entry records it. */
+  readonly input: Payload;
+  /** Returns the outcome. */
+  run(now: number): string;
+}
+
+interface Finished {
+  readonly outcome: string;
+  readonly changes: readonly RecordChange[];
+  readonly bytes: Uint8Array;
+}
+
+/** The output of a schema and its text for the change feed, or what the schema has thrown. */
+type Validation = { readonly input: unknown; readonly text: string } | { readonly error: unknown };
+
+export class Evaluator {
+  readonly #pending: PendingWrites;
+  readonly #transaction: Transaction;
+  readonly #tables: unknown;
+  /** The results of asynchronous schemas, for the requests that wait in the leader's queue. */
+  readonly #validated = new WeakMap<Uint8Array, Validation>();
+  #runs = 0;
+
+  constructor(private readonly parts: EvaluatorParts) {
+    this.#pending = new PendingWrites(parts.backend);
+    this.#transaction = new Transaction(parts.logger);
+    this.#tables = openDatabaseTables(parts.schema, this.#transaction);
+  }
+
+  /** See `StateMachine.evaluate`. @param request is the decoded `data` */
+  evaluate(request: CommandEntry, data: Uint8Array, position: AppendPosition): Uint8Array | Promise<void> {
+    this.#pending.prepare(position.index, position.term);
+    const callNames = namesOf(request);
+    // A repetition is appended as it is. When it is applied, the ledger has the outcome of its first copy.
+    if (this.#pending.hasCall(callNames) || this.parts.backend.ledger.knows(request)) return data;
+    const job = isUpkeep(request.name)
+      ? this.#upkeep(request, position)
+      : this.#command(request, data, position);
+    return job instanceof Promise ? job : this.#run(job, request, callNames, position);
+  }
+
+  /** Frees the memory of the entries that have been applied. */
+  applied(): void {
+    this.#pending.dropApplied();
+  }
+
+  #upkeep({ name, payload }: CommandEntry, { index, maxBytes }: AppendPosition): Job {
+    const { schema, clock, logger } = this.parts;
+    const parts = {
+      transaction: this.#transaction,
+      tables: this.#tables,
+      schema,
+      clock,
+      logger,
+      index,
+      maxBytes,
+    };
+    const run = (now: number): string => {
+      runUpkeep({ name, input: decodeValue(payload.toString()) } as UpkeepCommand, { ...parts, now });
+      return Outcome.applied;
+    };
+    return { input: payload, run };
+  }
+
+  /** @throws RaftNodeError if this release lacks the command, or its schema refuses the input */
+  #command(
+    { name, payload }: CommandEntry,
+    data: Uint8Array,
+    { index }: AppendPosition,
+  ): Job | Promise<void> {
+    const command = this.parts.commands.get(name);
+    if (command === undefined)
+      throw new RaftNodeError("proposalDropped", `the leader's release does not define the command ${name}`);
+    const validation = this.#validated.get(data) ?? validate(command, payload);
+    if (validation instanceof Promise)
+      return validation.then((result) => void this.#validated.set(data, result));
+    if ("input" in validation) {
+      const { input, text } = validation;
+      const handler = (context: CommandContext): unknown =>
+        this.#transaction.run(() => command.apply(this.#tables, input, context));
+      return { input: text, run: (now) => runHandler(handler, { now, index }) };
+    }
+    const { error } = validation;
+    if (error instanceof RaftNodeError) throw error;
+    return {
+      input: "",
+      run: () => {
+        throw error;
+      },
+    };
+  }
+
+  #run(job: Job, request: CommandEntry, callNames: readonly string[], position: AppendPosition): Uint8Array {
+    const { index, term, maxBytes } = position;
+    const [pending, transaction] = [this.#pending, this.#transaction];
+    const { name, idempotencyKey, fingerprint, parsedBy } = request;
+    const nowMs = timeAfter(pending.nowMs, request.timeMs);
+    this.#runs += 1;
+    const id = `${index}.${term}.${this.#runs}`;
+    const finish = (input: Payload, outcome: string): Finished => {
+      if (outcome[0] !== Outcome.applied) transaction.rollBack();
+      const command = encodeCommand(
+        { ...request.id, fingerprint, parsedBy },
+        nowMs,
+        idempotencyKey,
+        name,
+        input,
+      );
+      const { changes } = transaction;
+      return {
+        outcome,
+        changes,
+        bytes: encodeWrites({ index, id, base: pending.lastId, command, outcome, changes }),
+      };
+    };
+    const startedMs = this.parts.clock.nowMs();
+    let finished: Finished;
+    transaction.begin(pending.records);
+    try {
+      finished = finish(job.input, job.run(nowMs));
+      requireFits(finished.bytes, maxBytes);
+    } catch (error) {
+      transaction.rollBack();
+      finished = finish("", this.#failure(name, position, error));
+    } finally {
+      transaction.end();
+    }
+    // A handler may have caught an error of the storage.
+    this.parts.backend.requireIntact();
+    pending.add({ index, id, nowMs, changes: finished.changes, callNames });
+    if (!isUpkeep(name))
+      this.parts.metrics()?.record(name, finished.outcome, this.parts.clock.nowMs() - startedMs);
+    return finished.bytes;
+  }
+
+  #failure(command: string, { index, maxBytes }: AppendPosition, thrown: unknown): string {
+    if (thrown instanceof IndexNotReady) throw new RaftNodeError("proposalDropped", thrown.message);
+    const message = reportFailure(this.parts.logger, { command, index }, thrown);
+    // A character takes up to three bytes.
+    return Outcome.failed + message.slice(0, Math.min(MAX_MESSAGE_LENGTH, maxBytes / 6));
+  }
+}
+
+/** It neither throws nor rejects. */
+function validate({ schema }: CompiledCommand, payload: Buffer): Validation | Promise<Validation> {
+  const valid = (encoded: Payload): Validation => {
+    if (typeof encoded === "string") return { input: decodeValue(encoded), text: encoded };
+    const input = schema.decode(Buffer.from(encoded));
+    return { input, text: encodeValue(input) };
+  };
+  try {
+    const encoded = schema.encode(decodeValue(payload.toString()));
+    return encoded instanceof Promise
+      ? encoded.then(valid).catch((error: unknown) => ({ error }))
+      : valid(encoded);
+  } catch (error) {
+    return { error };
+  }
+}
+
+function requireFits({ length }: Uint8Array, maxBytes: number): void {
+  if (length <= maxBytes) return;
+  throw new RangeError(
+    `its input, result and rows have ${length} bytes, but an entry holds ${maxBytes}: split the work into several commands, or raise nodeLimits.maxProposalBytes`,
+  );
+}

@@ -1,0 +1,110 @@
+// The records of secondary indexes. Each row has a position in an index: its encoded fields, followed by its encoded key. A record's
+// key is that position, and its value says where the row's key begins.
+//
+// LMDB limits the length of keys. A longer position is therefore cut, and followed by the row's key again. The rows whose positions
+// are cut alike form a run, which is sorted when it is read.
+
+import { types } from "node:util";
+import type { Bounds } from "../../util/rows.js";
+import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../durable/table.js";
+import { encodePart, isKeyPart } from "../durable/table-keys.js";
+import { isObject } from "../object-kinds.js";
+import { decodeValue } from "../plain-data.js";
+import { RecordKind, type StateRecord } from "../records.js";
+import type { StoredIndex } from "./catalog.js";
+
+/** With the longest key of a row and the prefix of the index, this stays below LMDB's 1,978 bytes. */
+const MAX_POSITION_BYTES = 896;
+
+type Index = Pick<StoredIndex, "id" | "table" | "fields">;
+type Records = Pick<RecordAccess, "get" | "range" | "budget">;
+
+export function indexPrefix({ id }: Pick<Index, "id">): string {
+  return `${RecordKind.index}${id}\0`;
+}
+
+/** Returns undefined for a value that an index cannot hold. */
+export function encodeIndexValue(value: unknown): string | undefined {
+  if (typeof value === "string") return encodePart(value.toWellFormed());
+  const part = typeof value === "boolean" || types.isDate(value) ? Number(value) : value;
+  return isKeyPart(part) ? encodePart(part) : undefined;
+}
+
+/** Returns undefined if the row is not in the index. */
+export function positionOf({ fields }: Index, encodedKey: string, row: unknown): string | undefined {
+  if (!isObject(row)) return undefined;
+  let position = "";
+  for (const field of fields) {
+    const encoded = encodeIndexValue(Reflect.get(row, field));
+    if (encoded === undefined) return undefined;
+    position += encoded;
+  }
+  return position + encodedKey;
+}
+
+/** Returns undefined if the row is not in the index. */
+export function indexRecordOf(index: Index, rowKey: string, row: unknown): StateRecord | undefined {
+  const encodedKey = rowKey.slice(tablePrefix(index.table).length);
+  const position = positionOf(index, encodedKey, row);
+  if (position === undefined) return undefined;
+  const stored =
+    position.length < MAX_POSITION_BYTES ? position : position.slice(0, MAX_POSITION_BYTES) + encodedKey;
+  return [indexPrefix(index) + stored, String(stored.length - encodedKey.length)];
+}
+
+/** Yields the records of the table's rows whose positions are within the bounds. The table may change meanwhile. */
+export function* rowsInIndex(
+  records: Records,
+  index: Index,
+  positions: Bounds & { readonly end: string },
+): Generator<StateRecord> {
+  const prefix = indexPrefix(index);
+  const { reverse } = positions;
+  let start = prefix + positions.start.slice(0, MAX_POSITION_BYTES);
+  let end = prefix + positions.end.slice(0, MAX_POSITION_BYTES);
+  if (positions.end.length > MAX_POSITION_BYTES) end += AFTER_PREFIX;
+  for (;;) {
+    let run: string | undefined;
+    for (const record of records.range({ start, end, reverse })) {
+      if (record[0].length > prefix.length + MAX_POSITION_BYTES) {
+        run = record[0].slice(0, prefix.length + MAX_POSITION_BYTES);
+        break;
+      }
+      const rowKey = rowKeyOf(index, record);
+      yield [rowKey, records.get(rowKey) ?? ""];
+    }
+    if (run === undefined) return;
+    yield* rowsInRun(records, index, run, positions);
+    if (reverse === true) end = run;
+    else start = run + AFTER_PREFIX;
+  }
+}
+
+function* rowsInRun(
+  records: Records,
+  index: Index,
+  run: string,
+  { start, end, reverse }: Bounds & { readonly end: string },
+): Generator<StateRecord> {
+  const read = (rowKey: string): { readonly text: string; readonly position: string | undefined } => {
+    const text = records.get(rowKey) ?? "";
+    records.budget().allocate(text.length);
+    const encodedKey = rowKey.slice(tablePrefix(index.table).length);
+    return { text, position: positionOf(index, encodedKey, decodeValue(text)) };
+  };
+  const found: { readonly rowKey: string; readonly position: string }[] = [];
+  for (const record of records.range({ start: run, end: run + AFTER_PREFIX })) {
+    const rowKey = rowKeyOf(index, record);
+    const { position } = read(rowKey);
+    if (position !== undefined && position >= start && position < end) found.push({ rowKey, position });
+  }
+  found.sort((a, b) => (a.position < b.position ? -1 : 1));
+  for (const { rowKey, position } of reverse === true ? found.reverse() : found) {
+    const current = read(rowKey);
+    if (current.position === position) yield [rowKey, current.text];
+  }
+}
+
+function rowKeyOf(index: Index, [key, keyAt]: StateRecord): string {
+  return tablePrefix(index.table) + key.slice(indexPrefix(index).length + Number(keyAt));
+}

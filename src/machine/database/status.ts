@@ -1,0 +1,39 @@
+// Describes the indexes and backfills of a database for operators.
+
+import { type Catalog, findBackfill, type IndexSpec, type StoredIndex } from "./catalog.js";
+import { membersWithout } from "./upkeep/plan.js";
+
+export interface IndexStatus extends IndexSpec {
+  readonly state: StoredIndex["state"];
+  /** The rows that the build or the removal has visited. */
+  readonly rows: number;
+}
+
+export interface BackfillStatus {
+  readonly name: string;
+  /** It is `waiting` until every member declares it, and until the indexes and the earlier backfills are complete. */
+  readonly state: "waiting" | "running" | "failed" | "complete";
+  readonly rows: number;
+  /** The IDs of the members whose releases do not declare it. */
+  readonly waitingFor: readonly string[];
+  readonly failure: { readonly table: string; readonly row: string; readonly error: string } | undefined;
+}
+
+export function indexStatuses({ indexes }: Catalog): IndexStatus[] {
+  return indexes.map(({ table, fields, state, cursor }) => ({ table, fields, state, rows: cursor.rows }));
+}
+
+/** Lists the backfills that a member declares. */
+export function backfillStatuses(catalog: Catalog, members: readonly string[]): BackfillStatus[] {
+  const declarations = catalog.declarations.filter(({ member }) => members.includes(member));
+  return [...new Set(declarations.flatMap(({ backfills }) => backfills))].map((name): BackfillStatus => {
+    const stored = findBackfill(catalog, name);
+    const rows = stored?.cursor.rows ?? 0;
+    if (stored?.isComplete === true)
+      return { name, state: "complete", rows, waitingFor: [], failure: undefined };
+    const waitingFor = membersWithout(catalog, members, name);
+    const failure = stored?.failure && { table: stored.table, ...stored.failure };
+    const isWaiting = stored === undefined || waitingFor.length > 0;
+    return { name, state: failure ? "failed" : isWaiting ? "waiting" : "running", rows, waitingFor, failure };
+  });
+}

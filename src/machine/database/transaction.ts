@@ -1,0 +1,136 @@
+// Collects the writes of one entry on the leader, and keeps the indexes up to date with them.
+
+import type { Logger } from "../../raft/runtime/ports.js";
+import type { Bounds } from "../../util/rows.js";
+import { Budget } from "../budget.js";
+import type { BufferedRecords, RecordSource } from "../durable/buffered-records.js";
+import type { RecordChange } from "../durable/record-store.js";
+import { type RecordAccess, tablePrefix } from "../durable/table.js";
+import { decodeValue } from "../plain-data.js";
+import { RecordKind, type StateRecord } from "../records.js";
+import { type Catalog, CatalogReader } from "./catalog.js";
+import { indexRecordOf } from "./index-records.js";
+
+interface Write {
+  readonly key: string;
+  readonly value: string | undefined;
+  readonly before: string | undefined;
+}
+
+/** One instance serves all entries in turn, because the tables of the handlers refer to it. */
+export class Transaction implements RecordAccess {
+  #open: BufferedRecords<RecordSource> | undefined;
+  #writes: Write[] = [];
+  #budget = Budget.UNLIMITED;
+  readonly #catalogReader = new CatalogReader(this);
+  #catalog: Catalog | undefined;
+  /** It stays above 0 if an exception has interrupted a write, which the handler may have caught. */
+  #unfinishedWrites = 0;
+
+  constructor(readonly logger: Logger) {}
+
+  begin(records: BufferedRecords<RecordSource>): void {
+    this.#open = records;
+    this.#catalog = undefined;
+  }
+
+  /** The writes stay in the records that `begin` was given. */
+  end(): void {
+    this.#open = undefined;
+    this.#writes = [];
+  }
+
+  /** The last change of each record. */
+  get changes(): RecordChange[] {
+    const changes = new Map<string, string | undefined>();
+    for (const { key, value } of this.#writes) changes.set(key, value);
+    return [...changes];
+  }
+
+  /** The number of writes so far, which `rollBack` and `writesSince` take. */
+  get savepoint(): number {
+    return this.#writes.length;
+  }
+
+  writesSince(savepoint: number): readonly Write[] {
+    return this.#writes.slice(savepoint);
+  }
+
+  rollBack(savepoint = 0): void {
+    for (const { key, before } of this.#writes.splice(savepoint).reverse()) this.#records.set(key, before);
+    this.#catalog = undefined;
+  }
+
+  /** Runs a function of the user with a new budget. The caller rolls back if it throws. */
+  run<T>(userCode: () => T): T {
+    this.#budget = new Budget();
+    this.#unfinishedWrites = 0;
+    try {
+      const result = userCode();
+      this.#budget.check();
+      if (this.#unfinishedWrites > 0) throw new Error("an exception has interrupted a write to a table");
+      return result;
+    } finally {
+      this.#budget = Budget.UNLIMITED;
+    }
+  }
+
+  get catalog(): Catalog {
+    this.#catalog ??= this.#catalogReader.read();
+    return this.#catalog;
+  }
+
+  set catalog(catalog: Catalog) {
+    this.write(RecordKind.catalog, JSON.stringify(catalog), this.get(RecordKind.catalog));
+    this.#catalog = catalog;
+  }
+
+  budget(): Budget {
+    return this.#budget;
+  }
+
+  get(key: string): string | undefined {
+    return this.#records.get(key);
+  }
+
+  *range(bounds: Bounds): Generator<StateRecord> {
+    const writes = this.#writes;
+    for (const record of this.#records.range(bounds)) {
+      yield record;
+      if (writes !== this.#writes) throw usedAfterReturn();
+    }
+  }
+
+  /** Changes a row and its index records. The catalog decides which indexes exist, whatever this release declares. */
+  set(key: string, value: string | undefined, before: string | undefined): void {
+    this.#unfinishedWrites += 1;
+    this.write(key, value, before);
+    let rows: readonly [old: unknown, current: unknown] | undefined;
+    for (const index of this.catalog.indexes) {
+      if (index.state === "removing" || !key.startsWith(tablePrefix(index.table))) continue;
+      rows ??= [decodeValue(before ?? ""), decodeValue(value ?? "")];
+      const [old, current] = rows.map((row) => indexRecordOf(index, key, row));
+      if (old?.[0] === current?.[0]) continue;
+      if (old !== undefined) this.write(old[0], undefined, this.get(old[0]));
+      if (current !== undefined) this.write(current[0], current[1], undefined);
+    }
+    this.#unfinishedWrites -= 1;
+  }
+
+  /** Changes one record. @param before the value that a rollback restores */
+  write(key: string, value: string | undefined, before: string | undefined): void {
+    const records = this.#records;
+    this.#writes.push({ key, value, before });
+    records.set(key, value);
+  }
+
+  get #records(): BufferedRecords<RecordSource> {
+    if (this.#open === undefined) throw usedAfterReturn();
+    return this.#open;
+  }
+}
+
+/** The records contain writes that may never be committed. */
+function usedAfterReturn(): TypeError {
+  return new TypeError("the tables of a handler cannot be used after it has returned");
+}

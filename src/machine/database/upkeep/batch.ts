@@ -1,0 +1,82 @@
+// A pass over many records runs in batches, each of which is one log entry.
+
+import type { LogIndex } from "../../../raft/core/types.js";
+import type { Logger } from "../../../raft/runtime/ports.js";
+import type { WorkClock } from "../../../util/work.js";
+import { AFTER_PREFIX } from "../../durable/table.js";
+import type { StateRecord } from "../../records.js";
+import type { Cursor } from "../catalog.js";
+import type { DatabaseSchema } from "../schema.js";
+import type { Transaction } from "../transaction.js";
+import { sizeOfChange } from "../writes-entry.js";
+
+/** Commands wait behind a batch, on the leader and on the way to the followers. */
+const MAX_BATCH_MS = 8;
+const MAX_BATCH_BYTES = 128 * 1024;
+const MAX_BATCH_ROWS = 2_000;
+/** The part of an entry that is left for the catalog. */
+const RESERVED_BYTES = 64 * 1024;
+
+/** What the upkeep of one entry works with. */
+export interface UpkeepContext {
+  readonly transaction: Transaction;
+  /** The first argument of a handler. */
+  readonly tables: unknown;
+  readonly schema: DatabaseSchema;
+  readonly clock: WorkClock;
+  readonly logger: Logger;
+  readonly now: number;
+  readonly index: LogIndex;
+  readonly maxBytes: number;
+}
+
+export interface Batch {
+  readonly cursor: Cursor;
+  readonly isLast: boolean;
+  /** The record in front of which the batch has stopped, and what its visit has thrown. */
+  readonly failure?: { readonly key: string; readonly thrown: unknown };
+}
+
+/** Covers the records with this prefix that exist now. Leaving out later keys lets a pass end while the table grows. */
+export function cursorOver(transaction: Transaction, prefix: string): Cursor {
+  const [last] = transaction.range({ start: prefix, end: prefix + AFTER_PREFIX, reverse: true });
+  return { start: prefix, end: last === undefined ? prefix : `${last[0]}\0`, rows: 0 };
+}
+
+/** Visits the next records. Each visit is atomic. */
+export function runBatch(
+  { transaction, clock, maxBytes }: UpkeepContext,
+  cursor: Cursor,
+  visit: (record: StateRecord) => void,
+): Batch {
+  const room = maxBytes - Math.min(RESERVED_BYTES, maxBytes / 2);
+  const endMs = clock.nowMs() + MAX_BATCH_MS;
+  let [rows, bytes] = [0, 0];
+  const stopAt = (start: string): Batch => ({
+    cursor: { ...cursor, start, rows: cursor.rows + rows },
+    isLast: false,
+  });
+  for (const record of transaction.range(cursor)) {
+    const [key] = record;
+    const isFull = rows >= MAX_BATCH_ROWS || bytes >= MAX_BATCH_BYTES || clock.nowMs() > endMs;
+    if (rows > 0 && isFull) return stopAt(key);
+    const { savepoint } = transaction;
+    try {
+      visit(record);
+      for (const write of transaction.writesSince(savepoint)) bytes += sizeOfChange(write.key, write.value);
+      if (bytes > room && rows === 0)
+        throw new RangeError(
+          `the writes for this row have ${bytes} bytes, but an entry has room for ${room}`,
+        );
+    } catch (thrown) {
+      transaction.rollBack(savepoint);
+      return { ...stopAt(key), failure: { key, thrown } };
+    }
+    if (bytes > room) {
+      transaction.rollBack(savepoint);
+      return stopAt(key);
+    }
+    rows += 1;
+  }
+  return { ...stopAt(cursor.end), isLast: true };
+}

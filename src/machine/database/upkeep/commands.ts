@@ -1,0 +1,16 @@
+// The commands with which a database maintains its indexes and runs its backfills. They take the same path as the user's commands,
+// so each batch takes effect exactly once, and takes its turn among the others.
+
+import type { Declaration } from "../catalog.js";
+
+export type UpkeepCommand =
+  /** Records what a member's release declares, and creates its new indexes. */
+  | { readonly name: "(declare)"; readonly input: Declaration }
+  /** Gives up the indexes that no member declares, and builds or removes a part of one index. */
+  | { readonly name: "(index)"; readonly input: { readonly members: readonly string[] } }
+  /** Visits the next rows of a backfill. */
+  | { readonly name: "(backfill)"; readonly input: { readonly backfill: string } };
+
+export function isUpkeep(name: string): name is UpkeepCommand["name"] {
+  return name === "(declare)" || name === "(index)" || name === "(backfill)";
+}

@@ -1,0 +1,111 @@
+// Runs the upkeep commands on the leader.
+
+import { summaryOf } from "../../../util/visible-text.js";
+import { tablePrefix } from "../../durable/table.js";
+import { decodeKey } from "../../durable/table-keys.js";
+import { describeThrown } from "../../handler-failure.js";
+import { keyText } from "../../inspection/key-text.js";
+import { isObject } from "../../object-kinds.js";
+import { decodeValue } from "../../plain-data.js";
+import {
+  type Declaration,
+  findBackfill,
+  findIndex,
+  type StoredBackfill,
+  type StoredIndex,
+} from "../catalog.js";
+import { indexPrefix, indexRecordOf } from "../index-records.js";
+import { requireNoPromise } from "../run-handler.js";
+import { cursorOver, runBatch, type UpkeepContext } from "./batch.js";
+import type { UpkeepCommand } from "./commands.js";
+import { isDeclared } from "./plan.js";
+
+export function runUpkeep({ name, input }: UpkeepCommand, context: UpkeepContext): void {
+  if (name === "(declare)") declare(input, context);
+  else if (name === "(index)") maintainIndexes(input.members, context);
+  else continueBackfill(input.backfill, context);
+}
+
+function declare(declaration: Declaration, { transaction }: UpkeepContext): void {
+  let { catalog } = transaction;
+  for (const { table, fields } of declaration.indexes) {
+    if (findIndex(catalog, { table, fields }) !== undefined) continue;
+    const cursor = cursorOver(transaction, tablePrefix(table));
+    const state = cursor.start < cursor.end ? "building" : "ready";
+    const index: StoredIndex = { id: catalog.nextIndexId, table, fields: [...fields], state, cursor };
+    catalog = { ...catalog, indexes: [...catalog.indexes, index], nextIndexId: index.id + 1 };
+  }
+  const others = catalog.declarations.filter(({ member }) => member !== declaration.member);
+  const isEmpty = declaration.indexes.length + declaration.backfills.length === 0;
+  transaction.catalog = { ...catalog, declarations: isEmpty ? others : [...others, declaration] };
+}
+
+function maintainIndexes(members: readonly string[], context: UpkeepContext): void {
+  const { transaction } = context;
+  const { catalog } = transaction;
+  const indexes = catalog.indexes.map(
+    (index): StoredIndex =>
+      index.state === "removing" || isDeclared(catalog, members, index)
+        ? index
+        : { ...index, state: "removing", cursor: cursorOver(transaction, indexPrefix(index)) },
+  );
+  const due =
+    indexes.find(({ state }) => state === "building") ?? indexes.find(({ state }) => state === "removing");
+  transaction.catalog = {
+    ...catalog,
+    declarations: catalog.declarations.filter(({ member }) => members.includes(member)),
+    indexes: indexes.flatMap((index) => (index === due ? (continueIndex(index, context) ?? []) : index)),
+  };
+}
+
+/** Returns undefined once the index is removed. */
+function continueIndex(index: StoredIndex, context: UpkeepContext): StoredIndex | undefined {
+  const { transaction, logger } = context;
+  const isBuilding = index.state === "building";
+  const { cursor, isLast, failure } = runBatch(context, index.cursor, ([key, text]) => {
+    if (!isBuilding) return transaction.write(key, undefined, text);
+    const record = indexRecordOf(index, key, decodeValue(text));
+    if (record !== undefined) transaction.write(record[0], record[1], transaction.get(record[0]));
+  });
+  if (failure !== undefined) throw failure.thrown;
+  if (!isLast) return { ...index, cursor };
+  const { table, fields } = index;
+  logger.info(
+    { table, fields, rows: cursor.rows },
+    isBuilding ? "an index was built" : "an index was removed",
+  );
+  return isBuilding ? { ...index, state: "ready", cursor } : undefined;
+}
+
+function continueBackfill(name: string, context: UpkeepContext): void {
+  const { transaction, tables, schema, logger, now, index } = context;
+  const backfill = schema.backfills.get(name);
+  const stored = findBackfill(transaction.catalog, name);
+  // The command was forwarded to a new leader, which plans for itself.
+  if (backfill === undefined || stored?.isComplete === true) return;
+  const { table } = backfill;
+  const prefix = tablePrefix(table);
+  const from = stored?.table === table ? stored.cursor : cursorOver(transaction, prefix);
+  const { cursor, isLast, failure } = runBatch(context, from, ([key, text]) => {
+    const row = [decodeKey(key, prefix.length), decodeValue(text)];
+    const result = transaction.run(() => backfill.apply(tables, row, { now, index }));
+    requireNoPromise(result);
+    if (isObject(result))
+      throw new TypeError("apply returned an object, which has no effect: put the row instead");
+  });
+  let progress: StoredBackfill = { name, table, isComplete: isLast, cursor };
+  if (isLast) logger.info({ backfill: name, rows: cursor.rows }, "a backfill is complete");
+  if (failure !== undefined) {
+    const row = keyText(decodeKey(failure.key, prefix.length));
+    progress = { ...progress, failure: { row, error: summaryOf(describeThrown(failure.thrown)) } };
+    logger.error(
+      { backfill: name, table, row, error: failure.thrown },
+      "a backfill threw, and is paused in front of the row: correct the row, or deploy a corrected release",
+    );
+  }
+  const { catalog } = transaction;
+  transaction.catalog = {
+    ...catalog,
+    backfills: [...catalog.backfills.filter((other) => other.name !== name), progress],
+  };
+}

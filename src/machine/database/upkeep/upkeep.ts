@@ -1,0 +1,94 @@
+// Sends the upkeep commands that are due on this node, one at a time. It reacts to events, so an idle group can sleep.
+
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { memberIds } from "../../../raft/runtime/membership/membership.js";
+import type { Cancel, Clock, Logger } from "../../../raft/runtime/ports.js";
+import type { RaftNode } from "../../../raft/runtime/raft-node.js";
+import { delay } from "../../../util/delay.js";
+import { findBackfill } from "../catalog.js";
+import type { Database } from "../database.js";
+import type { UpkeepCommand } from "./commands.js";
+import { nextUpkeep } from "./plan.js";
+
+const RETRY_MS = 500;
+/** A command may have corrected the row in the meantime. A new leader, which may run a corrected release, tries at once. */
+const PAUSE_MS = 30_000;
+
+export interface UpkeepParts {
+  readonly database: Pick<Database, "needsMoveIn" | "catalog" | "schema" | "watch">;
+  readonly node: Pick<RaftNode, "id" | "isLeader" | "leaderId" | "term" | "membership" | "on">;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** Resolves when this node has applied the command. */
+  readonly send: (command: UpkeepCommand) => Promise<void>;
+  readonly stopped: AbortSignal;
+}
+
+export class Upkeep {
+  #isRunning = false;
+  /** Defined while a backfill rests after a failure. */
+  #pause: { readonly term: bigint; readonly cancel: Cancel } | undefined;
+
+  constructor(private readonly parts: UpkeepParts) {}
+
+  start(): void {
+    const { database, node, stopped } = this.parts;
+    const cancels = [
+      database.watch(this.#wake),
+      node.on("leader", this.#wake),
+      node.on("membership", this.#wake),
+    ];
+    stopped.addEventListener("abort", () => {
+      for (const cancel of [...cancels, this.#pause?.cancel]) cancel?.();
+    });
+    this.#wake();
+  }
+
+  readonly #wake = (): void => {
+    if (this.#isRunning) return;
+    this.#isRunning = true;
+    // The caller may be in the middle of applying entries.
+    this.parts.clock.soon(() => void this.#run());
+  };
+
+  async #run(): Promise<void> {
+    const { clock, logger, send, stopped } = this.parts;
+    for (let command = this.#due; command !== undefined; command = this.#due) {
+      try {
+        await send(command);
+        if (command.name === "(backfill)") this.#pauseIfFailed(command.input.backfill);
+      } catch (error) {
+        // Elections and overload are reported elsewhere.
+        const isExpected = error instanceof RaftNodeError && error.code !== "tooLarge";
+        if (!isExpected)
+          logger.error({ command: command.name, error }, "the upkeep of the database has failed");
+        await delay(clock, isExpected ? RETRY_MS : PAUSE_MS, stopped);
+      }
+    }
+    this.#isRunning = false;
+  }
+
+  get #due(): UpkeepCommand | undefined {
+    const { database, node, stopped } = this.parts;
+    if (stopped.aborted || node.leaderId === undefined || database.needsMoveIn) return undefined;
+    const command = nextUpkeep({
+      catalog: database.catalog,
+      schema: database.schema,
+      member: String(node.id),
+      members: memberIds(node.membership).map(String),
+      isLeader: node.isLeader,
+    });
+    return command?.name === "(backfill)" && this.#pause?.term === node.term ? undefined : command;
+  }
+
+  #pauseIfFailed(backfill: string): void {
+    const { database, node, clock, stopped } = this.parts;
+    if (stopped.aborted || findBackfill(database.catalog, backfill)?.failure === undefined) return;
+    this.#pause?.cancel();
+    const resume = (): void => {
+      this.#pause = undefined;
+      this.#wake();
+    };
+    this.#pause = { term: node.term, cancel: clock.after(PAUSE_MS, resume) };
+  }
+}

@@ -1,0 +1,125 @@
+// What the typed API adds for a database: the upkeep of its indexes and backfills, and stricter checks of a call.
+
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Cancel } from "../../raft/runtime/ports.js";
+import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
+import { shown } from "../../util/shown.js";
+import { tryAsync } from "../../util/try-async.js";
+import { findBackfill } from "../database/catalog.js";
+import type { Database } from "../database/database.js";
+import type { UpkeepCommand } from "../database/upkeep/commands.js";
+import { Upkeep, type UpkeepParts } from "../database/upkeep/upkeep.js";
+import { DATABASE_VERSION } from "../formats.js";
+import { unvalidatedCodec } from "../input.js";
+import type { CompiledCommand } from "../machine.js";
+import type { TypedStateMachine } from "../typed-state-machine.js";
+import type { CommandRoute } from "./command-request.js";
+import { type CommandOptions, CommandSender } from "./command-sender.js";
+import type { GroupSetup } from "./group-setup.js";
+import type { ReplicaServices } from "./replica-port.js";
+
+export type SendCommand = (input: unknown, options?: CommandOptions) => Promise<unknown>;
+
+/** Options of `replica.waitForBackfill`. */
+export interface BackfillWaitOptions {
+  /** Ends the wait with the error `aborted`. The backfill continues. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+const COMMAND_OPTIONS: ReadonlySet<string> = new Set(["deadlineMs", "signal", "idempotencyKey"]);
+
+/** Refuses unknown options, and gives an input that the leader has refused the same `cause` on every node. */
+export function strictly(command: CompiledCommand, send: SendCommand): SendCommand {
+  return (input, options) =>
+    tryAsync(() => {
+      if (options !== undefined) requireKnown(options);
+      return send(input, options);
+    }).catch(async (error: unknown) => {
+      if (!(error instanceof RaftNodeError) || error.code !== "invalidArgument") throw error;
+      // The schema's issues are not forwarded. An asynchronous schema is not asked again, because it may take long.
+      const own = refusalOf(command, input);
+      throw own?.message === error.message && error.outcome === "notApplied" ? own : error;
+    });
+}
+
+function requireKnown(options: unknown): void {
+  if (typeof options !== "object" || options === null)
+    throw invalid(`the options of a command must be an object, but are ${shown(options)}`);
+  for (const name in options) {
+    if (!COMMAND_OPTIONS.has(name))
+      throw invalid(
+        `a command has no option ${shown(name)}: its options are deadlineMs, signal and idempotencyKey`,
+      );
+  }
+}
+
+function refusalOf({ schema }: CompiledCommand, input: unknown): Error | undefined {
+  try {
+    const payload = schema.encode(input);
+    if (payload instanceof Promise) payload.catch(() => {});
+    return undefined;
+  } catch (error) {
+    return error instanceof RaftNodeError ? error : undefined;
+  }
+}
+
+export interface UpkeepServices {
+  readonly stateMachine: TypedStateMachine;
+  readonly port: ReplicaServices;
+  readonly route: CommandRoute;
+  readonly setup: GroupSetup;
+  readonly stopped: AbortSignal;
+}
+
+export function startUpkeep(
+  database: Database,
+  { stateMachine, port, route, setup, stopped }: UpkeepServices,
+): void {
+  const { node, clock, logger, maxDeadlineMs: deadlineMs } = port;
+  if (!knowsMembers(node))
+    throw invalid("the port of a database needs a node with id, leaderId and membership");
+  const forwarding: CommandRoute = {
+    ...route,
+    attempt: (command, request) => route.attempt(command, request, { alwaysForward: true }),
+  };
+  const sender = new CommandSender(port, forwarding, setup, stateMachine);
+  const send = async ({ name, input }: UpkeepCommand): Promise<void> => {
+    await sender.send({ name, since: DATABASE_VERSION, input: unvalidatedCodec(name) }, input, {
+      deadlineMs,
+    });
+    if (!node.isLeader) await port.read(() => {}, { deadlineMs });
+  };
+  new Upkeep({ database, node, clock, logger, send, stopped }).start();
+}
+
+function knowsMembers(node: ReplicaServices["node"]): node is ReplicaServices["node"] & UpkeepParts["node"] {
+  return "id" in node && "leaderId" in node && "membership" in node;
+}
+
+export async function waitForBackfill(
+  database: Database | undefined,
+  stopped: AbortSignal,
+  name: string,
+  options: BackfillWaitOptions,
+): Promise<void> {
+  const signal = checkedSignal(options.signal, invalid);
+  if (database?.schema.backfills.has(name) !== true)
+    throw invalid(`this release declares no backfill named ${shown(name)}`);
+  const isComplete = (): boolean => findBackfill(database.catalog, name)?.isComplete === true;
+  const signals = signal === undefined ? [stopped] : [stopped, signal];
+  if (!isComplete() && !signals.some(({ aborted }) => aborted)) {
+    let cancels: readonly Cancel[] = [];
+    await new Promise<void>((resolve) => {
+      cancels = [
+        database.watch(() => isComplete() && resolve()),
+        ...signals.map((each) => onAbortOf(each, resolve)),
+      ];
+    });
+    for (const cancel of cancels) cancel();
+  }
+  if (isComplete()) return;
+  const [code, problem] = stopped.aborted
+    ? (["nodeStopped", "the node has stopped"] as const)
+    : (["aborted", "the call was cancelled"] as const);
+  throw new RaftNodeError(code, `${problem} before backfill ${name} was complete`, { outcome: "notApplied" });
+}

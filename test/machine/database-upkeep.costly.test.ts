@@ -1,0 +1,183 @@
+import { expect, expectTypeOf, test } from "vitest";
+import { z } from "zod";
+import { backfillStatuses } from "../../src/machine/database/status.js";
+import { type Backfill, type DatabaseTransaction, defineDatabase, table } from "../../src/machine/index.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import { testCluster } from "../../src/testing.js";
+
+interface Job {
+  readonly queue?: string;
+  readonly due: number;
+  readonly visits?: number;
+}
+
+const plain = { jobs: table<number, Job>() };
+const indexed = { jobs: plain.jobs.index("byQueue", ["queue", "due"]) };
+const input = z.array(z.tuple([z.number(), z.custom<Job | null>()]));
+const write = {
+  input,
+  apply({ jobs }: DatabaseTransaction<typeof plain>, rows: z.infer<typeof input>): void {
+    for (const [key, job] of rows) void (job === null ? jobs.delete(key) : jobs.put(key, job));
+  },
+};
+
+const withoutIndex = defineDatabase({ tables: plain, commands: { write } });
+const withIndex = defineDatabase({
+  tables: indexed,
+  commands: {
+    write,
+    count: { apply: ({ jobs }) => [...jobs.index("byQueue").range()].length },
+  },
+  queries: {
+    keysIn: ({ jobs }, queue: string) =>
+      Array.from(jobs.index("byQueue").range({ prefix: [queue] }), ([key]) => key),
+  },
+});
+
+const ROWS = 4_500;
+const manyJobs = Array.from({ length: ROWS }, (_, key): [number, Job] => [
+  key,
+  { queue: `q${key % 900}`, due: -key },
+]);
+
+test("a reader of a new index waits for all of it, and a leader that does not know the index maintains it", async () => {
+  await using cluster = await testCluster({ machine: withIndex, upgradeFrom: withoutIndex });
+  const leader = await cluster.leader();
+  await leader.commands.write([...manyJobs, [-1, { due: 0 }]]);
+  const reader = await cluster.upgrade((leader.id % 3n) + 1n);
+  expect(await reader.queries.keysIn("q7")).toEqual([3607, 2707, 1807, 907, 7]);
+  await leader.commands.write([
+    [7, null],
+    [907, { queue: "other", due: 0 }],
+    [8, { queue: "q7", due: -9_000 }],
+  ]);
+  expect(await reader.queries.keysIn("q7")).toEqual([8, 3607, 2707, 1807]);
+});
+
+test("an index is removed once no member declares it, and a command waits while it is built again", async () => {
+  await using cluster = await testCluster({ machine: withoutIndex, upgradeFrom: withIndex });
+  const indexes = () => cluster.node(3).machine.database?.catalog.indexes.map(({ state }) => state);
+  const records = () => [...Object(cluster.node(3).machine.state.jobs).records()].length;
+  await cluster.node(1).commands.write(manyJobs);
+  for (const id of [1, 2]) await cluster.upgrade(id);
+  await cluster.tick(50);
+  expect([indexes(), records() > 2 * ROWS]).toEqual([["ready"], true]);
+  await cluster.upgrade(3);
+  await cluster.tick(100);
+  expect([indexes(), records()]).toEqual([[], ROWS + 1]);
+  const node = await cluster.downgrade((await cluster.leader()).id);
+  await cluster.run((await cluster.leader()).raft.transferLeadership(node.id));
+  expect(await Object(node.commands).count()).toBe(ROWS);
+});
+
+test.each([false, true])(
+  "pages of a table and of an index with long values are complete (reverse: %s)",
+  async (reverse) => {
+    await using cluster = await testCluster({ machine: withIndex, size: 1 });
+    const node = await cluster.leader();
+    const queues = ["a", ...["c", "b", ""].map((end) => "x".repeat(3_000) + end), "y"];
+    const rows = Array.from({ length: 20 }, (_, key): [number, Job] => [
+      key,
+      { queue: queues[key % 5] ?? "", due: key % 2 },
+    ]);
+    await node.commands.write(rows);
+    const { jobs } = node.state;
+    const pagesOf = (source: Pick<typeof jobs, "range">): [number, Job][] => {
+      const found: [number, Job][] = [];
+      for (;;)
+        if (found.length === found.push(...source.range({ after: found.at(-1), limit: 3, reverse })))
+          return found;
+    };
+    const order = ([key, { queue, due }]: [number, Job]) => `${queue} ${due} ${key + 10}`;
+    const sorted = rows.toSorted((a, b) => (order(a) < order(b) ? -1 : 1));
+    expect(pagesOf(jobs)).toEqual(reverse ? rows.toReversed() : rows);
+    expect(pagesOf(Object(jobs.index("byQueue")))).toEqual(reverse ? sorted.toReversed() : sorted);
+    expect(await node.queries.keysIn(queues[2] ?? "")).toEqual([2, 12, 7, 17]);
+  },
+);
+
+test("a range refuses bounds and rows of the wrong shape", async () => {
+  await using cluster = await testCluster({ machine: withIndex, size: 1 });
+  await cluster.node(1).queries.keysIn("");
+  const { jobs } = cluster.node(1).state;
+  expect(() => Object(jobs).index("byDue")).toThrow('no index "byDue"');
+  expect(() => jobs.index("byQueue").range(Object({ prefix: "a" }))).toThrow("first values of [queue, due]");
+  expect(() => jobs.range(Object({ after: 5 }))).toThrow("[key, value] row");
+  expect(() => jobs.index("byQueue").range({ after: [5, { due: 1 }] })).toThrow("has the fields queue, due");
+  expectTypeOf(jobs.index("byQueue").range({ end: ["a", 5] })).toEqualTypeOf<
+    IterableIterator<[number, Job]>
+  >();
+});
+
+const visiting = (failsAt?: number): Backfill<typeof plain> => ({
+  table: "jobs",
+  apply({ jobs }, [key, job]) {
+    jobs.put(key, { ...job, visits: (job.visits ?? 0) + 1 });
+    if (key === failsAt) throw new Error("bad row");
+  },
+});
+const withBackfill = (visit: Backfill<typeof plain>) =>
+  defineDatabase({ tables: plain, commands: { write }, backfills: { visit } });
+const visitsOn = ({ state }: { state: { jobs: { range(): Iterable<[number, Job]> } } }) =>
+  new Set(Array.from(state.jobs.range(), ([, { visits }]) => visits));
+
+test("a backfill begins when every member declares it, and visits each row once through a leader's crash", async () => {
+  await using cluster = await testCluster({ machine: withBackfill(visiting()), upgradeFrom: withoutIndex });
+  await cluster.node(1).commands.write(manyJobs);
+  for (const id of [1, 2]) await cluster.upgrade(id);
+  await cluster.tick(50);
+  const { catalog } = Object(cluster.node(1).machine.database);
+  expect(backfillStatuses(catalog, ["1", "2", "3"])).toMatchObject([{ state: "waiting", waitingFor: ["3"] }]);
+  cluster.network.latencyMs = () => 20;
+  const firstBatch = cluster.node(1).changes().next();
+  await cluster.upgrade(3);
+  const { value } = await cluster.run(firstBatch);
+  const leader = await cluster.leader();
+  expect(visitsOn(leader)).toEqual(new Set([1, undefined]));
+  cluster.crash(leader.id);
+  expect([value.command, value.backfill, value.rows.length < ROWS]).toEqual([undefined, "visit", true]);
+  const node = await cluster.restart(leader.id);
+  await node.waitForBackfill("visit");
+  expect(visitsOn(node)).toEqual(new Set([1]));
+});
+
+test("a failure pauses a backfill at its row, and a corrected release continues", async () => {
+  const backfill: Backfill<typeof plain> = { table: "jobs", apply: (...args) => current.apply(...args) };
+  let current = visiting(2_500);
+  await using cluster = await testCluster({
+    machine: withBackfill(backfill),
+    upgradeFrom: withoutIndex,
+    size: 1,
+    logger: SILENT,
+  });
+  await cluster.node(1).commands.write(manyJobs);
+  const faulty = await cluster.upgrade(1);
+  await cluster.tick(50);
+  expect(backfillStatuses(Object(faulty.machine.database).catalog, ["1"])).toMatchObject([
+    { state: "failed", rows: 2_500, failure: { table: "jobs", row: "2500", error: "bad row" } },
+  ]);
+  await expect(faulty.waitForBackfill("visit", { signal: AbortSignal.abort() })).rejects.toMatchObject({
+    code: "aborted",
+  });
+  current = visiting();
+  const corrected = await cluster.restart(1);
+  await corrected.waitForBackfill("visit");
+  expect(visitsOn(corrected)).toEqual(new Set([1]));
+});
+
+test("a backfill empties a table, and one that adds rows to its own table ends", async () => {
+  const machine = defineDatabase({
+    tables: plain,
+    commands: { write },
+    backfills: {
+      double: { table: "jobs", apply: ({ jobs }, [key, job]) => jobs.put(key + ROWS, job) },
+      empty: { table: "jobs", apply: ({ jobs }, [key]) => jobs.delete(key) },
+    },
+  });
+  await using cluster = await testCluster({ machine, upgradeFrom: withoutIndex, size: 1 });
+  await cluster.node(1).commands.write(manyJobs);
+  const node = await cluster.upgrade(1);
+  await node.waitForBackfill("empty");
+  const rows = backfillStatuses(Object(node.machine.database).catalog, ["1"]).map((status) => status.rows);
+  expect([rows, [...node.state.jobs.range()]]).toEqual([[ROWS, 2 * ROWS], []]);
+});

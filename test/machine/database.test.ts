@@ -1,0 +1,396 @@
+import { create } from "@bufbuild/protobuf";
+import { expect, expectTypeOf, test } from "vitest";
+import { z } from "zod";
+import { ConfStateSchema } from "../../src/gen/eraftpb_pb.js";
+import type { StrictCommands } from "../../src/machine/database/definition.js";
+import { decodeWrites } from "../../src/machine/database/writes-entry.js";
+import { encodeCommand } from "../../src/machine/entry-format.js";
+import { DATABASE_VERSION } from "../../src/machine/formats.js";
+import {
+  type Change,
+  CommandFailed,
+  type DatabaseTransaction,
+  defineDatabase,
+  defineDurableMachine,
+  defineMachine,
+  type Machine,
+  table,
+} from "../../src/machine/index.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import { testCluster } from "../../src/testing.js";
+
+const tables = { accounts: table<string, number>() };
+const deposit = z.object({ name: z.string(), amount: z.number() });
+const queries = {
+  all: ({ accounts }: { accounts: { range(): Iterable<[string, number]> } }) => [...accounts.range()],
+};
+
+function bank(fee: number, onRun: () => void = () => {}) {
+  return defineDatabase({
+    tables,
+    commands: {
+      deposit: {
+        input: deposit,
+        apply({ accounts }, { name, amount }, { reject, index }) {
+          onRun();
+          const balance = (accounts.get(name) ?? 0) + amount - fee;
+          accounts.put(name, balance);
+          return balance < 0 ? reject("overdrawn") : { balance, index };
+        },
+      },
+      takeFirst: {
+        apply({ accounts }) {
+          for (const [name] of accounts.range({ limit: 1 })) return accounts.delete(name) && name;
+          return undefined;
+        },
+      },
+    },
+    queries,
+  });
+}
+
+const followerOf = (id: bigint): bigint => (id % 3n) + 1n;
+
+test("a handler runs once, and not again on followers or after a restart", async () => {
+  let runs = 0;
+  await using cluster = await testCluster({ machine: bank(0, () => runs++) });
+  const caller = cluster.node(followerOf((await cluster.leader()).id));
+  const results = await Promise.all(
+    [1, 2, 3].map((amount) => caller.commands.deposit({ name: "ada", amount })),
+  );
+  expect(results.map(({ balance }) => balance)).toEqual([1, 3, 6]);
+  for (const id of [1, 2, 3]) expect(await (await cluster.restart(id)).queries.all()).toEqual([["ada", 6]]);
+  expect(runs).toBe(3);
+});
+
+test("handlers see the writes and deletions in flight, and queries do not", async () => {
+  await using cluster = await testCluster({ machine: bank(0) });
+  const leader = await cluster.leader();
+  await leader.commands.deposit({ name: "b", amount: 1 });
+  cluster.network.filter = ({ entries }) => entries.length === 0;
+  let settled = 0;
+  const calls = [
+    leader.commands.deposit({ name: "a", amount: 1 }),
+    leader.commands.deposit({ name: "a", amount: -2 }).catch((error: { code: string }) => error.code),
+    ...[1, 2, 3].map(() => leader.commands.takeFirst()),
+  ].map((call) => call.finally(() => settled++));
+  expect([await leader.queries.all(), settled]).toEqual([[["b", 1]], 0]);
+  cluster.heal();
+  expect(await Promise.all(calls)).toMatchObject([{ balance: 1 }, "overdrawn", "a", "b", undefined]);
+});
+
+test("a command that a deposed leader has run takes effect once, on the new leader's state", async () => {
+  await using cluster = await testCluster({ machine: bank(0) });
+  const old = await cluster.leader();
+  await old.commands.deposit({ name: "ada", amount: 1 });
+  cluster.partition([old.id]);
+  const lost = old.commands.deposit({ name: "ada", amount: 10 }, { deadlineMs: 60_000 });
+  await cluster
+    .node(followerOf(old.id))
+    .commands.deposit({ name: "ada", amount: 100 }, { deadlineMs: 60_000 });
+  cluster.heal();
+  expect([(await lost).balance, await old.queries.all()]).toEqual([111, [["ada", 111]]]);
+});
+
+test("a repeated call does not run while its first copy is in flight", async () => {
+  let runs = 0;
+  await using cluster = await testCluster({ machine: bank(0, () => runs++) });
+  const send = (amount: number) =>
+    cluster.nodes.map((node) => node.commands.deposit({ name: "ada", amount }, { idempotencyKey: "k" }));
+  const [first, ...others] = await Promise.all(send(5));
+  expect([others, runs]).toEqual([[first, first], 1]);
+  for (const call of send(6)) await expect(call).rejects.toThrow("already used");
+});
+
+test("a release may edit a handler and be rolled back", async () => {
+  await using cluster = await testCluster({ machine: bank(1), upgradeFrom: bank(0) });
+  const add = async () => (await cluster.node(1).commands.deposit({ name: "ada", amount: 10 })).balance;
+  expect(await add()).toBe(10);
+  for (const id of [1, 2, 3]) await cluster.upgrade(id);
+  expect(await add()).toBe(19);
+  for (const id of [1, 2, 3]) await cluster.downgrade(id);
+  expect(await add()).toBe(29);
+});
+
+test("a command that the leader lacks waits for a leader that has it, and an undeclared table is kept", async () => {
+  const machine = defineDatabase({ tables: {}, commands: { ping: { apply: () => "pong" } } });
+  await using cluster = await testCluster({ machine, upgradeFrom: bank(0) });
+  const leader = await cluster.leader();
+  await Object(leader.commands).deposit({ name: "ada", amount: 1 });
+  const caller = await cluster.upgrade(followerOf(leader.id));
+  await expect(caller.commands.ping()).rejects.toMatchObject({
+    code: "proposalDropped",
+    outcome: "notApplied",
+  });
+  const waiting = caller.commands.ping();
+  await cluster.run(leader.raft.transferLeadership(caller.id));
+  expect(await waiting).toBe("pong");
+  expect(await Object((await cluster.downgrade(caller.id)).queries).all()).toEqual([["ada", 1]]);
+});
+
+test("the leader's schema validates and transforms the input, on whichever node it is passed", async () => {
+  const release = (input: z.ZodType<string, string>) =>
+    defineDatabase({ tables, commands: { echo: { input, apply: (_, text) => text } } });
+  await using cluster = await testCluster({
+    upgradeFrom: release(
+      z
+        .string()
+        .max(3)
+        .transform((text) => `old ${text}`),
+    ),
+    machine: release(
+      z
+        .string()
+        .max(3)
+        .transform(async (text) => `new ${text}`),
+    ),
+  });
+  const leader = await cluster.leader();
+  await expect(cluster.node(followerOf(leader.id)).commands.echo("long")).rejects.toMatchObject({
+    code: "invalidArgument",
+    outcome: "notApplied",
+    cause: [{ code: "too_big" }],
+  });
+  const upgraded = await cluster.upgrade(followerOf(leader.id));
+  expect(await upgraded.commands.echo("a")).toBe("old a");
+  await cluster.run(leader.raft.transferLeadership(upgraded.id));
+  expect(await Promise.all(["a", "b"].map((text) => leader.commands.echo(text)))).toEqual(["new a", "new b"]);
+});
+
+const recurse = (): number => recurse() + 1;
+
+test.each<[string, (state: never, context: never) => unknown, string]>([
+  ["an exception", () => JSON.parse("{"), "JSON"],
+  ["a stack overflow", recurse, "call stack"],
+  ["a promise", () => Promise.reject(new Error("later")), "returned a promise"],
+  [
+    "a forgotten reject",
+    (_, { reject }: { reject(code: string): void }) => void reject("no"),
+    "neither returned",
+  ],
+  ["a result that is not plain data", () => new URL("http://a/"), "plain data"],
+  ["too many writes", ({ rows }: Loose) => rows.put("big", "x".repeat(2 ** 21)), "an entry holds"],
+  ["an unknown option of range", ({ rows }: Loose) => rows.range({ prefx: "a" }), 'no option "prefx"'],
+  ["a key that is too long", ({ rows }: Loose) => rows.put("k".repeat(2000), 1), "at most 1024 bytes"],
+])("%s fails only its own call", async (_, mistake, message) => {
+  const machine = defineDatabase({
+    tables: { rows: table<string, unknown>() },
+    commands: {
+      put: { input: z.string(), apply: ({ rows }, key) => void rows.put(key, [...rows.range()].length) },
+      fail: {
+        apply(state, _, context) {
+          state.rows.put("partial", 0);
+          return Reflect.apply(mistake, undefined, [state, context]);
+        },
+      },
+    },
+  });
+  await using cluster = await testCluster({ machine, logger: SILENT });
+  const { commands, machine: replica } = await cluster.leader();
+  const [, failure] = await Promise.all([
+    commands.put("a"),
+    commands.fail().catch((error) => error),
+    commands.put("b"),
+  ]);
+  expect(failure).toBeInstanceOf(CommandFailed);
+  expect(failure.message).toContain(message);
+  expect([...replica.state.rows.range()]).toEqual([
+    ["a", 0],
+    ["b", 1],
+  ]);
+});
+
+type Loose = { rows: { put(key: string, value: unknown): void; range(options: object): unknown } };
+
+test("a key that is too long is not found", async () => {
+  await using cluster = await testCluster({ machine: bank(0), size: 1 });
+  const node = await cluster.leader();
+  await node.commands.deposit({ name: "k", amount: 1 });
+  const [{ accounts }, long] = [node.state, "k".repeat(5_000)];
+  expect([accounts.get(long), accounts.has(long), [...accounts.range({ prefix: long })]]).toEqual([
+    undefined,
+    false,
+    [],
+  ]);
+  expect([[...accounts.range({ end: long })], [...accounts.range({ start: long })]]).toEqual([
+    [["k", 1]],
+    [],
+  ]);
+});
+
+test("a call with an unknown option is refused", async () => {
+  await using cluster = await testCluster({ machine: bank(0), size: 1 });
+  const call = cluster.node(1).commands.takeFirst(undefined, Object({ idempotencykey: "k" }));
+  await expect(call).rejects.toMatchObject({
+    code: "invalidArgument",
+    message: /no option "idempotencykey"/,
+  });
+});
+
+test.each<[object, string]>([
+  [{ commands: { a: { apply: async () => 1 } } }, "must not be async"],
+  [{ commands: { a: { since: 2, apply() {} } } }, "since is not an option"],
+  [{ commands: { "(index)": { apply() {} } } }, "is reserved"],
+  [{ version: 2 }, "version is not an option"],
+  [{ tables: { a: table } }, "result of table()"],
+  [{ backfills: { fill: { table: "other", apply() {} } } }, "a declared table"],
+  [{ previous: bank(0) }, "needs no migration"],
+])("a definition with a mistake is refused: %#", (mistake, message) => {
+  expect(() => defineDatabase({ tables, commands: {}, ...mistake })).toThrow(message);
+});
+
+test("the types refuse an async handler and an unknown option of a command", () => {
+  type Accepts<Command> = { a: Command } extends StrictCommands<{ a: Command }> ? true : false;
+  expectTypeOf<Accepts<{ apply(): number }>>().toEqualTypeOf<true>();
+  expectTypeOf<Accepts<{ apply(): Promise<number> }>>().toEqualTypeOf<false>();
+  expectTypeOf<Accepts<{ since: 2; apply(): void }>>().toEqualTypeOf<false>();
+});
+
+test("a durable machine refuses an index", () => {
+  const indexed = { rows: table().index("byZone", ["zone"]) };
+  expect(() => defineDurableMachine({ tables: indexed, commands: {} })).toThrow("needs defineDatabase");
+});
+
+test("a change lists its input, its result and its rows, also for a protobuf input", async () => {
+  const machine = defineDatabase({
+    tables,
+    commands: {
+      move: {
+        input: ConfStateSchema,
+        apply({ accounts }, { voters }) {
+          accounts.put("a", 0);
+          accounts.put("b", voters.length);
+          return accounts.delete("a");
+        },
+      },
+    },
+  });
+  await using cluster = await testCluster({ machine });
+  const feed = cluster.node(2).changes();
+  await cluster.node(1).commands.move({ voters: [7n] });
+  const { value } = await cluster.run(feed.next());
+  expect(value).toMatchObject({
+    command: "move",
+    input: create(ConfStateSchema, { voters: [7n] }),
+    result: true,
+  });
+  expect(value.rows).toEqual([
+    { table: "accounts", key: "a", deleted: true, value: undefined },
+    { table: "accounts", key: "b", deleted: false, value: 1 },
+  ]);
+  expectTypeOf<Change<typeof machine>["rows"][number]["value"]>().toEqualTypeOf<number | undefined>();
+});
+
+test("an entry has no effect on another state than its own, and cannot be proposed", async () => {
+  await using cluster = await testCluster({ machine: bank(0), size: 1 });
+  const { commands, machine, raft } = await cluster.leader();
+  await commands.deposit({ name: "ada", amount: 1 });
+  const evaluateAt = (offset: bigint, request: Uint8Array) =>
+    machine.evaluate?.(request, { index: machine.appliedIndex + offset, term: raft.term, maxBytes: 1_000 });
+  const request = (sequence: bigint) =>
+    encodeCommand(
+      { session: "s".repeat(16), sequence, finishedBelow: 0n, knownRevision: 0n, parsedBy: DATABASE_VERSION },
+      0,
+      "",
+      "deposit",
+      '{"name":"ada","amount":10}',
+    );
+  // The leader believes that an entry is in flight, while a membership change takes its index.
+  const phantom = evaluateAt(1n, request(1n));
+  await cluster.run(raft.addLearner(2n, "node-2:1", { force: true }));
+  expect((await commands.deposit({ name: "ada", amount: 1 })).balance).toBe(2);
+  expect(decodeWrites(phantom as Uint8Array)?.changes).toHaveLength(1);
+  await expect(cluster.run(raft.propose(phantom as Uint8Array))).rejects.toThrow("only the leader");
+  const index = machine.appliedIndex + 1n;
+  const [first, second] = [evaluateAt(1n, request(2n)), evaluateAt(2n, request(3n))];
+  const [outcome] = await machine.apply(
+    [{ index: index + 1n, term: raft.term, data: second as Uint8Array }],
+    index + 1n,
+  );
+  expect([first instanceof Uint8Array, `${outcome}`, machine.state.accounts.get("ada")]).toEqual([
+    true,
+    "S",
+    2,
+  ]);
+});
+
+const durable = defineDurableMachine({
+  tables,
+  commands: {
+    deposit: {
+      input: deposit,
+      apply: ({ accounts }, { name, amount }) => accounts.put(name, (accounts.get(name) ?? 0) + amount),
+    },
+  },
+  queries,
+});
+
+const inMemory = defineMachine({
+  initial: () => ({ accounts: new Map<string, number>() }),
+  commands: {
+    deposit: {
+      input: deposit,
+      apply: ({ accounts }, { name, amount }) => void accounts.set(name, (accounts.get(name) ?? 0) + amount),
+    },
+  },
+  queries: { all: ({ accounts }) => [...accounts] },
+});
+
+const moved = {
+  tables,
+  commands: {
+    deposit: {
+      input: deposit,
+      apply: ({ accounts }: DatabaseTransaction<typeof tables>, { name, amount }: z.infer<typeof deposit>) =>
+        accounts.put(name, (accounts.get(name) ?? 0) + amount),
+    },
+  },
+  queries,
+};
+
+test.each<[string, Machine, Machine]>([
+  ["durable machine", durable, defineDatabase({ ...moved, previous: durable })],
+  [
+    "machine in memory",
+    inMemory,
+    defineDatabase({
+      ...moved,
+      previous: inMemory,
+      migrate({ accounts }, old) {
+        for (const [name, balance] of old.accounts) accounts.put(name, balance);
+      },
+    }),
+  ],
+])(
+  "a %s becomes a database under writes, and keeps its idempotency keys",
+  async (_, upgradeFrom, machine) => {
+    await using cluster = await testCluster({ machine, upgradeFrom });
+    const add = (id: number, options?: object) =>
+      cluster.node(id).commands["deposit"]?.({ name: "ada", amount: 1 }, { deadlineMs: 60_000, ...options });
+    await add(1, { idempotencyKey: "k" });
+    for (const id of [1, 2, 3]) await cluster.upgrade(id);
+    let count = 1;
+    for (; !cluster.nodes.every((node) => node.machine.ledger.isDatabase); count += 3)
+      await Promise.all([add(1), add(2), add(3), cluster.tick()]);
+    await Promise.all([add(2, { idempotencyKey: "k" }), add(3)]);
+    expect(await Object((await cluster.restart(1)).queries).all()).toEqual([["ada", count + 1]]);
+    await expect(cluster.downgrade(2)).rejects.toThrow("cannot go back");
+  },
+);
+
+test.each<[string, Machine]>([
+  ["durable machine", durable],
+  ["machine in memory", inMemory],
+])("a database without previous refuses the data of a %s", async (_, upgradeFrom) => {
+  await using cluster = await testCluster({ machine: bank(0), upgradeFrom });
+  await cluster.node(1).commands.deposit({ name: "ada", amount: 1 });
+  await cluster.tick(3);
+  await expect(cluster.upgrade(1)).rejects.toThrow("as `previous`");
+  expect(await (await cluster.downgrade(1)).queries.all()).toEqual([["ada", 1]]);
+});
+
+test("a new database takes commands while a member has never started", async () => {
+  await using cluster = await testCluster({ machine: bank(0) });
+  cluster.crash(followerOf((await cluster.leader()).id));
+  expect((await (await cluster.leader()).commands.deposit({ name: "ada", amount: 1 })).balance).toBe(1);
+});
