@@ -18,6 +18,13 @@ import { type LogIndex, maxOf, type NodeId, type Term } from "../types.js";
 import type { ApplyProgress, GetEntriesContext, InitialState, Storage } from "./storage.js";
 import { requireAppendable, requireKeepsVote } from "./write-rules.js";
 
+/** The embedder's state and membership at an index. */
+interface State {
+  readonly index: LogIndex;
+  readonly confState: ConfState;
+  readonly data: Uint8Array;
+}
+
 /**
  * An in-memory `Storage`, for tests and for driving a `RawNode` by hand. It implements the whole contract, including the term
  * before the first entry. raft-rs: `MemStorage`.
@@ -37,6 +44,8 @@ export class MemoryStorage implements Storage {
   /** The last entry that the core has read to have it applied, or 0. It is committed, even if the hard state lags. */
   #handedOut: LogIndex = 0n;
   #snapshotData: Uint8Array = new Uint8Array(0);
+  /** The state when the embedder last had nothing left to apply. Under steady writes, no peer asks at such a moment. */
+  #settled: State | undefined;
   /** The snapshot that the log begins with, until it is compacted further. */
   #installed: Snapshot | undefined;
   #snapshotUnavailableOnce = false;
@@ -70,7 +79,11 @@ export class MemoryStorage implements Storage {
       this.#position(toBigInt("high", high)),
     );
     const entries = limitSize(range, maxBytes);
-    if (context?.purpose === "ready") this.#handedOut = entries.at(-1)?.index ?? this.#handedOut;
+    if (context?.purpose === "ready") {
+      if (context.applied === maxOf(this.#handedOut, this.#boundary.index))
+        this.#settled = this.#stateAt(context.applied);
+      this.#handedOut = entries.at(-1)?.index ?? this.#handedOut;
+    }
     return entries;
   }
 
@@ -93,37 +106,44 @@ export class MemoryStorage implements Storage {
 
   /**
    * Returns a snapshot with the most recently set membership and body. It ends at the index of {@link setApplied}. Without one,
-   * the two must follow every applied entry, and there is a snapshot only while the embedder has reported all its entries as
-   * applied.
+   * the two must follow every applied entry, and the snapshot is of the last moment at which the embedder had reported all its
+   * entries as applied.
    */
-  snapshot(requestIndex: LogIndex, _to: NodeId, progress?: ApplyProgress): Snapshot {
+  snapshot(requestIndex: LogIndex, to: NodeId, progress?: ApplyProgress): Snapshot {
     if (this.#snapshotUnavailableOnce) {
       this.#snapshotUnavailableOnce = false;
       throw new StorageError("snapshotTemporarilyUnavailable");
     }
-    const index = this.#applied ?? this.#stateIndex(progress);
+    const state = this.#stateFor(to, progress);
     // The embedder has set a state from entries that the installed snapshot has overtaken.
-    const isOvertaken = index !== undefined && index < this.#boundary.index;
+    const isOvertaken = state !== undefined && state.index < this.#boundary.index;
     if (isOvertaken && this.#installed !== undefined && requestIndex <= this.#boundary.index)
       return copySnapshot(this.#installed);
     if (
-      index === undefined ||
-      index < maxOf(requestIndex, this.#boundary.index) ||
-      index > this.lastIndex()
+      state === undefined ||
+      state.index < maxOf(requestIndex, this.#boundary.index) ||
+      state.index > this.lastIndex()
     ) {
       throw new StorageError("snapshotTemporarilyUnavailable");
     }
-    return newSnapshot(
-      index,
-      this.term(index),
-      copyConfState(this.#confState),
-      copyBytes(this.#snapshotData),
-    );
+    const { index, confState, data } = state;
+    return newSnapshot(index, this.term(index), copyConfState(confState), copyBytes(data));
   }
 
-  #stateIndex(progress: ApplyProgress | undefined): LogIndex | undefined {
-    if (progress !== undefined) return progress.applied === progress.handedOut ? progress.applied : undefined;
-    return maxOf(this.#handedOut === 0n ? this.#hardState.commit : this.#handedOut, this.#boundary.index);
+  #stateFor(to: NodeId, progress: ApplyProgress | undefined): State | undefined {
+    if (this.#applied !== undefined) return this.#stateAt(this.#applied);
+    if (progress === undefined) {
+      const index = this.#handedOut === 0n ? this.#hardState.commit : this.#handedOut;
+      return this.#stateAt(maxOf(index, this.#boundary.index));
+    }
+    if (progress.applied === progress.handedOut) return this.#stateAt(progress.applied);
+    // A peer ignores a snapshot from before it was added.
+    const { voters = [], learners = [], votersOutgoing = [] } = this.#settled?.confState ?? {};
+    return [...voters, ...learners, ...votersOutgoing].includes(to) ? this.#settled : undefined;
+  }
+
+  #stateAt(index: LogIndex): State {
+    return { index, confState: this.#confState, data: this.#snapshotData };
   }
 
   /** @throws InvariantViolation if the term decreases, or the vote changes within a term. */
@@ -187,6 +207,7 @@ export class MemoryStorage implements Storage {
     this.#entries = [];
     this.#lastIndex = index;
     this.#installed = own;
+    this.#settled = undefined;
     this.#snapshotData = own.data;
     if (own.metadata?.confState !== undefined) this.#confState = own.metadata.confState;
     const { vote, term: ownTerm, commit } = this.#hardState;

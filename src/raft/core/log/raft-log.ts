@@ -9,8 +9,6 @@ import { type LogIndex, maxOf, minOf, NO_LIMIT, type NodeId, type Term } from ".
 import type { GetEntriesContext, Storage } from "./storage.js";
 import { Unstable } from "./unstable.js";
 
-const READY_CONTEXT: GetEntriesContext = Object.freeze({ canAsync: false, purpose: "ready" });
-
 /** A position that identifies the whole log up to it (paper §5.3, log matching). */
 export interface EntryId {
   readonly index: LogIndex;
@@ -237,7 +235,7 @@ export class RaftLog {
   nextEntriesSince(since: LogIndex, maxBytes: number): readonly Entry[] {
     const low = maxOf(since + 1n, this.firstIndex());
     const high = this.appliedIndexUpperBound() + 1n;
-    return this.slice(low, high, maxBytes, READY_CONTEXT);
+    return this.slice(low, high, maxBytes, { canAsync: false, purpose: "ready", applied: this.applied });
   }
 
   /** Entries from `low` on, as many as fit into `maxBytes` but at least one if there is any. */

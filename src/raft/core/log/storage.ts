@@ -24,7 +24,12 @@ export type GetEntriesContext =
       readonly term: Term;
       readonly aggressively: boolean;
     }
-  | { readonly canAsync: false; readonly purpose: "ready" | "confChangeScan" | "commitByVote" | "other" };
+  | {
+      readonly canAsync: false;
+      readonly purpose: "ready" | "confChangeScan" | "commitByVote" | "other";
+      /** With `ready`, the last index that the embedder has reported as applied. */
+      readonly applied?: LogIndex;
+    };
 
 /** How far the embedder has come. Its state is somewhere between the two indexes. */
 export interface ApplyProgress {

@@ -119,7 +119,7 @@ test("the storage receives the purpose of a read", () => {
   const log = new RaftLog(storage, 0n);
   log.commitTo(2n);
   expect(places(log.nextEntriesSince(0n, NO_LIMIT))).toEqual(["1/1", "2/1"]);
-  expect(contexts).toEqual([{ canAsync: false, purpose: "ready" }]);
+  expect(contexts).toEqual([{ canAsync: false, purpose: "ready", applied: 0n }]);
 });
 
 describe("compacting the storage", () => {

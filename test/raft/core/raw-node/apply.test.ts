@@ -12,6 +12,7 @@ import {
   newConfState,
   newHardState,
   newMessage,
+  RawNode,
 } from "../../../../src/raft/core/index.js";
 import { entriesSize } from "../../../../src/raft/core/messages.js";
 import { CheckedNode } from "../../../support/checked-node.js";
@@ -200,5 +201,48 @@ describe("applying unpersisted entries", () => {
   test("a limit set on a follower applies once it leads", () => {
     const leader = leaderAheadOfItsDisk(3, "set before");
     expect(range(leader.node.ready().committedEntries)).toBe("1..4");
+  });
+});
+
+describe("a leader on a MemoryStorage that has unreported entries whenever a follower needs a snapshot", () => {
+  /** Each round reports the previous Ready, and applies `share` of the next one. Returns the snapshots as [index, state]. */
+  function snapshotsSent(share: number, reportsAll: boolean): bigint[][] {
+    const storage = MemoryStorage.withConfState({ voters: [1n], learners: [2n] });
+    const node = new RawNode({ id: 1n, applied: 1n, randomInt: (min) => min }, storage);
+    const backlog: Entry[] = [];
+    const sent: bigint[][] = [];
+    let applied = 1n;
+    const apply = (count: number): void => {
+      applied = backlog.splice(0, count).at(-1)?.index ?? applied;
+      storage.setSnapshotData(Uint8Array.of(Number(applied)));
+    };
+    node.campaign();
+    for (let round = 0; round < 20; round += 1) {
+      if (reportsAll) apply(backlog.length);
+      node.advanceApplyTo(applied);
+      for (let count = 0; count < 4; count += 1) node.propose(new Uint8Array(), Uint8Array.of(1));
+      const ready = node.ready();
+      store(storage, ready);
+      node.advanceAppendAsync(ready);
+      node.onPersistReady(ready.number);
+      backlog.push(...ready.committedEntries);
+      apply(Math.floor(share * backlog.length));
+      for (const { snapshot } of ready.messages)
+        if (snapshot) sent.push([snapshot.metadata?.index ?? 0n, BigInt(snapshot.data[0] ?? 0)]);
+      if (round === 10) storage.compact(5n);
+      if (round >= 10) node.step(newMessage(MessageType.MsgHeartbeatResponse, 1n, { from: 2n, term: 2n }));
+    }
+    return sent;
+  }
+
+  test.each([0, 0.5, 1])(
+    "sends the state that it last reported, if it has applied %d of the rest",
+    (share) => {
+      expect(snapshotsSent(share, true)).toEqual([[34n, 34n]]);
+    },
+  );
+
+  test("sends none if it has never caught up since the compacted entries", () => {
+    expect(snapshotsSent(0.5, false)).toEqual([]);
   });
 });
