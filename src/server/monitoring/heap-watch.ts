@@ -2,13 +2,17 @@
 
 import { constants, type NodeGCPerformanceDetail, PerformanceObserver } from "node:perf_hooks";
 import { getHeapSpaceStatistics, getHeapStatistics } from "node:v8";
+import { resourceLimits } from "node:worker_threads";
 import type { Cancel, Logger } from "../../raft/runtime/ports.js";
+import { memoryShare } from "../../util/memory-limit.js";
 
 const MIB = 1024 * 1024;
 /** A replica that installs a snapshot holds two states for a while. */
 const WARNING_SHARE = 0.5;
 /** The warning is repeated only after the use has fallen below this share. */
 const CLEAR_SHARE = 0.3;
+/** The size of V8's young generation, in semi-spaces. */
+const SEMI_SPACES = 3;
 
 /** Looks at the heap after each full garbage collection, because only then is its size that of live data. */
 export function watchHeap(logger: Logger, hasStateInMemory: () => boolean): Cancel {
@@ -42,7 +46,18 @@ function oldGenerationBytes(): number {
 
 /** V8's figure includes the young generation, which a state cannot use. In a small heap, that is a large part. */
 function heapLimitBytes(): number {
-  const flags = [process.env["NODE_OPTIONS"], ...process.execArgv].join(" ");
-  const given = [...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1];
-  return Math.min(getHeapStatistics().heap_size_limit, Number(given) * MIB || Number.POSITIVE_INFINITY);
+  const totalBytes = getHeapStatistics().heap_size_limit;
+  // The flags hold for all threads, and override the `resourceLimits` of a worker.
+  const percentage = flagValue("max-old-space-size-percentage");
+  if (percentage > 0) return memoryShare(percentage / 100, totalBytes);
+  const oldMib = flagValue("max-old-space-size");
+  if (oldMib > 0) return Math.min(totalBytes, oldMib * MIB);
+  const youngMib = SEMI_SPACES * flagValue("max-semi-space-size") || resourceLimits.maxYoungGenerationSizeMb;
+  return totalBytes - (youngMib ?? 0) * MIB;
+}
+
+/** Returns 0 if Node.js was started without the flag. */
+function flagValue(name: string): number {
+  const flags = [process.env["NODE_OPTIONS"], ...process.execArgv].join(" ").replaceAll("_", "-");
+  return Number([...flags.matchAll(new RegExp(`--${name}[= ]([\\d.]+)`, "g"))].at(-1)?.[1] ?? 0);
 }
