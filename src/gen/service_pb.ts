@@ -2892,7 +2892,7 @@ export type SkipEntryStepResponse = Message<"raftnode.v1.SkipEntryStepResponse">
   membershipIndex: bigint;
 
   /**
-   * The command has exceeded a limit of the runtime on this replica, which is certain that it has never applied it.
+   * The replica has certainly never applied the command, and has exceeded a limit of the runtime in it or waits at an earlier entry.
    *
    * @generated from field: bool cannot_apply = 4;
    */

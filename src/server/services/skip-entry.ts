@@ -42,7 +42,10 @@ export interface SkipAudit {
 /** One replica's part. */
 export interface SkippingReplica {
   standingOf(index: LogIndex): { readonly standing: EntryStanding; readonly command: string };
-  /** Whether the command has exceeded a limit on this replica, which has certainly never applied it. Default: false. */
+  /**
+   * Whether this replica has certainly never applied the command, and has either exceeded a limit in it or waits at an earlier
+   * entry. Default: false.
+   */
   cannotApply?(index: LogIndex): boolean;
   /** Resolves when the promise is durable. Does nothing if the replica has begun to apply the entry. */
   promise(index: LogIndex, audit: SkipAudit): Promise<void>;
@@ -68,7 +71,7 @@ export interface SkipEntryParts {
 }
 
 export function skipEntryCalls(
-  calls: LeaderCalls,
+  calls: Pick<LeaderCalls, "own">,
   parts: SkipEntryParts | undefined,
 ): Pick<ServiceImpl<typeof RaftAdminService>, "skipEntry" | "skipEntryStep"> {
   return {

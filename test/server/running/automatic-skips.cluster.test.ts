@@ -199,6 +199,22 @@ test.runIf(process.platform === "linux")(
   },
 );
 
+test.each([
+  ["a follower", 2],
+  ["the leader", 0],
+])("a group skips a command while %s waits at an earlier one, which counts", async (_, position) => {
+  const addresses = await addressesFor(3);
+  const members = addresses.map((at) => new Member(at, addresses));
+  await Promise.all(members.map((member, at) => member.start(at === position ? SHALLOW : DEEP)));
+  const [leader = expect.fail(), other = expect.fail()] = members;
+  await expectCount(members, 0);
+  await members.find(({ replica }) => replica.node.isLeader)?.replica.node.transferLeadership(leader.at.id);
+  const { commands } = other.replica;
+  const outcomes = await Promise.all([commands.add(DEEP), commands.add(DEEP + 1).catch(nameOf)]);
+  expect(outcomes).toEqual([1, expect.stringMatching(/CommandFailed|RaftNodeError/)]);
+  await expectCount(members, 1);
+});
+
 test("a new group skips its first command once its last member has started", async () => {
   const addresses = await addressesFor(3);
   const [one = expect.fail(), two = expect.fail(), late = expect.fail()] = addresses.map(

@@ -22,7 +22,7 @@ const LEADER_BACKOFF: Backoff = { firstMs: 2, longestMs: CHECK_MS };
 const WARN_AFTER_MS = 10_000;
 
 export interface HeldEntryParts extends SkippingMember {
-  readonly replica: PoisonGuard;
+  readonly replica: SkippingMember["replica"] & Pick<PoisonGuard, "awaitsOperator" | "cannotApply">;
   readonly clock: Clock;
   readonly logger: Logger;
 }

@@ -166,12 +166,16 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   }
 
   cannotApply(index: LogIndex): boolean {
-    if (this.#standingOf(index) !== EntryStanding.HELD) return false;
+    const standing = this.#standingOf(index);
+    // A replica that waits at an earlier entry needs the leader's state, which it gets only once the leader is past this one.
+    const isOutOfReach = standing === EntryStanding.NOT_REACHED && this.#held !== undefined;
+    if (standing !== EntryStanding.HELD && !isOutOfReach) return false;
     // After a promise, a restart does not try the command again.
     if (this.records.all.get(index)?.automatic === true) return true;
-    if (index !== this.#exceeded?.index || !this.#mark.excludes(index)) return false;
-    // An earlier version, which writes no mark, may have run just before this process.
-    return !this.#exceeded.isOfEarlierFormat || index > this.#lastIndexAtStart;
+    const exceeded = this.#exceeded?.index === this.#held?.index ? this.#exceeded : undefined;
+    if ((exceeded === undefined && !isOutOfReach) || !this.#mark.excludes(index)) return false;
+    // An earlier version, which writes no mark, may have run just before this process. It cannot have passed a later format.
+    return exceeded?.isOfEarlierFormat === false || index > this.#lastIndexAtStart;
   }
 
   /** Whether an operator has begun to skip the entry. */
