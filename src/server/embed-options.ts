@@ -4,11 +4,11 @@ import type { Machine } from "../machine/machine.js";
 import type { TypedStateMachine } from "../machine/typed-state-machine.js";
 import type { StateMachine } from "../raft/runtime/ports.js";
 import type { GatewayPaths } from "../rpc/protocols/json-gateway.js";
-import type { GroupOptions, SoleGroupOptions } from "./group/group-options.js";
+import { GROUP_OPTION_NAMES, type GroupOptions, type SoleGroupOptions } from "./group/group-options.js";
 import type { MachineGroupOptions } from "./group/machine-group.js";
 import type { ProbePages } from "./http/operator-http.js";
 import type { WebFiles } from "./http/web-files.js";
-import type { HostOptions } from "./process/host-options.js";
+import { HOST_OPTION_NAMES, type HostOptions } from "./process/host-options.js";
 import type { MembersOption } from "./process/node-options.js";
 
 /**
@@ -32,6 +32,15 @@ export interface EmbedOptions<M extends StateMachine>
   /** Additional endpoints on the `http` listener: methods of `routes` as plain JSON under custom paths, and probe pages. */
   readonly gateway?: HttpGateway | undefined;
 }
+
+export const EMBED_OPTION_NAMES: readonly string[] = [
+  ...HOST_OPTION_NAMES,
+  ...GROUP_OPTION_NAMES,
+  ...Object.keys({ members: true, gateway: true, storeRules: true, prometheus: true } satisfies Record<
+    Exclude<keyof EmbedOptions<StateMachine>, keyof HostOptions | keyof GroupOptions<StateMachine>>,
+    true
+  >),
+];
 
 /** The options of `embedRaftNode` for a typed machine. */
 export interface EmbedMachineOptions<M extends Machine>

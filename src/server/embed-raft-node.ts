@@ -4,7 +4,7 @@ import type { Machine } from "../machine/machine.js";
 import { plainOptions } from "../raft/core/plain-options.js";
 import { isMember, type Membership, wasRemoved } from "../raft/runtime/membership/membership.js";
 import type { Logger, StateMachine } from "../raft/runtime/ports.js";
-import type { EmbedMachineOptions, EmbedOptions } from "./embed-options.js";
+import { EMBED_OPTION_NAMES, type EmbedMachineOptions, type EmbedOptions } from "./embed-options.js";
 import type { EmbeddedNode, RunningProcess } from "./embedded-node.js";
 import { metricsPage } from "./group/group-metrics.js";
 import { type MachineGroup, resolveMachine } from "./group/machine-group.js";
@@ -44,7 +44,8 @@ export function embedRaftNode<M extends StateMachine>(options: EmbedOptions<M>):
 export async function embedRaftNode<M extends StateMachine>(
   given: EmbedOptions<M> | EmbedMachineOptions<Machine>,
 ): Promise<EmbeddedNode<M>> {
-  const options = checkNodeOptions(resolveMachine(plainOptions(given), given.logger) as EmbedOptions<M>);
+  const plain = plainOptions(given, EMBED_OPTION_NAMES);
+  const options = checkNodeOptions(resolveMachine(plain, given.logger) as EmbedOptions<M>);
   const { id, members, gateway } = options;
   const advertise = options.advertise ?? members.find((member) => member.id === id)?.address;
   const kind = { hasPeers: members.length !== 1, manyGroups: false };

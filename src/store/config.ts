@@ -115,6 +115,37 @@ export interface PlacementConfig {
   readonly logLevel?: LogLevelControl | undefined;
 }
 
+const CONFIG_NAMES: readonly string[] = Object.keys({
+  id: true,
+  clusterId: true,
+  dataDir: true,
+  listen: true,
+  advertise: true,
+  http: true,
+  console: true,
+  etcd: true,
+  advertiseEtcd: true,
+  name: true,
+  probes: true,
+  members: true,
+  tls: true,
+  insecurePeers: true,
+  access: true,
+  tickIntervalMs: true,
+  leaseReads: true,
+  fastFailover: true,
+  comparison: true,
+  forwarding: true,
+  limits: true,
+  etcdMetrics: true,
+  watchProgressIntervalMs: true,
+  autoCompaction: true,
+  compaction: true,
+  space: true,
+  logger: true,
+  logLevel: true,
+} satisfies Record<keyof PlacementConfig, true>);
+
 export interface CheckedPlacementConfig
   extends Omit<
     PlacementConfig,
@@ -217,7 +248,7 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
     throw invalidConfig(`console is ${JSON.stringify(console)}: give ${CONSOLE_MODES.join(", ")}`);
   }
   return {
-    ...plainOptions(config),
+    ...plainOptions(config, CONFIG_NAMES),
     id,
     members,
     listen: readAddress(config.listen, "listen", invalidConfig),
@@ -228,7 +259,7 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
     limits: checkLimits({
       ...DEFAULT_PLACEMENT_LIMITS,
       ...(config.autoCompaction && WITH_AUTO_COMPACTION),
-      ...defined(config.limits ?? {}),
+      ...defined(config.limits ?? {}, Object.keys(DEFAULT_PLACEMENT_LIMITS)),
     }),
   };
 }

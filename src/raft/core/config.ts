@@ -108,6 +108,8 @@ export const DEFAULT_CONFIG: Omit<Config, "id" | "randomInt"> = Object.freeze({
   trace: undefined,
 });
 
+export const CONFIG_NAMES: readonly string[] = ["id", "randomInt", ...Object.keys(DEFAULT_CONFIG)];
+
 /**
  * A `Config` in which only `id` and `randomInt` are required. Every other field has a default.
  * @interface
@@ -143,7 +145,7 @@ export function validateConfig(input: ConfigInput): Config {
 function withDefaults(input: ConfigInput): Config {
   try {
     requireObject("the configuration", input);
-    const config = { ...DEFAULT_CONFIG, ...defined(input) };
+    const config = { ...DEFAULT_CONFIG, ...defined(input, CONFIG_NAMES) };
     const { id, randomInt, trace, readOnlyOption } = config;
     if (toBigInt("id", id) <= NO_NODE) throw new ConfigInvalid(`id must be greater than 0, got ${id}`);
     config.id = toUint64("id", id);

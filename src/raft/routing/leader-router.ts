@@ -84,7 +84,10 @@ export class LeaderRouter {
   constructor(options: LeaderRouterOptions) {
     this.retrier = new Retrier(options);
     this.clock = options.clock;
-    this.limits = { ...DEFAULT_CALL_BUDGET, ...defined(options.budget ?? {}) };
+    this.limits = {
+      ...DEFAULT_CALL_BUDGET,
+      ...defined(options.budget ?? {}, Object.keys(DEFAULT_CALL_BUDGET)),
+    };
     this.forwards = options.forwarding !== "refuse";
     this.#node = options.node;
     this.#readTurns = Turns.of(options.clock, "reads");

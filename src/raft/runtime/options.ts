@@ -1,6 +1,12 @@
 // The options and limits of a node, and their defaults.
 
-import { type Config, type ConfigInput, DEFAULT_CONFIG, validateConfig } from "../core/config.js";
+import {
+  CONFIG_NAMES,
+  type Config,
+  type ConfigInput,
+  DEFAULT_CONFIG,
+  validateConfig,
+} from "../core/config.js";
 import { defined } from "../core/defined.js";
 import { ConfigInvalid } from "../core/errors.js";
 import { plainOptions } from "../core/plain-options.js";
@@ -92,6 +98,15 @@ export const DEFAULT_COMPACTION: CompactionOptions = Object.freeze({
   keepEntries: 5_000,
   snapshots: "onDemand",
 });
+
+const COMPACTION_NAMES: readonly string[] = Object.keys({
+  afterEntries: true,
+  keepEntries: true,
+  snapshots: true,
+  maxRetainedEntries: true,
+  maxLagEntries: true,
+  maxHeldEntries: true,
+} satisfies Record<keyof CompactionOptions, true>);
 
 /** Applying this many entries takes seconds, and they cover a restart of several minutes at an everyday rate. */
 const DEFAULT_MAX_LAG_ENTRIES = 100_000;
@@ -215,7 +230,7 @@ export function completeCompaction(
   inMemory = false,
 ): CompactionOptions {
   const defaults = inMemory ? { ...DEFAULT_COMPACTION, snapshots: "always" as const } : DEFAULT_COMPACTION;
-  const compaction: CompactionOptions = { ...defaults, ...defined(input) };
+  const compaction: CompactionOptions = { ...defaults, ...defined(input, COMPACTION_NAMES) };
   const { afterEntries, keepEntries, snapshots, maxHeldEntries = 0 } = compaction;
   const { maxRetainedEntries = maxHeldEntries, maxLagEntries = defaultMaxLag(compaction) } = compaction;
   if (snapshots !== "onDemand" && snapshots !== "always") {
@@ -255,7 +270,7 @@ export function raftConfig(
   randomInt: Config["randomInt"],
 ): Config {
   const input: ConfigInput = {
-    ...plainOptions(options.raft),
+    ...plainOptions(options.raft, CONFIG_NAMES),
     maxElectionTick: options.raft?.maxElectionTick ?? defaultMaxElectionTick(options.raft),
     id: options.id,
     randomInt,
@@ -278,7 +293,7 @@ export function raftConfig(
  * §9.3).
  */
 function defaultMaxElectionTick(raft: RaftOptions = {}): number {
-  const { electionTick, minElectionTick } = { ...DEFAULT_CONFIG, ...defined(raft) };
+  const { electionTick, minElectionTick } = { ...DEFAULT_CONFIG, ...defined(raft, CONFIG_NAMES) };
   return Math.max(electionTick, minElectionTick) + Math.max(Math.ceil(electionTick / 2), MIN_RANDOM_TICKS);
 }
 

@@ -46,6 +46,23 @@ export interface GroupOptions<M extends StateMachine> {
   readonly forwarding?: Forwarding | undefined;
 }
 
+export const GROUP_OPTION_NAMES: readonly string[] = Object.keys({
+  machine: true,
+  stateMachine: true,
+  stateDir: true,
+  routes: true,
+  onOpen: true,
+  tickIntervalMs: true,
+  raft: true,
+  leaseReads: true,
+  fastFailover: true,
+  nodeLimits: true,
+  compaction: true,
+  comparison: true,
+  callBudget: true,
+  forwarding: true,
+} satisfies Record<keyof GroupOptions<StateMachine> | "machine", true>);
+
 /** Additional options for a process with a single group. */
 export interface SoleGroupOptions<M extends StateMachine> {
   /** Returns the rules for tokens that are read-only or limited to some keys. Default: none. */

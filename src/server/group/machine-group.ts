@@ -18,7 +18,7 @@ import { shown } from "../../util/shown.js";
 import { systemClock } from "../../util/system-clock.js";
 import type { RaftGroup } from "../embedded-node.js";
 import { memberReport, type PeerReports } from "../process/peers/peer-reports.js";
-import type { GroupOptions, GroupSettings } from "./group-options.js";
+import { GROUP_OPTION_NAMES, type GroupOptions, type GroupSettings } from "./group-options.js";
 
 /** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */
 export interface MachineGroup<M extends Machine = Machine>
@@ -60,7 +60,7 @@ export function resolveMachine<Options extends object>(
       void group.stateMachine.needsSnapshot.then(() => saveState(group));
     },
   };
-  return { ...plainOptions(options), ...resolved };
+  return { ...plainOptions(options, GROUP_OPTION_NAMES), ...resolved };
 }
 
 /** Moves the `machine` option of a host into the options of each of its groups. */
@@ -69,7 +69,10 @@ export function withGroupMachine(options: { readonly group?: unknown }): object 
   if (!hasMachine(options) || typeof group !== "function") return options;
   return {
     ...options,
-    group: (...args: unknown[]): object => ({ machine: options.machine, ...plainOptions(group(...args)) }),
+    group: (...args: unknown[]): object => ({
+      machine: options.machine,
+      ...plainOptions(group(...args), GROUP_OPTION_NAMES),
+    }),
   };
 }
 

@@ -1,9 +1,8 @@
 // Chooses a group's preferred leader, and gives it a head start in elections. This spreads leaders evenly from the first election
 // on, and reduces split votes.
 
-import { DEFAULT_CONFIG } from "../../raft/core/config.js";
+import { CONFIG_NAMES, DEFAULT_CONFIG } from "../../raft/core/config.js";
 import { defined } from "../../raft/core/defined.js";
-import { plainOptions } from "../../raft/core/plain-options.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import type { RaftOptions } from "../../raft/runtime/options.js";
 
@@ -38,12 +37,13 @@ const HEAD_START_TICKS = 3;
 /** Sets the election timeout range, unless the application has configured one. */
 export function electionTicks(raft: RaftOptions = {}, isPreferredLeader: boolean): RaftOptions {
   if (raft.minElectionTick !== undefined || raft.maxElectionTick !== undefined) return raft;
-  const { electionTick } = { ...DEFAULT_CONFIG, ...defined(raft) };
+  const given = defined(raft, CONFIG_NAMES);
+  const { electionTick } = { ...DEFAULT_CONFIG, ...given };
   const others = electionTick + HEAD_START_TICKS;
   return isPreferredLeader
-    ? { ...plainOptions(raft), minElectionTick: electionTick, maxElectionTick: others }
+    ? { ...given, minElectionTick: electionTick, maxElectionTick: others }
     : {
-        ...plainOptions(raft),
+        ...given,
         minElectionTick: others,
         maxElectionTick: others + Math.max(Math.ceil(electionTick / 2), HEAD_START_TICKS),
       };

@@ -8,7 +8,7 @@ import type { RaftGroup, RunningProcess } from "../embedded-node.js";
 import type { GroupOptions } from "../group/group-options.js";
 import type { SnapshotBody } from "../group/group-startup.js";
 import type { MachineGroup, MachineGroupOptions } from "../group/machine-group.js";
-import type { HostOptions } from "../process/host-options.js";
+import { HOST_OPTION_NAMES, type HostOptions } from "../process/host-options.js";
 import type { IdOption, MembersOption } from "../process/node-options.js";
 import type { GroupView } from "./groups/group-view.js";
 import type { BalanceResult } from "./groups/leader-balance.js";
@@ -52,6 +52,18 @@ export interface MachineHostOptions<M extends Machine> extends Omit<RaftHostOpti
     | NoInfer<(groupId: GroupId, host: MachineHost<M>) => Partial<MachineGroupOptions<M>>>
     | undefined;
 }
+
+export const RAFT_HOST_OPTION_NAMES: readonly string[] = [
+  ...HOST_OPTION_NAMES,
+  ...Object.keys({
+    machine: true,
+    group: true,
+    electionTimeoutMs: true,
+    balanceLeaders: true,
+    zone: true,
+    peers: true,
+  } satisfies Record<Exclude<keyof MachineHostOptions<Machine>, keyof HostOptions>, true>),
+];
 
 /**
  * A node whose groups run a typed machine.

@@ -53,6 +53,7 @@ import type {
   RaftHost,
   RaftHostOptions,
 } from "./raft-host.js";
+import { RAFT_HOST_OPTION_NAMES } from "./raft-host.js";
 
 /**
  * Starts a node whose groups run a machine from `defineMachine` or `defineDurableMachine`, and opens the groups in its folder.
@@ -71,7 +72,8 @@ export function startRaftHost<M extends StateMachine>(
 export async function startRaftHost<M extends StateMachine>(
   given: RaftHostOptions<M> | MachineHostOptions<Machine>,
 ): Promise<RaftHost<M>> {
-  const options = checkHostOptions(withGroupMachine(plainOptions(given)) as RaftHostOptions<M>);
+  const plain = plainOptions(given, RAFT_HOST_OPTION_NAMES);
+  const options = checkHostOptions(withGroupMachine(plain) as RaftHostOptions<M>);
   checkOwnOptions(options);
   return prepareProcess(options, { hasPeers: true, manyGroups: true }, async (host) => {
     const settingsOf = (id: GroupId): GroupSettings<M> => {

@@ -69,6 +69,34 @@ export interface HostOptions {
   readonly shutdownGraceMs?: number | undefined;
 }
 
+export const HOST_OPTION_NAMES: readonly string[] = Object.keys({
+  dataDir: true,
+  id: true,
+  clusterId: true,
+  listen: true,
+  advertise: true,
+  http: true,
+  console: true,
+  clients: true,
+  advertiseClients: true,
+  probes: true,
+  tls: true,
+  insecurePeers: true,
+  access: true,
+  allowedOrigins: true,
+  logger: true,
+  logLevel: true,
+  log: true,
+  transportLimits: true,
+  shutdownGraceMs: true,
+} satisfies Record<keyof HostOptions, true>);
+
+export const LOG_OPTION_NAMES: readonly string[] = Object.keys({
+  space: true,
+  freeBytes: true,
+  compactFileBytes: true,
+} satisfies Record<keyof NonNullable<HostOptions["log"]>, true>);
+
 /** The host options after validation. */
 export type CheckedHostOptions = Omit<HostOptions, "id" | "listen" | "http" | "clients" | "probes"> & {
   /** How long a process may be silent before it counts as lost. Only set in a process with many groups. */

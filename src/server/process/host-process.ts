@@ -39,6 +39,7 @@ import { readDataLoss, recordDataLoss } from "./data-loss.js";
 import { explainDeniedAccess } from "./denied-access.js";
 import { logFolder, rehearsalFile, requireOwnFolder, restoredFromFile } from "./host-folder.js";
 import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
+import { LOG_OPTION_NAMES } from "./host-options.js";
 import { ClusterIdentity } from "./peers/cluster-identity.js";
 import { type HostNetwork, openNetwork } from "./peers/host-network.js";
 import { PeerReports } from "./peers/peer-reports.js";
@@ -243,7 +244,7 @@ async function openFolder({
     fail(error);
   };
   const logs = await GroupLogs.open({
-    ...plainOptions(log),
+    ...plainOptions(log, LOG_OPTION_NAMES),
     dir: logFolder(dataDir),
     clusterId,
     nodeId: id,

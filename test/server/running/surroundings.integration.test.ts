@@ -138,14 +138,20 @@ test.runIf(process.geteuid?.() === 0).each([
 });
 
 describe("options that are inherited getters", () => {
-  /** Gives every plain object the shape of an instance of a settings class, which has a helper too. */
+  /** Gives every plain object the shape of an instance of a settings class, which has helpers too. */
   function asGetters<T>(value: T): T {
     if (Object.getPrototypeOf(value) !== Object.prototype) return value;
     const getters = Object.entries(Object(value)).map(([name, item]) => [
       name,
       { get: () => asGetters(item) },
     ]);
-    return Object.create(Object.create({ describe: () => "settings" }, Object.fromEntries(getters)));
+    const helpers = {
+      describe: () => "settings",
+      get mailServer(): never {
+        throw new Error("MAIL_SERVER is not set");
+      },
+    };
+    return Object.create(Object.create(helpers, Object.fromEntries(getters)));
   }
 
   const base = () => ({
@@ -169,7 +175,7 @@ describe("options that are inherited getters", () => {
   describe.each(Object.entries(STARTS))("reach %s", (_, start) => {
     test.each<[object, string]>([
       [{ access: { tokensFile: "missing.toml", peerTokenFile: "missing.toml" } }, "missing.toml"],
-      [{ access: { tokenFile: "tokens.toml" } }, "access.tokenFile is not an option"],
+      [{ access: Object.create({ tokenFile: "tokens.toml" }) }, "access.tokenFile is not an option"],
       [{ tls: { certFile: "missing.pem", keyFile: "missing.pem" } }, "missing.pem"],
       [{ transportLimits: { maxMessageBytes: 0 } }, "maxMessageBytes"],
       [{ log: { space: { quotaBytes: -1 } } }, "quotaBytes"],
@@ -181,12 +187,25 @@ describe("options that are inherited getters", () => {
       await expect(start(options).then((node) => node.close())).rejects.toThrow(message);
     });
 
+    test("which fails if the getter of an option throws", async () => {
+      const access = Object.create({
+        get tokensFile(): never {
+          throw new Error("TOKENS_FILE is not set");
+        },
+      });
+      await expect(start({ access }).then((node) => node.close())).rejects.toThrow("TOKENS_FILE");
+    });
+
     test("which ignores their helpers", async () => {
       const options = {
         access: { reloadIntervalMs: 500 },
         nodeLimits: {},
         transportLimits: {},
         callBudget: {},
+        compaction: {},
+        comparison: {},
+        raft: {},
+        log: { space: {} },
       };
       await expect(start(options).then((node) => node.close())).resolves.toBeUndefined();
     });
