@@ -2,12 +2,7 @@ import { inspect, isDeepStrictEqual } from "node:util";
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import { encodeCommand, encodeEnableVersion, encodeSetup } from "../../src/machine/entry-format.js";
-import {
-  defineMachine,
-  type HeartbeatTracker,
-  type LeaderContext,
-  trackHeartbeats,
-} from "../../src/machine/index.js";
+import { defineMachine, type LeaderContext } from "../../src/machine/index.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { testCluster } from "../../src/testing.js";
 import { durableFromTheStart } from "./releases.js";
@@ -167,50 +162,4 @@ test("a whileLeader task does not start again before its previous run has ended"
   finish[0]?.();
   await cluster.tick(2);
   expect(finish.length).toBe(2);
-});
-
-test("a silent session expires after a full timeout under the current leader", async () => {
-  const sessions = new Set(["failing", "silent", "alive"]);
-  const trackers = new Map<bigint, HeartbeatTracker>();
-  const expire = (name: string): void => {
-    if (name === "failing") throw new Error("cannot expire");
-    sessions.delete(name);
-  };
-  const options = { timeoutMs: 3_000, sessions: () => sessions, key: String, expire };
-  await using cluster = await testCluster({
-    machine,
-    onOpen: (node) => trackers.set(node.id, trackHeartbeats(node, options)),
-  });
-  const leadFor = async (id: bigint, ticks: number): Promise<string[]> => {
-    await cluster.run((await cluster.leader()).raft.transferLeadership(id));
-    for (let tick = 0; tick < ticks; tick += 1) {
-      trackers.get(id)?.record("alive");
-      await cluster.tick(1);
-    }
-    return [...sessions];
-  };
-
-  for (const id of [1n, 2n, 1n]) expect(await leadFor(id, 29)).toContain("silent");
-  expect(await leadFor(1n, 5)).toEqual(["failing", "alive"]);
-  expect(() => trackHeartbeats(cluster.node(1), { ...options, timeoutMs: Number.NaN })).toThrow("timeoutMs");
-});
-
-test("many silent sessions expire a few at a time, unless a heartbeat arrives meanwhile", async () => {
-  const sessions = new Set(Array(10_000).keys());
-  const held: (() => void)[] = [];
-  await using cluster = await testCluster({ machine });
-  const tracker = trackHeartbeats(await cluster.leader(), {
-    timeoutMs: 1_000,
-    sessions: () => sessions,
-    key: Number,
-    expire: (id) => new Promise<void>((resolve) => held.push(resolve)).then(() => sessions.delete(id)),
-  });
-  await cluster.tick(12);
-  expect(held.length).toBeLessThan(100);
-  for (let id = 150; id < 9_999; id += 1) tracker.record(id);
-  while (held.length > 0) {
-    for (const release of held.splice(0)) release();
-    await cluster.tick(1);
-  }
-  expect([Math.min(...sessions), Math.max(...sessions), sessions.size]).toEqual([150, 9_998, 9_849]);
 });

@@ -4,7 +4,7 @@ import type { Term } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";
 import type { Replica } from "./replica.js";
-import type { LeaderContext, LeaderTask } from "./while-leader.js";
+import { commandsInFlight, type LeaderContext, type LeaderTask } from "./while-leader.js";
 
 /** Identifies a session that sends heartbeats. */
 export type SessionKey = string | number | bigint;
@@ -19,7 +19,8 @@ export interface HeartbeatOptions<Session> {
   key(session: Session): SessionKey;
   /**
    * Removes a silent session, usually with a command. A former leader may call it too, so a repetition must be harmless. If it
-   * throws, the error is logged, and the checks pause for the backoff of `whileLeader`. At most 64 calls run at a time.
+   * throws, the error is logged, and the checks pause for the backoff of `whileLeader`. Calls start 64 at a time, and no
+   * further ones while that many wait for commands of this replica.
    */
   expire(session: Session, options: { readonly signal: AbortSignal }): unknown;
 }
@@ -32,7 +33,10 @@ export interface HeartbeatTracker extends LeaderTask {
 
 const CHECKS_PER_TIMEOUT = 10;
 const SESSIONS_PER_TURN = 8_192;
-const MAX_CONCURRENT_EXPIRIES = 64;
+/** This many expiries may wait for commands, so that the replica's other callers still get through. */
+const WINDOW = 64;
+/** An expiry that waits for something else leaves the window after this time. */
+const SLOW_EXPIRY_MS = 50;
 
 /** Expires the sessions that stop sending heartbeats, while this node is the leader. */
 export function trackHeartbeats<Session>(
@@ -66,14 +70,12 @@ export function trackHeartbeats<Session>(
     return silent;
   };
 
-  const expireAll = async (silent: readonly Session[], { signal, sleep }: LeaderContext): Promise<void> => {
+  const expireAll = async (silent: readonly Session[], context: LeaderContext): Promise<void> => {
     const errors: unknown[] = [];
-    await forEachConcurrently(silent.entries(), MAX_CONCURRENT_EXPIRIES, async ([at, session]) => {
-      // `expire` itself may never wait.
-      if (at >= MAX_CONCURRENT_EXPIRIES) await sleep(0);
+    await forEachPaced(silent, context, async (session) => {
       try {
         // A heartbeat may have arrived meanwhile.
-        if (silenceOf(options.key(session)) > 0) await options.expire(session, { signal });
+        if (silenceOf(options.key(session)) > 0) await options.expire(session, { signal: context.signal });
       } catch (error) {
         // A session that cannot be expired must not keep the others alive.
         if (errors.length === 0) errors.push(error);
@@ -97,4 +99,32 @@ export function trackHeartbeats<Session>(
     nextChecks.delete(key);
   };
   return { ...task, record };
+}
+
+/** Calls `run`, which must not reject, for each item, as fast as the replica completes the commands that it sends. */
+async function forEachPaced<T>(
+  items: readonly T[],
+  context: LeaderContext,
+  run: (item: T) => Promise<void>,
+): Promise<void> {
+  // The lowest count so far stands for the commands of other callers.
+  let others = commandsInFlight(context);
+  const hasRoom = (): boolean => {
+    const inFlight = commandsInFlight(context);
+    others = Math.min(others, inFlight);
+    return inFlight - others < WINDOW;
+  };
+  const running = new Set<Promise<unknown>>();
+  try {
+    await forEachConcurrently(items.entries(), WINDOW, async ([at, item]) => {
+      // `run` itself may never wait.
+      if (at >= WINDOW) await context.sleep(0);
+      const call: Promise<unknown> = run(item).then(() => running.delete(call));
+      running.add(call);
+      do await Promise.race([call, context.sleep(SLOW_EXPIRY_MS)]);
+      while (running.has(call) && !hasRoom());
+    });
+  } finally {
+    await Promise.all(running);
+  }
 }

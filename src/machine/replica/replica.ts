@@ -129,7 +129,7 @@ export function routedReplica(
     commands: Object.fromEntries(commands),
     queries: Object.fromEntries(queries),
     changes: (options = {}) => new ChangeFeed(stateMachine, port, stopped, options),
-    whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, work),
+    whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
   };
 }

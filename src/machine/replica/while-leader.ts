@@ -5,6 +5,7 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { SerialQueue } from "../../util/serial-queue.js";
+import type { CommandSender } from "./command-sender.js";
 import type { ReplicaPort } from "./replica-port.js";
 import type { TaskHealth } from "./task-health.js";
 
@@ -33,7 +34,17 @@ type Port = Pick<ReplicaPort, "node" | "clock" | "logger">;
 
 const RESTART_BACKOFF: Backoff = { firstMs: 100, longestMs: 10_000 };
 
-export function whileLeader(port: Port, health: TaskHealth, work: LeaderWork): LeaderTask {
+type Sender = Pick<CommandSender, "inFlight">;
+
+/** The sender of each task's replica, by the task's signal. */
+const senders = new WeakMap<AbortSignal, Sender>();
+
+/** Returns the number of unfinished commands of the replica that runs a task. */
+export function commandsInFlight({ signal }: LeaderContext): number {
+  return senders.get(signal)?.inFlight ?? 0;
+}
+
+export function whileLeader(port: Port, health: TaskHealth, sender: Sender, work: LeaderWork): LeaderTask {
   if (typeof work !== "function") {
     throw new RaftNodeError(
       "invalidArgument",
@@ -57,6 +68,7 @@ export function whileLeader(port: Port, health: TaskHealth, work: LeaderWork): L
     current = { term, controller };
     // Two runs never overlap on one node, even if the previous one is slow to end.
     const { signal } = controller;
+    senders.set(signal, sender);
     void runs.add(() => runInTerm(port, health, work, term, signal).finally(() => health.ended(signal)));
   };
   const unsubscribe = node.on("role", followLeadership);
