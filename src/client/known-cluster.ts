@@ -3,7 +3,7 @@
 import type { MembersResponse, NodeIdentity } from "../gen/service_pb.js";
 import { type Folders, parseRecords, shareFolder } from "../protocol/folder-records.js";
 import { addressProblem } from "../rpc/dialing/address.js";
-import { PINNED } from "../rpc/wire/headers.js";
+import { PINNED, RECOVERED_AT } from "../rpc/wire/headers.js";
 
 /** What one node has said about its cluster. */
 export interface KnownCluster {
@@ -34,9 +34,21 @@ export function clusterIdProblem(given: unknown): string | undefined {
 }
 
 /** Returns the value of `EXPECTED_CLUSTER_HEADER`. A cluster of an earlier version is known only by its id. */
-export function expectationOf({ clusterId, identity }: KnownCluster, isPinned = false): string | undefined {
+export function expectationOf(
+  { clusterId, identity }: KnownCluster,
+  isPinned = false,
+  recoveredAt?: bigint,
+): string | undefined {
   if (identity === undefined && clusterId === "") return undefined;
-  return `${identity?.folders ?? "-"} ${encodeURIComponent(clusterId)}${isPinned ? ` ${PINNED}` : ""}`;
+  const words = [identity?.folders ?? "-", encodeURIComponent(clusterId)];
+  if (isPinned) words.push(PINNED);
+  if (recoveredAt !== undefined) words.push(RECOVERED_AT + recoveredAt);
+  return words.join(" ");
+}
+
+/** Returns the time of the cluster's last recovery, or 0n. */
+export function recoveryOf({ identity }: KnownCluster): bigint {
+  return parseRecords(identity?.folders ?? "")?.recoveredAt ?? 0n;
 }
 
 /** What a client concludes from asking all its endpoints. */
@@ -51,7 +63,7 @@ export const DISPLACED =
   "no node of the client's cluster responds, and most of its endpoints lead to a rehearsal, to several other clusters, or " +
   "to another cluster id than the option clusterId: retry when the cluster is back, or create a new client";
 export const OTHER_HISTORY =
-  "the client has switched to a cluster that may have another history: read the current state and continue from there";
+  "the cluster was recovered, or the client has switched to another one, so the history may differ: read the current state and continue from there";
 
 /**
  * A client stays with its own cluster while a node of it responds. Otherwise it follows the cluster at most of its configured
@@ -69,7 +81,7 @@ export function verdictOn(
   // A node that waits to be added belongs to no cluster yet.
   const clusters = [...found.values()]
     .filter(({ addresses }) => addresses.length > 0)
-    .sort((one, other) => Number(other.index - one.index));
+    .sort((one, other) => Number(recoveryOf(other) - recoveryOf(one) || other.index - one.index));
   const allowed = clusters.filter(({ clusterId }) => pinnedId === undefined || clusterId === pinnedId);
   const responding = allowed.find((other) => isSame(own, other));
   if (responding !== undefined) return { kind: "own", cluster: responding };

@@ -8,7 +8,14 @@ import type { GroupId } from "../raft/core/types.js";
 import { GROUP_HEADER } from "../raft/transport/headers.js";
 import { callUnary } from "../rpc/dialing/unary.js";
 import { EXPECTED_CLUSTER_HEADER } from "../rpc/wire/headers.js";
-import { expectationOf, type KnownCluster, knownCluster, namedCluster, verdictOn } from "./known-cluster.js";
+import {
+  expectationOf,
+  type KnownCluster,
+  knownCluster,
+  namedCluster,
+  recoveryOf,
+  verdictOn,
+} from "./known-cluster.js";
 import type { ClientDialer } from "./options.js";
 
 export interface KnownNodesOptions {
@@ -53,6 +60,9 @@ export class KnownNodes {
   readonly #askedMs = { one: Number.NEGATIVE_INFINITY, all: Number.NEGATIVE_INFINITY };
   #refreshing = false;
   #history = 0;
+  #recoveries = 0;
+  /** The latest recovery that a node of the cluster has reported. Undefined until one has named its folders. */
+  #recoveredAt: bigint | undefined;
   /** When the nodes were asked, if the last verdict was `displaced`. */
   #displacedMs: number | undefined;
 
@@ -77,9 +87,14 @@ export class KnownNodes {
     return this.#endpoints;
   }
 
-  /** Changes when the client switches to a cluster that may use the same revisions and log indexes for other changes. */
+  /** Changes when the same revisions and log indexes may stand for other changes: after a recovery, or in another cluster. */
   get history(): number {
     return this.#history;
+  }
+
+  /** The number of recoveries that the client has noticed. Unlike other changes of `history`, they keep the store's id. */
+  get recoveries(): number {
+    return this.#recoveries;
   }
 
   /** Whether the client has found, since this `performance.now()` time, that its endpoints lead to clusters that it does not follow. */
@@ -158,6 +173,7 @@ export class KnownNodes {
     if (verdict.kind === "other") this.#history += 1;
     if (verdict.kind !== "own") {
       this.#newestMembers = undefined;
+      if (recoveryOf(verdict.cluster) < (this.#recoveredAt ?? 0n)) this.#recoveredAt = undefined;
       this.#expect(verdict.cluster);
     }
     this.#learn(verdict.cluster);
@@ -193,6 +209,7 @@ export class KnownNodes {
     // Nodes of earlier versions may respond to a client that is pinned to another id.
     if (reported.clusterId !== pinnedId) return;
     this.#displacedMs = undefined;
+    this.#noteRecovery(reported);
     const known = this.#newestMembers;
     const newest = known?.clusterId === reported.clusterId && known.index > reported.index ? known : reported;
     this.#newestMembers = newest;
@@ -204,9 +221,21 @@ export class KnownNodes {
     this.#expect(newest);
   }
 
+  #noteRecovery(reported: KnownCluster): void {
+    if (reported.identity === undefined || reported.addresses.length === 0) return;
+    const recoveredAt = recoveryOf(reported);
+    this.#recoveredAt ??= recoveredAt;
+    if (recoveredAt <= this.#recoveredAt) return;
+    this.#recoveredAt = recoveredAt;
+    this.#history += 1;
+    this.#recoveries += 1;
+    // The recovered membership may have a lower index than the lost one.
+    this.#newestMembers = undefined;
+  }
+
   /** Makes every other cluster reject the client's calls. */
   #expect(cluster: KnownCluster): void {
-    const expected = expectationOf(cluster, this.#options.clusterId !== undefined);
+    const expected = expectationOf(cluster, this.#options.clusterId !== undefined, this.#recoveredAt);
     if (expected === undefined) return;
     const formerId = this.#cluster?.clusterId ?? cluster.clusterId;
     this.#cluster = cluster;

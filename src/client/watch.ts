@@ -117,7 +117,7 @@ export async function* watchKeys(
       };
       // Validate first: a watch has no deadline, so it would retry an unencodable request forever.
       encodeInput(WatchRequestSchema, request);
-      for await (const response of inTurn(context, stream, retry, () =>
+      for await (const response of whenAdmitted(context, stream, retry, () =>
         createClient(KvService, nodes.dial(endpoint)).watch(request, {
           headers: position.opening(),
           ...stream.callOptions,
@@ -158,10 +158,12 @@ export async function* watchKeys(
 class WatchPosition {
   /** 0n until a node has named it. */
   storeId = 0n;
-  /** Empty until a node has named it. A recovery keeps the folders and the store id, and changes only this. */
+  /** Empty until a node has named it. A recovery by an earlier version changes only this. */
   #clusterId = "";
   /** The client's history to which `next` belongs, and that in which the current stream was opened. */
   readonly #history: { ofNext: number; ofStream: number };
+  /** Like `#history`, for the client's count of recoveries. */
+  readonly #recoveries: { ofNext: number; ofStream: number };
   #respondedMs = performance.now();
 
   constructor(
@@ -169,22 +171,25 @@ class WatchPosition {
     public next: bigint,
   ) {
     this.#history = { ofNext: nodes.history, ofStream: nodes.history };
+    this.#recoveries = { ofNext: nodes.recoveries, ofStream: nodes.recoveries };
   }
 
   /** Returns the headers for a new stream. */
   opening(): KnownNodes["headers"] {
     this.#history.ofStream = this.nodes.history;
+    this.#recoveries.ofStream = this.nodes.recoveries;
     return this.nodes.headers;
   }
 
-  /** @throws PlacementError if the client has switched clusters, and no store id proves that the revisions are the same */
+  /** @throws PlacementError after a recovery, or if the client has switched clusters and the store id does not match */
   responded({ storeId, clusterId }: WatchResponse, endpoint: string): void {
-    const history = this.#history;
+    const [history, recoveries] = [this.#history, this.#recoveries];
     const isSameStore = history.ofNext === history.ofStream || (storeId !== 0n && storeId === this.storeId);
     const isRenamed = clusterId !== "" && this.#clusterId !== "" && clusterId !== this.#clusterId;
-    if ((!isSameStore || isRenamed) && this.next > 1n)
+    if ((!isSameStore || isRenamed || recoveries.ofNext !== recoveries.ofStream) && this.next > 1n)
       throw new PlacementError(OTHER_HISTORY, "compacted", "notApplied", endpoint, undefined);
     history.ofNext = history.ofStream;
+    recoveries.ofNext = recoveries.ofStream;
     this.storeId ||= storeId;
     this.#clusterId = clusterId || this.#clusterId;
     this.#respondedMs = performance.now();
@@ -239,7 +244,7 @@ class WatchFailures {
  * Opens the watch when the queue admits it, and yields its responses. A watch keeps its queue slot during backoff, so while no
  * node responds, thousands of watches retry no more often than a few would. Once one gets a response, all of them continue.
  */
-async function* inTurn(
+async function* whenAdmitted(
   { opening, nodes }: WatchContext,
   stream: WatchStream,
   { failedMs, waitMs }: { readonly failedMs: number; readonly waitMs: number },

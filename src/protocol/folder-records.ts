@@ -16,6 +16,11 @@ export interface FolderRecords {
   /** The index of the membership that the node has applied. */
   readonly asOf: bigint;
   readonly folders: Folders;
+  /**
+   * When the cluster was last recovered, in milliseconds since 1970. Absent if it never was. A later time means that revisions
+   * and log indexes may have been used again. A count would repeat if a recovery is redone from a copy of the folder.
+   */
+  readonly recoveredAt?: bigint | undefined;
 }
 
 /** The records of the node `from`. */
@@ -23,25 +28,34 @@ export interface Report extends FolderRecords {
   readonly from: bigint;
 }
 
+const NUMBER = /^[0-9]{1,20}$/;
 const RECORD = /^([0-9]{1,20})=([0-9a-f]{16})\.([0-9]{1,20})$/;
 
-/** Formats the membership index and each node's folder id and term, as in `57;1=0011223344556677.9,2=8899aabbccddeeff.9`. */
-export function formatRecords({ asOf, folders }: FolderRecords): string {
+/**
+ * Formats the membership index and each node's folder id and term, as in `57;1=0011223344556677.9,2=8899aabbccddeeff.9`. The time
+ * of a recovery follows after another semicolon, where earlier versions ignore it.
+ */
+export function formatRecords({ asOf, folders, recoveredAt }: FolderRecords): string {
   const sorted = [...folders].sort(([one], [other]) => (one < other ? -1 : 1));
-  return `${asOf};${sorted.map(([node, { id, term }]) => `${node}=${id}.${term}`).join(",")}`;
+  const list = sorted.map(([node, { id, term }]) => `${node}=${id}.${term}`).join(",");
+  return recoveredAt === undefined ? `${asOf};${list}` : `${asOf};${list};${recoveredAt}`;
 }
 
 /** Returns undefined for any other text. Older versions and foreign members send none. */
 export function parseRecords(text: string): FolderRecords | undefined {
-  const [asOf = "", list = ""] = text.split(";");
-  if (!/^[0-9]{1,20}$/.test(asOf)) return undefined;
+  const [asOf = "", list = "", recoveredAt = ""] = text.split(";");
+  if (!NUMBER.test(asOf)) return undefined;
   const folders = new Map<bigint, FolderRecord>();
   for (const each of list.split(",")) {
     const [, node = "", id = "", term = ""] = RECORD.exec(each) ?? [];
     if (id === "") return undefined;
     folders.set(BigInt(node), { id, term: BigInt(term) });
   }
-  return { asOf: BigInt(asOf), folders };
+  return {
+    asOf: BigInt(asOf),
+    folders,
+    ...(NUMBER.test(recoveredAt) && { recoveredAt: BigInt(recoveredAt) }),
+  };
 }
 
 /** Group 0 begins in term 1. A node without it has no membership index, and its term counts only elections. */

@@ -146,7 +146,7 @@ test("a client still names its cluster's folders after a node of an earlier vers
     await vi.advanceTimersByTimeAsync(3_600_000);
   }
   expect(callsOf("Members")).toHaveLength(3);
-  expect(callsOf("Get").at(-1)?.headers.get(EXPECTED_CLUSTER_HEADER)).toBe(`${folders} shop`);
+  expect(callsOf("Get").at(-1)?.headers.get(EXPECTED_CLUSTER_HEADER)).toBe(`${folders} shop recovered-at=0`);
 });
 
 test("a watch ends if its cluster was recovered under a new id", async () => {

@@ -16,7 +16,7 @@ import { requireDialable } from "../../rpc/dialing/address.js";
 import { isMarkedDiverged } from "../../server/group/divergence-file.js";
 import { doubtAppliedMark } from "../../server/group/poison/applied-mark.js";
 import { forgetDataLoss, mayHaveLostData } from "../../server/process/data-loss.js";
-import { groupFolder } from "../../server/process/host-folder.js";
+import { groupFolder, logFolder } from "../../server/process/host-folder.js";
 import {
   type IdOption,
   type MembersOption,
@@ -25,6 +25,7 @@ import {
   readMembers,
   requireDistinct,
 } from "../../server/process/node-options.js";
+import { recordRecovery } from "../../server/process/peers/member-identities.js";
 import { messageOf } from "../../util/thrown.js";
 import { someOf } from "../diagnosis/group-view.js";
 import { auditFileFor } from "./audit-file.js";
@@ -137,6 +138,7 @@ export async function recoverNode(
     if (options.dryRun === true || plan.isComplete) return withJson({ ...plan, auditFile: undefined });
     const audit = auditFileFor(dataDir, folder, target, (await options.confirm?.(plan)) ?? "program");
     await audit.write("begun");
+    if (isOutdated || mayLoseWrites(plan)) await recordRecovery(logFolder(dataDir), plan.nodeId, Date.now());
     await directory?.apply();
     for (const group of target.memberships.keys()) doubtAppliedMark(groupFolder(dataDir, group));
     await folder.apply(target);
@@ -162,6 +164,11 @@ async function requireNoMajority({
     `${nodes} responded, so group ${someOf([...alive.keys()])} still has a majority, and a recovery would fork it; nothing was changed`,
     remedy("majorityResponds", nodeId),
   );
+}
+
+/** A new cluster id is also given to a copy of a folder, which lacks the later writes of the original. */
+function mayLoseWrites({ lost, changes, clusterId, newClusterId }: PlannedChanges): boolean {
+  return (lost.length > 0 && changes.length > 0) || newClusterId !== clusterId;
 }
 
 /** Only then does no other node rely on what an old copy of a folder has forgotten. */

@@ -7,10 +7,13 @@
 export const NOT_STARTED_HEADER = "raft-not-started";
 
 /**
- * Holds up to three words, which the guard checks: the folder records that the caller knows or `-`, the URI-encoded cluster id, and
- * `PINNED`.
+ * Holds words, which the guard checks: the folder records that the caller knows or `-`, the URI-encoded cluster id, and then any of
+ * `PINNED` and `RECOVERED_AT`.
  */
 export const EXPECTED_CLUSTER_HEADER = "raft-expected-cluster";
 
 /** The caller accepts no other cluster id, even from a node that has one of the expected folders. */
 export const PINNED = "pinned";
+
+/** Is followed by the time of the last recovery that the caller knows of, or 0. A node that knows of a later one rejects the call. */
+export const RECOVERED_AT = "recovered-at=";

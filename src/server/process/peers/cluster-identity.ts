@@ -11,7 +11,7 @@ import {
 } from "../../../protocol/folder-records.js";
 import { markAsNotStarted } from "../../../protocol/retry-safety.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
-import { PINNED } from "../../../rpc/wire/headers.js";
+import { PINNED, RECOVERED_AT } from "../../../rpc/wire/headers.js";
 import type { HostIdentities } from "./host-identities.js";
 
 export interface ClusterIdentityOptions {
@@ -29,6 +29,8 @@ const MAX_REMEMBERED = 64;
 export class ClusterIdentity {
   /** The headers that have named a folder of this cluster. */
   readonly #recognised = new Set<string>();
+  /** The recovery that those headers know of. */
+  #recoveredAt = 0n;
 
   constructor(private readonly options: ClusterIdentityOptions) {}
 
@@ -39,30 +41,45 @@ export class ClusterIdentity {
     return create(NodeIdentitySchema, { folders, restoredFrom, rehearsal, suspendedBy, manyGroups });
   }
 
+  /** Whether the cluster may have used revisions and log indexes twice. */
+  get wasRecovered(): boolean {
+    return this.options.identities.report.recoveredAt !== undefined;
+  }
+
   /**
    * @param expected the value of `EXPECTED_CLUSTER_HEADER`
    * @param method the method of the call, if its handler has not started
    * @throws ConnectError `otherCluster`
    */
   require(expected: string, method?: DescMethod): void {
-    if (this.#recognised.has(expected)) return;
     const { identities, clusterId, manyGroups } = this.options;
     const { report } = identities;
-    const [records = "", name, mode] = expected.split(" ", 3);
+    const { recoveredAt = 0n } = report;
+    if (recoveredAt !== this.#recoveredAt) this.#recognised.clear();
+    this.#recoveredAt = recoveredAt;
+    if (this.#recognised.has(expected)) return;
+    const [records = "", name, ...modes] = expected.split(" ", 4);
     const hasOtherName = name !== undefined && name !== encodeURIComponent(clusterId);
     const folders: Folders = parseRecords(records)?.folders ?? new Map();
     // A recovery under a new cluster id keeps the folders.
-    if (shareFolder(report.folders, folders) && !(hasOtherName && mode === PINNED)) {
-      if (this.#recognised.size >= MAX_REMEMBERED) this.#recognised.clear();
-      this.#recognised.add(expected);
-      return;
-    }
+    const isOwn = shareFolder(report.folders, folders) && !(hasOtherName && modes.includes(PINNED));
     // With many groups, a caller may know only nodes that share no group with this one.
     const knowsAllNodes = folders.size > 0 && !manyGroups && identities.knowsAllMembers;
-    if (!knowsAllNodes && !hasOtherName && !areDifferentClusters(report.folders, folders)) return;
-    const problem =
-      "the node at this address belongs to another cluster than the caller, or has lost its data folder";
-    const error = toConnectError(new ServiceError("otherCluster", problem), "write", NO_LEADER);
-    throw method === undefined ? error : markAsNotStarted(error, method);
+    if (!isOwn && (knowsAllNodes || hasOtherName || areDifferentClusters(report.folders, folders)))
+      throw otherCluster(
+        "the node at this address belongs to another cluster than the caller, or has lost its data folder",
+        method,
+      );
+    const known = modes.find((mode) => mode.startsWith(RECOVERED_AT))?.slice(RECOVERED_AT.length);
+    if (known !== undefined && Number(known) < recoveredAt)
+      throw otherCluster("the cluster was recovered since the caller last asked for its members", method);
+    if (!isOwn) return;
+    if (this.#recognised.size >= MAX_REMEMBERED) this.#recognised.clear();
+    this.#recognised.add(expected);
   }
+}
+
+function otherCluster(problem: string, method: DescMethod | undefined): Error {
+  const error = toConnectError(new ServiceError("otherCluster", problem), "write", NO_LEADER);
+  return method === undefined ? error : markAsNotStarted(error, method);
 }

@@ -6,12 +6,12 @@ import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import {
   type FolderRecord,
-  type Folders,
+  type FolderRecords,
   formatRecords,
   parseRecords,
   type Report,
 } from "../../../protocol/folder-records.js";
-import type { LogIndex, NodeId, Term } from "../../../raft/core/types.js";
+import { type LogIndex, maxOf, type NodeId, type Term } from "../../../raft/core/types.js";
 import { type Membership, memberIds } from "../../../raft/runtime/membership/membership.js";
 import { SILENT } from "../../../raft/runtime/options.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
@@ -42,16 +42,25 @@ export interface MemberIdentitiesOptions extends SuspensionOptions {
 const FILE = "stores";
 
 /** Resolves with undefined if nothing is saved yet. @throws StorageFault if the file is invalid, or a file system error */
-export async function readIdentities(dir: string, self: NodeId): Promise<Folders | undefined> {
+export async function readIdentities(dir: string, self: NodeId): Promise<FolderRecords | undefined> {
   const file = join(dir, FILE);
   const text = await new DurableTextFile(file, SILENT).read();
-  const folders = text === undefined ? undefined : parseRecords(text)?.folders;
-  if (text === undefined || folders?.has(self) === true) return folders;
+  const records = text === undefined ? undefined : parseRecords(text);
+  if (text === undefined || records?.folders.has(self) === true) return records;
   throw new StorageFault("inconsistent", {
     file,
     problem: `it has no entry for node ${self}`,
     remedy: REBUILD_REMEDY,
   });
+}
+
+/** Records a recovery in the folder of a stopped node, which later tells its peers and clients. */
+export async function recordRecovery(dir: string, self: NodeId, wallClockMs: number): Promise<void> {
+  const saved = await readIdentities(dir, self);
+  // No client knows a folder that has no id yet.
+  if (saved === undefined) return;
+  const recoveredAt = maxOf(BigInt(wallClockMs), (saved.recoveredAt ?? 0n) + 1n);
+  await new DurableTextFile(join(dir, FILE), SILENT).write(formatRecords({ ...saved, recoveredAt }));
 }
 
 export class MemberIdentities {
@@ -62,16 +71,22 @@ export class MemberIdentities {
   readonly #suspension: Suspension;
   #members: ReadonlySet<NodeId> = new Set();
   #asOf: LogIndex = 0n;
+  #recoveredAt: bigint | undefined;
   #own: { readonly term: Term; readonly report: Report; readonly header: string } | undefined;
   /** The last header of each sender, once it is checked: the same header needs no second check. */
   readonly #lastHeaders = new Map<NodeId, string>();
 
-  private constructor(options: MemberIdentitiesOptions, saved: Folders | undefined, suspension: Suspension) {
+  private constructor(
+    options: MemberIdentitiesOptions,
+    saved: FolderRecords | undefined,
+    suspension: Suspension,
+  ) {
     const { dir, self, membership, logger } = options;
     this.#options = options;
     this.#file = new DurableTextFile(join(dir, FILE), logger);
-    this.#id = saved?.get(self)?.id ?? randomBytes(8).toString("hex");
-    this.#known = new Map(saved);
+    this.#id = saved?.folders.get(self)?.id ?? randomBytes(8).toString("hex");
+    this.#known = new Map(saved?.folders);
+    this.#recoveredAt = saved?.recoveredAt;
     this.#known.delete(self);
     this.#suspension = suspension;
     if (membership === undefined) this.#members = new Set(this.#known.keys());
@@ -148,7 +163,7 @@ export class MemberIdentities {
     const term = durableTerm() ?? 0n;
     if (this.#own?.term !== term) {
       const folders = new Map(this.#known).set(self, { id: this.#id, term });
-      const report = { from: self, asOf: this.#asOf, folders };
+      const report = { from: self, asOf: this.#asOf, folders, recoveredAt: this.#recoveredAt };
       this.#own = { term, report, header: formatRecords(report) };
     }
     return this.#own;
@@ -220,8 +235,9 @@ export class MemberIdentities {
   }
 
   /** Returns whether any record has changed. */
-  #learn({ from, asOf, folders }: Report): boolean {
-    let isNew = false;
+  #learn({ from, asOf, folders, recoveredAt = 0n }: Report): boolean {
+    let isNew = recoveredAt > (this.#recoveredAt ?? 0n) && this.#listensTo(from);
+    if (isNew) this.#recoveredAt = recoveredAt;
     for (const [id, claimed] of folders) {
       if (id === this.#options.self || !this.#members.has(id)) continue;
       const known = this.#known.get(id);
