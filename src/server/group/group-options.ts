@@ -9,6 +9,7 @@ import type { NodeLimits, RaftOptions } from "../../raft/runtime/options.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
 import type { CompactionOptions } from "../../raft/runtime/snapshots/snapshotting.js";
 import type { EmbedContext, RaftGroup } from "../embedded-node.js";
+import type { ClusterIdentity } from "../process/peers/cluster-identity.js";
 import type { PeerReports } from "../process/peers/peer-reports.js";
 import type { StoreRules } from "../security/access.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
@@ -76,5 +77,11 @@ export interface SoleGroupOptions<M extends StateMachine> {
 /** All options that are needed to open a group. */
 export interface GroupSettings<M extends StateMachine> extends GroupOptions<M>, SoleGroupOptions<M> {
   /** Adds the typed API to the group, before `onOpen` and `routes` see it. */
-  readonly extend?: ((group: RaftGroup<M>, client: LocalClient, peers: PeerReports) => void) | undefined;
+  readonly extend?: ((group: RaftGroup<M>, client: LocalClient, cluster: ClusterView) => void) | undefined;
+}
+
+/** What a process knows about the others. */
+export interface ClusterView {
+  readonly peerReports: PeerReports;
+  readonly identity: Pick<ClusterIdentity, "wasRecovered">;
 }

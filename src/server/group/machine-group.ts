@@ -18,7 +18,12 @@ import { shown } from "../../util/shown.js";
 import { systemClock } from "../../util/system-clock.js";
 import type { RaftGroup } from "../embedded-node.js";
 import { memberReport, type PeerReports } from "../process/peers/peer-reports.js";
-import { GROUP_OPTION_NAMES, type GroupOptions, type GroupSettings } from "./group-options.js";
+import {
+  type ClusterView,
+  GROUP_OPTION_NAMES,
+  type GroupOptions,
+  type GroupSettings,
+} from "./group-options.js";
 
 /** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */
 export interface MachineGroup<M extends Machine = Machine>
@@ -55,8 +60,8 @@ export function resolveMachine<Options extends object>(
   }
   const resolved: GroupSettings<TypedStateMachine> = {
     stateMachine: (dir) => openMachine(machine, { dir, logger }),
-    extend: (group, client, peers) => {
-      Object.assign(group, routedReplica(group.stateMachine, portOf(group, options, peers), client));
+    extend: (group, client, cluster) => {
+      Object.assign(group, routedReplica(group.stateMachine, portOf(group, options, cluster), client));
       void group.stateMachine.needsSnapshot.then(() => saveState(group));
     },
   };
@@ -85,7 +90,7 @@ function hasMachine(options: object): options is MachineGroupOptions {
 function portOf(
   group: RaftGroup<TypedStateMachine>,
   { callBudget, forwarding }: MachineGroupOptions,
-  peers: PeerReports,
+  { peerReports, identity }: ClusterView,
 ): ReplicaServices {
   return {
     node: group.node,
@@ -99,7 +104,8 @@ function portOf(
     isFinal: (error) =>
       (error.code === "notLeader" && forwarding === "refuse") ||
       (error.code === "nodeStopped" && group.calls.isDraining && !(error instanceof LeaderError)),
-    surveyMembers: () => (group.groupId === 0n ? surveyMembers(group) : surveyProcesses(group, peers)),
+    surveyMembers: () => (group.groupId === 0n ? surveyMembers(group) : surveyProcesses(group, peerReports)),
+    wasRecovered: () => identity.wasRecovered,
   };
 }
 

@@ -76,7 +76,7 @@ export async function openGroup<M extends StateMachine>(
     // Throwing during a call would break a connection that is shared with calls to other groups.
     const logRoutesError = (error: unknown): void =>
       logger.error({ error }, "the routes of a group could not be mounted: it is served without them");
-    options.extend?.(group, client, host.peerReports);
+    options.extend?.(group, client, host);
     options.onOpen?.(group);
     const clientRoutes: Routes = (router) => mounted(logRoutesError).clientRoutes(router);
     return {
