@@ -8,6 +8,7 @@ import { failover } from "./failover.js";
 import { groups } from "./groups.js";
 import { imports } from "./imports.js";
 import { node } from "./node.js";
+import { overload } from "./overload.js";
 import { placement } from "./placement.js";
 import { type Benchmark, jsonReport, type Lists, type Options, tableReport } from "./report.js";
 import { resize } from "./resize.js";
@@ -22,6 +23,7 @@ export { runGroupHost } from "./groups/child.js";
 export { runTypedGroupHost } from "./groups/typed-child.js";
 export { runBenchNode } from "./node/child.js";
 export { runEchoServer } from "./node/yardsticks.js";
+export { runOverloadNode } from "./overload/child.js";
 export { runClientWorker } from "./placement/client-worker.js";
 export { runServiceNode } from "./service/child.js";
 export { runServiceOnEtcd } from "./service/etcd-child.js";
@@ -35,6 +37,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   storage,
   node,
   service,
+  overload,
   groups,
   resize,
   failover,

@@ -3,33 +3,48 @@
 const SAMPLE_MS = 60;
 const KEPT_SAMPLES = 4;
 
+interface Sample {
+  items: number;
+  ms: number;
+}
+
 export class Throughput {
-  /** The time per item in the last complete samples, oldest first. */
-  readonly #samples: number[] = [];
-  #lastItems = 0;
-  #lastMs = 0;
-  #items = 0;
-  #ms = 0;
+  /** The last complete samples, oldest first. */
+  readonly #samples: Sample[] = [];
+  #current: Sample = { items: 0, ms: 0 };
+  #meanMs: number | undefined;
+  #bestMs: number | undefined;
 
   /** The time per item in the last complete sample and since then. Undefined before the first item. */
   get recentMs(): number | undefined {
-    const items = this.#lastItems + this.#items;
-    return items === 0 ? undefined : (this.#lastMs + this.#ms) / items;
+    const last = this.#samples.at(-1);
+    const items = (last?.items ?? 0) + this.#current.items;
+    return items === 0 ? undefined : ((last?.ms ?? 0) + this.#current.ms) / items;
   }
 
-  /** The time per item in the fastest of the last samples, which one pause does not change. Undefined until there are enough. */
+  /** The time per item in the last samples together. Undefined until there are enough. */
+  get meanMs(): number | undefined {
+    return this.#meanMs;
+  }
+
+  /** The time per item in the fastest of those samples, which one pause does not change. */
   get bestMs(): number | undefined {
-    return this.#samples.length < KEPT_SAMPLES ? undefined : Math.min(...this.#samples);
+    return this.#bestMs;
   }
 
   add(items: number, ms: number): void {
-    this.#items += items;
-    this.#ms += ms;
-    if (items === 0 || this.#ms < SAMPLE_MS) return;
-    if (this.#samples.push(this.#ms / this.#items) > KEPT_SAMPLES) this.#samples.shift();
-    this.#lastItems = this.#items;
-    this.#lastMs = this.#ms;
-    this.#items = 0;
-    this.#ms = 0;
+    this.#current.items += items;
+    this.#current.ms += ms;
+    if (items > 0 && this.#current.ms >= SAMPLE_MS) this.#endSample();
+  }
+
+  #endSample(): void {
+    const samples = this.#samples;
+    if (samples.push(this.#current) > KEPT_SAMPLES) samples.shift();
+    this.#current = { items: 0, ms: 0 };
+    if (samples.length < KEPT_SAMPLES) return;
+    const total = (part: keyof Sample): number => samples.reduce((sum, sample) => sum + sample[part], 0);
+    this.#meanMs = total("ms") / total("items");
+    this.#bestMs = Math.min(...samples.map(({ items, ms }) => ms / items));
   }
 }

@@ -79,7 +79,7 @@ export async function standalone<Types extends MachineTypes>(
     write: (data: Uint8Array): ReturnType<ReplicaPort["write"]> => world.apply(data),
   };
   /** Returns the API of another node, which has its own session. */
-  const connect = () => {
+  const connect = (replicaClock = jumpingClock()) => {
     sessions += 1;
     let bits = sessions;
     return createReplica(stateMachine, {
@@ -93,7 +93,7 @@ export async function standalone<Types extends MachineTypes>(
         readIndex: async () => stateMachine.appliedIndex,
         on: () => () => {},
       },
-      clock: jumpingClock(),
+      clock: replicaClock,
       logger,
       defaultDeadlineMs: 5_000,
       maxDeadlineMs: 60_000,

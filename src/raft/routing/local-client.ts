@@ -8,6 +8,7 @@ import type { Clock, Logger } from "../runtime/ports.js";
 import type { RaftNode } from "../runtime/raft-node.js";
 import type { CallOptions } from "../runtime/requests/calls.js";
 import type { ProposeResult } from "../runtime/requests/proposals.js";
+import { Admission } from "./admission.js";
 import { codeOf, ServiceError } from "./errors.js";
 import type { Freshness, LeaderRouter, Write } from "./leader-router.js";
 import { type CallBudgetLimits, RoutedRequest } from "./request.js";
@@ -52,7 +53,7 @@ export interface Proposal {
 
 export interface LocalClientOptions {
   readonly router: LeaderRouter;
-  readonly node: Pick<RaftNode, "propose">;
+  readonly node: Pick<RaftNode, "propose" | "countRefusal">;
   readonly logger: Logger;
   /** Sends a proposal to another node. @throws LeaderError, `noLeader` if nothing was sent, or else `request.lost` */
   readonly forward: (address: string, proposal: Proposal, request: RoutedRequest) => Promise<ProposeResult>;
@@ -105,17 +106,21 @@ const NO_OPTIONS = {};
 
 export class LocalClient {
   readonly retrier: Retrier;
+  readonly admission: Admission;
 
   constructor(private readonly options: LocalClientOptions) {
-    this.retrier = options.router.retrier;
+    const { retrier, clock, limits } = options.router;
+    this.retrier = retrier;
+    this.admission = new Admission(clock, limits, () => options.node.countRefusal());
   }
 
   /** Proposes a command on the leader. It retries only while it is certain that the command was not applied. */
   write(command: Uint8Array, options: GroupWriteOptions = NO_OPTIONS): Promise<ProposeResult> {
-    return tryAsync(() => {
+    const write = (): Promise<ProposeResult> => {
       const request = new LocalWrite(this.options, options);
       return this.options.router.write(request, this.#writeOf(command, request, options));
-    });
+    };
+    return tryAsync(() => this.admission.run(options.deadlineMs, write));
   }
 
   /** Makes one attempt, for a caller that runs its own request in `retrier`. It may throw synchronously. */

@@ -228,6 +228,11 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.metrics.view();
   }
 
+  /** @internal Counts a command that was refused because of overload before it reached `propose`. */
+  countRefusal(): void {
+    this.#runtime.metrics.count("proposalsRefused");
+  }
+
   /**
    * Appends a command to the log and resolves with the state machine's result. Works only on the leader. `data` must be 1 to
    * `limits.maxProposalBytes` bytes long, and must not be modified until the call has ended.

@@ -15,6 +15,7 @@ import { isOfBootstrap, otherMembers, writeInitialState } from "./bootstraps.js"
 import { Application } from "./client/applications.js";
 import { Connections } from "./client/connections.js";
 import { Client, History, registersOf } from "./clients.js";
+import { Flood } from "./flood.js";
 import { Follower } from "./followers.js";
 import { Holder, LockClaims } from "./holders.js";
 import { addressOf, bootstrapMembership, CLUSTER_ID, Host } from "./host.js";
@@ -64,6 +65,7 @@ export class Group {
   readonly #applications: readonly Application[];
   readonly #operator: Operator;
   readonly #backupClient: BackupClient;
+  readonly #flood: Flood | undefined;
   readonly #memberships: Membership[] = [];
   #repairedAtMs: number | undefined;
 
@@ -119,6 +121,7 @@ export class Group {
     );
     const backupWorld = { ...holderWorld, acknowledgedRevision: () => this.history.acknowledgedRevision };
     this.#backupClient = new BackupClient(backupWorld, lineage, random.fork("keeper"));
+    this.#flood = swarm.overloads ? new Flood(holderWorld, random.fork("flood")) : undefined;
   }
 
   async begin(): Promise<void> {
@@ -196,6 +199,7 @@ export class Group {
   /** Destroys the cluster. */
   end(): void {
     for (const user of [...this.#followers, this.#backupClient]) user.stop();
+    this.#flood?.stop();
     for (const application of this.#applications) application.end();
     for (const host of this.hosts) host.retire("its cluster is destroyed");
   }
@@ -224,12 +228,14 @@ export class Group {
     for (const follower of this.#followers) void follower.work();
     if (swarm.newestFormat) void this.#operator.useNewestFormat(swarm.safetyMs / 2);
     if (swarm.restores > 0) void this.#backupClient.work();
+    void this.#flood?.work();
     void this.nemesis.work();
   }
 
   /** Takes the next step towards a healthy group. Returns whether all members agree. */
   repair(): boolean {
     const { scheduler } = this.world;
+    this.#flood?.stop();
     for (const host of this.hosts) host.start();
     if (!this.#operator.repair()) return false;
     this.#repairedAtMs ??= scheduler.nowMs;

@@ -403,7 +403,7 @@ export class Host implements Tenant {
       stateMachine: observedMachine(run, machine, {
         observe,
         note: (what) => this.world.trace.add(this.#name, what),
-        beforeCommand: (command) => this.replica?.splitBy(command, machine),
+        beforeCommand: (command) => this.replica?.splitBy(command, machine) ?? this.machine.slowWork(clock),
       }),
       transport: (inbox) =>
         this.#observedTransport(

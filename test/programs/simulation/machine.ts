@@ -2,10 +2,11 @@
 // about other processes.
 
 import type { NodeId } from "../../../src/raft/core/types.js";
-import type { PeerLiveness } from "../../../src/raft/runtime/ports.js";
+import type { Clock, PeerLiveness } from "../../../src/raft/runtime/ports.js";
 import { ProcessClock } from "../../../src/testing/time/process-clock.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../../src/testing/time/scheduler.js";
+import { delay } from "../../../src/util/delay.js";
 import type { HostedProcess } from "./hosted/hosted-process.js";
 import type { Network } from "./network/network.js";
 import { MachineLiveness } from "./network/process-liveness.js";
@@ -33,6 +34,8 @@ export interface MachineWorld {
 const MAX_RESTART_MS = 3_000;
 
 export class Machine {
+  /** The time that its state machines take per command. */
+  commandMs = 0;
   readonly #tenants: Tenant[] = [];
   /** Set if the production host manages its groups. */
   hosted: HostedProcess | undefined;
@@ -50,6 +53,11 @@ export class Machine {
 
   get liveness(): PeerLiveness | undefined {
     return this.#liveness;
+  }
+
+  /** Returns the work that makes a command slow, if commands are slow now. */
+  slowWork(clock: Clock): (() => Promise<void>) | undefined {
+    return this.commandMs > 0 ? () => delay(clock, this.commandMs) : undefined;
   }
 
   add(tenant: Tenant): void {

@@ -74,6 +74,8 @@ export type Observation =
     }
   /** A client received this result for an etcd transaction. */
   | { readonly type: "transacted"; readonly txn: TxnRequest; readonly result: KvResult }
+  /** A client was told that its command, which it has sent once, was not applied. */
+  | { readonly type: "refused"; readonly data: Uint8Array }
   /** A client received a value that must be unique: a lease id, or a revision, which serves as a fencing token. */
   | { readonly type: "issued"; readonly what: string }
   /** The store starts with existing data. */

@@ -363,11 +363,15 @@ export interface Swarm {
   readonly maxTurns?: number;
   readonly workMs: number;
   readonly restMs: number;
+  /** Whether the leader is sometimes offered more commands than it can apply. */
+  readonly overloads: boolean;
 }
 
 const DIRECTED_EVERY = 7;
 /** Every fourth seed has sleeping groups, unless it follows a directed theme. */
 const SLEEP_EVERY = 4;
+/** Likewise, every eighth seed overloads its leaders. */
+const OVERLOAD_EVERY = 8;
 /** The maximum clock skew in a group that uses leases. */
 export const MAX_LEASE_SKEW = 0.04;
 
@@ -443,6 +447,7 @@ export function drawSwarm(random: Random, seed: number, directed?: string): Swar
     restores: random.chance(0.2) ? random.int(1, 3) : 0,
     failsLeadersDisk: random.chance(0.15),
     applications: random.pick([0, 0, 1, 2]),
+    overloads: !isDirected && seed % OVERLOAD_EVERY === 2,
     ...(sleeps ? SLEEP : AWAKE),
     ...theme?.needs,
     leaseReads,

@@ -13,6 +13,7 @@ import { modelResults } from "./model-results.js";
 import { monotonic } from "./monotonic.js";
 import { noStaleRead } from "./no-stale-read.js";
 import { persistedPositions } from "./persisted-positions.js";
+import { refusalsAreFinal } from "./refusals-are-final.js";
 import { replicationCounted } from "./replication-counted.js";
 import { splitMembers } from "./split-members.js";
 import { stateMachineSafety } from "./state-machine-safety.js";
@@ -34,5 +35,6 @@ export const INVARIANTS: Readonly<Record<string, Invariant>> = {
   "members of a split": splitMembers,
   "bounded memory": boundedMemory,
   "results match the model": modelResults,
+  "refusals are final": refusalsAreFinal,
   "unique values": uniqueValues,
 };
