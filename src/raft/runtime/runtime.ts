@@ -42,7 +42,7 @@ import { Requests } from "./requests/requests.js";
 import { type NodeSettings, nodeSettings } from "./settings.js";
 import { Sleep } from "./sleep/sleep.js";
 import { isStateLost } from "./snapshots/recovery.js";
-import { installBody, openBody, restoreFrom } from "./snapshots/snapshot-bodies.js";
+import { openBody, restoreFrom } from "./snapshots/snapshot-bodies.js";
 import { Snapshotting } from "./snapshots/snapshotting.js";
 import { SpaceMonitor } from "./space-monitor.js";
 import type { NodeRole, NodeState } from "./status.js";
@@ -509,12 +509,12 @@ export class Runtime implements NodeContext {
   }
 
   #makeLoop(): ReadyLoop {
-    const { log, snapshots } = this.options;
+    const { log } = this.options;
     return new ReadyLoop(this, {
       node: this.#node,
       log,
       transport: this.bootstrapGuard,
-      installBody: (snapshot) => installBody(snapshot, snapshots),
+      installBody: (snapshot) => this.snapshotting.install(snapshot),
       applier: this.#applier,
       reads: this.requests.reads,
       maxInFlight: this.settings.limits.maxReadysInFlight,

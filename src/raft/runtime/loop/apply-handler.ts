@@ -26,7 +26,7 @@ export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "me
     "confChanges" | "entryApplied" | "proposals" | "reads" | "skippedBySnapshot"
   >;
   readonly role: NodeRole;
-  readonly snapshotting: Pick<Snapshotting, "commandApplied" | "progressed">;
+  readonly snapshotting: Pick<Snapshotting, "commandApplied" | "progressed" | "restored">;
 }
 
 export class ApplyHandler implements ApplyObserver {
@@ -72,6 +72,7 @@ export class ApplyHandler implements ApplyObserver {
     const { events, logger, metrics, requests } = this.context;
     const { metadata } = snapshot;
     const index = metadata?.index ?? 0n;
+    this.context.snapshotting.restored(index);
     if (isBootstrap(snapshot)) {
       this.membershipApplied(membership);
       return;

@@ -63,7 +63,7 @@ export class ReadyLoop {
   #written: Promise<void> | undefined;
   #halted = false;
   #wakesAfterWrite = false;
-  /** The snapshot whose body is being installed, or was installed last. */
+  /** The snapshot whose body is being installed, or is installed and not yet in the log. */
   #installing: Snapshot | undefined;
   #installed = true;
   /** A write that the log does not serve, probably because it has failed. The next Ready would hide its error behind the core's. */
@@ -284,7 +284,11 @@ export class ReadyLoop {
   #bodyIsInstalled(): boolean {
     const { node, installBody } = this.parts;
     const snapshot = node.snap();
-    if (snapshot === undefined) return true;
+    if (snapshot === undefined) {
+      // A rebuild can bring another snapshot at the same position.
+      this.#installing = undefined;
+      return true;
+    }
     if (this.#installing !== undefined && isSame(this.#installing, snapshot)) return this.#installed;
     if (!this.#installed) return false;
     this.#installing = snapshot;

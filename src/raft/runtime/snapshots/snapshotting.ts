@@ -8,7 +8,7 @@ import { toError } from "../../../util/thrown.js";
 import { tryAsync } from "../../../util/try-async.js";
 import { summaryOf } from "../../../util/visible-text.js";
 import { StorageError } from "../../core/errors.js";
-import { canRestorePeer } from "../../core/messages.js";
+import { canRestorePeer, snapshotPosition } from "../../core/messages.js";
 import type { ProgressStatus } from "../../core/status.js";
 import { type LogIndex, maxOf, minOf, type NodeId } from "../../core/types.js";
 import type { Operation } from "../health/impairment.js";
@@ -26,7 +26,7 @@ import type {
 } from "../ports.js";
 import { LogRetention } from "./log-retention.js";
 import { OfferBackoff } from "./offer-backoff.js";
-import { descriptorOf } from "./snapshot-bodies.js";
+import { descriptorOf, installBody } from "./snapshot-bodies.js";
 
 /** Minimum delay before retrying after a snapshot has failed. */
 const RETRY_MS = 1_000;
@@ -104,6 +104,8 @@ export class Snapshotting {
   readonly #foundAtStart: Snapshot | undefined;
   /** The index of the snapshot being created. */
   #pinnedIndex: LogIndex | undefined;
+  /** The index of the leader's snapshot, from its installation until the state has been restored from it. */
+  #incomingIndex: LogIndex | undefined;
   /** While peers hold back compaction, the next check waits until this index is applied. */
   #nextCheckAt: LogIndex = 0n;
   #requested: LogIndex | undefined;
@@ -225,6 +227,22 @@ export class Snapshotting {
     requireWanted();
     if (!this.#isSettled) throw new Error("the node stopped while it applied entries");
     await this.#make(() => this.#capture(), requireWanted);
+  }
+
+  /**
+   * Makes the leader's snapshot the latest one. During a rebuild, it may have the index of the state that it replaces. A snapshot
+   * of that state must not be completed after it, because the store keeps the later one of the two.
+   */
+  async install(snapshot: Snapshot): Promise<void> {
+    const { index } = snapshotPosition(snapshot);
+    this.#incomingIndex = index;
+    if (this.#pinnedIndex === index) await this.#making;
+    await installBody(snapshot, this.parts.snapshots);
+  }
+
+  /** Must be called when the state has been restored from the leader's snapshot. */
+  restored(index: LogIndex): void {
+    if (index === this.#incomingIndex) this.#incomingIndex = undefined;
   }
 
   commandApplied(index: LogIndex): void {
@@ -360,6 +378,8 @@ export class Snapshotting {
     };
     progressed();
     try {
+      if (metadata.index === this.#incomingIndex)
+        throw new StorageError("compacted", "the leader's snapshot is replacing the state; try again");
       const snapshot = await snapshots.create(metadata, toRecord(membership), (sink) =>
         pinned.write((chunk) => {
           progressed();
@@ -503,7 +523,7 @@ function halted(): Error {
   return new Error("the node stopped");
 }
 
-/** The leader's snapshot has replaced the log before the state was pinned. That is no failure, because it is the newer one. */
+/** The leader's snapshot arrived before the state was pinned. That is no failure, because it is the newer one. */
 function wasOvertaken(error: unknown): boolean {
   return error instanceof StorageError && error.code === "compacted";
 }

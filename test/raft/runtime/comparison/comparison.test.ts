@@ -230,6 +230,55 @@ test("a replica that agrees again serves again, and replaces its diverged snapsh
   expect(snapshots.latest()?.data).not.toEqual(diverged.data);
 });
 
+/** Damages an idle follower, so that the leader's snapshot has the index of its state. */
+function damageInPlace(group: Group, id: NodeId): void {
+  group.at(id).machine.commands[0] = "damaged";
+}
+
+function expectRepaired(group: Group, id: NodeId): void {
+  const { machine, snapshots } = group.at(id);
+  expect(machine.commands).toEqual(["first"]);
+  expect(Buffer.concat([...snapshots.bodies.values()]).toString()).not.toContain("damaged");
+}
+
+test.each(["before", "during"])(
+  "a snapshot that begins %s the installation of the leader's does not undo a rebuild",
+  async (moment) => {
+    const { group, follower } = await start();
+    const { node, snapshots } = group.at(follower);
+    damageInPlace(group, follower);
+    const [[create, creation], [install, installation]] = [gateOf(), gateOf()];
+    const takeSnapshot = async (): Promise<void> => {
+      snapshots.gate = creation;
+      node.takeSnapshot().catch(() => {});
+      await group.clock.settle();
+    };
+    if (moment === "before") await takeSnapshot();
+    snapshots.gate = installation;
+    const rebuilding = node.rebuildState({ force: true });
+    await group.clock.advance(ELECTION_MS / 2);
+    if (moment === "during") await takeSnapshot();
+    for (const open of [install, create]) {
+      open();
+      await group.clock.settle();
+    }
+    await run(group, rebuilding);
+    expectRepaired(group, follower);
+    await run(group, node.takeSnapshot());
+  },
+);
+
+test("a second rebuild at the same index replaces the snapshot that was taken in between", async () => {
+  const { group, follower } = await start();
+  const { node } = group.at(follower);
+  for (let rebuilds = 0; rebuilds < 2; rebuilds += 1) {
+    damageInPlace(group, follower);
+    await run(group, node.takeSnapshot());
+    await run(group, node.rebuildState({ force: true }));
+    expectRepaired(group, follower);
+  }
+});
+
 test("without a majority that agrees, all report it and keep serving until one is chosen by force", async () => {
   const { group, leader, follower, other } = await start();
   await damage(group, follower, other);
