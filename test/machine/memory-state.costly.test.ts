@@ -427,6 +427,26 @@ test("snapshot and restore can omit and rebuild derived data", async () => {
   expect(stateMachine.state).toEqual({ names: ["a"], index: new Set(["a"]) });
 });
 
+test("with a restore function, a new field gets the value in the log, and an omitted one stays absent", async () => {
+  const withRestore = (added: Record<string, number>) =>
+    defineMachine({
+      initial: (): Record<string, number> => ({ cache: 0, ...added }),
+      restore: ({ cache: _, ...others }) => others,
+      commands: { count: { apply: (state) => state["count"] } },
+    });
+  const older = await standalone(withRestore({}));
+  await older.commands.count();
+  const [one, other] = [
+    await standalone(withRestore({ count: 1 })),
+    await standalone(withRestore({ count: 2 })),
+  ];
+  for (const { stateMachine } of [one, other]) await copyState(older.stateMachine, stateMachine);
+  await copyState(other.stateMachine, other.stateMachine);
+  expect(await one.commands.count()).toBe(1);
+  await one.replayInto(other.stateMachine, 1);
+  for (const { stateMachine } of [one, other]) expect(stateMachine.state).toEqual({ count: 1 });
+});
+
 test("a snapshot may be split at any byte", async () => {
   const [leader, follower] = [await standalone(holder), await standalone(holder)];
   await leader.commands.set("größe 😀");

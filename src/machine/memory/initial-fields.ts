@@ -94,13 +94,17 @@ export class InitialFields {
     };
   }
 
-  /** @param state gets initial values for the fields that it lacks, except those that commands have deleted */
-  load({ recorded, deleted, local }: SavedFields, state?: object): void {
+  /**
+   * @param state gets initial values for the fields that it lacks, except those that commands have deleted
+   * @param onlyNew leaves the recorded fields alone, because a `restore` function may omit one on purpose
+   */
+  load({ recorded, deleted, local }: SavedFields, state: object, onlyNew: boolean): void {
     this.#recorded = new Set(recorded);
     this.#local = new Map();
-    if (state === undefined || kindOf(state) !== "object") return;
+    if (kindOf(state) !== "object") return;
     for (const name of local) delete (state as Fields)[name];
-    const missing = this.names.filter((name) => !Object.hasOwn(state, name) && !deleted.includes(name));
+    const omitted = new Set(onlyNew ? [...deleted, ...recorded] : deleted);
+    const missing = this.names.filter((name) => !Object.hasOwn(state, name) && !omitted.has(name));
     const initial = (missing.length === 0 ? {} : copyValue(this.initial)) as Fields;
     for (const name of missing) {
       setField(state, name, initial[name]);

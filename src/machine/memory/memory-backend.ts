@@ -38,7 +38,8 @@ export interface MemoryStateOptions<State, Saved> {
   readonly snapshot?: (state: NoInfer<State>) => Saved;
   /**
    * Rebuilds the state from a snapshot, which an older version of the program may have written. Default: the saved fields, with
-   * initial values for the top-level fields that the snapshot lacks and no command has deleted.
+   * initial values for the top-level fields that the snapshot lacks and no command has deleted. A field that is new in `initial`
+   * also gets its initial value if the result of this function lacks it.
    */
   readonly restore?: (saved: NoInfer<Saved>) => NoInfer<State>;
 }
@@ -215,16 +216,14 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
 
   async close(): Promise<void> {}
 
-  /** @param addsFields whether the state gets initial values for the fields that it lacks */
+  /** @param isCustom whether the state is the result of the definition's `restore` */
   #replaceState(
     state: TrackedState<State>,
     fields: SavedFields,
-    addsFields: boolean = this.options.restore === undefined,
+    isCustom: boolean = this.options.restore !== undefined,
   ): void {
     this.#state = state;
-    this.#changeFields(this.#fields.names, () =>
-      this.#fields.load(fields, addsFields ? state.root : undefined),
-    );
+    this.#changeFields(this.#fields.names, () => this.#fields.load(fields, state.root, isCustom));
     this.#isSaved = true;
   }
 
@@ -234,7 +233,7 @@ export class MemoryBackend<State extends object, Saved> implements StateBackend<
     if (initial.migratedTo !== ledger.migratedTo) return;
     if (ledger.isBlank && initial.values !== undefined) {
       const fields = { ...NO_SAVED_FIELDS, recorded: initial.names };
-      this.#replaceState(TrackedState.of(initial.values as State), fields, true);
+      this.#replaceState(TrackedState.of(initial.values as State), fields, false);
       return;
     }
     if (!hasFeature(format, "recordedSetup")) return;
