@@ -1,5 +1,6 @@
 // Converts values between bytes, as the store has them, and text or objects.
 
+import { parseJson } from "../util/json.js";
 import { invalidArgument, PlacementError } from "./error.js";
 
 /** A value to store. A string is stored as UTF-8, a Uint8Array unchanged, and everything else as JSON. */
@@ -32,13 +33,13 @@ export class StoredValue {
   json(): unknown;
   json<T>(parse: (value: unknown) => T): T;
   json(parse: (value: unknown) => unknown = (value) => value): unknown {
-    return parse(parseJson(this.text));
+    return parse(fromJsonText(this.text));
   }
 }
 
-function parseJson(text: string): unknown {
+function fromJsonText(text: string): unknown {
   try {
-    return JSON.parse(text);
+    return parseJson(text);
   } catch (error) {
     const message = `the value is not JSON: read its \`text\` or \`value\` instead (${String(error)})`;
     throw new PlacementError(message, "notJson", "notApplied", undefined, error);

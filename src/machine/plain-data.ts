@@ -2,6 +2,7 @@
 // would lose or change. An object that occurs twice is stored once, so a state behaves the same after a snapshot is restored.
 // Nothing here recurses, because a state may be deeper than the call stack.
 
+import { parseJson } from "../util/json.js";
 import {
   contentsOf,
   type Fields,
@@ -33,7 +34,7 @@ export function encodeValue(value: unknown, options: EncodeOptions = {}): string
 /** @throws SyntaxError or TypeError if `encodeValue` did not produce the text */
 export function decodeValue(text: string): unknown {
   if (text === "") return undefined;
-  const json: unknown = JSON.parse(text);
+  const json = parseJson(text);
   return text.includes('{"$":') ? new ValueDecoder().decode(json) : json;
 }
 

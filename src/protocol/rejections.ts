@@ -3,6 +3,7 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { CommandRejectionSchema } from "../gen/service_pb.js";
 import { toJson } from "../raft/core/json-view.js";
+import { parseJson } from "../util/json.js";
 import { CommandRejected } from "./command-rejected.js";
 
 /** gRPC sends details in a trailer, in base64, and many clients accept only 8 KiB of trailers. */
@@ -19,7 +20,7 @@ export function rejectionOf(error: unknown): CommandRejected | undefined {
   if (!(error instanceof ConnectError)) return undefined;
   const [found] = error.findDetails(CommandRejectionSchema);
   if (found === undefined) return undefined;
-  const details: unknown = found.detailsJson === "" ? undefined : JSON.parse(found.detailsJson);
+  const details = found.detailsJson === "" ? undefined : parseJson(found.detailsJson);
   return new CommandRejected(found.command, found.code, error.rawMessage, details);
 }
 

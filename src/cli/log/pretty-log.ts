@@ -1,5 +1,6 @@
 // Formats a node's JSON log as readable lines, for nodes that run in a terminal.
 
+import { parseJson } from "../../util/json.js";
 import type { Colour, Paint } from "../colours.js";
 import { printableLine } from "../printable.js";
 
@@ -33,7 +34,7 @@ export function prettyLine(line: string, paint: Paint): string {
 
 function fieldsOf(line: string): Readonly<Record<string, unknown>> | undefined {
   try {
-    const fields: unknown = JSON.parse(line);
+    const fields = parseJson(line);
     return typeof fields === "object" && fields !== null ? { ...fields } : undefined;
   } catch {
     return undefined;

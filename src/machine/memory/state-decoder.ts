@@ -1,6 +1,7 @@
 // Does what `decodeValue` does, for a text that arrives in pieces which may end anywhere. Only the containers that span pieces are
-// opened and closed here. The members between their brackets go to `JSON.parse`, which is faster and builds smaller objects.
+// opened and closed here. The members between their brackets go to `parseJson`, which is faster and builds smaller objects.
 
+import { endOfString, parseJson } from "../../util/json.js";
 import type { Work } from "../../util/work.js";
 import { contentsOf, fill, kindOf } from "../object-kinds.js";
 import { ValueDecoder } from "../value-decoder.js";
@@ -10,7 +11,6 @@ const QUOTE = 0x22;
 const DOLLAR = 0x24;
 const COMMA = 0x2c;
 const OPEN_LIST = 0x5b;
-const BACKSLASH = 0x5c;
 const CLOSE_LIST = 0x5d;
 const OPEN_FIELDS = 0x7b;
 const CLOSE_FIELDS = 0x7d;
@@ -93,8 +93,10 @@ export class StateDecoder {
     const members = text.slice(text.startsWith(",") ? 1 : 0, text.endsWith(",") ? -1 : undefined);
     if (members === "") return;
     const open = this.#open.at(-1) as OpenContainer;
-    const parsed: unknown[] =
-      open.end === "}" ? contentsOf(JSON.parse(`{${members}}`), "object") : JSON.parse(`[${members}]`);
+    const parsed =
+      open.end === "}"
+        ? contentsOf(parseJson(`{${members}}`) as object, "object")
+        : (parseJson(`[${members}]`) as unknown[]);
     const contents = open.unpaired;
     for (const json of parsed) contents.push(this.#values.decode(json));
     const kind = kindOf(open.object);
@@ -138,16 +140,6 @@ function scan(text: string, limit: number): { readonly brackets: number[]; reado
 function openingAt(text: string, at: number): string | undefined {
   OPENING.lastIndex = at;
   return OPENING.exec(text)?.[0];
-}
-
-/** Returns the position behind the string that begins at `start`, or -1. */
-function endOfString(text: string, start: number): number {
-  for (let end = indexAfter(text, '"', start + 1); end !== -1; end = indexAfter(text, '"', end)) {
-    let backslashes = 0;
-    while (text.charCodeAt(end - 2 - backslashes) === BACKSLASH) backslashes += 1;
-    if (backslashes % 2 === 0) return end;
-  }
-  return -1;
 }
 
 function indexAfter(text: string, character: string, from: number): number {

@@ -4,7 +4,9 @@ import {
   create,
   type DescMessage,
   fromBinary,
+  fromJson,
   fromJsonString,
+  type JsonValue,
   type JsonWriteOptions,
   type Message,
   type MessageInitShape,
@@ -13,6 +15,7 @@ import {
 import { reflect } from "@bufbuild/protobuf/reflect";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
+import { hasEscapedKey, parseJson } from "../../util/json.js";
 import { decodeMessage, encodeMessage } from "../../util/protobuf/codec.js";
 import { messageOf } from "../../util/thrown.js";
 import type { Encoded } from "../wire/byte-chain.js";
@@ -72,7 +75,10 @@ export function jsonCodec(defaults: Partial<JsonWriteOptions>): Codec {
     decode: (schema, bytes, { jsonOptions }) => {
       try {
         const text = holdsAnyJson(schema) ? new TextDecoder().decode(bytes) : withExactNumbers(bytes);
-        return fromJsonString(schema, text, { ignoreUnknownFields: true, ...jsonOptions });
+        const options = { ignoreUnknownFields: true, ...jsonOptions };
+        // `fromJsonString` may misread a key with an escape, but `fromJson` cannot refuse duplicate keys.
+        const message = fromJsonString(schema, text, options);
+        return hasEscapedKey(text) ? fromJson(schema, parseJson(text) as JsonValue, options) : message;
       } catch (error) {
         throw new ConnectError(messageOf(error).slice(0, MAX_PROBLEM_LENGTH), Code.InvalidArgument);
       }

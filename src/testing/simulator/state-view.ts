@@ -4,6 +4,7 @@
 import { EventEmitter } from "node:events";
 import { types } from "node:util";
 import { deserialize } from "node:v8";
+import { parseJson } from "../../util/json.js";
 
 /** One line for each value. Equal states have equal views. */
 export type StateView = string;
@@ -25,7 +26,7 @@ export function viewOf(roots: Readonly<Record<string, unknown>>): StateView {
 /** Decodes the usual formats, because equal states can have different bytes in them. */
 export function decodeSnapshot(body: Buffer): unknown {
   try {
-    return body[0] === V8_HEADER ? deserialize(body) : JSON.parse(body.toString());
+    return body[0] === V8_HEADER ? deserialize(body) : parseJson(body.toString());
   } catch {
     return body;
   }
