@@ -372,9 +372,8 @@ export class Runtime implements NodeContext {
   }
 
   async #end(errorOf: CallErrorOf): Promise<void> {
-    if (!this.#ended) this.sleep?.resign(this.state === "failed");
+    this.sleep?.halt(this.state === "failed");
     this.#ended = true;
-    this.sleep?.halt();
     this.comparison?.halt();
     this.#ticker.stop();
     this.#spaceMonitor.stop();

@@ -482,8 +482,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "loss of a sleeping group's leader not detected",
     why: "TiKV: the members of a hibernated region wait for a leader that is gone",
-    find: "if (!isAlive && id === leaderOf(raft)) {",
-    replace: "if (!isAlive && id !== leaderOf(raft)) {",
+    find: "if (!isAlive && id === leaderOf(node.raft)) {",
+    replace: "if (!isAlive && id !== leaderOf(node.raft)) {",
     theme: "sleeping groups",
   },
   {

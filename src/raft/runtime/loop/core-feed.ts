@@ -41,8 +41,13 @@ export class CoreFeed {
   ) {}
 
   feed(): void {
+    const { sleep } = this.parts;
+    if (sleep === undefined) this.#feedAll();
+    else sleep.around(() => this.#feedAll());
+  }
+
+  #feedAll(): void {
     const { node, requests, sleep, leaderLoss, loop } = this.parts;
-    sleep?.beginTurn();
     this.#feedMessages();
     this.#feedReports();
     // A message of the leader that is still queued would end the early election. A sleeping group waits for its turn.
@@ -51,7 +56,6 @@ export class CoreFeed {
     // Group commit: proposals cannot be written before the write in flight ends, so they may share their messages too.
     const isCollecting = requests.prefersLargerBatch && loop.wakeAfterWrite();
     requests.flush(node, loop.acceptsEntries && !isCollecting);
-    sleep?.endTurn();
   }
 
   #feedMessages(): void {

@@ -81,6 +81,11 @@ class Member {
     this.core.settle();
   }
 
+  /** Runs a turn without input. */
+  runTurn(): void {
+    this.sleep.around(() => {});
+  }
+
   tick(times = 1): void {
     for (let tick = 0; tick < times; tick += 1) {
       this.core.tick();
@@ -176,16 +181,14 @@ describe("a follower", () => {
   test("sends its commit index to the others when a call wakes it", () => {
     const member = asleep(follower());
     member.sleep.interrupt();
-    member.sleep.beginTurn();
+    member.runTurn();
     const fields = { from: 2n, term: 2n, commit: 2n, context: WAKE_UP };
     expect(member.sent).toEqual([1n, 3n, 4n, 5n].map((to) => newMessage(MsgHeartbeatResponse, to, fields)));
   });
 
   test("wakes when it starts an election, which needs ticks", () => {
     const member = asleep(follower());
-    member.sleep.beginTurn();
-    member.core.node.campaign();
-    member.sleep.endTurn();
+    member.sleep.around(() => member.core.node.campaign());
     expect([member.sleep.isAsleep, member.steps]).toEqual([false, ["stop", "pause", "start", "resume"]]);
   });
 
@@ -193,7 +196,7 @@ describe("a follower", () => {
     const member = asleep(follower());
     member.liveness.lose(3n);
     for (const id of [3n, 1n]) member.liveness.revive(id);
-    member.sleep.beginTurn();
+    member.runTurn();
     expect(member.sleep.isAsleep).toBe(true);
   });
 
@@ -211,7 +214,7 @@ describe("a follower", () => {
 
   test("wakes no other member when it stops", () => {
     const member = asleep(follower());
-    member.sleep.resign();
+    member.sleep.halt(false);
     expect(member.sent).toEqual([]);
   });
 
@@ -236,8 +239,7 @@ describe("loss of the leader's process", () => {
   function loseLeader({ clock, liveness, sleep, leaderLoss }: Member): void {
     clock.jump(ELECTION_MS);
     liveness.lose(1n);
-    sleep.beginTurn();
-    leaderLoss.check();
+    sleep.around(() => leaderLoss.check());
   }
 
   test.each([
@@ -266,8 +268,7 @@ describe("loss of the leader's process", () => {
       member.hear(fromPeer(member.core, 3, MsgHeartbeat, { term: 3n, context }));
     const request = encodeSleepRequest({ round: 1, successor: 4n });
     const termsTold = () => {
-      member.sleep.beginTurn();
-      member.sleep.endTurn();
+      member.runTurn();
       return member.sent.splice(0).flatMap(({ to, term }) => (to === 1n ? term : []));
     };
     loseLeader(member);
