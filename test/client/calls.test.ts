@@ -121,6 +121,8 @@ test("a client that only watches discovers new members without reconnecting", as
 });
 
 test("a stale member list removes no newer member, unless the cluster id changes", async () => {
+  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+  onTestFinished(() => warn.mockRestore());
   const started = start(["a:1"]);
   const { cluster } = started;
   const learn = teacherOf(started);

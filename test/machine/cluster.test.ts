@@ -68,7 +68,7 @@ test("a first command that fails while the initial state is recorded is known no
 });
 
 test("raw bytes that look like entries of the library stop no node", async () => {
-  await using cluster = await testCluster({ machine });
+  await using cluster = await testCluster({ logger: SILENT, machine });
   const leader = await cluster.leader();
   const id = { session: "s".repeat(16), sequence: 1n, finishedBelow: 1n, knownRevision: 0n };
   const propose = (data: Uint8Array) => cluster.run(leader.raft.propose(data));

@@ -5,6 +5,7 @@ import { stateRecords } from "../../src/machine/contents.js";
 import { defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
 import { copyValue } from "../../src/machine/plain-data.js";
 import { openMachine } from "../../src/machine/typed-state-machine.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import type { StateContents } from "../../src/raft/runtime/ports.js";
 import { testCluster } from "../../src/testing.js";
 import { standalone } from "./support.js";
@@ -140,7 +141,7 @@ test("both kinds of typed machine quarantine a replica whose handler acted diffe
     }),
   ];
   for (const machine of machines) {
-    await using cluster = await testCluster({ machine });
+    await using cluster = await testCluster({ logger: SILENT, machine });
     await cluster.node(1).commands.add();
     await cluster.tick(100);
     const [diverged, ...others] = cluster.nodes.filter(({ raft }) => raft.isQuarantined);

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 import { defineMachine, type HeartbeatTracker, trackHeartbeats } from "../../src/machine/index.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { testCluster } from "../../src/testing.js";
 
 const machine = defineMachine({ initial: {}, commands: { remove: { apply() {} } } });
@@ -13,6 +14,7 @@ test("a silent session expires after a full timeout under the current leader", a
   };
   const options = { timeoutMs: 3_000, sessions: () => sessions, key: String, expire };
   await using cluster = await testCluster({
+    logger: SILENT,
     machine,
     onOpen: (node) => trackers.set(node.id, trackHeartbeats(node, options)),
   });

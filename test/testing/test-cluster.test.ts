@@ -6,6 +6,7 @@ import { z } from "zod";
 import { defineMachine } from "../../src/machine/index.js";
 import { encodeMessage } from "../../src/raft/core/index.js";
 import type { MemoryStateMachine } from "../../src/raft/runtime/memory-state-machine.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { intercept } from "../../src/testing/cluster/intercept.js";
 import { type MachineFactory, testCluster } from "../../src/testing.js";
 import { type List, list } from "./machines.js";
@@ -134,7 +135,7 @@ test("a state machine's storage survives a crash, and its timers do not", async 
 });
 
 test("a state machine that throws fails the next tick", async () => {
-  const cluster = await testCluster({ size: 1, machine: list });
+  const cluster = await testCluster({ logger: SILENT, size: 1, machine: list });
   await expect(cluster.node(1).propose("poison")).rejects.toThrow("poisoned");
   await expect(cluster.tick()).rejects.toThrow(/node 1 has failed: .*poisoned/);
 });
