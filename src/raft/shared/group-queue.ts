@@ -1,9 +1,9 @@
-// The one queue in which the groups of a process wait for work that thousands of them may need at once. A limited number of turns
+// The one queue in which the groups of a process wait for work that thousands of them may need at once. A limited number of jobs
 // run, and the next one begins when one ends, so the pace follows the work that completes. The limit grows while the event loop
-// is punctual, because the turns then wait for timers or the network, and shrinks when it is late. See docs/decisions/0021.
+// is punctual, because the jobs then wait for timers or the network, and shrinks when it is late. See docs/decisions/0021.
 
 /**
- * Why a group needs a turn, from the most urgent reason to the least.
+ * Why a group has a job to do, from the most urgent reason to the least.
  *
  * - `caller`: it is in use, and has no leader, is not open, or keeps a caller waiting.
  * - `overdue`: it has not finished its work while asleep, and no caller waits on this node.
@@ -11,20 +11,20 @@
  * - `open`: it is not open yet.
  * - `catchUp`: one of its replicas has started or returned.
  * - `routine`: it is healthy, and is balanced or checked.
- * - `retry`: its last turn has not helped.
+ * - `retry`: its last job has not helped.
  * - `compare`: its states are due for a comparison.
  */
-export type TurnReason = (typeof REASONS)[number];
+export type JobReason = (typeof REASONS)[number];
 
 const REASONS = ["caller", "overdue", "leader", "open", "catchUp", "routine", "retry", "compare"] as const;
 
-/** A group's place in the queue. */
-export interface Turn {
-  readonly reason: TurnReason;
+/** A piece of one group's work, from its request to its end. */
+export interface Job {
+  readonly reason: JobReason;
   readonly state: "waiting" | "running" | "ended";
-  /** Moves a waiting turn forward, if this reason is more urgent. */
-  promote(reason: TurnReason): void;
-  /** Ends the turn, or leaves the queue. */
+  /** Moves a waiting job forward, if this reason is more urgent. */
+  promote(reason: JobReason): void;
+  /** Ends the job, or leaves the queue. */
   end(): void;
 }
 
@@ -35,17 +35,17 @@ interface QueueClock {
 }
 
 interface Rule {
-  /** The share of the limit. One turn may always run, so that no reason starves. */
+  /** The share of the limit. One job may always run, so that no reason starves. */
   readonly share: number;
-  /** After this many election timeouts, a turn no longer counts against the limit. */
+  /** After this many election timeouts, a job no longer counts against the limit. */
   readonly timeouts: number;
-  /** The pause after a turn, as a multiple of its duration. Work that never runs out would otherwise fill the CPU. */
+  /** The pause after a job, as a multiple of its duration. Work that never runs out would otherwise fill the CPU. */
   readonly rest?: number;
-  /** A burst runs one turn at a time for this long. Groups with callers are electing then, and would share each round trip with it. */
+  /** A burst runs one job at a time for this long. Groups with callers are electing then, and would share each round trip with it. */
   readonly slowStartMs?: number;
 }
 
-const RULES: Readonly<Record<TurnReason, Rule>> = {
+const RULES: Readonly<Record<JobReason, Rule>> = {
   caller: { share: 1, timeouts: 5 },
   overdue: { share: 1 / 4, timeouts: 5 },
   leader: { share: 1, timeouts: 5, slowStartMs: 100 },
@@ -60,34 +60,34 @@ const MIN_LIMIT = 16;
 const FIRST_LIMIT = 32;
 const MAX_LIMIT = 256;
 const LIMIT_STEP = 8;
-/** What is left of a share while more urgent turns wait. */
+/** What is left of a share while more urgent jobs wait. */
 const YIELDING_SHARE = 1 / 4;
 const CHECK_INTERVAL_MS = 100;
 /** A write passes through about ten iterations of the event loops, so they must stay well below a tenth of an election timeout. */
 const MAX_DELAY_MS = 15;
 
-interface Entry extends Turn {
-  reason: TurnReason;
-  state: Turn["state"];
+interface Entry extends Job {
+  reason: JobReason;
+  state: Job["state"];
   startedMs: number;
-  readonly start: (turn: Turn) => void;
+  readonly start: (job: Job) => void;
 }
 
-class Lane {
+class Line {
   readonly waiting = new Set<Entry>();
   readonly running = new Set<Entry>();
   restsUntilMs = Number.NEGATIVE_INFINITY;
   slowUntilMs = Number.NEGATIVE_INFINITY;
-  /** When a turn last stopped waiting. */
+  /** When a job last stopped waiting. */
   waitedUntilMs = Number.NEGATIVE_INFINITY;
 }
 
 /** Limits how many groups of a process are opened, woken, balanced or compared at a time. */
 export class GroupQueue {
-  readonly #lanes: Partial<Record<TurnReason, Lane>> = {};
+  readonly #lines: Partial<Record<JobReason, Line>> = {};
   #limit = FIRST_LIMIT;
   #isDispatchDue = false;
-  /** Set while turns wait. */
+  /** Set while jobs wait. */
   #cancelCheck: (() => void) | undefined;
 
   /** @param maxLimit lets a simulation make a few groups compete as thousands would */
@@ -97,8 +97,8 @@ export class GroupQueue {
     private readonly maxLimit = MAX_LIMIT,
   ) {}
 
-  /** Calls `start` when it is the group's turn, which may be before this returns. `start` must not throw. */
-  request(reason: TurnReason, start: (turn: Turn) => void): Turn {
+  /** Calls `start` when the job may run, which may be before this returns. `start` must not throw. */
+  request(reason: JobReason, start: (job: Job) => void): Job {
     const entry: Entry = {
       reason,
       start,
@@ -111,31 +111,31 @@ export class GroupQueue {
     return entry;
   }
 
-  /** Runs `work` as one turn. */
-  run<T>(reason: TurnReason, work: () => Promise<T>): Promise<T> {
-    return new Promise<Turn>((start) => this.request(reason, start)).then((turn) => work().finally(turn.end));
+  /** Runs `work` as one job. */
+  run<T>(reason: JobReason, work: () => Promise<T>): Promise<T> {
+    return new Promise<Job>((start) => this.request(reason, start)).then((job) => work().finally(job.end));
   }
 
-  /** Returns how long no turn has been waiting for this reason. */
-  emptyForMs(reason: TurnReason): number {
-    const { waiting, waitedUntilMs } = this.#lane(reason);
+  /** Returns how long no job has been waiting for this reason. */
+  emptyForMs(reason: JobReason): number {
+    const { waiting, waitedUntilMs } = this.#line(reason);
     return waiting.size > 0 ? 0 : this.clock.nowMs() - waitedUntilMs;
   }
 
-  #lane(reason: TurnReason): Lane {
-    this.#lanes[reason] ??= new Lane();
-    return this.#lanes[reason];
+  #line(reason: JobReason): Line {
+    this.#lines[reason] ??= new Line();
+    return this.#lines[reason];
   }
 
-  get #mostUrgent(): TurnReason | undefined {
-    return REASONS.find((reason) => (this.#lanes[reason]?.waiting.size ?? 0) > 0);
+  get #mostUrgent(): JobReason | undefined {
+    return REASONS.find((reason) => (this.#lines[reason]?.waiting.size ?? 0) > 0);
   }
 
   #add(entry: Entry): void {
-    const lane = this.#lane(entry.reason);
-    const { waiting, running } = lane;
+    const line = this.#line(entry.reason);
+    const { waiting, running } = line;
     if (waiting.size + running.size === 0)
-      lane.slowUntilMs = this.clock.nowMs() + (RULES[entry.reason].slowStartMs ?? 0);
+      line.slowUntilMs = this.clock.nowMs() + (RULES[entry.reason].slowStartMs ?? 0);
     if (waiting.size === 0 && this.#freePlaces(entry.reason) > 0) {
       this.#start(entry);
       return;
@@ -144,7 +144,7 @@ export class GroupQueue {
     if (this.#cancelCheck === undefined) this.#scheduleCheck();
   }
 
-  #promote(entry: Entry, reason: TurnReason): void {
+  #promote(entry: Entry, reason: JobReason): void {
     if (entry.state !== "waiting" || !isMoreUrgent(reason, entry.reason)) return;
     this.#stopWaiting(entry);
     entry.reason = reason;
@@ -152,9 +152,9 @@ export class GroupQueue {
   }
 
   #stopWaiting(entry: Entry): void {
-    const lane = this.#lane(entry.reason);
-    if (!lane.waiting.delete(entry)) return;
-    lane.waitedUntilMs = this.clock.nowMs();
+    const line = this.#line(entry.reason);
+    if (!line.waiting.delete(entry)) return;
+    line.waitedUntilMs = this.clock.nowMs();
     const next = this.#mostUrgent;
     // The next burst may consist of more expensive work.
     if (next === undefined || next === "compare") this.#limit = Math.min(this.#limit, FIRST_LIMIT);
@@ -167,20 +167,20 @@ export class GroupQueue {
     this.#stopWaiting(entry);
     entry.state = "running";
     entry.startedMs = this.clock.nowMs();
-    this.#lane(entry.reason).running.add(entry);
+    this.#line(entry.reason).running.add(entry);
     entry.start(entry);
   }
 
   #end(entry: Entry): void {
-    const lane = this.#lane(entry.reason);
+    const line = this.#line(entry.reason);
     this.#stopWaiting(entry);
     entry.state = "ended";
-    if (!lane.running.delete(entry)) return;
+    if (!line.running.delete(entry)) return;
     const nowMs = this.clock.nowMs();
     const { rest = 0 } = RULES[entry.reason];
-    lane.restsUntilMs = nowMs + Math.min(rest * (nowMs - entry.startedMs), this.electionTimeoutMs);
-    if (lane.waiting.size === 0 || this.#isDispatchDue) return;
-    // Turns that never wait for I/O would block the event loop if they followed each other directly.
+    line.restsUntilMs = nowMs + Math.min(rest * (nowMs - entry.startedMs), this.electionTimeoutMs);
+    if (line.waiting.size === 0 || this.#isDispatchDue) return;
+    // Jobs that never wait for I/O would block the event loop if they followed each other directly.
     this.#isDispatchDue = true;
     this.clock.soon(() => {
       this.#isDispatchDue = false;
@@ -188,8 +188,8 @@ export class GroupQueue {
     });
   }
 
-  #freePlaces(reason: TurnReason): number {
-    const { running, restsUntilMs, slowUntilMs } = this.#lane(reason);
+  #freePlaces(reason: JobReason): number {
+    const { running, restsUntilMs, slowUntilMs } = this.#line(reason);
     const nowMs = this.clock.nowMs();
     if (nowMs < restsUntilMs) return 0;
     if (nowMs < slowUntilMs) return 1 - running.size;
@@ -201,7 +201,7 @@ export class GroupQueue {
   #dispatch(): void {
     for (const reason of REASONS) {
       let free = this.#freePlaces(reason);
-      for (const entry of this.#lane(reason).waiting) {
+      for (const entry of this.#line(reason).waiting) {
         if (free <= 0) break;
         free -= 1;
         this.#start(entry);
@@ -214,7 +214,7 @@ export class GroupQueue {
     this.#cancelCheck = this.clock.after(CHECK_INTERVAL_MS, () => {
       this.#scheduleCheck();
       this.#adaptLimit(this.clock.nowMs() - dueMs);
-      this.#forgetStuckTurns();
+      this.#forgetStuckJobs();
       this.#dispatch();
     });
   }
@@ -225,15 +225,15 @@ export class GroupQueue {
     else if (this.#mostUrgent !== "compare") this.#limit = Math.min(this.#limit + LIMIT_STEP, MAX_LIMIT);
   }
 
-  #forgetStuckTurns(): void {
+  #forgetStuckJobs(): void {
     for (const reason of REASONS) {
-      const { running } = this.#lane(reason);
+      const { running } = this.#line(reason);
       const stuckMs = this.clock.nowMs() - RULES[reason].timeouts * this.electionTimeoutMs;
       for (const entry of running) if (entry.startedMs <= stuckMs) running.delete(entry);
     }
   }
 }
 
-function isMoreUrgent(reason: TurnReason, other: TurnReason): boolean {
+function isMoreUrgent(reason: JobReason, other: JobReason): boolean {
   return REASONS.indexOf(reason) < REASONS.indexOf(other);
 }

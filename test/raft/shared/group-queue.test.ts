@@ -1,31 +1,31 @@
-// The order and the pace in which the groups of a process get their turns.
+// The order and the pace in which the groups of a process get their jobs.
 
 import { expect, test } from "vitest";
-import { GroupQueue, type Turn, type TurnReason } from "../../../src/raft/shared/group-queue.js";
+import { GroupQueue, type Job, type JobReason } from "../../../src/raft/shared/group-queue.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { delay } from "../../../src/util/delay.js";
 
 function setUp(maxLimit?: number) {
   const clock = new ManualClock();
   const queue = new GroupQueue(clock, 1_000, maxLimit);
-  const request = (reason: TurnReason, length: number): Turn[] =>
+  const request = (reason: JobReason, length: number): Job[] =>
     Array.from({ length }, () => queue.request(reason, () => {}));
   return { clock, queue, request };
 }
 
-const running = (turns: readonly Turn[]): number => turns.filter(({ state }) => state === "running").length;
+const running = (jobs: readonly Job[]): number => jobs.filter(({ state }) => state === "running").length;
 
-test("the next turn begins when one ends, and an empty queue has no timer", async () => {
+test("the next job begins when one ends, and an empty queue has no timer", async () => {
   const { clock, request } = setUp(1);
-  const turns = request("leader", 3);
-  turns[0]?.end();
+  const jobs = request("leader", 3);
+  jobs[0]?.end();
   await clock.settle();
-  expect(turns.map(({ state }) => state)).toEqual(["ended", "running", "waiting"]);
-  turns[2]?.end();
+  expect(jobs.map(({ state }) => state)).toEqual(["ended", "running", "waiting"]);
+  jobs[2]?.end();
   expect(clock.timerCount).toBe(0);
 });
 
-test("urgent turns do not wait for others, and slow them down without starving them", () => {
+test("urgent jobs do not wait for others, and slow them down without starving them", () => {
   const { request } = setUp(32);
   const [urgent, others] = [request("catchUp", 40), request("routine", 20)];
   expect([running(urgent), running(others)]).toEqual([32, 2]);
@@ -41,27 +41,27 @@ test("groups with callers get a head start on the elections of idle ones", async
   expect(running(idle)).toBe(8);
 });
 
-test("turns that never end do not block the queue", async () => {
+test("jobs that never end do not block the queue", async () => {
   const { clock, queue, request } = setUp(1);
-  const turns = request("catchUp", 3);
+  const jobs = request("catchUp", 3);
   expect(queue.emptyForMs("catchUp")).toBe(0);
   await clock.advance(11_000);
-  expect([running(turns), queue.emptyForMs("catchUp")]).toEqual([3, 1_000]);
+  expect([running(jobs), queue.emptyForMs("catchUp")]).toEqual([3, 1_000]);
 });
 
-test("more turns run at once while the event loop is punctual, and fewer when it is late", async () => {
+test("more jobs run at once while the event loop is punctual, and fewer when it is late", async () => {
   const { clock, request } = setUp();
-  const turns = request("catchUp", 1_000);
-  const atFirst = running(turns);
+  const jobs = request("catchUp", 1_000);
+  const atFirst = running(jobs);
   await clock.advance(1_000);
-  expect(running(turns)).toBeGreaterThan(2 * atFirst);
+  expect(running(jobs)).toBeGreaterThan(2 * atFirst);
   for (let stalls = 0; stalls < 3; stalls += 1) await clock.stall(200);
-  for (const turn of turns) if (turn.state === "running") turn.end();
+  for (const job of jobs) if (job.state === "running") job.end();
   await clock.settle();
-  expect(running(turns)).toBeLessThan(atFirst);
+  expect(running(jobs)).toBeLessThan(atFirst);
 });
 
-test("comparisons take a small share of the time, and each gets its turn", async () => {
+test("comparisons take a small share of the time, and each of them runs", async () => {
   const { clock, queue } = setUp();
   let done = 0;
   for (let group = 0; group < 20; group += 1)

@@ -11,7 +11,7 @@ import {
 } from "../../../gen/records/raft_pb.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, NodeId, Term } from "../../core/types.js";
-import type { GroupQueue, Turn } from "../../shared/group-queue.js";
+import type { GroupQueue, Job } from "../../shared/group-queue.js";
 import type { Applier } from "../loop/applier.js";
 import { isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
@@ -66,7 +66,7 @@ export class Comparison {
   #part: Part | undefined;
   /** The state machine's `changeChecksum` in the previous round. */
   #baseline: { readonly index: LogIndex; readonly checksum: number } | undefined;
-  #turn: Turn | undefined;
+  #job: Job | undefined;
   #cancelTimer: Cancel | undefined;
   #isHalted = false;
 
@@ -115,7 +115,7 @@ export class Comparison {
 
   /** Sets a timer for the next round of a sleeping group, if it needs one. */
   rested(): void {
-    if (this.#cancelTimer !== undefined || this.#turn?.state === "waiting" || !this.#mayRequest) return;
+    if (this.#cancelTimer !== undefined || this.#job?.state === "waiting" || !this.#mayRequest) return;
     const { clock, isLeader } = this.context;
     this.#followLeader();
     const dueMs = this.#schedule.nextRequestMs(isLeader);
@@ -149,7 +149,7 @@ export class Comparison {
     if (!this.#isHalted) ScanShare.of(this.context.clock).replicas -= 1;
     this.#isHalted = true;
     this.#cancelTimer?.();
-    this.#turn?.end();
+    this.#job?.end();
     this.#leaveRound();
   }
 
@@ -170,13 +170,13 @@ export class Comparison {
 
   #requestIfDue(): void {
     const { queue, standing } = this.parts;
-    if (this.#turn?.state === "waiting" || this.#dueRequest === undefined) return;
-    this.#turn?.end();
+    if (this.#job?.state === "waiting" || this.#dueRequest === undefined) return;
+    this.#job?.end();
     // A quarantined replica serves nobody until it has been compared again.
     if (queue === undefined || standing.isQuarantined) this.#requestScheduled();
     else {
-      this.#turn = queue.request("compare", (turn) => {
-        if (!this.#requestScheduled()) turn.end();
+      this.#job = queue.request("compare", (job) => {
+        if (!this.#requestScheduled()) job.end();
       });
     }
   }
@@ -184,7 +184,7 @@ export class Comparison {
   /** Returns whether a round was still due. */
   #requestScheduled(): boolean {
     const kind = this.#dueRequest;
-    // In a sleeping group, a turn of the node starts the watchdog, which leads to `rested` again.
+    // In a sleeping group, a cycle of the node starts the watchdog, which leads to `rested` again.
     if (this.parts.queue !== undefined) this.context.wake();
     if (kind === undefined) return false;
     this.#schedule.requested();
@@ -193,8 +193,8 @@ export class Comparison {
   }
 
   /** A round serves all members, whichever has requested it. */
-  #endTurnAfterRound(): void {
-    if (!this.#isTakingPart && this.#rounds?.isBusy !== true) this.#turn?.end();
+  #endJobAfterRound(): void {
+    if (!this.#isTakingPart && this.#rounds?.isBusy !== true) this.#job?.end();
   }
 
   #followLeader(): void {
@@ -233,7 +233,7 @@ export class Comparison {
     else if (step === Step.REPORT) this.#rounds?.reported(from, signal);
     else if (step === Step.ANNOUNCE && from === this.context.leaderId) this.#announced(from, signal);
     else if (step === Step.RESULT && from === this.#part?.leader) this.#concluded(this.#part, signal);
-    if (step === Step.REPORT) this.#endTurnAfterRound();
+    if (step === Step.REPORT) this.#endJobAfterRound();
   }
 
   #announced(leader: NodeId, { round, index, quick }: ComparisonSignal): void {
@@ -303,7 +303,7 @@ export class Comparison {
   #report(part: Part, digest: StateDigest | undefined): void {
     part.phase = "reported";
     this.#send(part.leader, { step: Step.REPORT, round: part.round, ...(digest && { digest }) });
-    this.#endTurnAfterRound();
+    this.#endJobAfterRound();
   }
 
   #concluded(part: Part, { round, index, majority, differing }: ComparisonSignal): void {

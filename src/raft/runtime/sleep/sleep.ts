@@ -14,7 +14,7 @@
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { leaderOf } from "../../core/raft/state.js";
 import type { NodeId } from "../../core/types.js";
-import type { TurnReason } from "../../shared/group-queue.js";
+import type { JobReason } from "../../shared/group-queue.js";
 import { isFromLeader, type LeaderLossDetector } from "../leader-loss.js";
 import type { Ticker } from "../loop/ticker.js";
 import { BOOTSTRAP_TERM } from "../membership/membership.js";
@@ -102,7 +102,7 @@ export class Sleep {
     return isSleeping(this.#state) && !this.#activity.isInUse;
   }
 
-  /** A member begins asleep, and looks for its leader when its turn comes. */
+  /** A member begins asleep, and looks for its leader when its job begins. */
   begin(): void {
     if (this.#members.isOutsider) {
       this.parts.ticker.start();
@@ -142,7 +142,7 @@ export class Sleep {
     else this.#wakeSoon();
   }
 
-  /** Wakes the node after a call has failed. If the leader seems alive, overload is the likely cause, so the node waits for a turn. */
+  /** Wakes the node after a call has failed. If the leader seems alive, overload is the likely cause, so the node waits in the queue. */
   callFailed(): void {
     this.use();
     this.#workFailed();
@@ -194,14 +194,14 @@ export class Sleep {
 
   /** The core has counted a tick. */
   ticked(): void {
-    if (this.#alarm.ticked()) this.#turnExpired();
+    if (this.#alarm.ticked()) this.#jobExpired();
     if (this.#leads) {
       this.#agreement.ticked(this.#activity.isIdle && !this.#needsSuccessor);
       if (this.#agreement.isComplete) this.#fallAsleep();
       return;
     }
     // A node that waits to be added, or was removed, sleeps until a message arrives.
-    if (this.#members.isOutsider ? this.parts.isRemoved() || this.#activity.isIdle : this.#yieldsTurn())
+    if (this.#members.isOutsider ? this.parts.isRemoved() || this.#activity.isIdle : this.#yieldsToOthers())
       this.#fallAsleep();
     else if (this.#missesHeartbeats) this.#members.wake();
   }
@@ -242,15 +242,15 @@ export class Sleep {
     return true;
   }
 
-  /** Whether this node stops looking for a leader until its next turn. */
-  #yieldsTurn(): boolean {
+  /** Whether this node stops looking for a leader until its next job. */
+  #yieldsToOthers(): boolean {
     if (this.#members.hasLeader || this.#activity.isInUse) return false;
     if (!this.#alarm.isRetrying && !this.#members.hasAliveQuorum) this.#alarm.set("retry");
     return this.#alarm.isPostponed;
   }
 
   /** A group that still lacks its leader or a member may never get it, so it must take turns with others of its kind. */
-  #turnExpired(): void {
+  #jobExpired(): void {
     const isStuck = this.#leads ? this.#members.hasSilentMember : !this.#members.hasLeader;
     if (isStuck) this.#alarm.set("retry");
     else this.#alarm.clear();
@@ -292,7 +292,7 @@ export class Sleep {
     this.#state = { ...state, quorumLostMs: state.quorumLostMs ?? this.context.clock.nowMs() };
   }
 
-  /** Handles a heartbeat response on a node that does not lead. Returns whether it is a resignation that waits for a turn. */
+  /** Handles a heartbeat response on a node that does not lead. Returns whether it is a resignation that waits in the queue. */
   #handleResignation(message: Message): boolean {
     const { node, leaderLoss } = this.parts;
     if (!says(message, WAKE_UP) || message.from !== leaderOf(node.raft)) return false;
@@ -313,7 +313,7 @@ export class Sleep {
   }
 
   /** Why this sleeping node needs to wake, if it does. */
-  #need(): TurnReason | undefined {
+  #need(): JobReason | undefined {
     const members = this.#members;
     if (members.isOutsider) return undefined;
     if (!members.hasLeader) return members.hasAliveQuorum ? "catchUp" : "retry";
@@ -382,7 +382,7 @@ export class Sleep {
     else if (!othersAreAwake && role.kind !== "candidate" && term > BOOTSTRAP_TERM) this.#members.wake();
   }
 
-  /** A leader that has waited for its turn without a quorum steps down no later than if it had been awake. */
+  /** A leader that has waited in the queue without a quorum steps down no later than if it had been awake. */
   #countTicksSince(quorumLostMs: number): void {
     const { node, electionTimeoutMs } = this.parts;
     // The core checks the quorum once per election timeout, and the first check still counts earlier responses.

@@ -15,7 +15,7 @@ import {
   type ReturningLog,
 } from "../../../raft/runtime/membership/readmission.js";
 import type { StateMachine } from "../../../raft/runtime/ports.js";
-import type { GroupQueue, Turn, TurnReason } from "../../../raft/shared/group-queue.js";
+import type { GroupQueue, Job, JobReason } from "../../../raft/shared/group-queue.js";
 import { isDamage } from "../../../raft/storage/storage-fault.js";
 import { syncFolder } from "../../../raft/storage/storage-files.js";
 import { toError } from "../../../util/thrown.js";
@@ -59,8 +59,8 @@ export class HostedGroups<M extends StateMachine> {
   readonly #settingsOf: (id: GroupId) => GroupSettings<M>;
   readonly #places = new Map<GroupId, Place<M>>();
   readonly #removing = new Map<GroupId, Promise<void>>();
-  /** The turns of the groups that are being opened. */
-  readonly #turns = new Map<GroupId, Turn>();
+  /** The jobs of the groups that are being opened. */
+  readonly #jobs = new Map<GroupId, Job>();
   /** When all groups found at startup had been opened or had failed to open. */
   #openedMs: number | undefined;
   #isClosing = false;
@@ -90,7 +90,7 @@ export class HostedGroups<M extends StateMachine> {
    * @param reason `open` for groups that are opened in bulk
    * @throws the same errors as `embedRaftNode`, StorageFault `removed`, or the error that has stopped all groups
    */
-  async open(id: GroupId, begin: GroupBootstrap, reason: TurnReason = "caller"): Promise<OpenGroup<M>> {
+  async open(id: GroupId, begin: GroupBootstrap, reason: JobReason = "caller"): Promise<OpenGroup<M>> {
     const open = await this.#openOnce(id, begin, reason);
     const { bootstrapId } = open.started.node.membership;
     if (begin.state === undefined || bootstrapId === undefined || hasInitialState(bootstrapId)) return open;
@@ -100,13 +100,13 @@ export class HostedGroups<M extends StateMachine> {
     );
   }
 
-  async #openOnce(id: GroupId, begin: GroupBootstrap, reason: TurnReason): Promise<OpenGroup<M>> {
+  async #openOnce(id: GroupId, begin: GroupBootstrap, reason: JobReason): Promise<OpenGroup<M>> {
     this.requireOpen();
     await this.#removing.get(id);
     this.requireOpen();
     const known = this.#places.get(id);
     if (known !== undefined && known.state !== "failed") {
-      this.#turns.get(id)?.promote(reason);
+      this.#jobs.get(id)?.promote(reason);
       const open = await known.opening;
       if (!lacks(open, begin)) return open;
       // A concurrent caller may have reopened the group first.
@@ -205,7 +205,7 @@ export class HostedGroups<M extends StateMachine> {
   /** Returns the group if it is open. If it waits to be opened, it goes first, because a caller needs it. */
   findForCall(id: GroupId): OpenGroup<M> | undefined {
     const open = this.#places.get(id)?.open;
-    if (open === undefined) this.#turns.get(id)?.promote("caller");
+    if (open === undefined) this.#jobs.get(id)?.promote("caller");
     return open;
   }
 
@@ -300,18 +300,18 @@ export class HostedGroups<M extends StateMachine> {
     id: GroupId,
     begin: GroupBootstrap,
     before: Place<M> | undefined,
-    reason: TurnReason,
+    reason: JobReason,
   ): Promise<OpenGroup<M>> {
     await before?.open?.close();
-    const started = new Promise<Turn>((start) => this.#turns.set(id, this.#queue.request(reason, start)));
-    const waits = this.#turns.get(id)?.state === "waiting";
-    const turn = await started;
+    const started = new Promise<Job>((start) => this.#jobs.set(id, this.#queue.request(reason, start)));
+    const waits = this.#jobs.get(id)?.state === "waiting";
+    const job = await started;
     try {
       if (waits) this.requireOpen();
       return await openGroup(this.#host, id, this.#settingsOf(id), begin);
     } finally {
-      this.#turns.delete(id);
-      turn.end();
+      this.#jobs.delete(id);
+      job.end();
     }
   }
 
