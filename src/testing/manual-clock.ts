@@ -36,7 +36,7 @@ export class ManualClock implements Clock {
     return this.#timers.size;
   }
 
-  /** Runs all work that needs no time to pass: turns of nodes, message deliveries, log writes and promise callbacks. */
+  /** Runs all work that needs no time to pass: cycles of nodes, message deliveries, log writes and promise callbacks. */
   async settle(): Promise<void> {
     for (let rounds = 0; rounds < 10_000; rounds += 1) {
       await drainMicrotasks();

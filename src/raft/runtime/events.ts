@@ -1,4 +1,4 @@
-// Delivers a node's events to listeners and streams. Listeners run inside the node's turn, so they must return quickly. Their
+// Delivers a node's events to listeners and streams. Listeners run inside the node's cycle, so they must return quickly. Their
 // errors are logged and not rethrown. Streams can be read at any pace.
 
 import { withJson } from "../core/json-view.js";

@@ -88,7 +88,7 @@ export class LeaderLossDetector {
     if (this.#namedSuccessor !== undefined) this.#report();
   }
 
-  /** Must be called in every turn, after the messages. */
+  /** Must be called in every cycle, after the messages. */
   check(): void {
     const { node, clock, isDown, electionTimeoutMs, leaseMs } = this.parts;
     const { role, earlyElection } = node.raft;

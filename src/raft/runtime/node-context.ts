@@ -1,4 +1,4 @@
-// The interface that a node offers to its parts: its current state, and ways to schedule a turn or fail the node.
+// The interface that a node offers to its parts: its current state, and ways to schedule a cycle or fail the node.
 
 import type { NodeId, Term } from "../core/types.js";
 import type { NodeMetrics } from "./metrics.js";
@@ -15,7 +15,7 @@ export interface NodeContext {
   /** Undefined if no leader is known. */
   readonly leaderId: NodeId | undefined;
   readonly space: SpaceState;
-  /** Schedules a turn after the pending events have been handled. */
+  /** Schedules a cycle after the pending events have been handled. */
   wake(): void;
   /** Fails the node. It acknowledges nothing afterwards and only waits to be stopped. */
   fail(cause: unknown): void;

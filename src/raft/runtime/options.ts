@@ -29,7 +29,7 @@ import type { TraceProposal } from "./tracing.js";
 
 /** Limits on the queues, batches and timeouts of a node. */
 export interface NodeLimits {
-  /** Maximum number of peer messages queued for the node's next turn. Default 8,192. */
+  /** Maximum number of peer messages queued for the node's next cycle. Default 8,192. */
   readonly inboxCapacityMessages: number;
   /** Maximum total size of the queued peer messages. Default 64 MiB. */
   readonly inboxCapacityBytes: number;

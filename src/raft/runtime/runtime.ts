@@ -1,4 +1,4 @@
-// Wires a node's parts together and runs its turns. Outside input is only queued, and wakes the node. In its next turn the node
+// Wires a node's parts together and runs its cycles. Outside input is only queued, and wakes the node. In its next cycle the node
 // passes all of it to the core, and the Ready loop processes the output.
 
 import { inMicrotask } from "../../util/microtask.js";
@@ -332,7 +332,7 @@ export class Runtime implements NodeContext {
   wake(): void {
     if (this.#scheduled || this.#ended) return;
     this.#scheduled = true;
-    this.clock.soon(this.#turn);
+    this.clock.soon(this.#cycle);
   }
 
   fail(cause: unknown): void {
@@ -576,10 +576,10 @@ export class Runtime implements NodeContext {
   #wakeForMessages(): void {
     if (this.#scheduled) return;
     this.#scheduled = true;
-    inMicrotask(this.#turn);
+    inMicrotask(this.#cycle);
   }
 
-  readonly #turn = (): void => {
+  readonly #cycle = (): void => {
     this.#scheduled = false;
     if (this.#ended) return;
     try {
@@ -587,9 +587,9 @@ export class Runtime implements NodeContext {
       if (this.isAsleep ? this.isQuarantined || !this.#health.isFitToLead : this.#ticker.isDue)
         this.#checkHealth();
       this.#node.deferElections(this.applyLag.lags() || !this.#health.isFitToLead);
-      this.#loop.beginTurn();
+      this.#loop.beginCycle();
       if (this.#loop.hasCapacity) this.#feed.feed();
-      this.#loop.endTurn();
+      this.#loop.endCycle();
     } catch (error) {
       this.fail(error);
     }

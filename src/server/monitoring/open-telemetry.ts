@@ -65,7 +65,7 @@ function propagationOf({ context, propagation, trace }: Api): TracePropagation {
 }
 
 function proposalTrace(api: Api, tracer: OpenTelemetry.Tracer, propose: OpenTelemetry.Span): ProposalTrace {
-  // The node works on many commands in one turn, so the active context says nothing about this one.
+  // The node works on many commands in one cycle, so the active context says nothing about this one.
   const parent = api.trace.setSpan(api.ROOT_CONTEXT, propose);
   let phase: OpenTelemetry.Span | undefined;
   const begin = (name: string): void => {

@@ -1,6 +1,6 @@
 // Applies committed entries to the state machine in order, one call at a time, concurrently with disk and network I/O. A
 // membership change is a barrier: no later entry is applied until the new membership is durable and in effect. The applier works in
-// steps, and waits only for a step that returns a promise. A synchronous state machine therefore responds within the same turn.
+// steps, and waits only for a step that returns a promise. A synchronous state machine therefore responds within the same cycle.
 
 import { type ConfState, type Entry, EntryType, type Snapshot } from "../../../gen/eraftpb_pb.js";
 import { inMicrotask } from "../../../util/microtask.js";
@@ -166,7 +166,7 @@ export class Applier {
    */
   stopAt(index: LogIndex, run: Stop["run"]): void {
     this.#stop = { index, run };
-    // The caller may be in the middle of a turn.
+    // The caller may be in the middle of a cycle.
     inMicrotask(() => this.#start());
   }
 

@@ -33,7 +33,7 @@ export class ApplyHandler implements ApplyObserver {
   constructor(
     private readonly context: ApplyContext,
     /** Called when there may be a new Ready. */
-    private readonly scheduleTurn: () => void,
+    private readonly scheduleCycle: () => void,
   ) {}
 
   entryApplied(entry: Entry, result: Uint8Array | undefined): void {
@@ -92,7 +92,7 @@ export class ApplyHandler implements ApplyObserver {
     requests.reads.applied();
     requests.proposals.progressed(index);
     snapshotting.progressed(index);
-    this.scheduleTurn();
+    this.scheduleCycle();
   }
 
   /**

@@ -1,8 +1,8 @@
-// Delays commit notices (appends with no entries, only a newer commit index) by one turn. Under load, the response to one batch
+// Delays commit notices (appends with no entries, only a newer commit index) by one cycle. Under load, the response to one batch
 // triggers the next batch, whose append supersedes the notice. The notice is then never sent, stored or acknowledged, which saves
 // half of a busy group's messages. Omitting a notice is as safe as losing one.
 //
-// Sequential writes are more than a turn apart. A follower with no callers waiting for applied entries marks its acknowledgements
+// Sequential writes are more than a cycle apart. A follower with no callers waiting for applied entries marks its acknowledgements
 // as deferrable, and its notices then wait for the next append or heartbeat. The core knows nothing of this agreement between
 // runtimes. A peer that does not send the mark is notified without the extra delay.
 
@@ -19,13 +19,13 @@ interface Peer {
   /** The newest notice that has not been sent. */
   notice: Message | undefined;
   /** What the notice waits for. */
-  until: "endOfTurn" | "nextTurn" | "timeout";
+  until: "endOfCycle" | "nextCycle" | "timeout";
   sinceMs: number;
 }
 
 export interface CommitNoticesOptions {
   readonly clock: Pick<Clock, "nowMs" | "after">;
-  /** Schedules a turn. Without one, held notices would never be sent. */
+  /** Schedules a cycle. Without one, held notices would never be sent. */
   readonly wake: () => void;
   /** Whether a peer must be notified promptly even if it allows deferral. */
   readonly isUrgent: (to: NodeId) => boolean;
@@ -33,7 +33,7 @@ export interface CommitNoticesOptions {
 
 export class CommitNotices {
   readonly #peers = new Map<NodeId, Peer>();
-  /** Whether a notice may be waiting for a turn. Most turns have none. */
+  /** Whether a notice may be waiting for a cycle. Most cycles have none. */
   #isPending = false;
   #cancelTimer: Cancel | undefined;
 
@@ -47,7 +47,7 @@ export class CommitNotices {
     const peer = allowsDelay ? this.#peerOf(from) : this.#peers.get(from);
     if (peer === undefined) return;
     peer.allowsDelay = allowsDelay;
-    if (!allowsDelay && isDelayed(peer)) this.#sendNextTurn(peer);
+    if (!allowsDelay && isDelayed(peer)) this.#sendNextCycle(peer);
   }
 
   /** Holds back the notices and returns the messages to send now. */
@@ -55,21 +55,21 @@ export class CommitNotices {
     return messages.filter(this.#isSentNow);
   }
 
-  /** Makes the notices of earlier turns due at the end of this one. */
-  beginTurn(): void {
+  /** Makes the notices of earlier cycles due at the end of this one. */
+  beginCycle(): void {
     if (!this.#isPending) return;
-    for (const peer of this.#peers.values()) if (peer.until === "nextTurn") peer.until = "endOfTurn";
+    for (const peer of this.#peers.values()) if (peer.until === "nextCycle") peer.until = "endOfCycle";
   }
 
-  /** Returns the due notices that no append superseded in this turn. */
-  endTurn(): readonly Message[] {
+  /** Returns the due notices that no append superseded in this cycle. */
+  endCycle(): readonly Message[] {
     const due: Message[] = [];
     if (!this.#isPending) return due;
     this.#isPending = false;
     for (const peer of this.#peers.values()) {
       if (peer.notice === undefined) continue;
-      this.#isPending ||= peer.until === "nextTurn";
-      if (peer.until !== "endOfTurn") continue;
+      this.#isPending ||= peer.until === "nextCycle";
+      if (peer.until !== "endOfCycle") continue;
       due.push(peer.notice);
       peer.notice = undefined;
     }
@@ -106,7 +106,7 @@ export class CommitNotices {
     peer.notice = notice;
     // A notice inherits the deadline of the one that it replaces, or a stream of notices could delay the last one forever.
     if (!isFirst && peer.until !== "timeout") return;
-    if (!peer.allowsDelay || this.options.isUrgent(notice.to)) this.#sendNextTurn(peer);
+    if (!peer.allowsDelay || this.options.isUrgent(notice.to)) this.#sendNextCycle(peer);
     else if (isFirst) {
       peer.until = "timeout";
       peer.sinceMs = this.options.clock.nowMs();
@@ -114,8 +114,8 @@ export class CommitNotices {
     }
   }
 
-  #sendNextTurn(peer: Peer): void {
-    peer.until = "nextTurn";
+  #sendNextCycle(peer: Peer): void {
+    peer.until = "nextCycle";
     this.#isPending = true;
     this.options.wake();
   }
@@ -133,7 +133,7 @@ export class CommitNotices {
       if (!isDelayed(peer)) continue;
       const remainingMs = peer.sinceMs + COMMIT_NOTICE_DELAY_MS - nowMs;
       // Timers may fire slightly early relative to the clock.
-      if (remainingMs < 1) this.#sendNextTurn(peer);
+      if (remainingMs < 1) this.#sendNextCycle(peer);
       else nextMs = Math.min(nextMs, remainingMs);
     }
     if (nextMs !== Number.POSITIVE_INFINITY) this.#watch(nextMs);

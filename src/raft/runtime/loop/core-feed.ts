@@ -1,4 +1,4 @@
-// Feeds the core the input that arrived since the last turn: messages, then ticks, then callers' requests. Messages come first
+// Feeds the core the input that arrived since the last cycle: messages, then ticks, then callers' requests. Messages come first
 // because a queued heartbeat must count before the time that passed while it waited.
 
 import type { RawNode } from "../../core/raw-node.js";
@@ -14,8 +14,8 @@ import type { MessageGate } from "./message-gate.js";
 import type { ReadyLoop } from "./ready-loop.js";
 import type { Ticker } from "./ticker.js";
 
-/** Maximum message bytes per turn. A peer that is catching up receives megabytes at once, which would delay other work. */
-const MAX_TURN_BYTES = 256 * 1024;
+/** Maximum message bytes per cycle. A peer that is catching up receives megabytes at once, which would delay other work. */
+const MAX_CYCLE_BYTES = 256 * 1024;
 
 export interface CoreFeedParts {
   readonly node: RawNode;
@@ -50,7 +50,7 @@ export class CoreFeed {
     const { node, requests, sleep, leaderLoss, loop } = this.parts;
     this.#feedMessages();
     this.#feedReports();
-    // A message of the leader that is still queued would end the early election. A sleeping group waits for its turn.
+    // A message of the leader that is still queued would end the early election. A sleeping group waits in the queue.
     if (this.parts.inbox.size === 0 && sleep?.isAsleep !== true) leaderLoss.check();
     this.#feedTicks();
     // Group commit: proposals cannot be written before the write in flight ends, so they may share their messages too.
@@ -62,7 +62,7 @@ export class CoreFeed {
     const { node, inbox, gate, loop, ticker, sleep, snapshots, leaderLoss } = this.parts;
     const { acceptsEntries } = loop;
     if (this.#beforeTicks === 0 && ticker.isDue) this.#beforeTicks = inbox.size;
-    const messages = acceptsEntries ? inbox.takeMessages(MAX_TURN_BYTES) : inbox.takeAllButAppends();
+    const messages = acceptsEntries ? inbox.takeMessages(MAX_CYCLE_BYTES) : inbox.takeAllButAppends();
     this.#beforeTicks = acceptsEntries ? Math.max(0, this.#beforeTicks - messages.length) : 0;
     for (const message of messages) {
       if (this.parts.comparison?.intercepts(message) === true) continue;

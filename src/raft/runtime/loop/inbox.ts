@@ -1,4 +1,4 @@
-// Queues incoming messages until the node's next turn. The queue is bounded by count and by bytes. Messages that do not fit are
+// Queues incoming messages until the node's next cycle. The queue is bounded by count and by bytes. Messages that do not fit are
 // rejected, and the sender retries the ones that matter.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";

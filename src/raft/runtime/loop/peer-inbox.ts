@@ -1,4 +1,4 @@
-// The interface through which the transport delivers messages to a node. They are queued until the node's next turn.
+// The interface through which the transport delivers messages to a node. They are queued until the node's next cycle.
 
 import type { NodeId } from "../../core/types.js";
 import type { Peers } from "../membership/peers.js";
@@ -13,7 +13,7 @@ export interface NodeInboxOptions {
   readonly peers: Pick<Peers, "admits" | "hasRemoved">;
   /** False once the node has ended. */
   readonly open: () => boolean;
-  /** Schedules a turn for the messages that were just queued. */
+  /** Schedules a cycle for the messages that were just queued. */
   readonly received: () => void;
   readonly reportedRemoved: () => void;
   readonly isAsleep: () => boolean;

@@ -101,7 +101,7 @@ export class ReadyLoop {
     );
   }
 
-  /** Schedules a turn for the end of the write in flight. Returns false if there is no such write, or if it is slow. */
+  /** Schedules a cycle for the end of the write in flight. Returns false if there is no such write, or if it is slow. */
   wakeAfterWrite(): boolean {
     const write = this.#inFlight[0];
     this.#wakesAfterWrite =
@@ -122,13 +122,13 @@ export class ReadyLoop {
   }
 
   /** Must be called before the core is fed new input. */
-  beginTurn(): void {
-    this.#notices?.beginTurn();
+  beginCycle(): void {
+    this.#notices?.beginCycle();
   }
 
-  endTurn(): void {
+  endCycle(): void {
     this.run();
-    if (this.#notices !== undefined) this.#send(this.#notices.endTurn());
+    if (this.#notices !== undefined) this.#send(this.#notices.endCycle());
   }
 
   /** Processes all pending Readys. A synchronous applier calls this again from the last step of a Ready. */

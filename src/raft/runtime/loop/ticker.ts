@@ -8,7 +8,7 @@ export interface TickerOptions {
   readonly tickIntervalMs: number;
   /** Maximum number of ticks counted at once after a stall. The rest are skipped. */
   readonly maxTicksAtOnce: number;
-  /** Called when ticks are due. The node must `take` them in its own turn. */
+  /** Called when ticks are due. The node must `take` them in its own cycle. */
   readonly wake: () => void;
   readonly stalled: (stalledMs: number, skippedTicks: number) => void;
 }

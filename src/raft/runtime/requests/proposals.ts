@@ -22,7 +22,7 @@ const BUSY_PROPOSALS = 8;
 /** A batch of this weight costs little more than its entries. Each of them weighs its size plus `ENTRY_WEIGHT`. */
 const FULL_BATCH_WEIGHT = 64 * 1024;
 const ENTRY_WEIGHT = 512;
-/** A flush that has taken this long leaves the rest of the queue to the next turn. */
+/** A flush that has taken this long leaves the rest of the queue to the next cycle. */
 const MAX_FLUSH_MS = 10;
 /** Under overload, the front of the queue is always near its deadline. Without a margin, half of it would time out in the log. */
 const SHEDDING_MARGIN = 2;

@@ -120,7 +120,7 @@ export class Reads {
     return call.promise;
   }
 
-  /** Starts or retries a round if needed. Called in every turn, and therefore at every tick. */
+  /** Starts or retries a round if needed. Called in every cycle, and therefore at every tick. */
   flush(node: RawNode): void {
     if (this.#round === undefined && this.#queued.length === 0) return;
     const nowMs = this.context.clock.nowMs();

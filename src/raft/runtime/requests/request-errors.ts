@@ -96,7 +96,7 @@ export function proposalDropped(reason: DropReason, leaderId: NodeId | undefined
 }
 
 /**
- * Like `proposalDropped`, but asks the core for the leader. The core may have stepped down in this turn, which the runtime learns
+ * Like `proposalDropped`, but asks the core for the leader. The core may have stepped down in this cycle, which the runtime learns
  * only at its end.
  */
 export function droppedBy({ raft }: RawNode, reason: DropReason): RaftNodeError {

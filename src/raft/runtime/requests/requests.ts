@@ -67,7 +67,7 @@ export class Requests {
   }
 
   /**
-   * Passes the queued requests to the core. Called in every turn.
+   * Passes the queued requests to the core. Called in every cycle.
    * @param acceptsEntries whether entries may be appended now. If not, proposals stay queued, unless the core rejects them anyway
    */
   flush(node: RawNode, acceptsEntries: boolean): void {

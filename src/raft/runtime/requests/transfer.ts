@@ -71,7 +71,7 @@ export class Transfers {
     return call.promise;
   }
 
-  /** Starts or retries the transfer when it is due. Called in every turn. */
+  /** Starts or retries the transfer when it is due. Called in every cycle. */
   flush(node: RawNode): void {
     const transfer = this.#current;
     if (transfer === undefined) return;

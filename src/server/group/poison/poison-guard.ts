@@ -30,10 +30,10 @@ import { type IndexSpan, poisonOf, ReplayMarker } from "./replay-marker.js";
 import { type SkipRecord, SkipRecords } from "./skip-records.js";
 
 /** How long a suspected command has the process to itself before that of another group begins. */
-const TURN_MS = 5_000;
+const MAX_EXCLUSIVE_MS = 5_000;
 
-/** Suspected commands take turns, so that a death is not blamed on a group that happened to be applying at the same time. */
-const turns = new SerialQueue();
+/** Suspected commands run one at a time, so that a death is not blamed on a group that happened to be applying at the same time. */
+const suspects = new SerialQueue();
 
 export interface PoisonGuardParts {
   readonly groupId: GroupId;
@@ -142,7 +142,7 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     const entries = this.withoutSkipped(end === -1 ? batch : batch.slice(0, end));
     this.#admittedUpTo = entries.at(-1)?.index ?? 0n;
     const attempt = (): Promise<number> => this.#attempt(entries, apply);
-    return isSuspect ? this.#inTurn(attempt) : attempt();
+    return isSuspect ? this.#serially(attempt) : attempt();
   }
 
   wake(): void {
@@ -318,10 +318,10 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
     }
   }
 
-  #inTurn(attempt: () => Promise<number>): Promise<number> {
+  #serially(attempt: () => Promise<number>): Promise<number> {
     return new Promise((resolve, reject) => {
-      const run = () => endsWithin(this.parts.clock, TURN_MS, attempt().then(resolve, reject));
-      turns.add(run).catch(reject);
+      const run = () => endsWithin(this.parts.clock, MAX_EXCLUSIVE_MS, attempt().then(resolve, reject));
+      suspects.add(run).catch(reject);
     });
   }
 }

@@ -40,9 +40,9 @@ describe("commit notices", () => {
   function sent(...turns: Message[][][]): string[] {
     const { notices } = noticesOf();
     return turns.map((readys) => {
-      notices.beginTurn();
+      notices.beginCycle();
       const now = readys.flatMap((messages) => notices.deferNotices(messages));
-      return [now, notices.endTurn()].map(shown).join(" | ");
+      return [now, notices.endCycle()].map(shown).join(" | ");
     });
   }
 
@@ -90,8 +90,8 @@ describe("commit notices to a peer without waiting callers", () => {
   function nextTurns(notices: CommitNotices): string {
     return [0, 1]
       .flatMap(() => {
-        notices.beginTurn();
-        return notices.endTurn();
+        notices.beginCycle();
+        return notices.endCycle();
       })
       .map(({ to, index, commit }) => `${to}:${index}/${commit}`)
       .join(" ");
@@ -226,9 +226,9 @@ test("every peer learns every commit index, and at once unless it allows a delay
       }
     };
     const turn = (messages: readonly Message[] = []) => {
-      notices.beginTurn();
+      notices.beginCycle();
       receive(notices.deferNotices(messages));
-      receive(notices.endTurn());
+      receive(notices.endCycle());
     };
     const runUntilIdle = () => {
       for (let before = -1; before !== woken.times; turn()) before = woken.times;
