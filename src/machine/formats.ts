@@ -74,6 +74,21 @@ export const NEWEST_COMMAND_FORMAT = 4;
  */
 export const DATABASE_VERSION = 0xffff;
 
+/** Returns a version for a table or a log record. The number of a database means nothing to people. */
+export function versionLabel(version: number): number | "database" {
+  return version === DATABASE_VERSION ? "database" : version;
+}
+
+/** Returns a version for a sentence. */
+export function versionName(version: number): string {
+  return version === DATABASE_VERSION ? "the database" : `version ${version}`;
+}
+
+/** Like `versionName`, for a sentence that does not mention the machine. */
+export function machineVersionName(version: number): string {
+  return version === DATABASE_VERSION ? versionName(version) : `${versionName(version)} of the machine`;
+}
+
 const FIRST_FORMAT_WITH = Object.fromEntries(
   FORMATS.flatMap(({ format, features }) => features.map((feature): [Feature, number] => [feature, format])),
 ) as Readonly<Record<Feature, number>>;

@@ -101,6 +101,12 @@ export function requireProgram(machine: Machine, { format, version, stages }: Re
   const [first] = stages;
   // A release that has forgotten `previous` also has a version that is too low, but a higher one would not correct it.
   if (first?.storage === "memory" && storageOf(machine.at(1)) === "tables") throw otherStorage(1, "memory");
+  const current = machine.at(version);
+  if (machine.isDatabase && version > current.version) {
+    throw new WrongRelease(
+      `the cluster uses version ${version} of the machine, but \`previous\` has version ${current.version}: it must be the machine of the last deployed release`,
+    );
+  }
   if (version > machine.version) {
     throw new WrongRelease(
       `the cluster uses version ${version} of the machine, but this program has version ${machine.version}: upgrade this node to a release with version ${version} or later`,
@@ -115,7 +121,7 @@ export function requireProgram(machine: Machine, { format, version, stages }: Re
     }
     if (storage !== undefined && storage !== (storageOf(own) ?? storage)) throw otherStorage(since, storage);
   }
-  const { since } = machine.at(version);
+  const { since } = current;
   if (since === stages.at(-1)?.since) return;
   throw new WrongRelease(
     `the cluster has enabled version ${version} without this program's migration to version ${since}: \`previous\` must be the machine of the last deployed release`,

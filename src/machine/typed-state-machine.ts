@@ -25,7 +25,7 @@ import { decodeWrites } from "./database/writes-entry.js";
 import type { CommandContext, MachineTypes } from "./definition.js";
 import { decodeEntry, encodeSetup, type MigrationEntry, Outcome, type SetupEntry } from "./entry-format.js";
 import { Rejection, RuntimeLimitExceeded, WrongRelease } from "./errors.js";
-import { formatWith, hasFeature, isSupportedFormat } from "./formats.js";
+import { formatWith, hasFeature, isSupportedFormat, machineVersionName } from "./formats.js";
 import { MAX_MESSAGE_LENGTH, reportFailure } from "./handler-failure.js";
 import type { CommandMetrics } from "./inspection/command-metrics.js";
 import type { Ledger } from "./ledger/ledger.js";
@@ -278,7 +278,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     if (since > this.#backend.ledger.version) {
       throw new RaftNodeError(
         "proposalDropped",
-        `command ${entry.name} needs version ${since} of the machine, which is not enabled yet`,
+        `command ${entry.name} needs ${machineVersionName(since)}, which is not enabled yet`,
       );
     }
   }

@@ -1,5 +1,5 @@
 // A node of a typed machine that pays new items until it reads a line: "close" ends it, and any other is printed with its state. It
-// runs on any built checkout. Its argument is a JSON object: { checkout, isDurable, isMigrated, id, members, dataDir, prefix, retries }.
+// runs on any built checkout. Its argument is a JSON object: { checkout, isDurable, release, id, members, dataDir, prefix, retries }.
 
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -7,8 +7,8 @@ import { setTimeout } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { z } from "zod";
 
-const { checkout, isDurable, isMigrated, prefix, retries, ...options } = JSON.parse(process.argv[2]);
-const { defineDurableMachine, defineMachine, embedRaftNode, table } = await import(
+const { checkout, isDurable, release, prefix, retries, ...options } = JSON.parse(process.argv[2]);
+const { defineDatabase, defineDurableMachine, defineMachine, embedRaftNode, table } = await import(
   pathToFileURL(join(checkout, "dist", "index.js"))
 );
 
@@ -60,12 +60,39 @@ const second = () =>
     queries: { paid: ({ cents }) => [...cents.range()].map(([item, amount]) => [item, amount / 100]) },
   });
 
+const database = (earlier) =>
+  defineDatabase({
+    ...earlier,
+    tables: { paid: table() },
+    commands: {
+      pay: {
+        input,
+        apply({ paid }, { item, amount }, { index }) {
+          paid.put(item, (paid.get(item) ?? 0) + amount);
+          return `${index}`;
+        },
+      },
+    },
+    queries: { paid: ({ paid }) => [...paid.range()] },
+  });
+
+function* migrate({ paid }, old) {
+  for (const [item, amount] of old.paid) yield paid.put(item, amount);
+}
+
+const releases = {
+  first: () => first,
+  migrated: second,
+  movingIn: () => database(isDurable ? { previous: first } : { previous: first, migrate }),
+  database: () => database({}),
+};
+
 const ignore = () => {};
 const alarm = (_, message) => console.log(`alarm ${message}`);
 const replica = await embedRaftNode({
   ...options,
   clusterId: "payments",
-  machine: isMigrated ? second() : first,
+  machine: releases[release](),
   compaction: { afterEntries: 100, keepEntries: 20 },
   callBudget: { defaultDeadlineMs: 60_000 },
   logger: { debug: ignore, info: ignore, warn: ignore, error: alarm },

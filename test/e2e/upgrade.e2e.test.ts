@@ -5,7 +5,11 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
-import { NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js";
+import {
+  DATABASE_VERSION,
+  NEWEST_COMMAND_FORMAT,
+  formatWith as typedFormatWith,
+} from "../../src/machine/formats.js";
 import { formatWith } from "../../src/store/kv/commands/kv-formats.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
@@ -128,70 +132,85 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
 const PAYING_NODE = join(PROJECT_ROOT, "test", "e2e", "paying-node.mjs");
 const hasTypedMachines = OLDER_CHECKOUT !== undefined && existsSync(join(OLDER_CHECKOUT, "dist", "machine"));
 
-test.skipIf(!hasTypedMachines).each([
+const KINDS = [
   { kind: "in memory", isDurable: false },
   { kind: "with tables", isDurable: true },
-])(
-  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, and then migrated",
-  { timeout: 400_000 },
-  async ({ isDurable }) => {
-    const folder = temporaryFolder();
-    const members = (await freePorts(3)).map((port, at) => ({ id: at + 1, address: `127.0.0.1:${port}` }));
-    const env = { PLACEMENT_ENDPOINTS: members.map(({ address }) => address).join(",") };
-    const nodes = new Map<number, TestProcess>();
-    const runs: TestProcess[] = [];
-    const payments = (): (readonly [item: string, index: string])[] =>
-      runs.flatMap(({ stdout }) =>
-        [...stdout.matchAll(/^paid (\S+) (\d+)$/gm)].map(
-          ([, item = "", index = ""]) => [item, index] as const,
-        ),
-      );
-    const launch = async (id: number, checkout: string | undefined, isMigrated = false): Promise<void> => {
-      const previous = nodes.get(id);
-      if (previous !== undefined) {
-        previous.child.stdin?.write("close\n");
-        expect(await previous.finished).toMatchObject({ status: 0, stderr: "" });
-      }
-      // It retries an item of every earlier run, whichever version has paid it.
-      const retries = payments().flatMap(([item]) => (item.endsWith("-1") ? item : []));
-      const setup = { checkout, isDurable, isMigrated, id, members, dataDir: join(folder, `${id}`) };
-      const options = JSON.stringify({
-        ...setup,
-        prefix: `run${runs.length}`,
-        retries: [...new Set(retries)],
-      });
-      const node = new TestProcess(process.execPath, [PAYING_NODE, options], { stdin: true });
-      onTestFinished(() => node.kill());
-      const hasPaid = node.says(new RegExp(`^paid run${runs.length}-40 `, "m"));
-      nodes.set(id, node);
-      runs.push(node);
-      await hasPaid;
-    };
-    const roll = async (
-      ids: readonly number[],
-      checkout: string | undefined,
-      isMigrated?: boolean,
-    ): Promise<void> => {
-      for (const id of ids) {
-        await launch(id, checkout, isMigrated);
-        await runOk(["doctor", "--wait-ms", "60000"], env);
-        await retryUntilOk(["leader", "transfer", `${id}`], env);
-      }
-    };
+];
 
-    await Promise.all(members.map(({ id }) => launch(id, OLDER_CHECKOUT)));
-    await roll([3], PROJECT_ROOT);
-    await roll([3], OLDER_CHECKOUT);
-    await roll([3, 2, 1], PROJECT_ROOT);
-    await roll([1, 2, 3], PROJECT_ROOT, true);
+type Release = "first" | "migrated" | "movingIn" | "database";
 
-    const statesAfter = (line: string): Promise<{ readonly paid: readonly [string, number][] }[]> =>
-      Promise.all(
-        [...nodes.values()].map(async (node) => {
-          node.child.stdin?.write(`${line}\n`);
-          return JSON.parse((await node.says(new RegExp(`^${line} (.*)\\n`, "m")))[1] ?? "");
-        }),
-      );
+/** Three nodes that pay items all the time, and an address for a fourth. */
+async function payingCluster(isDurable: boolean) {
+  const folder = temporaryFolder();
+  const addresses = (await freePorts(4)).map((port) => `127.0.0.1:${port}`);
+  const members = addresses.slice(0, 3).map((address, at) => ({ id: at + 1, address }));
+  const env = { PLACEMENT_ENDPOINTS: members.map(({ address }) => address).join(",") };
+  const nodes = new Map<number, TestProcess>();
+  const runs: TestProcess[] = [];
+  const payments = (): (readonly [item: string, index: string])[] =>
+    runs.flatMap(({ stdout }) =>
+      [...stdout.matchAll(/^paid (\S+) (\d+)$/gm)].map(([, item = "", index = ""]) => [item, index] as const),
+    );
+  const stop = async (id: number): Promise<void> => {
+    const node = nodes.get(id);
+    if (node === undefined) return;
+    nodes.delete(id);
+    node.child.stdin?.write("close\n");
+    expect(await node.finished).toMatchObject({ status: 0, stderr: "" });
+  };
+  const crash = async (id: number): Promise<void> => {
+    await nodes.get(id)?.stop("SIGKILL");
+    nodes.delete(id);
+  };
+  const spawn = (id: number, checkout: string | undefined, release: Release, prefix: string): TestProcess => {
+    // It retries an item of every earlier run, whichever version has paid it.
+    const retries = [...new Set(payments().flatMap(([item]) => (item.endsWith("-1") ? item : [])))];
+    const place = id > members.length ? { listen: addresses[id - 1] } : { members };
+    const options = {
+      checkout,
+      isDurable,
+      release,
+      id,
+      ...place,
+      dataDir: join(folder, `${id}`),
+      prefix,
+      retries,
+    };
+    const node = new TestProcess(process.execPath, [PAYING_NODE, JSON.stringify(options)], { stdin: true });
+    onTestFinished(() => node.kill());
+    return node;
+  };
+  const launch = async (
+    id: number,
+    checkout: string | undefined,
+    release: Release = "first",
+  ): Promise<void> => {
+    if (nodes.has(id)) await stop(id);
+    const prefix = `run${runs.length}`;
+    const node = spawn(id, checkout, release, prefix);
+    nodes.set(id, node);
+    runs.push(node);
+    await node.says(new RegExp(`^paid ${prefix}-40 `, "m"));
+  };
+  const roll = async (
+    ids: readonly number[],
+    checkout: string | undefined,
+    release?: Release,
+  ): Promise<void> => {
+    for (const id of ids) {
+      await launch(id, checkout, release);
+      await runOk(["doctor", "--wait-ms", "60000"], env);
+      await retryUntilOk(["leader", "transfer", `${id}`], env);
+    }
+  };
+  const statesAfter = (line: string): Promise<{ readonly paid: readonly [string, number][] }[]> =>
+    Promise.all(
+      [...nodes.values()].map(async (node) => {
+        node.child.stdin?.write(`${line}\n`);
+        return JSON.parse((await node.says(new RegExp(`^${line} (.*)\\n`, "m")))[1] ?? "");
+      }),
+    );
+  const expectPaidOnce = async (format: number, version: number): Promise<void> => {
     await statesAfter("stopped");
     const results = new Map(payments());
     for (const { paid, ...enabled } of await statesAfter("final")) {
@@ -200,10 +219,58 @@ test.skipIf(!hasTypedMachines).each([
         ...enabled,
         lost: [...results.keys()].filter((item) => !amounts.has(item)),
         wrong: paid.filter(([, amount]) => amount !== 1),
-      }).toEqual({ format: NEWEST_COMMAND_FORMAT, version: 2, lost: [], wrong: [] });
+      }).toEqual({ format, version, lost: [], wrong: [] });
     }
     expect(payments().filter(([item, index]) => results.get(item) !== index)).toEqual([]);
     expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
     expect(runs.flatMap(({ stdout }) => stdout.match(/^alarm .*/gm) ?? [])).toEqual([]);
+  };
+  await Promise.all(members.map(({ id }) => launch(id, OLDER_CHECKOUT)));
+  return { addresses, env, stop, crash, spawn, launch, roll, expectPaidOnce };
+}
+
+test.skipIf(!hasTypedMachines).each(KINDS)(
+  "a typed machine $kind pays each item once and raises no alarm while it is upgraded, and then migrated",
+  { timeout: 400_000 },
+  async ({ isDurable }) => {
+    const { roll, expectPaidOnce } = await payingCluster(isDurable);
+    await roll([3], PROJECT_ROOT);
+    await roll([3], OLDER_CHECKOUT);
+    await roll([3, 2, 1], PROJECT_ROOT);
+    await roll([1, 2, 3], PROJECT_ROOT, "migrated");
+    await expectPaidOnce(NEWEST_COMMAND_FORMAT, 2);
+  },
+);
+
+test.skipIf(!hasTypedMachines).each(KINDS)(
+  "a typed machine $kind becomes a database under writes, and then needs neither its definition nor the older version",
+  { timeout: 400_000 },
+  async ({ isDurable }) => {
+    const { addresses, env, stop, crash, spawn, launch, roll, expectPaidOnce } =
+      await payingCluster(isDurable);
+    const doctor = async (): Promise<string> => (await run(["doctor"], env)).stdout;
+    await roll([3], PROJECT_ROOT, "movingIn");
+    await roll([3], OLDER_CHECKOUT);
+    await roll([3, 2], PROJECT_ROOT, "movingIn");
+    expect(await doctor()).toContain("earlier definitions are still needed by nodes 1, 2, 3");
+    await roll([1], PROJECT_ROOT, "movingIn");
+    await expect.poll(doctor).toContain("no member needs the earlier definitions");
+
+    await Promise.all([1, 2, 3].map(crash));
+    await Promise.all([1, 2, 3].map((id) => launch(id, PROJECT_ROOT, "database")));
+
+    await stop(3);
+    expect(await spawn(3, OLDER_CHECKOUT, "first", "old").finished).toMatchObject({
+      status: 1,
+      stderr: expect.stringContaining("upgrade raft-node on this node"),
+    });
+    await launch(3, PROJECT_ROOT, "database");
+
+    const add = ["member", "add", "4", addresses[3] ?? ""];
+    const older = spawn(4, OLDER_CHECKOUT, "first", "old");
+    await expect.poll(async () => (await run(add, env)).stderr).toContain("runs an older version");
+    await older.stop("SIGKILL");
+    await Promise.all([launch(4, PROJECT_ROOT, "database"), retryUntilOk(add, env)]);
+    await expectPaidOnce(typedFormatWith("database"), DATABASE_VERSION);
   },
 );

@@ -154,7 +154,7 @@ test("a failure pauses a backfill at its row, and a corrected release continues"
   const faulty = await cluster.upgrade(1);
   await cluster.tick(50);
   expect(backfillStatuses(Object(faulty.machine.database).catalog, ["1"])).toMatchObject([
-    { state: "failed", rows: 2_500, failure: { table: "jobs", row: "2500", error: "bad row" } },
+    { state: "paused", rows: 2_500, failure: { table: "jobs", row: "2500", error: "bad row" } },
   ]);
   await expect(faulty.waitForBackfill("visit", { signal: AbortSignal.abort() })).rejects.toMatchObject({
     code: "aborted",

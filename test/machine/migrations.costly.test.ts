@@ -18,6 +18,7 @@ import { encodeValue } from "../../src/machine/plain-data.js";
 import { type TestCluster, type TestReplica, testCluster } from "../../src/testing.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import {
+  asDatabase,
   broken,
   durableFromTheStart,
   first,
@@ -204,10 +205,21 @@ test("a migration entry that follows a command which the leader had not seen has
   expect([await queries.balance("ada"), stateMachine.appliedIndex]).toEqual([5, 2n]);
 });
 
-test("a node refuses a migration to a version that was enabled without it", async () => {
-  await using cluster = await testCluster({ machine: inCents(), upgradeFrom: inMemory(undefined, 2) });
+test.each<[string, Machine]>([
+  ["a migration", inCents()],
+  ["a database", asDatabase(first)],
+])("a node refuses %s whose previous lacks the enabled version", async (_, machine) => {
+  await using cluster = await testCluster({ machine, upgradeFrom: inMemory(undefined, 2) });
   await cluster.tick(5);
   await expect(cluster.upgrade(1).then(() => cluster.tick(30))).rejects.toThrow("last deployed release");
+});
+
+test("a state does not become a database while a member runs a later version of previous", async () => {
+  const stateMachine = await openMachine(asDatabase(durableFromTheStart()));
+  const propose = (data: Uint8Array) => applyEntry(stateMachine, data);
+  const enabling = stateMachine.commandFormats?.enable?.(2, { propose, isStillSupported: async () => true });
+  await expect(enabling).rejects.toMatchObject({ code: "proposalDropped" });
+  expect(stateMachine.ledger.isDatabase).toBe(false);
 });
 
 async function enable(stateMachine: TypedStateMachine, typedMachineFormat?: number): Promise<void> {

@@ -2,6 +2,7 @@
 
 import { z } from "zod";
 import {
+  defineDatabase,
   defineDurableMachine,
   defineMachine,
   type Machine,
@@ -113,6 +114,21 @@ export function rescaled(previous: Machine = inTables()) {
       for (const [name, balance] of balances.range()) yield balances.put(name, balance * 100);
     },
     ...handlers(10_000),
+  });
+}
+
+/** It follows a release whose tables have cents, or one in memory. */
+export function asDatabase(previous?: Machine) {
+  const migrate = ({ balances }: { readonly balances: Table<string, number> }, old: unknown): void => {
+    const { cents, balances: whole = new Map() }: Record<string, Map<string, number> | undefined> =
+      Object(old);
+    for (const [name, balance] of cents ?? whole) balances.put(name, cents ? balance : balance * 100);
+  };
+  return defineDatabase({
+    tables,
+    ...handlers(100),
+    ...(previous && { previous }),
+    ...(previous?.storage.openMemory && { migrate }),
   });
 }
 

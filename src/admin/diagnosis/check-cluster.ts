@@ -5,6 +5,7 @@ import { maxOf, minOf } from "../../raft/core/types.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { checkAgreement } from "./check-agreement.js";
+import { checkPreviousOfGroup, checkTasks } from "./check-database.js";
 import {
   checkAddresses,
   checkBootstrap,
@@ -15,6 +16,7 @@ import {
   presenceOfMembers,
 } from "./check-identity.js";
 import { fullNodeFinding } from "./check-space.js";
+import { tasksOfGroup } from "./database-tasks.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { cannotServe } from "./impairment.js";
 import { lags } from "./lag.js";
@@ -44,6 +46,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
   const voters = new Set(members.filter(({ learner }) => !learner).map(({ id }) => id));
   const presence = presenceOfMembers(results, members);
   const hasMajority = isMajorityInPlace([...voters], presence);
+  const replicas = responses.map(({ metrics }) => metrics);
   return [
     ok("identity", CLUSTER, `${first.metrics.clusterId}, ${countOf(members.length, "member")}`),
     ...checkDuplicates(results),
@@ -65,6 +68,8 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkSnapshotFailures(responses),
     ...checkVersions(responses),
     ...checkMigrations(responses),
+    ...checkTasks(tasksOfGroup(replicas)),
+    ...checkPreviousOfGroup(members, replicas),
     ...checkLeaderTasks(responses),
     ...checkClocks(responses),
   ];

@@ -13,10 +13,12 @@ import {
   checkSnapshotFailures,
   checkVersions,
 } from "./check-cluster.js";
+import { checkPreviousOfProcesses, checkTasks } from "./check-database.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions } from "./check-identity.js";
 import { checkProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
 import { fullNodeFinding } from "./check-space.js";
+import { tasksOfProcesses } from "./database-tasks.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { type GroupView, type HostFacts, hasMajority, isRunning, named, viewsOf } from "./group-view.js";
@@ -68,6 +70,8 @@ export function checkGroups(
     ...checkSnapshotFailures(responses),
     ...checkVersions(responses),
     ...checkMigrations(responses),
+    ...checkTasks(tasksOfProcesses(processes)),
+    ...checkPreviousOfProcesses(processes),
     ...checkLeaderTasks(responses),
     ...checkClocks(responses),
   ];

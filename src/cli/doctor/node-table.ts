@@ -1,8 +1,11 @@
 // Formats node metrics for `status`.
 
+import { tasksOfGroup } from "../../admin/diagnosis/database-tasks.js";
 import type { MetricsResponse } from "../../gen/service_pb.js";
+import { versionLabel } from "../../machine/formats.js";
 import { formatTable, toJsonLine } from "../output.js";
 import { roleName } from "../roles.js";
+import { databaseJson, databaseTable } from "./database-table.js";
 
 export type NodeResponse =
   | { readonly endpoint: string; readonly metrics: MetricsResponse }
@@ -18,15 +21,18 @@ const NUMBERS = ["id", "term", "leader", "first", "last", "commit", "applied", "
 
 export function nodeTable(responses: readonly NodeResponse[]): string[] {
   const rows = responses.map((response) => [response.endpoint, ...cellsOf(response)]);
-  const versions = versionHeadings(
-    responses.flatMap((response) => ("metrics" in response ? response.metrics : [])),
-  );
+  const nodes = responses.flatMap((response) => ("metrics" in response ? response.metrics : []));
+  const versions = versionHeadings(nodes);
   const heading = ["endpoint", "id", "role", ...NUMBERS.slice(1), ...versions];
   const table = formatTable(heading, rows, new Set(NUMBERS));
   const problems = responses.flatMap((response) =>
     "problem" in response ? [response.problem] : impairmentOf(response.metrics),
   );
-  return problems.length === 0 ? table : [...table, "", ...problems];
+  return [
+    ...table,
+    ...(problems.length === 0 ? [] : ["", ...problems]),
+    ...databaseTable(tasksOfGroup(nodes)),
+  ];
 }
 
 /** The columns of the machine appear only if a node runs a typed machine. */
@@ -36,12 +42,12 @@ export function versionHeadings(nodes: readonly MetricsResponse[]): string[] {
 }
 
 export function versionCells(metrics: MetricsResponse): string[] {
-  const { version, machineVersion, enabledMachineVersion, migrating, migrationFailure } = metrics;
+  const { version, machineVersion, enabledMachineVersion = 1, migrating, migrationFailure } = metrics;
   const failed = migrationFailure === undefined ? "" : " (migration failed)";
   const note = migrating === true ? " (migrating)" : failed;
   return machineVersion === undefined
     ? [version]
-    : [version, `${machineVersion}`, `${enabledMachineVersion}${note}`];
+    : [version, `${versionLabel(machineVersion)}`, `${versionLabel(enabledMachineVersion)}${note}`];
 }
 
 function impairmentOf({ id, impairment }: MetricsResponse): string[] {
@@ -71,9 +77,11 @@ export function nodeLine(response: NodeResponse, width: number): string {
   if ("problem" in response) return `${endpoint}  no response: ${response.problem}`;
   const { id, role, term, leaderId, lastIndex, commit, applied } = response.metrics;
   const leader = leaderId === 0n ? "none" : String(leaderId);
-  const { machineVersion, enabledMachineVersion } = response.metrics;
+  const { machineVersion, enabledMachineVersion = 1 } = response.metrics;
   const machine =
-    machineVersion === undefined ? "" : `  machine ${machineVersion}  enabled ${enabledMachineVersion}`;
+    machineVersion === undefined
+      ? ""
+      : `  machine ${versionLabel(machineVersion)}  enabled ${versionLabel(enabledMachineVersion)}`;
   return `${endpoint}  node ${id}  ${roleName(role)}  term ${term}  leader ${leader}  last ${lastIndex}  commit ${commit}  applied ${applied}${machine}`;
 }
 
@@ -83,6 +91,7 @@ export function nodeJson(response: NodeResponse): string {
   return toJsonLine({
     endpoint: response.endpoint,
     ...numbers,
+    database: databaseJson(response.metrics),
     role: roleName(role),
     members: membership?.members.map(({ id, address, learner }) => ({ id, address, learner })) ?? [],
     peers: peers.map(({ $typeName: _type, $unknown: _rest, ...peer }) => peer),

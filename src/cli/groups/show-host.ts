@@ -1,9 +1,11 @@
 // Formats multi-group processes and their unhealthy groups for `status`.
 
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
+import { tasksOfProcesses } from "../../admin/diagnosis/database-tasks.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { causeOf, type HostFacts, someOf } from "../../admin/diagnosis/group-view.js";
 import { type GroupReport, GroupState, type ProcessReport, ProcessState } from "../../gen/service_pb.js";
+import { databaseJson, databaseTable } from "../doctor/database-table.js";
 import { versionCells, versionHeadings } from "../doctor/node-table.js";
 import { formatTable, toJsonLine } from "../output.js";
 
@@ -30,6 +32,7 @@ export function hostTable({ processes, groups }: HostFacts): string[] {
   return [
     ...processTable(processes),
     ...(silent.length === 0 ? [] : ["", ...silent]),
+    ...databaseTable(tasksOfProcesses(processes)),
     "",
     ...unhealthyTable(
       groups,
@@ -98,6 +101,7 @@ export function hostJson({ processes, groups }: HostFacts): string[] {
         version,
         machineVersion,
         enabledMachineVersion,
+        database: databaseJson(metrics),
         outOfSpace,
         groups: groupCounts,
       });

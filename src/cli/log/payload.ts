@@ -5,9 +5,10 @@ import { ConfChangeType, type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { MembershipContextSchema } from "../../gen/records/raft_pb.js";
 import { KvCommandSchema } from "../../gen/records/store_pb.js";
 import type { KeyRange } from "../../gen/service_pb.js";
+import { decodeWrites } from "../../machine/database/writes-entry.js";
 import { decodeEntry } from "../../machine/entry-format.js";
 import { decodeConfChange } from "../../raft/core/confchange/conf-change.js";
-import { summarizeTypedEntry } from "./typed-entry.js";
+import { summarizeTypedEntry, summarizeWrites } from "./typed-entry.js";
 
 /** The maximum number of bytes shown of a value. */
 const SHOWN_BYTES = 48;
@@ -40,6 +41,8 @@ export function entryTypeName(type: EntryType): string {
 }
 
 function summarizeCommand(data: Uint8Array): string {
+  const writes = decodeWrites(data);
+  if (writes !== undefined) return summarizeWrites(writes);
   const typed = decodeEntry(data);
   if (typed !== undefined) return summarizeTypedEntry(typed);
   const { command } = fromBinary(KvCommandSchema, data);

@@ -2,24 +2,31 @@
 
 import { isUtf8 } from "node:buffer";
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
+import { countOf } from "../../admin/diagnosis/finding.js";
 import { type Entry, EntryType } from "../../gen/eraftpb_pb.js";
-import { decodeEntry, type MachineEntry } from "../../machine/entry-format.js";
+import { type Row, rowsOf } from "../../machine/database/changes.js";
+import { isUpkeep } from "../../machine/database/upkeep/commands.js";
+import { decodeWrites, type WritesEntry } from "../../machine/database/writes-entry.js";
+import { decodeEntry, type MachineEntry, Outcome } from "../../machine/entry-format.js";
+import { hasFeature, machineVersionName } from "../../machine/formats.js";
 import { keyText } from "../../machine/inspection/key-text.js";
 import { valueText } from "../../machine/inspection/value-text.js";
 import { decodeValue, encodeValue } from "../../machine/plain-data.js";
+import { RecordKind } from "../../machine/records.js";
 
 const SUMMARY_LENGTH = 200;
 const MAX_INPUT_LENGTH = 65_536;
 const MAX_MESSAGE_DEPTH = 8;
+const SUMMARY_ROWS = 3;
 
 export function summarizeTypedEntry(entry: MachineEntry): string {
   switch (entry.kind) {
     case "enableVersion":
       return `enable version ${entry.version} of the machine`;
     case "migration":
-      return `migrate the state to version ${entry.version} of the machine`;
+      return `migrate the state to ${machineVersionName(entry.version)}`;
     case "setup":
-      return `use format ${entry.format} of typed machines`;
+      return `use format ${entry.format} of typed machines${hasFeature(entry.format, "database") ? ": the state becomes a database" : ""}`;
     case "command": {
       const { name, payload, idempotencyKey } = entry;
       const call = `${keyText(name)}(${inputText(payload, SUMMARY_LENGTH)})`;
@@ -28,12 +35,63 @@ export function summarizeTypedEntry(entry: MachineEntry): string {
   }
 }
 
+/** Describes the entry of a database: the command, its outcome on the leader, and the first rows. */
+export function summarizeWrites({ command, outcome, changes }: WritesEntry): string {
+  const rows = changes.filter(([key]) => key[0] === RecordKind.table);
+  const parts = rowsOf(rows.slice(0, SUMMARY_ROWS)).map(rowText);
+  if (rows.length > SUMMARY_ROWS) parts.push(countOf(rows.length - SUMMARY_ROWS, "more row"));
+  const indexed = changes.filter(([key]) => key[0] === RecordKind.index).length;
+  if (indexed > 0) parts.push(countOf(indexed, "index record"));
+  const { outcome: name, result } = outcomeOf(outcome, SUMMARY_LENGTH);
+  const call = isUpkeep(command.name)
+    ? `${command.name} ${inputText(command.payload, SUMMARY_LENGTH)}`
+    : summarizeTypedEntry(command);
+  return [`${call} ${name}${result && `: ${result}`}`, ...parts].join("; ");
+}
+
+function rowText({ table, key, deleted, value }: Row): string {
+  const place = `${keyText(table)} ${valueText(key, SUMMARY_LENGTH)}`;
+  return deleted ? `delete ${place}` : `put ${place} = ${valueText(value, SUMMARY_LENGTH)}`;
+}
+
+/** The result of a rejection is its code, message and details, and that of a failure its message. */
+function outcomeOf(
+  outcome: string,
+  maxLength: number,
+): { readonly outcome: string; readonly result: string } {
+  const text = outcome.slice(1);
+  if (outcome[0] === Outcome.failed) return { outcome: "failed", result: valueText(text, maxLength) };
+  const value = decodeValue(text);
+  return {
+    outcome: outcome[0] === Outcome.rejected ? "rejected" : "succeeded",
+    result: value === undefined ? "" : valueText(value, maxLength),
+  };
+}
+
 /** Returns the fields that a typed command adds to its line of JSON. */
 export function typedCommandFields({ entryType, data }: Entry): object | undefined {
-  const entry = entryType === EntryType.EntryNormal ? decodeEntry(data) : undefined;
+  if (entryType !== EntryType.EntryNormal) return undefined;
+  const writes = decodeWrites(data);
+  const entry = writes?.command ?? decodeEntry(data);
   if (entry?.kind !== "command") return undefined;
   const { name: command, payload, idempotencyKey, timeMs } = entry;
-  return { command, input: inputText(payload, MAX_INPUT_LENGTH), idempotencyKey, timeMs };
+  const input = inputText(payload, MAX_INPUT_LENGTH);
+  return { command, input, idempotencyKey, timeMs, ...(writes && writesFields(writes)) };
+}
+
+/** Returns undefined if a value is not decodable, because any bytes can look like an entry. */
+function writesFields({ outcome, changes }: WritesEntry): object | undefined {
+  try {
+    const rows = rowsOf(changes).map(({ table, key, deleted, value }) => ({
+      table,
+      key: keyText(key),
+      deleted,
+      value: deleted ? undefined : valueText(value, MAX_INPUT_LENGTH),
+    }));
+    return { ...outcomeOf(outcome, MAX_INPUT_LENGTH), rows };
+  } catch {
+    return undefined;
+  }
 }
 
 /** An entry does not say whether its input is plain data or protobuf. */

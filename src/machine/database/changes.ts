@@ -6,7 +6,7 @@ import { RecordKind } from "../records.js";
 import { isUpkeep } from "./upkeep/commands.js";
 import type { WritesEntry } from "./writes-entry.js";
 
-interface Row {
+export interface Row {
   readonly table: string;
   readonly key: unknown;
   readonly deleted: boolean;

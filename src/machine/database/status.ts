@@ -12,7 +12,7 @@ export interface IndexStatus extends IndexSpec {
 export interface BackfillStatus {
   readonly name: string;
   /** It is `waiting` until every member declares it, and until the indexes and the earlier backfills are complete. */
-  readonly state: "waiting" | "running" | "failed" | "complete";
+  readonly state: "waiting" | "running" | "paused" | "complete";
   readonly rows: number;
   /** The IDs of the members whose releases do not declare it. */
   readonly waitingFor: readonly string[];
@@ -34,6 +34,6 @@ export function backfillStatuses(catalog: Catalog, members: readonly string[]): 
     const waitingFor = membersWithout(catalog, members, name);
     const failure = stored?.failure && { table: stored.table, ...stored.failure };
     const isWaiting = stored === undefined || waitingFor.length > 0;
-    return { name, state: failure ? "failed" : isWaiting ? "waiting" : "running", rows, waitingFor, failure };
+    return { name, state: failure ? "paused" : isWaiting ? "waiting" : "running", rows, waitingFor, failure };
   });
 }

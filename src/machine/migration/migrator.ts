@@ -22,7 +22,14 @@ import {
   type MigrationEntry,
 } from "../entry-format.js";
 import { WrongRelease } from "../errors.js";
-import { DATABASE_VERSION, formatWith, hasFeature, NEWEST_FORMAT } from "../formats.js";
+import {
+  DATABASE_VERSION,
+  formatWith,
+  hasFeature,
+  NEWEST_FORMAT,
+  versionLabel,
+  versionName,
+} from "../formats.js";
 import type { Machine } from "../machine.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
 import type { ReplicaState } from "../replica-state.js";
@@ -88,6 +95,8 @@ export class Migrator implements CommandFormats {
       const { definition, machine } = this.state;
       const target = machine.after(definition);
       if (version <= definition.version) await leader.propose(this.allow(version));
+      else if (version < target.since)
+        throw new RaftNodeError("proposalDropped", "a member runs a later version of `previous`");
       else if (target.migrate === undefined) await this.#moveIn(leader);
       else await this.#lead(target, leader);
     }
@@ -117,7 +126,7 @@ export class Migrator implements CommandFormats {
     const target = machine.at(version);
     if (target.since !== version || target.previous !== definition) {
       throw new WrongRelease(
-        `the log contains the migration to version ${version} at index ${index}, which this program does not define. Start this node with the release that has it, or a later one that keeps it in \`previous\``,
+        `the log contains the migration to ${versionName(version)} at index ${index}, which this program does not define. Start this node with the release that has it, or a later one that keeps it in \`previous\``,
       );
     }
     let draft = this.#wasTried(entry) ? this.#takeTrial() : undefined;
@@ -130,7 +139,7 @@ export class Migrator implements CommandFormats {
       await draft?.discard();
     }
     this.failure = undefined;
-    this.logger.info({ version, index }, "the state was migrated");
+    this.logger.info({ version: versionLabel(version), index }, "the state was migrated");
   }
 
   async close(): Promise<void> {
@@ -225,7 +234,7 @@ export class Migrator implements CommandFormats {
     this.failure = failureOf(version, error);
     this.#retryAtMs = this.state.backend.ledger.nowMs + RETRY_MS;
     this.logger.error(
-      { version, error },
+      { version: versionLabel(version), error },
       "the migration failed, and the state is unchanged: go back to the previous release before you deploy a corrected one",
     );
     return this.failure;
@@ -260,7 +269,7 @@ export class Migrator implements CommandFormats {
     let steps = 0;
     const report = (nowMs: number): void => {
       if (nowMs < reportAtMs) return;
-      logger.info({ version, steps }, "migrating the state");
+      logger.info({ version: versionLabel(version), steps }, "migrating the state");
       reportAtMs = nowMs + REPORT_MS;
     };
     const pause = async (): Promise<void> => {
@@ -327,5 +336,7 @@ function interrupted(): RaftNodeError {
 }
 
 function failureOf(version: number, cause: unknown, advice = ""): Error {
-  return new Error(`the migration to version ${version} failed: ${messageOf(cause)}${advice}`, { cause });
+  return new Error(`the migration to ${versionName(version)} failed: ${messageOf(cause)}${advice}`, {
+    cause,
+  });
 }

@@ -17,7 +17,7 @@ import {
   SESSION_ID_BYTES,
 } from "../entry-format.js";
 import { CommandFailed } from "../errors.js";
-import { formatWith, hasFeature } from "../formats.js";
+import { formatWith, hasFeature, machineVersionName, versionName } from "../formats.js";
 import type { Payload } from "../input.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
@@ -182,7 +182,7 @@ export class CommandSender {
     const outcome = outcomeText(result);
     if (outcome[0] === Outcome.outdated) {
       this.#knownVersion = Math.max(this.#knownVersion, Number(outcome.slice(1)));
-      const problem = `the state was migrated to version ${this.#knownVersion} while command ${name} was sent`;
+      const problem = `the state was migrated to ${versionName(this.#knownVersion)} while command ${name} was sent`;
       throw new RaftNodeError("proposalDropped", problem);
     }
     if (outcome === Outcome.stale)
@@ -209,7 +209,7 @@ export function notEnabled(subject: string, version: number, { migrationFailure 
   const reason =
     migrationFailure?.message ??
     "every node must be upgraded and reachable first, and any migration must succeed on the leader";
-  return `${subject} needs version ${version} of the machine, which is not enabled yet: ${reason}`;
+  return `${subject} needs ${machineVersionName(version)}, which is not enabled yet: ${reason}`;
 }
 
 function checkKey(key: unknown): string {

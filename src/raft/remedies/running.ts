@@ -101,6 +101,26 @@ export const RUNNING_REMEDIES = {
       option`the state is unchanged: roll all nodes back to the previous release, then deploy a corrected one`,
     ],
   },
+  correctBackfill: {
+    when: "a backfill is paused",
+    see: "troubleshooting.md#a-database-does-not-finish-a-change",
+    options: () => [
+      option`if the row is wrong, correct or delete it with a command: the leader tries it again every 30 seconds`,
+      option`otherwise deploy a release with a corrected backfill of the same name, which continues at that row`,
+    ],
+  },
+  declareBackfill: {
+    when: "a backfill waits for a member",
+    see: "troubleshooting.md#a-database-does-not-finish-a-change",
+    options: () => [option`start every member with the release that declares the backfill, learners too`],
+  },
+  keepPrevious: {
+    when: "a database may still need its earlier definitions",
+    see: "troubleshooting.md#a-database-does-not-finish-a-change",
+    options: () => [
+      option`keep \`previous\` in the program, run that release on every member with all of its groups, and ${CHECK_AGAIN}`,
+    ],
+  },
   repairLeaderTask: {
     when: "a `whileLeader` task fails",
     see: "embedding.md#work-on-the-leader",

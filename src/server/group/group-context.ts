@@ -22,6 +22,10 @@ export function groupContext<M extends StateMachine>(
   const { id, host, logger, cleanup } = startup;
   const { clock, access } = host;
   const { stateMachine } = storage;
+  if (stateMachine instanceof TypedStateMachine) {
+    const stopMonitoring = host.machines.databases.add(id, node, stateMachine);
+    cleanup.add(async () => stopMonitoring());
+  }
   const { commandFormats } = stateMachine;
   const queue = id === 0n ? undefined : host.network.transport.liveness.queue;
   const formats = new CommandFormatMonitor({ node, formats: commandFormats, dialer, clock, logger, queue });

@@ -68,7 +68,8 @@ export function mountServices<M extends StateMachine>(
       dialer,
       commandFormat: commandFormats?.newest,
       typedMachineFormat: NEWEST_FORMAT,
-      machineVersions: machine && (() => versionsOf(machine)),
+      machineVersions:
+        machine && (() => ({ ...versionsOf(machine), database: host.machines.databases.statusOf(id) })),
       stateOrigin: () => stateMachine.origin,
       clientsAddressAt: (address) => clientsAddressAt(address, host.options),
       identity: () => host.identity.describe(),

@@ -6,6 +6,7 @@ import type { Cancel, Logger } from "../../raft/runtime/ports.js";
 import { summaryOf } from "../../util/visible-text.js";
 import type { MachineVersions } from "../services/monitoring/metrics-service.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
+import { DatabaseMonitor } from "./database-monitor.js";
 import { watchHeap } from "./heap-watch.js";
 
 export function versionsOf(replica: TypedStateMachine): MachineVersions {
@@ -20,6 +21,7 @@ export function versionsOf(replica: TypedStateMachine): MachineVersions {
 }
 
 export class MachineMonitor {
+  readonly databases = new DatabaseMonitor();
   readonly #open = new Set<TypedStateMachine>();
   readonly #commands = new CommandMetrics();
   #taskFailuresOfClosed = 0;
@@ -42,8 +44,14 @@ export class MachineMonitor {
     };
   }
 
-  /** Returns the lowest versions among the replicas, or undefined if none runs a typed machine. */
-  versions(): MachineVersions | undefined {
+  /** Returns the lowest versions among the replicas, and their databases. See `DatabaseMonitor.status`. */
+  versions(tasks: "all" | "led" = "all"): MachineVersions | undefined {
+    const versions = this.#lowestVersions();
+    return versions && { ...versions, database: this.databases.status(tasks) };
+  }
+
+  /** Returns undefined if no replica runs a typed machine. */
+  #lowestVersions(): MachineVersions | undefined {
     if (this.#open.size === 0) return undefined;
     return [...this.#open].map(versionsOf).reduce((a, b) => ({
       migrating: a.migrating ?? b.migrating,
@@ -55,7 +63,7 @@ export class MachineMonitor {
   }
 
   writeMetrics(text: PrometheusText): void {
-    const versions = this.versions();
+    const versions = this.#lowestVersions();
     const replicas = [...this.#open];
     if (versions !== undefined) {
       text.gauge("machine_version", "The version of the machine in this program.", versions.machineVersion);
@@ -85,6 +93,7 @@ export class MachineMonitor {
       );
       text.counter("machine_leader_task_failures_total", "Runs of leader tasks that threw.", failures);
     }
+    this.databases.writeMetrics(text);
     this.#commands.retain((name) => replicas.some(({ machine }) => machine.findCommand(name) !== undefined));
     for (const [command, { duration, rejections, failures }] of this.#commands.byName) {
       const labels = { command };

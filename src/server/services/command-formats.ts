@@ -2,6 +2,7 @@
 // unknown command would diverge from the others.
 
 import type { MetricsResponse } from "../../gen/service_pb.js";
+import { versionLabel } from "../../machine/formats.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
@@ -154,7 +155,10 @@ export class CommandFormatMonitor {
       };
       try {
         await (formats.enable?.(format, leader) ?? leader.propose(formats.allow(format)));
-        logger.info({ format }, "all nodes support a newer command format: it is enabled");
+        logger.info(
+          { format: versionLabel(format) },
+          "all nodes support a newer command format: it is enabled",
+        );
       } catch {
         // A later check or the next leader tries again; the command is idempotent.
       }

@@ -4,7 +4,7 @@ import { inspect } from "node:util";
 import { detached } from "../../machine/detached.js";
 import { RecordTable } from "../../machine/durable/table.js";
 import { decodeEntry, Outcome } from "../../machine/entry-format.js";
-import { hasFeature } from "../../machine/formats.js";
+import { hasFeature, versionName } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";
 import { decodeValue } from "../../machine/plain-data.js";
 import { ReplicaState } from "../../machine/replica-state.js";
@@ -41,7 +41,7 @@ export function typedDriver(
     describeCommand: (data) => {
       const entry = decodeEntry(data);
       if (entry?.kind === "enableVersion") return `(version ${entry.version} is enabled)`;
-      if (entry?.kind === "migration") return `(the migration to version ${entry.version})`;
+      if (entry?.kind === "migration") return `(the migration to ${versionName(entry.version)})`;
       if (entry?.kind === "setup" && hasFeature(entry.format, "database"))
         return "(the state becomes a database)";
       if (entry?.kind === "setup") return "(the initial state is recorded)";

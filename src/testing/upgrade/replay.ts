@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { detached } from "../../machine/detached.js";
 import { Machine } from "../../machine/machine.js";
-import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { GroupId } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import type { Command, Logger } from "../../raft/runtime/ports.js";
@@ -122,15 +122,29 @@ class Replay {
     let previous: TypedStateMachine | undefined;
     let next: TypedStateMachine | undefined;
     try {
-      previous = await asPrevious(() =>
-        this.stored.open(upgradeFrom, { dir: join(scratch, "previous"), logger: SILENT }),
-      );
-      next = await this.stored.open(machine, { dir: join(scratch, "next"), logger });
+      previous = await asPrevious(() => this.#open(upgradeFrom, join(scratch, "previous"), SILENT));
+      next = await this.#open(machine, join(scratch, "next"), logger);
       return await work({ previous, next });
     } finally {
       await Promise.allSettled([previous?.close(), next?.close()]);
       await rm(scratch, { recursive: true, force: true });
     }
+  }
+
+  /** A release that deletes `previous` starts on a database, so the deployed one first applies the log up to there. */
+  async #open(release: Machine, dir: string, logger: Logger | undefined): Promise<TypedStateMachine> {
+    const { machine, upgradeFrom } = this.options;
+    if (!machine.isOnlyDatabase || !upgradeFrom.isDatabase) return this.stored.open(release, { dir, logger });
+    const deployed = await this.stored.open(upgradeFrom, { dir, logger: SILENT });
+    try {
+      for (const command of this.stored.commandsAfter(deployed.appliedIndex)) {
+        if (deployed.ledger.isDatabase) break;
+        await deployed.apply([command], command.index);
+      }
+    } finally {
+      await deployed.close();
+    }
+    return openMachine(release, { dir, logger });
   }
 
   /** Applies up to `limit` commands, and stops at a difference. */

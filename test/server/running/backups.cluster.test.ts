@@ -5,11 +5,14 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import {
   ChangesCompacted,
+  defineDatabase,
   defineDurableMachine,
   embedRaftNode,
+  type Machine,
   restoreBackup,
   saveBackup,
   startRaftHost,
+  type Table,
   table,
   verifyBackup,
 } from "../../../src/index.js";
@@ -80,56 +83,67 @@ test("without a leader, a backup requires allowStale", async () => {
   expect((await saveBackup(leader, file, { allowStale: true })).sizeBytes).toBe(4n);
 });
 
-test("the command saves and restores a durable machine, with its idempotency keys but not its feed positions", async () => {
-  const machine = defineDurableMachine({
-    tables: { sums: table<string, number>() },
-    commands: {
-      add: {
-        input: z.number(),
-        apply({ sums }, amount) {
-          const sum = (sums.get("sum") ?? 0) + amount;
-          sums.put("sum", sum);
-          return sum;
-        },
+const summing = {
+  tables: { sums: table<string, number>() },
+  commands: {
+    add: {
+      input: z.number(),
+      apply({ sums }: { readonly sums: Table<string, number> }, amount: number) {
+        const sum = (sums.get("sum") ?? 0) + amount;
+        sums.put("sum", sum);
+        return sum;
       },
     },
-  });
-  const [at, unreachable] = await addressesFor(2);
-  if (at === undefined || unreachable === undefined) throw new Error("expected two addresses");
-  const folder = temporaryFolder();
-  const start = async (name: string) => {
-    const options = {
-      id: 1,
-      clusterId: name,
-      dataDir: join(folder, name),
-      listen: at.address,
-      members: [at],
+  },
+};
+
+test.each<[string, Machine]>([
+  ["durable machine", defineDurableMachine(summing)],
+  ["database", defineDatabase(summing)],
+])(
+  "the command saves and restores a %s, with its idempotency keys but not its feed positions",
+  async (_, machine) => {
+    const [at, unreachable] = await addressesFor(2);
+    if (at === undefined || unreachable === undefined) throw new Error("expected two addresses");
+    const folder = temporaryFolder();
+    const start = async (name: string) => {
+      const options = {
+        id: 1,
+        clusterId: name,
+        dataDir: join(folder, name),
+        listen: at.address,
+        members: [at],
+      };
+      const replica = await embedRaftNode({ ...options, machine, tickIntervalMs: TICK_MS });
+      closeAfterTest(replica);
+      return replica;
     };
-    const replica = await embedRaftNode({ ...options, machine, tickIntervalMs: TICK_MS });
-    closeAfterTest(replica);
-    return replica;
-  };
-  const old = await start("old");
-  await old.commands.add(5, { ...PATIENT, idempotencyKey: "first" });
-  const file = join(folder, "backup");
-  const member = ["--id", "1", "--cluster-id", "new", "--data", join(folder, "new"), ...membersFlag([at])];
-  for (const args of [
-    ["save", file, "--endpoints", `${unreachable.address},${at.address}`, "--deadline-ms", "600000"],
-    ["status", file],
-    ["verify", file],
-    ["restore", file, ...member],
-  ]) {
-    const { status, lines, notes } = await runInProcess("snapshot", ...args);
-    expect([status, notes, lines.join()]).toEqual([0, "", expect.stringContaining("an application's state")]);
-  }
-  await old.commands.add(1, PATIENT);
-  const lostIndex = old.node.applied;
-  await old.close();
-  const restored = await start("new");
-  expect(await restored.commands.add(5, { ...PATIENT, idempotencyKey: "first" })).toBe(5);
-  expect(await restored.commands.add(2, PATIENT)).toBe(7);
-  await expect(restored.changes({ after: lostIndex }).next()).rejects.toThrow(ChangesCompacted);
-});
+    const old = await start("old");
+    await old.commands["add"]?.(5, { ...PATIENT, idempotencyKey: "first" });
+    const file = join(folder, "backup");
+    const member = ["--id", "1", "--cluster-id", "new", "--data", join(folder, "new"), ...membersFlag([at])];
+    for (const args of [
+      ["save", file, "--endpoints", `${unreachable.address},${at.address}`, "--deadline-ms", "600000"],
+      ["status", file],
+      ["verify", file],
+      ["restore", file, ...member],
+    ]) {
+      const { status, lines, notes } = await runInProcess("snapshot", ...args);
+      expect([status, notes, lines.join()]).toEqual([
+        0,
+        "",
+        expect.stringContaining("an application's state"),
+      ]);
+    }
+    await old.commands["add"]?.(1, PATIENT);
+    const lostIndex = old.node.applied;
+    await old.close();
+    const restored = await start("new");
+    expect(await restored.commands["add"]?.(5, { ...PATIENT, idempotencyKey: "first" })).toBe(5);
+    expect(await restored.commands["add"]?.(2, PATIENT)).toBe(7);
+    await expect(restored.changes({ after: lostIndex }).next()).rejects.toThrow(ChangesCompacted);
+  },
+);
 
 test("the command restores the groups of a process from one backup each", async () => {
   const members = await addressesFor(1);

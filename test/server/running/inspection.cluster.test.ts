@@ -3,7 +3,13 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { defineMachine, embedRaftNode, type Replica, startRaftHost } from "../../../src/index.js";
+import {
+  defineMachine,
+  embedRaftNode,
+  type Machine,
+  type Replica,
+  startRaftHost,
+} from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { RunningProcess } from "../../../src/server/embedded-node.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
@@ -11,7 +17,7 @@ import { runInProcess } from "../../cli/recorded-output.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { addressesFor } from "../services/nodes.js";
 import { Topics } from "../services/own-service.js";
-import { jobNodeOptions } from "./jobs.js";
+import { jobDatabase, jobMachine, jobNodeOptions } from "./jobs.js";
 
 type Served = Pick<RunningProcess, "httpAddress">;
 
@@ -76,6 +82,29 @@ test("metrics and the log show each command by name", async () => {
   );
 });
 
+test("the log of a database shows each command with its outcome and its rows", async () => {
+  const options = await jobNodeOptions();
+  await using node = await embedRaftNode({ ...options, machine: jobDatabase(), logger: SILENT });
+  for (const id of [1n, 2n, 3n, 4n]) await node.commands.add({ id, title: "a\u009b" });
+  await expect(node.commands.add({ id: 1n, title: "" })).rejects.toThrow("alreadyExists");
+  await expect(node.commands.broken()).rejects.toThrow("JSON");
+  await node.commands.clear();
+  await node.close();
+  const dump = (await runInProcess("log", "dump", options.dataDir)).lines.join("\n");
+  expect(dump).toContain(
+    'add({id: 4n, title: "a\\u009b"}) succeeded; put jobs ["mail", 4n] = {title: "a\\u009b"}',
+  );
+  expect(dump).toContain('add({id: 1n, title: ""}) rejected: ["alreadyExists"');
+  expect(dump).toMatch(/broken\(\) failed: ".*JSON/);
+  expect(dump).toMatch(/clear\(\) succeeded: 4; delete jobs \["mail", 1n\];.*; 1 more row/);
+  expect(dump).not.toContain("not decodable");
+  const { lines } = await runInProcess("log", "dump", options.dataDir, "--json");
+  const rows = [{ table: "jobs", key: '["mail",1n]', deleted: false, value: '{title: "a\\u009b"}' }];
+  expect(lines.map((line) => JSON.parse(line))).toContainEqual(
+    expect.objectContaining({ command: "add", outcome: "succeeded", rows }),
+  );
+});
+
 test("status shows a version that waits for an absent member as not enabled", async () => {
   const members = await addressesFor(2);
   const listen = members[0]?.address ?? "";
@@ -100,11 +129,14 @@ test("only administrators read the state", async () => {
   expect(await readState(node, {})).toMatchObject({ code: "unauthenticated" });
 });
 
-test("a table is paged by key, and an invalid key leaves the node running", async () => {
-  await using node = await embedRaftNode(await jobNodeOptions());
+test.each<[string, Machine]>([
+  ["durable machine", jobMachine],
+  ["database", jobDatabase()],
+])("a table of a %s is paged by key, and an invalid key leaves the node running", async (_, machine) => {
+  await using node = await embedRaftNode({ ...(await jobNodeOptions()), machine });
   for (const start of ["null", "x".repeat(2_000), "x".repeat(9_000), "[[]]"])
     expect(await readState(node, { path: ["jobs"], start })).toMatchObject({ code: "invalid_argument" });
-  for (const id of [1n, 2n, 10n]) await node.commands.add({ id, title: `job ${id}` });
+  for (const id of [1n, 2n, 10n]) await node.commands["add"]?.({ id, title: `job ${id}` });
   expect(await readState(node, { path: ["jobs"], start: '["mail",2n]', limit: 1 })).toMatchObject({
     rows: [{ key: '["mail",2n]', preview: '{title: "job 2"}' }],
     next: '["mail",10n]',

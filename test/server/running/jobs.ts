@@ -2,7 +2,7 @@
 
 import { z } from "zod";
 import { MembershipContextSchema } from "../../../src/gen/records/raft_pb.js";
-import { defineDurableMachine, table } from "../../../src/index.js";
+import { defineDatabase, defineDurableMachine, table } from "../../../src/index.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { addressesFor } from "../services/nodes.js";
 
@@ -23,6 +23,22 @@ export const jobMachine = defineDurableMachine({
     },
   },
 });
+
+export function jobDatabase() {
+  const tables = { jobs: table<[string, bigint], { title: string }>().index("byTitle", ["title"]) };
+  return defineDatabase({
+    tables,
+    commands: {
+      add: {
+        input: z.object({ id: z.bigint(), title: z.string() }),
+        apply: ({ jobs }, { id, title }, { reject }) =>
+          jobs.has(["mail", id]) ? reject("alreadyExists") : jobs.put(["mail", id], { title }),
+      },
+      clear: { apply: ({ jobs }) => Array.from(jobs.range(), ([key]) => jobs.delete(key)).length },
+      broken: { apply: (): number => JSON.parse("") },
+    },
+  });
+}
 
 export async function jobNodeOptions() {
   const members = await addressesFor(1);

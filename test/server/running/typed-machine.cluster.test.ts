@@ -314,7 +314,7 @@ test("machine must be a defined machine, and excludes stateMachine", async () =>
   const start = (options: object) =>
     Reflect.apply(embedRaftNode, undefined, [{ ...hostOptions(), ...options }]);
   await expect(start({ machine: { commands: {} } })).rejects.toThrow(
-    "machine must be the result of defineMachine",
+    "machine must be the result of defineDatabase",
   );
   await expect(start({ machine, stateMachine: () => {} })).rejects.toThrow("pass only one of them");
 });

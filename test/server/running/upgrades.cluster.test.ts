@@ -17,6 +17,7 @@ import { SILENT } from "../../../src/raft/runtime/options.js";
 import { replay } from "../../../src/testing.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import {
+  asDatabase,
   broken,
   durableFromTheStart,
   first,
@@ -290,6 +291,27 @@ test("status and doctor report a failed migration", async () => {
   await expect.poll(() => outputOf("status")).toContain("1 (migration failed)");
   await expect.poll(() => outputOf("doctor")).toMatch(/no exchange rate.*roll all nodes back/s);
   expect(await replica.queries.balance("ada")).toBe(36);
+});
+
+test.each<[string, Machine, Machine]>([
+  ["tables that become a database", durableFromTheStart(), asDatabase(durableFromTheStart())],
+  ["a state in memory that becomes a database", first, asDatabase(first)],
+  ["a database", asDatabase(), asDatabase()],
+])("replay checks the invariant on %s", async (_, upgradeFrom, machine) => {
+  const invariant = (state: unknown): boolean => Object(state).balances.get("ada") === 3_600;
+  const report = await replay(await folderOf(upgradeFrom), { machine, upgradeFrom, invariant });
+  expect(report).toMatchObject({ commands: 8 });
+});
+
+test("replay accepts a release that deletes previous, although the log still has its commands", async () => {
+  const upgradeFrom = asDatabase(durableFromTheStart());
+  const dir = await folderOf(durableFromTheStart());
+  await depositWith(upgradeFrom, dir);
+  const invariant = (state: unknown): boolean => Object(state).balances.get("ada") === 3_700;
+  await replay(dir, { machine: asDatabase(), upgradeFrom, invariant });
+  await expect(
+    replay(await folderOf(durableFromTheStart()), { machine: asDatabase(), upgradeFrom }),
+  ).rejects.toThrow("as `previous`");
 });
 
 test("replay names upgradeFrom if that release is older than the data", async () => {

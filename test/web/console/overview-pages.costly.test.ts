@@ -10,6 +10,7 @@ import {
   RaftMetricsService,
   Role,
 } from "../../../src/gen/service_pb.js";
+import { DATABASE_VERSION } from "../../../src/machine/formats.js";
 import { openConsole, openPage, outOfReach } from "./support/console-page.js";
 import { startStore } from "./support/console-store.js";
 import { all, fire, nameOf, setVisibility, textOf } from "./support/dom.js";
@@ -316,4 +317,23 @@ test("paginates unhealthy groups and shows the members of a group", async () => 
     { name: "Node 1h:1", Role: "leader", State: "running", Term: "1,234", Applied: "34", Lag: "1" },
     { name: "Node 2h:2", Role: "voter", State: "missing", "": "away" },
   ]);
+});
+
+test("shows a paused backfill with its row and error as text", async () => {
+  const error = "<img src=a/b onerror=alert(1)>";
+  const failure = { table: "jobs", row: "7", error };
+  const tasks = [{ kind: "backfill", name: "fill", state: "paused", groups: 1, rows: 2_500n, failure }];
+  const versions = { machineVersion: DATABASE_VERSION, enabledMachineVersion: DATABASE_VERSION };
+  const metrics = { ...common, ...versions, id: 1n, database: { tasks } };
+  const page = await openConsole((router) => {
+    router.service(AccessService, { whoAmI: () => ({ roles: ["metrics"] }) });
+    router.service(RaftMetricsService, { cluster: () => ({ id: 1n, nodes: [{ id: 1n, metrics }] }) });
+  });
+  await page.says("machine database, enabled database");
+  expect(rowsOf()).toContainEqual({
+    name: "backfill fill",
+    State: "paused",
+    "Rows visited": "2,500",
+    "": `row 7 of table jobs has failed: ${error}`,
+  });
 });

@@ -12,6 +12,7 @@ import {
   RaftMetricsService,
   Role,
 } from "../../../gen/service_pb.js";
+import type { DatabaseStatus } from "../../../protocol/database-report.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
@@ -37,6 +38,7 @@ export interface MachineVersions {
   readonly migrating?: true | undefined;
   readonly migrationFailure?: string | undefined;
   readonly failingLeaderTasks?: number | undefined;
+  readonly database?: DatabaseStatus | undefined;
 }
 
 /** The options of `metricsRoutes`. */

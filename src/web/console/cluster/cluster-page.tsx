@@ -1,11 +1,13 @@
 // The Cluster page: health checks, the list of nodes, and the load.
 
 import { checkCluster } from "../../../admin/diagnosis/check-cluster.js";
+import { tasksOfGroup } from "../../../admin/diagnosis/database-tasks.js";
 import { AsOf } from "../parts/as-of.js";
+import { DatabaseTasks } from "../parts/database-tasks.js";
 import { Findings } from "./findings.js";
 import { LoadGraphs } from "./load-graphs.js";
 import { NodeTable } from "./node-table.js";
-import { type ClusterState, leaderOf, nodeResultsOf } from "./reports.js";
+import { type ClusterState, leaderOf, nodeResultsOf, responsesOf } from "./reports.js";
 
 export function ClusterPage({ cluster }: { readonly cluster: ClusterState }) {
   const { response, problem } = cluster;
@@ -28,6 +30,7 @@ export function ClusterPage({ cluster }: { readonly cluster: ClusterState }) {
       )}
       <Findings findings={checkCluster(nodeResultsOf(response))} />
       <NodeTable response={response} />
+      <DatabaseTasks list={tasksOfGroup(responsesOf(response))} />
       <LoadGraphs response={response} />
     </div>
   );

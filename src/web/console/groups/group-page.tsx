@@ -1,5 +1,6 @@
 // Shows one group: its members, and the state of its typed machine.
 
+import { tasksOfGroup } from "../../../admin/diagnosis/database-tasks.js";
 import { leadingReport } from "../../../admin/diagnosis/group-view.js";
 import {
   type GroupReport,
@@ -9,6 +10,7 @@ import {
 } from "../../../gen/service_pb.js";
 import { host, metrics, toGroup } from "../calls.js";
 import { AsOf } from "../parts/as-of.js";
+import { DatabaseTasks } from "../parts/database-tasks.js";
 import { count } from "../parts/format.js";
 import { MachineVersion } from "../parts/machine-version.js";
 import { usePolled } from "../parts/use-polled.js";
@@ -76,6 +78,7 @@ export function GroupPage({ id, nodes, isUnreachable, statePath }: GroupPageProp
           </tbody>
         </table>
       </section>
+      <DatabaseTasks list={tasksOfGroup(response.metrics)} />
       {isTyped && statePath !== undefined && (
         <StateBrowser
           key={statePath.join("/")}

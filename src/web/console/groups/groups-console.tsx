@@ -1,8 +1,10 @@
 // The console for processes that host many groups. The interface calls these processes nodes.
 
+import { tasksOfProcesses } from "../../../admin/diagnosis/database-tasks.js";
 import { host } from "../calls.js";
 import type { ConsoleProps } from "../cluster-console.js";
 import { Frame, type Page } from "../frame.js";
+import { DatabaseTasks } from "../parts/database-tasks.js";
 import { usePolled } from "../parts/use-polled.js";
 import { useRoute } from "../router.js";
 import { GroupPage } from "./group-page.js";
@@ -47,6 +49,7 @@ export function GroupsConsole(session: ConsoleProps) {
                 isUnreachable={problem !== undefined}
               />
               <NodeCounts response={response} />
+              <DatabaseTasks list={tasksOfProcesses(response.processes)} />
             </>
           )}
         </div>

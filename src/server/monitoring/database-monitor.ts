@@ -1,0 +1,119 @@
+// Reports the indexes and backfills of the databases in a process, and whether they still need their earlier definitions.
+
+import type { Database } from "../../machine/database/database.js";
+import { backfillStatuses, indexStatuses } from "../../machine/database/status.js";
+import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import {
+  type DatabaseStatus,
+  type DatabaseTaskStatus,
+  mergeTasks,
+  TASK_STATES,
+} from "../../protocol/database-report.js";
+import type { GroupId } from "../../raft/core/types.js";
+import { memberIds } from "../../raft/runtime/membership/membership.js";
+import type { Cancel } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import { summaryOf } from "../../util/visible-text.js";
+import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
+
+const MAX_TASKS = 32;
+
+interface MonitoredDatabase {
+  readonly groupId: GroupId;
+  readonly node: Pick<RaftNode, "isLeader" | "membership">;
+  readonly database: Database;
+  readonly declaresPrevious: boolean;
+}
+
+export class DatabaseMonitor {
+  readonly #open = new Map<GroupId, MonitoredDatabase>();
+
+  /** Ignores other kinds of machine. Returns the function to call when the replica is closed. */
+  add(groupId: GroupId, node: MonitoredDatabase["node"], { database, machine }: TypedStateMachine): Cancel {
+    if (database !== undefined)
+      this.#open.set(groupId, { groupId, node, database, declaresPrevious: machine.previous !== undefined });
+    return () => this.#open.delete(groupId);
+  }
+
+  statusOf(groupId: GroupId): DatabaseStatus | undefined {
+    const replica = this.#open.get(groupId);
+    return replica && databaseStatus([replica]);
+  }
+
+  /** @param tasks `led` leaves out the groups that other processes lead, so that the reports of all processes can be added up */
+  status(tasks: "all" | "led"): DatabaseStatus | undefined {
+    const replicas = [...this.#open.values()];
+    if (replicas.length === 0) return undefined;
+    return databaseStatus(
+      replicas,
+      replicas.filter(({ node }) => tasks === "all" || node.isLeader),
+    );
+  }
+
+  writeMetrics(text: PrometheusText): void {
+    const replicas = [...this.#open.values()];
+    if (replicas.length === 0) return;
+    const tasks = mergeTasks(replicas.flatMap(tasksOf));
+    for (const labels of TASK_STATES) {
+      const count = tasks.reduce((sum, { state, groups }) => sum + (state === labels.state ? groups : 0), 0);
+      text.gauge("database_tasks", "Indexes and backfills, by state.", count, labels);
+    }
+    for (const { kind, name, state, rows } of shown(tasks)) {
+      const help = "Rows that the build or removal of an index, or a backfill, has visited.";
+      text.gauge("database_task_rows", help, rows, { kind, name, state });
+    }
+    text.gauge(
+      "database_needs_previous",
+      "1 while this node needs the definitions in previous.",
+      Number(replicas.some(({ database }) => database.needsPrevious)),
+    );
+  }
+}
+
+/** @param listed the replicas whose tasks are reported */
+function databaseStatus(
+  replicas: readonly MonitoredDatabase[],
+  listed: readonly MonitoredDatabase[] = replicas,
+): DatabaseStatus {
+  const tasks = mergeTasks(listed.flatMap(tasksOf));
+  return {
+    declaresPrevious: replicas.some(({ declaresPrevious }) => declaresPrevious),
+    needsPrevious: replicas.some(({ database }) => database.needsPrevious),
+    tasks: shown(tasks),
+    hasMoreTasks: tasks.length > MAX_TASKS,
+  };
+}
+
+function tasksOf({ groupId, node, database: { catalog } }: MonitoredDatabase): DatabaseTaskStatus[] {
+  const indexes = indexStatuses(catalog).map(({ table, fields, state, rows }) => ({
+    kind: "index",
+    name: `${table}(${fields.join(", ")})`,
+    state,
+    groups: 1,
+    rows: BigInt(rows),
+    waitingFor: [],
+  }));
+  const backfills = backfillStatuses(catalog, memberIds(node.membership).map(String)).map(
+    ({ name, state, rows, waitingFor, failure }) => ({
+      kind: "backfill",
+      name,
+      state,
+      groups: 1,
+      rows: BigInt(rows),
+      waitingFor: waitingFor.map(BigInt),
+      failure: failure && { groupId, ...failure },
+    }),
+  );
+  return [...indexes, ...backfills];
+}
+
+/** Bounds the number of tasks and the length of their texts. Names that are cut may become equal, so it merges again. */
+function shown(tasks: readonly DatabaseTaskStatus[]): DatabaseTaskStatus[] {
+  return mergeTasks(
+    tasks.slice(0, MAX_TASKS).map(({ name, failure, ...task }) => ({
+      ...task,
+      name: summaryOf(name),
+      failure: failure && { ...failure, table: summaryOf(failure.table), row: summaryOf(failure.row) },
+    })),
+  );
+}

@@ -1,0 +1,285 @@
+// Databases on real nodes and hosts: moving in, changes of membership, and what operators see.
+
+import { statSync } from "node:fs";
+import { join } from "node:path";
+import { describe, expect, test } from "vitest";
+import { z } from "zod";
+import {
+  defineDatabase,
+  embedRaftNode,
+  type Machine,
+  type MachineGroup,
+  startRaftHost,
+  table,
+} from "../../../src/index.js";
+import { MACHINE_FILE } from "../../../src/machine/durable/record-store.js";
+import { DATABASE_VERSION } from "../../../src/machine/formats.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
+import { runInProcess } from "../../cli/recorded-output.js";
+import { asDatabase, durableFromTheStart, first, inCents, inTables } from "../../machine/releases.js";
+import { closeAfterTest } from "../../support/teardown.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { addressesFor, onceAllRespond, type TestAddress, TICK_MS } from "../services/nodes.js";
+import { releasedFolder } from "./released-folders.js";
+
+const GROUP = { callBudget: { defaultDeadlineMs: 60_000 }, tickIntervalMs: TICK_MS };
+const PATIENT = { deadlineMs: 60_000 };
+
+/** Nodes that keep their folders, and restart with any release. */
+async function nodesOf(size: number, clusterId = "typed") {
+  const members = await addressesFor(size);
+  const folder = temporaryFolder();
+  const running = new Map<number, { close(): Promise<void> }>();
+  const at = (id: number): TestAddress => members[id - 1] ?? expect.fail();
+  const optionsOf = (id: number) => ({
+    id,
+    clusterId,
+    dataDir: join(folder, `${id}`),
+    listen: at(id).address,
+    http: "127.0.0.1:0",
+    logger: SILENT,
+  });
+  const stop = async (id: number): Promise<void> => running.get(id)?.close();
+  const track = <Running extends Parameters<typeof closeAfterTest>[0]>(
+    id: number,
+    node: Running,
+  ): Running => {
+    running.set(id, node);
+    closeAfterTest(node);
+    return node;
+  };
+  return {
+    members,
+    at,
+    optionsOf,
+    stop,
+    async embed<M extends Machine>(id: number, machine: M, options: object = { members }) {
+      await stop(id);
+      return track(id, await embedRaftNode({ ...optionsOf(id), machine, ...GROUP, ...options }));
+    },
+    async host<M extends Machine>(id: number, machine: M) {
+      await stop(id);
+      const options = { ...optionsOf(id), peers: members, machine, group: () => GROUP };
+      return track(id, await startRaftHost(options));
+    },
+    async output(...args: string[]): Promise<string> {
+      const { lines } = await runInProcess(...args, "-e", at(1).address, "--deadline-ms", "60000");
+      return lines.join("\n");
+    },
+  };
+}
+
+const plain = { jobs: table<string, { queue: string; isSeen?: true }>() };
+const indexed = { jobs: plain.jobs.index("byQueue", ["queue"]) };
+const input = z.record(z.string(), z.string());
+
+const withoutIndex = defineDatabase({
+  tables: plain,
+  commands: {
+    add: {
+      input,
+      apply({ jobs }, queues) {
+        for (const [key, queue] of Object.entries(queues)) jobs.put(key, { queue });
+      },
+    },
+  },
+});
+
+/** Its backfill fails at the jobs in `badQueue`. */
+function withIndex(badQueue?: string) {
+  return defineDatabase({
+    tables: indexed,
+    commands: {},
+    queries: {
+      keysIn: ({ jobs }, queue: string) =>
+        Array.from(jobs.index("byQueue").range({ prefix: [queue] }), ([key]) => key),
+    },
+    backfills: {
+      see: {
+        table: "jobs",
+        apply({ jobs }, [key, job]) {
+          if (job.queue === badQueue) throw new Error("no \u001b[2J\nqueue");
+          jobs.put(key, { ...job, isSeen: true });
+        },
+      },
+    },
+  });
+}
+
+describe.each([
+  { kind: "one group", ids: [0], place: "" },
+  { kind: "many groups", ids: [1, 2], place: " in 2 groups" },
+])("with $kind", ({ ids, place }) => {
+  /** Starts or restarts a node, and returns its replicas and a function that gets its metrics. */
+  async function start<M extends Machine>(
+    nodes: Awaited<ReturnType<typeof nodesOf>>,
+    id: number,
+    machine: M,
+  ) {
+    const node = await (place === "" ? nodes.embed(id, machine) : nodes.host(id, machine));
+    const { members } = nodes;
+    const replicas: MachineGroup<M>[] =
+      "createGroup" in node ? await Promise.all(ids.map((id) => node.createGroup({ id, members }))) : [node];
+    const metrics = async (): Promise<string> =>
+      (await fetch(`http://127.0.0.1:${node.httpAddress?.port}/metrics`)).text();
+    return { replicas, metrics };
+  }
+
+  test("the tools follow a backfill that waits for a member, fails at a row, and is corrected", async () => {
+    const nodes = await nodesOf(2);
+    const doctor = (): Promise<string> => nodes.output("doctor");
+    const [{ replicas }] = await Promise.all([start(nodes, 1, withoutIndex), start(nodes, 2, withoutIndex)]);
+    for (const { commands } of replicas) await commands.add({ a: "mail", "b\u202e": "bad", c: "mail" });
+
+    await start(nodes, 1, withIndex("bad"));
+    await expect.poll(doctor).toContain(`see: waiting${place}, 0 rows visited; node 2 has not declared it`);
+    await expect.poll(() => nodes.output("status")).toMatch(/^index jobs\(queue\) +ready( +2 +6| +3)$/m);
+
+    const { metrics } = await start(nodes, 2, withIndex("bad"));
+    const cause = `row "b\\u202e" of table jobs${place && " in group 1"} has failed: no \\u001b[2J\\u000aqueue`;
+    await expect.poll(doctor).toMatch(new RegExp(`^warning .*see: paused${place},.*\n.*corrected`, "m"));
+    await expect.poll(doctor).toContain(cause);
+    await expect.poll(() => nodes.output("status")).toContain(cause);
+    await expect.poll(() => nodes.output("status", "--json")).toContain('"state":"paused"');
+    await expect.poll(metrics).toContain(`database_tasks{kind="backfill",state="paused"} ${ids.length}`);
+    expect(await metrics()).toContain(`task_rows{kind="backfill",name="see",state="paused"} ${ids.length}`);
+
+    for (const id of [1, 2]) await start(nodes, id, withIndex());
+    await expect.poll(doctor).toContain(`see: complete${place}, ${3 * ids.length} rows visited`);
+    expect(await doctor()).not.toContain("earlier definitions");
+  });
+
+  test("doctor says that the earlier definitions can go only when every member has said so", async () => {
+    const nodes = await nodesOf(3);
+    const doctor = (): Promise<string> => nodes.output("doctor");
+    const previous = durableFromTheStart();
+    const [old] = await Promise.all([1, 2, 3].map((id) => start(nodes, id, previous)));
+    for (const { commands } of old?.replicas ?? []) await commands.deposit({ name: "ada", amount: 1 });
+
+    const { metrics } = await start(nodes, 1, asDatabase(previous));
+    await expect.poll(doctor).toContain("earlier definitions are still needed by nodes 1, 2, 3");
+    expect(await nodes.output("status")).toMatch(/ database +1$/m);
+    expect(await metrics()).toContain("raftnode_database_needs_previous 1");
+
+    for (const id of [2, 3]) await start(nodes, id, asDatabase(previous));
+    await expect.poll(doctor).toContain("no member needs the earlier definitions");
+    expect(await nodes.output("status")).toMatch(/ database +database$/m);
+    expect(await metrics()).toContain("raftnode_database_needs_previous 0");
+
+    await nodes.stop(3);
+    expect(await doctor()).toContain("not yet known whether the earlier definitions are needed by node 3");
+    for (const id of [3, 2, 1]) {
+      const { replicas } = await start(nodes, id, asDatabase());
+      for (const { queries } of replicas) expect(await queries.balance("ada")).toBe(1);
+    }
+    expect(await doctor()).not.toContain("earlier definitions");
+  });
+});
+
+test("reports and metrics stay bounded, however many indexes there are and however long their names", async () => {
+  const nodes = await nodesOf(1);
+  const jobs = table<string, Record<string, string>>().index("long", ["f".repeat(5_000)]);
+  const tables = Object.fromEntries(Array.from({ length: 100 }, (_, at) => [`t${at}`, jobs]));
+  const { httpAddress } = await nodes.embed(1, defineDatabase({ tables, commands: {} }));
+  await expect.poll(() => nodes.output("status")).toContain("are left out");
+  expect((await nodes.output("status", "--json")).length).toBeLessThan(20_000);
+  const page = await (await fetch(`http://127.0.0.1:${httpAddress?.port}/metrics`)).text();
+  expect(page).toContain('database_tasks{kind="index",state="ready"} 100');
+  expect(page.match(/^raftnode_database_task_rows/gm)?.length).toBeLessThan(100);
+});
+
+// Each folder has the deposits 1, 2 and 4.
+test.each<[string, Machine, boolean]>([
+  ["durable", durableFromTheStart(), true],
+  ["migrated-to-tables", inTables(), true],
+  ["memory", first, false],
+  ["migrated-in-memory", inCents(), false],
+])(
+  "the released folder %s moves in under writes, and then runs and grows without its old definitions",
+  async (name, previous, keepsFile) => {
+    const nodes = await nodesOf(2);
+    const dataDir = releasedFolder(4, name);
+    const fileId = (): number => statSync(join(dataDir, "state", MACHINE_FILE)).ino;
+    const before = keepsFile && fileId();
+    await expect(nodes.embed(1, asDatabase(), { dataDir })).rejects.toThrow("as `previous`");
+
+    const logged: unknown[] = [];
+    const logger = { ...SILENT, info: (fields: object) => void logged.push(...Object.values(fields)) };
+    const moving = await nodes.embed(1, asDatabase(previous), { dataDir, logger });
+    const deposit = { name: "ada", amount: 1 };
+    let balance = 7;
+    for (let after = 0; after < 5; after += Number(moving.stateMachine.ledger.isDatabase)) {
+      await Promise.all([moving.commands.deposit(deposit), moving.commands.deposit(deposit)]);
+      balance += 2;
+    }
+    await expect.poll(() => nodes.output("doctor")).toContain("no member needs the earlier definitions");
+    expect(keepsFile && fileId()).toBe(before);
+    expect(logged).not.toContain(DATABASE_VERSION);
+    const changes = moving.changes({ after: 1n });
+    for (const amount of [1, 2, 4, 1])
+      expect((await changes.next()).value?.input).toEqual({ ...deposit, amount });
+
+    const leader = await nodes.embed(1, asDatabase(), { dataDir });
+    const added = await nodes.embed(2, asDatabase(), {});
+    await leader.commands.deposit(deposit, { idempotencyKey: "first" });
+    await leader.node.updateAddress(1, nodes.at(1).address, PATIENT);
+    await onceAllRespond(() => leader.node.addLearner(2, nodes.at(2).address, PATIENT));
+    await expect.poll(() => added.node.failure ?? added.node.isMember).toBe(true);
+    await added.commands.deposit(deposit);
+    for (const { queries } of [leader, added]) expect(await queries.balance("ada")).toBe(balance + 1);
+    expect(await nodes.output("state", "diff")).toMatch(/^equal at index \d+: nodes 1, 2/);
+    await expect(leader.changes({ after: 1n }).next()).rejects.toThrow("before the state became a database");
+
+    await expect(nodes.embed(1, previous, { dataDir })).rejects.toThrow("cannot go back");
+    const dump = (await runInProcess("log", "dump", dataDir)).lines.join("\n");
+    expect(dump).toMatch(/(becomes a|to the) database/);
+  },
+);
+
+test("a follower that forwards no commands still gets its index, and keeps it when it is recovered alone", async () => {
+  const nodes = await nodesOf(3);
+  const options = { members: nodes.members, forwarding: "refuse" };
+  const replicas = await Promise.all([1, 2, 3].map((id) => nodes.embed(id, withoutIndex, options)));
+  const leaderOf = () => replicas.find(({ node }) => node.isLeader) ?? expect.fail();
+  await expect.poll(() => leaderOf().commands.add({ a: "mail", b: "print" })).toBeUndefined();
+  const id = (Number(leaderOf().node.id) % 3) + 1;
+  const follower = await nodes.embed(id, withIndex(), options);
+  await expect.poll(() => follower.queries.keysIn("mail", { consistency: "serializable" })).toEqual(["a"]);
+
+  for (const each of [1, 2, 3]) await nodes.stop(each);
+  const { status, notes } = await runInProcess("recover", nodes.optionsOf(id).dataDir, "--confirm", "typed");
+  expect(status, notes).toBe(0);
+  const survivor = await nodes.embed(id, withIndex(), {});
+  // The lost members never declared it.
+  await survivor.waitForBackfill("see");
+  expect(await survivor.queries.keysIn("print")).toEqual(["b"]);
+});
+
+test("idle groups with indexes sleep, and a group that moves keeps its index and its finished backfill", async () => {
+  const nodes = await nodesOf(3);
+  const members = nodes.members.slice(0, 2);
+  const old = await Promise.all([1, 2].map((id) => nodes.host(id, withoutIndex)));
+  const [group] = await Promise.all(old.map((host) => host.createGroup({ id: 7, members })));
+  await group?.commands.add({ a: "mail" });
+  const hosts = await Promise.all([1, 2].map((id) => nodes.host(id, withIndex())));
+  await Promise.all(hosts.map((host) => host.createGroup({ id: 8, members })));
+  await hosts[0]?.group(7)?.waitForBackfill("see");
+  await hosts[0]?.group(8)?.waitForBackfill("see");
+  await expect.poll(() => hosts.map((host) => host.metrics().groups.asleep)).toEqual([2, 2]);
+
+  const spare = await nodes.host(3, withIndex("mail"));
+  const endpoints = nodes.members.map(({ address }) => address).join();
+  const { status, notes } = await runInProcess(
+    "member",
+    "drain",
+    "1",
+    "-e",
+    endpoints,
+    "--deadline-ms",
+    "60000",
+  );
+  expect(status, notes).toBe(0);
+  expect(await spare.group(7)?.queries.keysIn("mail")).toEqual(["a"]);
+  await spare.group(7)?.waitForBackfill("see");
+  await expect.poll(() => spare.metrics().groups.asleep).toBe(2);
+});
