@@ -14,8 +14,8 @@ import type {
 } from "../raft/runtime/ports.js";
 import { safeLogger } from "../raft/runtime/safe-logger.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
+import { Lane } from "../util/lane.js";
 import { systemClock } from "../util/system-clock.js";
-import { Turns } from "../util/turns.js";
 import { runInSlices, type Work } from "../util/work.js";
 import { describeInitial, type StateBackend } from "./backend.js";
 import { Budget, MAX_RESULT_LENGTH } from "./budget.js";
@@ -385,7 +385,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     const { clock } = this;
     const pause = (): Promise<void> => {
       this.#setupSlices += 1;
-      return Turns.of(clock, "background").next();
+      return Lane.of(clock, "background").next();
     };
     const outcome = runInSlices(this.#setUp(entry), { clock, pause });
     if (!(outcome instanceof Promise)) return outcome;

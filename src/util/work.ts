@@ -1,6 +1,6 @@
 // Work of any size that must not block the event loop. It is a generator that yields wherever it may be paused.
 
-import { Turns, type WorkClock } from "./turns.js";
+import { Lane, type WorkClock } from "./lane.js";
 
 export type { WorkClock };
 
@@ -65,23 +65,23 @@ export interface Cancellable {
 /** Runs the work of a call. Its first slice runs at once, and the others take turns. @param call ends the work when it is cancelled */
 export function runInTurns<T>(work: Work<T>, clock: WorkClock, call?: Cancellable): T | Promise<T> {
   const first = runSlice(work, { clock });
-  return first.done === true ? first.value : takeTurns(work, clock, Turns.of(clock, "responses"), call);
+  return first.done === true ? first.value : continueInLane(work, clock, Lane.of(clock, "responses"), call);
 }
 
 /** Runs work that many groups may start at once, such as a snapshot. Even its first step may have to wait for a later turn. */
 export function runInBackground<T>(work: Work<T>, clock: WorkClock, call?: Cancellable): T | Promise<T> {
-  const turns = Turns.of(clock, "background");
-  const mustPause = (): boolean => !turns.hasTime;
-  const first = mustPause() ? undefined : turns.runNow(() => runSlice(work, { clock, mustPause }));
-  return first?.done === true ? first.value : takeTurns(work, clock, turns, call);
+  const lane = Lane.of(clock, "background");
+  const mustPause = (): boolean => !lane.hasTime;
+  const first = mustPause() ? undefined : lane.runNow(() => runSlice(work, { clock, mustPause }));
+  return first?.done === true ? first.value : continueInLane(work, clock, lane, call);
 }
 
-function takeTurns<T>(
+function continueInLane<T>(
   work: Work<T>,
   clock: WorkClock,
-  turns: Turns,
+  lane: Lane,
   call: Cancellable | undefined,
 ): Promise<T> {
-  const pause = (): Promise<void> => turns.runLater(() => call?.signal.throwIfAborted());
-  return runRemainingSlices(work, { clock, pause, mustPause: () => !turns.hasTime });
+  const pause = (): Promise<void> => lane.runLater(() => call?.signal.throwIfAborted());
+  return runRemainingSlices(work, { clock, pause, mustPause: () => !lane.hasTime });
 }

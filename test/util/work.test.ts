@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
-import { Turns } from "../../src/util/turns.js";
+import { Lane } from "../../src/util/lane.js";
 import { runInBackground, runInTurns, type Work } from "../../src/util/work.js";
 import { BusyClock } from "../support/busy-clock.js";
 
@@ -49,7 +49,7 @@ test("tasks run in arrival order, also after one has thrown", async () => {
   const order: number[] = [];
   const tasks: Promise<unknown>[] = [];
   for (const id of COUNTS.keys()) {
-    const task = Turns.of(clock, "reads").runLater(() => {
+    const task = Lane.of(clock, "reads").runLater(() => {
       order.push(id);
       clock.jump(1);
       throw id;
@@ -63,25 +63,25 @@ test("tasks run in arrival order, also after one has thrown", async () => {
 
 test("the time of whoever awaits a turn counts against its budget", async () => {
   const clock = new BusyClock();
-  const turns = Turns.of(clock, "feeds");
-  const all = () => Promise.all(COUNTS.map(() => turns.next().then(() => clock.jump(1))));
+  const lane = Lane.of(clock, "feeds");
+  const all = () => Promise.all(COUNTS.map(() => lane.next().then(() => clock.jump(1))));
   expect(await clock.longestTurnOf(all)).toBeLessThanOrEqual(10);
 });
 
 test("a task that has waited runs in the async context of its caller", async () => {
-  const turns = Turns.of(new BusyClock(), "reads");
+  const lane = Lane.of(new BusyClock(), "reads");
   const tenant = new AsyncLocalStorage<string>();
-  const seen = ["a", "b"].map((name) => tenant.run(name, () => turns.runLater(() => tenant.getStore())));
+  const seen = ["a", "b"].map((name) => tenant.run(name, () => lane.runLater(() => tenant.getStore())));
   expect(await Promise.all(seen)).toEqual(["a", "b"]);
   tenant.disable();
 });
 
 test("a lane recovers from fake timers that have dropped its turn", async () => {
-  const turns = Turns.of(new BusyClock(), "reads");
+  const lane = Lane.of(new BusyClock(), "reads");
   vi.useFakeTimers();
-  turns.charge(100);
+  lane.charge(100);
   vi.useRealTimers();
-  expect(await turns.runLater(() => "served")).toBe("served");
+  expect(await lane.runLater(() => "served")).toBe("served");
 });
 
 test.each([
@@ -100,7 +100,7 @@ test.each([
       waiting -= 1;
     };
     for (const lane of lanes)
-      for (let count = 0; count < 1_000; count += 1) void Turns.of(clock, lane).runLater(task);
+      for (let count = 0; count < 1_000; count += 1) void Lane.of(clock, lane).runLater(task);
     const turnsMs: number[] = [];
     while (waiting > 0) {
       const startedMs = clock.nowMs();
@@ -117,7 +117,7 @@ test("a command does not wait behind background work", async () => {
   const clock = new BusyClock();
   const results = COUNTS.map((count) => runInBackground(steps(clock, count), clock));
   const startedMs = clock.nowMs();
-  await Turns.of(clock, "commands").next();
+  await Lane.of(clock, "commands").next();
   expect(clock.nowMs() - startedMs).toBeLessThanOrEqual(5);
   await Promise.all(results);
 });

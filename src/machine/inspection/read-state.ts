@@ -1,8 +1,8 @@
 // Reads one page of a typed machine's state for an administrator. It changes nothing, and runs none of the application's code.
 
 import { invalid } from "../../raft/runtime/errors.js";
+import { Lane } from "../../util/lane.js";
 import { systemClock } from "../../util/system-clock.js";
-import { Turns } from "../../util/turns.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Child, containerOf, typeOf } from "./containers.js";
 import { valueText } from "./value-text.js";
@@ -53,7 +53,7 @@ export async function readState(
   }
   const maxRows = limit === 0 ? DEFAULT_ROWS : limit;
   const rows: Row[] = [];
-  for (let next = start; ; await Turns.of(systemClock, "responses").next()) {
+  for (let next = start; ; await Lane.of(systemClock, "responses").next()) {
     signal?.throwIfAborted();
     // Each slice follows the path again, because a snapshot may have replaced the state.
     const value = valueAt(machine.state, path);

@@ -9,8 +9,8 @@ import { isDeepStrictEqual } from "node:util";
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Clock, CommandFormats, FormatProposer, Logger } from "../../raft/runtime/ports.js";
+import { Lane } from "../../util/lane.js";
 import { messageOf } from "../../util/thrown.js";
-import { Turns } from "../../util/turns.js";
 import { runInSlices, type Work } from "../../util/work.js";
 import { describeInitial } from "../backend.js";
 import { DurableBackend } from "../durable/durable-backend.js";
@@ -263,7 +263,7 @@ export class Migrator implements CommandFormats {
     const { clock, logger } = this;
     const source = this.state.backend;
     // All groups of a host migrate at once, so they take turns.
-    const turns = Turns.of(clock, "background");
+    const lane = Lane.of(clock, "background");
     const startedMs = clock.nowMs();
     let reportAtMs = startedMs;
     let steps = 0;
@@ -274,13 +274,13 @@ export class Migrator implements CommandFormats {
     };
     const pause = async (): Promise<void> => {
       await draft.backend.whenWritable();
-      await turns.next();
+      await lane.next();
       const nowMs = clock.nowMs();
       this.progress += 1;
       report(nowMs);
       afterSlice?.(nowMs - startedMs);
     };
-    const mustPause = (): boolean => draft.backend.isFull === true || !turns.hasTime;
+    const mustPause = (): boolean => draft.backend.isFull === true || !lane.hasTime;
     function* counted(): Work<void> {
       for (const _ of draft.fill(source, initial)) {
         steps += 1;
@@ -288,7 +288,7 @@ export class Migrator implements CommandFormats {
       }
     }
     report(startedMs);
-    await turns.run(() => runInSlices(counted(), { clock, pause, mustPause }));
+    await lane.run(() => runInSlices(counted(), { clock, pause, mustPause }));
     // These throw a storage error that `migrate` has caught.
     await draft.backend.whenWritable();
     await source.whenWritable();

@@ -4,9 +4,9 @@ import type { LogIndex } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
 import { quarantined } from "../../raft/runtime/requests/request-errors.js";
+import { Lane } from "../../util/lane.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
-import { Turns } from "../../util/turns.js";
 import type { AppliedCommand } from "../change-history.js";
 import { changeOf } from "../database/changes.js";
 import { decodeWrites } from "../database/writes-entry.js";
@@ -87,10 +87,10 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   #isDone = false;
   #stopWatching: Cancel | undefined;
   #waiting: (() => void)[] = [];
-  #turn: "none" | "awaited" | "granted" = "none";
+  #place: "none" | "awaited" | "granted" = "none";
   /** Defined while the feed consumes the batch that has woken it. */
   #wokenAtMs: number | undefined;
-  readonly #turns: Turns;
+  readonly #lane: Lane;
   readonly #until: LogIndex | undefined;
   readonly #signal: AbortSignal | undefined;
 
@@ -113,7 +113,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
       throw invalid(`until must be a log index (a bigint such as 12n), but is ${shown(until)}`);
     this.#progress = { after: index, isAsking: false, isDelayed: false, onChange: this.#onChange };
     this.#until = until;
-    this.#turns = Turns.of(stateMachine.clock, "feeds");
+    this.#lane = Lane.of(stateMachine.clock, "feeds");
     // Without a recovery, a bare index that the log has not reached is in the future.
     if (isChange || port.wasRecovered?.() === true)
       this.#unverified = { now: isChange ? after.now : undefined };
@@ -138,11 +138,11 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
         if (applied === undefined) {
           this.stopped.throwIfAborted();
           progress.isDelayed = false;
-        } else if (this.#takeTurn()) {
+        } else if (this.#mayYield()) {
           progress.after = applied.index;
           return { done: false, value: this.#decode(applied) };
         }
-        this.#endTurn();
+        this.#pause();
         await new Promise<void>((resolve) => this.#waiting.push(resolve));
       }
     } catch (error) {
@@ -200,38 +200,38 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     };
   }
 
-  /** If it returns false, the feed is woken when its turn has come. */
-  #takeTurn(): boolean {
+  /** If it returns false, the feed is woken when its lane has time. */
+  #mayYield(): boolean {
     if (this.#wokenAtMs !== undefined && this.stateMachine.clock.nowMs() - this.#wokenAtMs < PROMPT_MS)
       return true;
-    const mayContinue = this.#turn === "granted" || (this.#turn === "none" && this.#turns.enter());
-    if (mayContinue) this.#turn = "none";
-    else this.#awaitTurn();
+    const mayContinue = this.#place === "granted" || (this.#place === "none" && this.#lane.enter());
+    if (mayContinue) this.#place = "none";
+    else this.#awaitLane();
     return mayContinue;
   }
 
   /** A prompt feed spends the budget for applying, which bounds the sum over all groups. */
-  #endTurn(): void {
+  #pause(): void {
     const { clock } = this.stateMachine;
-    if (this.#wokenAtMs !== undefined) Turns.of(clock, "commands").charge(clock.nowMs() - this.#wokenAtMs);
+    if (this.#wokenAtMs !== undefined) Lane.of(clock, "commands").charge(clock.nowMs() - this.#wokenAtMs);
     this.#wokenAtMs = undefined;
-    if (this.#turn === "granted") this.#turn = "none";
+    if (this.#place === "granted") this.#place = "none";
   }
 
-  #awaitTurn(): void {
-    if (this.#turn === "awaited") return;
-    this.#turn = "awaited";
+  #awaitLane(): void {
+    if (this.#place === "awaited") return;
+    this.#place = "awaited";
     this.#progress.isDelayed = true;
-    void this.#turns.runLater(() => {
-      this.#turn = "granted";
+    void this.#lane.runLater(() => {
+      this.#place = "granted";
       this.#wake();
     });
   }
 
   readonly #onChange = (): void => {
-    if (this.#waiting.length === 0 || this.#turn === "awaited") return;
+    if (this.#waiting.length === 0 || this.#place === "awaited") return;
     if (this.stateMachine.feeds.size > MAX_WOKEN_AT_ONCE) {
-      this.#awaitTurn();
+      this.#awaitLane();
       return;
     }
     this.#wokenAtMs = this.stateMachine.clock.nowMs();

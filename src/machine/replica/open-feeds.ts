@@ -3,7 +3,7 @@
 
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
-import { Turns, type WorkClock } from "../../util/turns.js";
+import { Lane, type WorkClock } from "../../util/lane.js";
 import type { ChangeHistory } from "../change-history.js";
 
 export interface OpenFeed {
@@ -45,7 +45,7 @@ export class OpenFeeds {
     if (asking === undefined || !history.exceedsLimits(MAX_ASKING_LAG, asking)) return undefined;
     this.waits += 1;
     this.publish();
-    return Turns.of(clock, "feeds").next();
+    return Lane.of(clock, "feeds").next();
   }
 
   /** Drops the changes that are no longer kept, and tells the feeds about the new ones. */

@@ -1,8 +1,8 @@
 // Decides where reads and writes run: writes on the leader, and reads on this node once its state is recent enough. RPCs, the
 // embedding program and the test cluster all use it, and each brings its own way to reach another node.
 
+import { Lane } from "../../util/lane.js";
 import { tryAsync } from "../../util/try-async.js";
-import { Turns } from "../../util/turns.js";
 import { defined } from "../core/defined.js";
 import type { LogIndex, NodeId } from "../core/types.js";
 import { RaftNodeError } from "../runtime/errors.js";
@@ -78,7 +78,7 @@ export class LeaderRouter {
   readonly forwards: boolean;
   readonly #node: RoutedNode;
   readonly #formerLeaderTimeout: FormerLeaderTimeout;
-  readonly #readTurns: Turns;
+  readonly #readLane: Lane;
   #lastUsedMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: LeaderRouterOptions) {
@@ -90,7 +90,7 @@ export class LeaderRouter {
     };
     this.forwards = options.forwarding !== "refuse";
     this.#node = options.node;
-    this.#readTurns = Turns.of(options.clock, "reads");
+    this.#readLane = Lane.of(options.clock, "reads");
     this.#formerLeaderTimeout = new FormerLeaderTimeout(options.node, options.clock);
   }
 
@@ -126,7 +126,7 @@ export class LeaderRouter {
     this.#lastUsedMs = this.clock.nowMs();
     const read = (): T | Promise<T> => {
       request.mayRetry = false;
-      return this.#readTurns.hasTime ? this.#readTurns.runNow(reader) : this.#readLater(request, reader);
+      return this.#readLane.hasTime ? this.#readLane.runNow(reader) : this.#readLater(request, reader);
     };
     return this.retrier.run(request, () => this.#confirm(request, freshness)?.then(read) ?? read());
   }
@@ -167,7 +167,7 @@ export class LeaderRouter {
         this.clock.after(request.requireTime(), () => endWait(giveUp)),
         request.onCancel(() => endWait(giveUp)),
       ];
-      void this.#readTurns.runLater(() => endWait(read));
+      void this.#readLane.runLater(() => endWait(read));
     });
   }
 

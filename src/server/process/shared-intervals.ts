@@ -2,7 +2,7 @@
 // messages can be batched.
 
 import type { Cancel, Clock } from "../../raft/runtime/ports.js";
-import type { WorkClock } from "../../util/turns.js";
+import type { WorkClock } from "../../util/lane.js";
 
 interface Interval {
   readonly runs: Set<() => void>;

@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type StateDigest, StateDigestSchema } from "../../../gen/records/raft_pb.js";
 import { hash32 } from "../../../util/hash32.js";
-import { Turns } from "../../../util/turns.js";
+import { Lane } from "../../../util/lane.js";
 import { runInBackground, type Work } from "../../../util/work.js";
 import type { Clock, ContentRecord, StateContents } from "../ports.js";
 import type { Inspection } from "./inspection.js";
@@ -42,7 +42,7 @@ export class Scan {
     const { clock, contents } = this;
     try {
       const records = (await contents.records)[Symbol.iterator]();
-      await Turns.of(clock, "background").next();
+      await Lane.of(clock, "background").next();
       return await runInBackground(this.#digest(records, progressed), clock);
     } finally {
       this.end();

@@ -3,8 +3,8 @@
 // steps, and waits only for a step that returns a promise. A synchronous state machine therefore responds within the same cycle.
 
 import { type ConfState, type Entry, EntryType, type Snapshot } from "../../../gen/eraftpb_pb.js";
+import { Lane } from "../../../util/lane.js";
 import { inMicrotask } from "../../../util/microtask.js";
-import { Turns } from "../../../util/turns.js";
 import { decodeConfChange } from "../../core/confchange/conf-change.js";
 import { ConfChangeError, InvariantViolation } from "../../core/errors.js";
 import type { RawNode } from "../../core/raw-node.js";
@@ -82,9 +82,9 @@ export class Applier {
   /** When the event loop was last known to have run. */
   #yieldedAtMs = 0;
   /** The groups of a process share the time for applying. */
-  readonly #turns: Turns;
-  /** An applier that has waited for its turn applies at least one batch. */
-  #hasTurn = false;
+  readonly #lane: Lane;
+  /** An applier that has waited in its lane applies at least one batch. */
+  #hasWaited = false;
   /** The index of the last queued snapshot. */
   #snapshotIndex: LogIndex = 0n;
   /** The entries up to this index are left to a queued snapshot, because the guard holds one of them back. */
@@ -106,7 +106,7 @@ export class Applier {
     private readonly parts: ApplierParts,
   ) {
     this.#batchEntries = Math.min(FIRST_BATCH_ENTRIES, parts.maxBatchEntries);
-    this.#turns = Turns.of(context.clock, "commands");
+    this.#lane = Lane.of(context.clock, "commands");
   }
 
   /** Queues the committed entries of a Ready. The core's `maxCommittedSizePerReady` bounds the queue. */
@@ -264,9 +264,9 @@ export class Applier {
     const next = queue[0];
     if (next === undefined || next.index <= this.#abandonedIndex) return this.#tasks.shift();
     // A synchronous state machine must not starve network I/O, especially during a long replay.
-    const hasTime = clock.nowMs() - this.#yieldedAtMs < MAX_MS_WITHOUT_YIELD && this.#turns.hasTime;
-    if (!hasTime && !this.#hasTurn) return this.#yieldToEventLoop();
-    this.#hasTurn = false;
+    const hasTime = clock.nowMs() - this.#yieldedAtMs < MAX_MS_WITHOUT_YIELD && this.#lane.hasTime;
+    if (!hasTime && !this.#hasWaited) return this.#yieldToEventLoop();
+    this.#hasWaited = false;
     const batch = leadingCommands(queue, this.#batchLimit(next));
     if (batch.length === 0) {
       queue.shift();
@@ -286,8 +286,8 @@ export class Applier {
   }
 
   async #yieldToEventLoop(): Promise<void> {
-    await this.#turns.next();
-    this.#hasTurn = true;
+    await this.#lane.next();
+    this.#hasWaited = true;
     this.#yieldedAtMs = this.context.clock.nowMs();
   }
 
@@ -336,7 +336,7 @@ export class Applier {
     this.#operation = { hangsAs: "applyHangs", progressMs: startedMs, isBulk: false };
     const applying = stateMachine.apply(commands, upTo, MAX_RESULT_BYTES);
     const blockedMs = clock.nowMs() - startedMs;
-    this.#turns.charge(blockedMs);
+    this.#lane.charge(blockedMs);
     if (commands.length > 0)
       this.#limitBatch((Array.isArray(applying) ? applying : commands).length, blockedMs);
     const ended = (results: Results): Results => {

@@ -4,7 +4,7 @@
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
 import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
-import { Turns } from "../../../util/turns.js";
+import { Lane } from "../../../util/lane.js";
 import { type Cancellable, runInSlices, type Work } from "../../../util/work.js";
 
 /** A value is in memory as it was read and as it is sent, which is a third larger in JSON. */
@@ -53,7 +53,7 @@ export class ReadMeter {
   run<T>(work: Work<T>, clock: Pick<Clock, "nowMs" | "soon">, call: Cancellable): T | Promise<T> {
     const pause = async (): Promise<void> => {
       this.#require(SCAN_BYTES);
-      await Turns.of(clock, "responses").next();
+      await Lane.of(clock, "responses").next();
       call.signal.throwIfAborted();
     };
     return runInSlices(work, { clock, pause });

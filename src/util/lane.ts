@@ -22,7 +22,7 @@ const BUDGETS = {
   background: { minMs: 1, maxMs: 5 },
 } as const;
 
-export type Lane = keyof typeof BUDGETS;
+type LaneName = keyof typeof BUDGETS;
 
 /** In a busy program, the lanes in which callers wait share as much time as the program itself took, up to this. */
 const MAX_MATCHED_MS = 100;
@@ -30,6 +30,7 @@ const MAX_MATCHED_MS = 100;
 /** A turn can serve this many tasks, plus twice as many as the last one did. */
 const SPARE_CALLBACKS = 32;
 
+/** A turn of the event loop in which a lane serves its tasks. */
 interface Turn {
   readonly scheduledAtMs: number;
   /** `Process.servedMs` at that time. */
@@ -40,12 +41,12 @@ interface Turn {
 }
 
 interface Process {
-  readonly lanes: Map<Lane, Turns>;
+  readonly lanes: Map<LaneName, Lane>;
   /** The total time of the tasks that have waited, in all lanes. */
   servedMs: number;
 }
 
-export class Turns {
+export class Lane {
   /** The groups of a process share a clock, and each simulated process has its own. */
   static readonly #processes = new WeakMap<WorkClock, Process>();
   #waiting: (() => void)[] = [];
@@ -67,13 +68,13 @@ export class Turns {
     private readonly budget: { readonly minMs: number; readonly maxMs: number },
   ) {}
 
-  static of(clock: WorkClock, lane: Lane): Turns {
-    if (clock.base !== undefined) return Turns.of(clock.base, lane);
-    const process: Process = Turns.#processes.get(clock) ?? { lanes: new Map(), servedMs: 0 };
-    Turns.#processes.set(clock, process);
-    const turns = process.lanes.get(lane) ?? new Turns(clock, process, BUDGETS[lane]);
-    process.lanes.set(lane, turns);
-    return turns;
+  static of(clock: WorkClock, name: LaneName): Lane {
+    if (clock.base !== undefined) return Lane.of(clock.base, name);
+    const process: Process = Lane.#processes.get(clock) ?? { lanes: new Map(), servedMs: 0 };
+    Lane.#processes.set(clock, process);
+    const lane = process.lanes.get(name) ?? new Lane(clock, process, BUDGETS[name]);
+    process.lanes.set(name, lane);
+    return lane;
   }
 
   /** Whether a task may start or continue without waiting. */
