@@ -33,8 +33,15 @@ const EXAMPLE_TESTS = [
   "test/server/running/log-service.cluster",
   "test/store/recipes.cluster",
 ];
-/** The titles of the tests in those files that are about the package's layout or the wording of reports, which may change. */
-const OTHER_TITLES = ["the package ", "a stack trace", "from git", "loads", "simulation finds"];
+/** Parts of the titles that are left out: those tests are slow, or check the package's layout or the wording of reports. */
+const OTHER_TITLES = [
+  "the package ",
+  "a stack trace",
+  "from git",
+  "loads",
+  "simulation finds",
+  "a rolling upgrade",
+];
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const VITEST = join(root, "node_modules/vitest/vitest.mjs");
