@@ -11,6 +11,8 @@ export default {
   },
   test: {
     cache: false,
+    // Some examples have deadlines of seconds, which a busy machine misses and which cannot be changed in a released commit.
+    retry: 2,
     maxWorkers: 3,
     server: { deps: { external: [/\/dist\/.*\.js$/] } },
     env: { MACHINE_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS ?? "" },
