@@ -1,9 +1,10 @@
 // Checks the docs against the program: links and anchors resolve, npm scripts exist, snippets compile, and every user-facing name is
-// documented. `npm run check` calls it. With --write, it regenerates the tables and the reference of the command.
+// documented. `npm run check` calls it. With --write, it regenerates the tables, the references and the links on names.
 
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join, posix, relative, sep } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
+import { API_PAGE, apiSections, nameLinks } from "./api-page.mjs";
 import { commandReference } from "./command-reference.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { exportedNames } from "./exports.mjs";
@@ -20,8 +21,6 @@ const TABLES = {
 };
 /** The pages that may link to the repository's code. All others must work for someone who has only the package. */
 const FOR_CONTRIBUTORS = /^(CONTRIBUTING\.md|docs\/(architecture\.md|testing\.md|decisions\/))/;
-/** On the site, a link to this page leads to the reference of the name that is its text. */
-export const API_PAGE = "docs/api.md";
 
 function read(path) {
   return readFileSync(join(root, path), "utf8");
@@ -112,11 +111,15 @@ function anchorsOf(text) {
   return [...headings].map(([, heading]) => anchorOf(heading));
 }
 
-function brokenLinks(path, text) {
+function brokenLinks(path, text, pages) {
   return [...text.matchAll(/\]\(([^):#\s]*)(?:#([^)]*))?\)/g)].flatMap(([, file, anchor]) => {
-    const target = file === "" ? path : join(dirname(path), file);
+    const target = file === "" ? path : posix.join(posix.dirname(path), file);
     if (!existsSync(join(root, target))) return `${path} links to ${file}, which does not exist`;
-    if (anchor === undefined || !target.endsWith(".md") || anchorsOf(read(target)).includes(anchor))
+    if (
+      anchor === undefined ||
+      !target.endsWith(".md") ||
+      anchorsOf(pages.get(target) ?? read(target)).includes(anchor)
+    )
       return [];
     return `${path} links to ${file}#${anchor}, but that page has no such heading`;
   });
@@ -141,33 +144,60 @@ function missingScripts(path, text) {
     .map((name) => `${path} mentions npm run ${name}, which package.json does not define`);
 }
 
+/** Points each link on a name at that name's section of the API page. */
+function withNameAnchors(path, text, sections) {
+  return nameLinks(path, text)
+    .filter(({ name }) => sections.has(name))
+    .reduce(
+      (page, { link, name, file }) =>
+        page.replaceAll(link, `[\`${name}\`](${file}#${anchorOf(sections.get(name).heading)})`),
+      text,
+    );
+}
+
+/** Brings the generated parts of `pages` up to date, and returns those that were not. */
+async function regenerate(pages) {
+  const outdated = [];
+  const update = (part, edit) => {
+    for (const [path, text] of pages) {
+      const wanted = edit(text, path) ?? text;
+      if (wanted !== text) outdated.push({ path, part });
+      pages.set(path, wanted);
+    }
+  };
+  const linked = [...pages].flatMap(([path, text]) => nameLinks(path, text).map(({ name }) => name));
+  const sections = await apiSections(linked);
+  update("link on a name", (text, path) => withNameAnchors(path, text, sections));
+  const names = () => [...sections.values()].map(({ text }) => text).join("\n\n");
+  for (const [name, generate] of Object.entries({ ...TABLES, names })) {
+    const table = await generate(name);
+    if ([...pages.values()].every((text) => withTable(text, name, table) === undefined))
+      throw new Error(`no page has the markers of the table of ${name}`);
+    update(`table of ${name}`, (text) => withTable(text, name, table));
+  }
+  return outdated;
+}
+
 /** @returns {Promise<boolean>} whether all checks passed; problems are printed */
 export async function checkDocs({ write = false } = {}) {
   await ensureBuilt();
   const pages = new Map(pagePaths().map((path) => [path, read(path)]));
-  const exported = exportedNames();
-  const problems = [...pages].flatMap(([path, text]) => [
-    ...brokenLinks(path, text),
-    ...misdirectedLinks(path, text, exported),
-    // The changelog may mention scripts that no longer exist.
-    ...(path === "CHANGELOG.md" ? [] : missingScripts(path, text)),
-  ]);
-  problems.push(...snippetErrors(pages));
-  const all = [...pages].flatMap(([path, text]) => (path.startsWith("docs/") ? [text] : [])).join("\n");
-  for (const name of await namesToExplain())
-    if (!all.includes(`\`${name}\``)) problems.push(`no page under docs/ explains \`${name}\``);
-  for (const [name, generate] of Object.entries(TABLES)) {
-    const table = await generate(name);
-    const tables = [...pages].flatMap(([path, text]) => {
-      const wanted = withTable(text, name, table);
-      return wanted === undefined ? [] : [{ path, text, wanted }];
-    });
-    if (tables.length === 0) problems.push(`no page has the table of ${name}`);
-    for (const { path, wanted } of tables.filter((page) => page.text !== page.wanted)) {
-      if (write) writeFileSync(join(root, path), wanted);
-      else problems.push(`${path} has an outdated table of ${name}: run npm run fix`);
-    }
+  const problems = [];
+  for (const { path, part } of await regenerate(pages)) {
+    if (write) writeFileSync(join(root, path), pages.get(path));
+    else problems.push(`${path} has an outdated ${part}: run npm run fix`);
   }
+  const exported = exportedNames();
+  for (const [path, text] of pages) {
+    problems.push(...brokenLinks(path, text, pages), ...misdirectedLinks(path, text, exported));
+    // The changelog may mention scripts that no longer exist.
+    if (path !== "CHANGELOG.md") problems.push(...missingScripts(path, text));
+  }
+  problems.push(...snippetErrors(pages));
+  const guides = [...pages].filter(([path]) => path.startsWith("docs/") && path !== API_PAGE);
+  for (const name of await namesToExplain())
+    if (!guides.some(([, text]) => text.includes(`\`${name}\``)))
+      problems.push(`no page under docs/ explains \`${name}\``);
   for (const problem of problems) console.error(problem);
   return problems.length === 0;
 }

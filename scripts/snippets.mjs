@@ -6,6 +6,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseSync, Visitor } from "oxc-parser";
+import { API_PAGE } from "./api-page.mjs";
 import { exportedNames } from "./exports.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
@@ -37,6 +38,8 @@ export function snippetErrors(pages) {
   try {
     const fromPackage = [...exportedNames()].map(([name, [specifier]]) => [name, specifier]);
     for (const [path, text] of pages) {
+      // Its code is declarations, and the examples of doc comments.
+      if (path === API_PAGE) continue;
       mkdirSync(join(scratch, path), { recursive: true });
       for (const [name, code] of modulesOf(text, new Map(fromPackage)))
         writeFileSync(join(scratch, path, name), code);

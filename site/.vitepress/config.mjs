@@ -7,7 +7,7 @@ import { fileURLToPath } from "node:url";
 import { defineConfig } from "vitepress";
 import { anchorOf, pagePaths } from "../../scripts/docs.mjs";
 import { buildPage } from "../../scripts/pages.mjs";
-import { linkNames, referenceSidebar, searchable } from "./reference.mjs";
+import { dropNameSections, linkNames, referenceSidebar, searchable } from "./reference.mjs";
 import { sourceLinks } from "./source-links.mjs";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
@@ -31,6 +31,7 @@ export default defineConfig({
     config(markdown) {
       markdown.renderer.rules.code_inline = (tokens, at) =>
         `<code v-pre>${markdown.utils.escapeHtml(tokens[at].content)}</code>`;
+      markdown.core.ruler.before("block", "api-sections", dropNameSections);
       markdown.core.ruler.push("api-links", linkNames);
       markdown.core.ruler.push("source-links", sources.redirect);
     },

@@ -2,7 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { posix } from "node:path";
-import { API_PAGE } from "../../scripts/docs.mjs";
+import { API_PAGE } from "../../scripts/api-page.mjs";
 
 const read = (name) => readFileSync(new URL(`../reference/${name}`, import.meta.url), "utf8");
 /** The page of each exported name, relative to the reference. */
@@ -10,15 +10,22 @@ const pages = new Map(Object.entries(JSON.parse(read("pages.json"))));
 
 const REPEATED_HEADING = /^#+ (Parameters|Returns|Throws|Extends|Extended by|Implements|Example)\n/;
 
-/** A rule of markdown-it that points links such as [`RawNode`](api.md) at the page of that name. */
+/** A rule of markdown-it that points links such as [`RawNode`](api.md#class-rawnode) at the page of that name. */
 export function linkNames({ tokens, env }) {
   for (const children of tokens.map((token) => token.children ?? [])) {
     for (const [at, link] of children.entries()) {
       if (link.type !== "link_open" || children[at + 1].type !== "code_inline") continue;
-      if (posix.join(posix.dirname(env.relativePath), link.attrGet("href")) !== API_PAGE) continue;
+      const [file] = link.attrGet("href").split("#");
+      if (posix.join(posix.dirname(env.relativePath), file) !== API_PAGE) continue;
       link.attrSet("href", `/reference/${pages.get(children[at + 1].content)}`);
     }
   }
+}
+
+/** A rule of markdown-it that drops the generated sections of the API page, because each name has a page on the site. */
+export function dropNameSections(state) {
+  if (state.env.relativePath === API_PAGE)
+    state.src = state.src.replace(/^<!-- names: npm run fix -->.*/ms, "");
 }
 
 /** Lists the sections of the index. Every page contains the sidebar, so one with all names would multiply the size of the site. */

@@ -1,0 +1,154 @@
+// Generates the sections of docs/api.md from the built declarations: one for each name that the manual links to, and for the options
+// of those functions. The site has TypeDoc's pages instead, but those are neither in the repository nor in the package.
+
+import { join, posix } from "node:path";
+import { fileURLToPath } from "node:url";
+import { ENTRY_POINTS, exportedNames } from "./exports.mjs";
+
+export const API_PAGE = "docs/api.md";
+
+const root = fileURLToPath(new URL("..", import.meta.url));
+const NAME_LINK = /\[`([^`]+)`\]\(([^):#\s]*)(?:#([^)]*))?\)/g;
+const KINDS = { class: "Class", interface: "Interface", type: "Type", function: "Function", enum: "Enum" };
+
+/** Returns the links of a page that lead from a name to the API page. */
+export function nameLinks(path, text) {
+  return [...text.matchAll(NAME_LINK)]
+    .filter(([, , file]) => (file === "" ? path : posix.join(posix.dirname(path), file)) === API_PAGE)
+    .map(([link, name, file, anchor]) => ({ link, name, file, anchor }));
+}
+
+/**
+ * A heading includes the kind of the name, because anchors ignore case: `testCluster` and `TestCluster` would share one.
+ * @param {string[]} names those that the package does not export are left out
+ * @returns {Promise<Map<string, { heading: string, text: string }>>} the section of each name, in alphabetical order
+ */
+export async function apiSections(names) {
+  const exported = exportedNames();
+  const program = await declarationsProgram();
+  const checker = program.getTypeChecker();
+  const sections = new Map();
+  const wanted = new Set(names);
+  // The loop also visits the names that it adds.
+  for (const name of wanted) {
+    const [specifier] = exported.get(name) ?? [];
+    if (specifier === undefined) continue;
+    const module = checker.getSymbolAtLocation(program.getSourceFile(declarationsOf(specifier)));
+    const symbol = checker.getAliasedSymbol(checker.tryGetMemberInModuleExports(name, module));
+    const section = sectionOf(name, specifier, symbol, checker);
+    sections.set(name, section);
+    if (section.heading.startsWith(KINDS.function))
+      for (const [options] of symbol.declarations[0].getText().matchAll(/\b[A-Z]\w+Options\b/g))
+        wanted.add(options);
+  }
+  return new Map([...sections].sort(([a], [b]) => a.localeCompare(b, "en")));
+}
+
+function declarationsOf(specifier) {
+  return join(root, "dist", `${ENTRY_POINTS[specifier]}.d.ts`);
+}
+
+/** TypeScript 7 has no compiler API, but API Extractor brings a compiler that does. */
+async function declarationsProgram() {
+  const { CompilerState, ExtractorConfig } = await import("@microsoft/api-extractor");
+  const [main, ...others] = Object.keys(ENTRY_POINTS).map(declarationsOf);
+  const compilerOptions = {
+    module: "nodenext",
+    lib: ["es2023", "esnext.disposable"],
+    types: [],
+    strict: true,
+  };
+  const config = ExtractorConfig.prepare({
+    packageJsonFullPath: join(root, "package.json"),
+    configObjectFullPath: undefined,
+    configObject: {
+      projectFolder: root,
+      mainEntryPointFilePath: main,
+      compiler: { overrideTsconfig: { compilerOptions, files: [main] } },
+    },
+  });
+  return CompilerState.create(config, { additionalEntryPoints: others }).program;
+}
+
+function sectionOf(name, specifier, symbol, checker) {
+  const [first] = symbol.declarations;
+  const kind = KINDS[/^(?:export |declare |abstract )*(\w+) /.exec(first.getText())?.[1]] ?? "Constant";
+  const heading = `${kind}: ${name}`;
+  const declarations = symbol.declarations.flatMap((node) => [
+    node.members === undefined ? fenced(codeOf(node)) : "",
+    commentOf(node),
+  ]);
+  const parts = [
+    `## ${heading}`,
+    `Import it from \`${specifier}\`.`,
+    ...declarations,
+    memberList(symbol, checker),
+  ];
+  return { heading, text: parts.filter((part) => part !== "").join("\n\n") };
+}
+
+/** Lists inherited members too, except those of other packages, such as `Error.stack`. */
+function memberList(symbol, checker) {
+  const type = checker.getDeclaredTypeOfSymbol(symbol);
+  const members = [
+    ...(symbol.exports?.values() ?? []),
+    symbol.members?.get("__constructor") ?? [],
+    type.isUnion() ? [] : checker.getPropertiesOfType(type),
+  ].flat();
+  const items = members.flatMap((member) =>
+    (member.declarations ?? []).filter(isPublic).map((node) => {
+      const signature = codeOf(node)
+        .replace(/\/\*\*.*?\*\//gs, "")
+        .replace(/\s+/g, " ");
+      const comment = commentOf(node) || inheritedComment(member, checker);
+      const short = signature.replace(/^readonly |;$/g, "").replace(/^(\w+\?: .*) \| undefined$/, "$1");
+      const code = short.includes("`") ? `\`\` ${short} \`\`` : `\`${short}\``;
+      return `- ${code}${comment && `\\\n${comment}`}`.replace(/\n(?=.)/g, "\n  ");
+    }),
+  );
+  return items.join("\n");
+}
+
+function isPublic(node) {
+  const isOurs = !posix.relative(root, node.getSourceFile().fileName).includes("node_modules/");
+  return (
+    isOurs && !/^(#|private |protected )/.test(node.getText()) && !node.getFullText().includes("@deprecated")
+  );
+}
+
+function codeOf(node) {
+  return node
+    .getText()
+    .replace(/^(export |declare )+/, "")
+    .replace(/^ *\*\n *\* @generated .*\n/gm, "");
+}
+
+function fenced(code) {
+  return `\`\`\`ts\n${code.trim()}\n\`\`\``;
+}
+
+function inheritedComment(member, checker) {
+  return member
+    .getDocumentationComment(checker)
+    .map(({ text }) => text)
+    .join("");
+}
+
+/** Returns a declaration's doc comment as Markdown. */
+function commentOf(node) {
+  const [comment = ""] =
+    /\/\*\*(?:(?!\*\/).)*\*\/(?=\s*$)/s.exec(node.getFullText().slice(0, node.getLeadingTriviaWidth())) ?? [];
+  return comment
+    .replace(/^\/\*\*|\*\/$|^ *\*(?!\/) ?/gm, "")
+    .replace(
+      /\s*@example\s(.*?)(?=\n@|$)/gs,
+      (_, code) => `\n\n${code.includes("```") ? code.trim() : fenced(code)}`,
+    )
+    .replace(/\{@link\s+(.+?)\}/g, "`$1`")
+    .replace(/\s*@param (\w+) /g, "\n\n`$1`: ")
+    .replace(/\s*@returns /g, "\n\nReturns ")
+    .replace(/\s*@throws /g, "\n\nThrows ")
+    .replace(/\s*@(generated|interface)\b.*/g, "")
+    .replace(/\bdocs\/([\w-]+\.md)\b/g, "[$1]($1)")
+    .trim();
+}
