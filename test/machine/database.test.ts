@@ -17,6 +17,8 @@ import {
   table,
 } from "../../src/machine/index.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
+import { TestCluster } from "../../src/testing/cluster/test-cluster.js";
+import { typedDriver } from "../../src/testing/cluster/typed-driver.js";
 import { testCluster } from "../../src/testing.js";
 
 const tables = { accounts: table<string, number>() };
@@ -155,6 +157,18 @@ test("the leader's schema validates and transforms the input, on whichever node 
   expect(await upgraded.commands.echo("a")).toBe("old a");
   await cluster.run(leader.raft.transferLeadership(upgraded.id));
   expect(await Promise.all(["a", "b"].map((text) => leader.commands.echo(text)))).toEqual(["new a", "new b"]);
+});
+
+test("concurrent calls keep their order although their schema is asynchronous", async () => {
+  const input = z.number().refine(async () => true);
+  const machine = defineDatabase({
+    tables,
+    commands: { mark: { input, apply: (_, __, { index }) => index } },
+  });
+  await using cluster = await testCluster({ machine });
+  const { commands } = await cluster.leader();
+  const indexes = await Promise.all([1, 2, 3].map((number) => commands.mark(number)));
+  expect(indexes).toEqual(indexes.toSorted((a, b) => Number(a - b)));
 });
 
 const recurse = (): number => recurse() + 1;
@@ -348,7 +362,7 @@ const moved = {
   queries,
 };
 
-test.each<[string, Machine, Machine]>([
+const movesIn: [string, Machine, Machine][] = [
   ["durable machine", durable, defineDatabase({ ...moved, previous: durable })],
   [
     "machine in memory",
@@ -361,7 +375,9 @@ test.each<[string, Machine, Machine]>([
       },
     }),
   ],
-])(
+];
+
+test.each(movesIn)(
   "a %s becomes a database under writes, and keeps its idempotency keys",
   async (_, upgradeFrom, machine) => {
     await using cluster = await testCluster({ machine, upgradeFrom });
@@ -375,6 +391,27 @@ test.each<[string, Machine, Machine]>([
     await Promise.all([add(2, { idempotencyKey: "k" }), add(3)]);
     expect(await Object((await cluster.restart(1)).queries).all()).toEqual([["ada", count + 1]]);
     await expect(cluster.downgrade(2)).rejects.toThrow("cannot go back");
+  },
+);
+
+test.each(movesIn)(
+  "after a %s has moved in, a new member and a restarted one need no previous",
+  async (_, deployed, movingIn) => {
+    let release = deployed;
+    const next = typedDriver(deployed, SILENT);
+    await using cluster = await TestCluster.start(
+      { next: { ...next, open: (context) => typedDriver(release, SILENT).open(context) } },
+      {},
+    );
+    const add = () => cluster.node(1).commands["deposit"]?.({ name: "ada", amount: 1 });
+    await add();
+    release = movingIn;
+    for (const id of [1, 2, 3]) await cluster.restart(id);
+    await cluster.until(() => cluster.nodes.every(({ machine }) => !machine.database?.needsPrevious));
+    release = defineDatabase(moved);
+    await cluster.restart(1);
+    await add();
+    expect(await Object((await cluster.add()).queries).all()).toEqual([["ada", 2]]);
   },
 );
 

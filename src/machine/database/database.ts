@@ -23,15 +23,19 @@ export class Database {
   /** Only a node that leads needs one. */
   #evaluator: Evaluator | undefined;
   readonly #listeners = new Set<() => void>();
-  /** The index at which this process has seen the state become a database, or 0. */
-  #activeAt: LogIndex | undefined;
+  #onMoveIn: ((index: LogIndex) => void) | undefined;
+  readonly #movedIn = new Promise<LogIndex>((resolve) => {
+    this.#onMoveIn = resolve;
+  });
+  #needsCompaction = false;
 
   constructor(
     private readonly state: ReplicaState,
     private readonly parts: Omit<EvaluatorParts, "backend">,
   ) {
     this.schema = parts.schema;
-    this.replaced(0n);
+    if (!this.needsMoveIn) this.#onMoveIn = undefined;
+    this.#catalogChanged();
   }
 
   /** False until the log has made the state a database. Before that, it is blank or belongs to `previous`. */
@@ -44,13 +48,16 @@ export class Database {
     return !this.isActive && !this.state.machine.isOnlyDatabase;
   }
 
-  /** Whether a restart could still apply a command of `previous`. */
+  /** Whether this node, or a new member that gets its log, could still apply a command of `previous`. */
   get needsPrevious(): boolean {
-    const { machine, backend } = this.state;
-    return (
-      machine.previous !== undefined &&
-      (this.#activeAt === undefined || backend.durableIndex < this.#activeAt)
-    );
+    return this.needsMoveIn || this.#needsCompaction;
+  }
+
+  /** Calls `compact` with the index at which the state has become a database, when this process sees that. */
+  afterMoveIn(compact: (upTo: LogIndex) => Promise<void>): void {
+    void this.#movedIn.then(compact).then(() => {
+      this.#needsCompaction = false;
+    });
   }
 
   /** Calls the listener whenever the catalog may have changed. */
@@ -116,7 +123,11 @@ export class Database {
 
   /** Call it when a snapshot, a migration or a setup entry has replaced the state. */
   replaced(index: LogIndex): void {
-    this.#activeAt = this.isActive ? (this.#activeAt ?? index) : undefined;
+    if (this.isActive && this.#onMoveIn !== undefined) {
+      this.#needsCompaction = true;
+      this.#onMoveIn(index);
+      this.#onMoveIn = undefined;
+    }
     this.#catalogChanged();
   }
 

@@ -156,7 +156,9 @@ export class Evaluator {
       requireFits(finished.bytes, maxBytes);
     } catch (error) {
       transaction.rollBack();
-      finished = finish("", this.#failure(name, position, error));
+      const failure = this.#failure(name, position, error);
+      finished = finish(job.input, failure);
+      if (finished.bytes.length > maxBytes) finished = finish("", failure);
     } finally {
       transaction.end();
     }

@@ -7,6 +7,7 @@ import { shown } from "../../util/shown.js";
 import { tryAsync } from "../../util/try-async.js";
 import { findBackfill } from "../database/catalog.js";
 import type { Database } from "../database/database.js";
+import { discardPreviousLog, type PreviousLogParts } from "../database/previous-log.js";
 import type { UpkeepCommand } from "../database/upkeep/commands.js";
 import { Upkeep, type UpkeepParts } from "../database/upkeep/upkeep.js";
 import { DATABASE_VERSION } from "../formats.js";
@@ -76,8 +77,8 @@ export function startUpkeep(
   { stateMachine, port, route, setup, stopped }: UpkeepServices,
 ): void {
   const { node, clock, logger, maxDeadlineMs: deadlineMs } = port;
-  if (!knowsMembers(node))
-    throw invalid("the port of a database needs a node with id, leaderId and membership");
+  if (!isWholeNode(node)) throw invalid("the port of a database needs a RaftNode as its node");
+  database.afterMoveIn((upTo) => discardPreviousLog({ node, stateMachine, clock, logger, stopped }, upTo));
   const forwarding: CommandRoute = {
     ...route,
     attempt: (command, request) => route.attempt(command, request, { alwaysForward: true }),
@@ -92,8 +93,10 @@ export function startUpkeep(
   new Upkeep({ database, node, clock, logger, send, stopped }).start();
 }
 
-function knowsMembers(node: ReplicaServices["node"]): node is ReplicaServices["node"] & UpkeepParts["node"] {
-  return "id" in node && "leaderId" in node && "membership" in node;
+function isWholeNode<Node extends object>(
+  node: Node,
+): node is Node & UpkeepParts["node"] & PreviousLogParts["node"] {
+  return ["id", "leaderId", "membership", "compact", "takeSnapshot"].every((name) => name in node);
 }
 
 export async function waitForBackfill(

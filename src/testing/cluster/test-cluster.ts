@@ -199,7 +199,10 @@ export class TestCluster<N> implements AsyncDisposable {
   /** A new cluster begins with the oldest definition of its machine, but tests are written against the newest. */
   async #awaitMigrations(): Promise<void> {
     const machines = this.nodes.flatMap((node) => (node instanceof TestReplica ? [node.machine] : []));
-    const isMigrated = (): boolean => machines.every(({ definition, machine }) => definition === machine);
+    const isMigrated = (): boolean =>
+      machines.every(
+        ({ definition, machine, database }) => definition === machine && !database?.needsPrevious,
+      );
     const failure = (): Error | undefined =>
       machines.find((machine) => machine.migrationFailure)?.migrationFailure;
     if (!isMigrated()) await this.until(() => isMigrated() || failure() !== undefined);

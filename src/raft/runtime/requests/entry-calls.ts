@@ -23,6 +23,8 @@ export class EntryCalls<C extends EntryWaiter> {
   #queued: C[] = [];
   /** The number of queued calls that have already ended. */
   #endedInQueue = 0;
+  /** At most this many calls at the front of the queue were put back. */
+  #putBack = 0;
   /** The latest call for each index. */
   readonly #appended = new RingMap<C>();
   /**
@@ -92,15 +94,17 @@ export class EntryCalls<C extends EntryWaiter> {
     this.#queued = [];
     const stop = queued.findIndex((each) => !each.call.settled && !accepts(each));
     const front = queued.splice(0, stop < 0 ? queued.length : stop);
+    this.#putBack = Math.max(0, this.#putBack - front.length);
     const ended = front.filter(({ call }) => call.settled);
     this.#endedInQueue = Math.max(0, this.#endedInQueue - ended.length);
     this.#queued = this.#queued.length === 0 ? queued : queued.concat(this.#queued);
   }
 
-  /** Returns a removed call to the front of the queue. */
+  /** Returns a removed call to the front of the queue, behind those that were returned before it. */
   putBack(waiter: C): void {
     if (waiter.call.settled) return;
-    this.#queued.unshift(waiter);
+    this.#putBack = Math.min(this.#putBack, this.#queued.length);
+    this.#queued.splice(this.#putBack++, 0, waiter);
     this.context.wake();
   }
 
