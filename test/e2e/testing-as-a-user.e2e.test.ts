@@ -49,9 +49,9 @@ test("the tests in docs/testing-your-machine.md pass, and catch the page's plant
     saveFiles("docs/testing-your-machine.md", folder, edit);
   write((code) => code.replace("seeds: 10", "seeds: 2"));
   expect(runTests(folder)).toMatch(/# pass 3\n# fail 0\n/);
-  write((code) => code.replace("now + 5000", "Date.now() + 5000"));
+  write((code) => code.replace('counters.put("tokens", token);', ""));
   expect(runTests(folder, "simulation.test.mjs")).toMatch(
-    /seed 1: apply is not deterministic.*command acquire\(.*called Date\.now\(\)/s,
+    /seed 1: the invariant is violated.*command acquire\(/s,
   );
 });
 

@@ -5,14 +5,23 @@
 // lagging one receives nothing but snapshots. Finally, the nodes of the run must match the reference.
 // In an upgrade, the previous release applies the commands too, for as long as it could be a member.
 
+import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { LogIndex } from "../../raft/core/types.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver, OpenMachine } from "../cluster/machine-driver.js";
 import type { Random } from "../time/random.js";
-import { canFollow, dropsTables, isBlank, RELEASES_DIFFER, VERSION_HINT } from "../upgrade/compatibility.js";
+import {
+  canFollow,
+  dropsTables,
+  isBlank,
+  precedesMoveIn,
+  RELEASES_DIFFER,
+  VERSION_HINT,
+} from "../upgrade/compatibility.js";
 import { Ambient } from "./ambient.js";
 import { type FailureKind, Finding } from "./failure.js";
-import { type Inspector, snapshotOf } from "./inspector.js";
+import { type Inspector, snapshotOf, unlessBuilding } from "./inspector.js";
 import { resultText, type Step, type Witness } from "./recording.js";
 import { difference, differences, type StateView, viewOf } from "./state-view.js";
 
@@ -53,9 +62,11 @@ export class Audit<Subject> {
     const usual = (): Ambient => new Ambient(step.nowMs, seed);
     const skewed = new Ambient(step.nowMs + random.int(-MAX_SKEW_MS, MAX_SKEW_MS), random.int(0, 2 ** 31));
 
+    if (await this.#movesIn(step, usual)) return;
     const expected = await this.#advance("reference", step, usual());
     const thrown = this.parts.driver.exceptionIn(expected.result);
     if (thrown !== undefined) throw new Finding("exception", `a command handler threw: ${thrown}`);
+    requireNoFailedBackfill((await this.#replica("reference", usual())).stateMachine);
     const twin = this.#compare(expected, await this.#advance("twin", step, skewed));
     if (twin.length > 0)
       throw new Finding("nondeterminism", NOT_DETERMINISTIC, [...twin, causeOf(skewed.reads)]);
@@ -98,6 +109,23 @@ export class Audit<Subject> {
     const [result] =
       index === 0n ? [] : await guarded(name === "restored" ? "snapshot" : "exception", source, apply);
     return { result: resultText(result), view: await this.#view(replica) };
+  }
+
+  /** A release that has deleted `previous` begins with the state that the earlier one has made a database. */
+  async #movesIn({ index, command }: Step, usual: () => Ambient): Promise<boolean> {
+    if (this.parts.previous === undefined) return false;
+    const reference = await this.#replica("reference", usual());
+    const previous = await this.#replica("previous", usual());
+    const isBefore = (): boolean => precedesMoveIn(previous.stateMachine, reference.stateMachine);
+    if (!isBefore()) return false;
+    await guarded("upgrade", "the previous release", () =>
+      usual().run(() => previous.stateMachine.apply(command === undefined ? [] : [command], index)),
+    );
+    if (isBefore()) return true;
+    const body = await snapshotOf(previous);
+    for (const replica of [reference, await this.#replica("twin", usual())])
+      await replica.stateMachine.restore(index, chunksOf(body));
+    return true;
   }
 
   async #checkSnapshot(index: LogIndex, expected: StateView, usual: Ambient, skewed: Ambient): Promise<void> {
@@ -174,7 +202,7 @@ export class Audit<Subject> {
     if (invariant === undefined || reference === undefined) return;
     let holds: unknown;
     try {
-      holds = await invariant(reference.subject());
+      holds = await unlessBuilding(() => invariant(reference.subject()));
     } catch (error) {
       throw new Finding("invariant", "the invariant is violated", messageOf(error).split("\n"), error);
     }
@@ -208,6 +236,14 @@ export class Audit<Subject> {
 
   #view(replica: Replica<Subject>): Promise<StateView> {
     return guarded("exception", "snapshot or compare", () => this.parts.inspect(replica));
+  }
+}
+
+function requireNoFailedBackfill(machine: StateMachine): void {
+  const backfills = machine instanceof TypedStateMachine ? machine.database?.catalog.backfills : undefined;
+  for (const { name, failure } of backfills ?? []) {
+    if (failure !== undefined)
+      throw new Finding("exception", `backfill ${name} threw at row ${failure.row}: ${failure.error}`);
   }
 }
 

@@ -8,7 +8,7 @@ import type { LogIndex } from "../../raft/core/types.js";
  * - `recovery`: a replica that restarted from its own storage differs from the others.
  * - `upgrade`: `machine` and `upgradeFrom` apply a command differently, one cannot read the other's snapshot, or a migration threw.
  * - `invariant`: the invariant threw or returned false.
- * - `exception`: the state machine or a `whileLeader` task threw.
+ * - `exception`: the state machine, a backfill or a `whileLeader` task threw.
  * - `workload`: the workload threw, or none of its commands was applied.
  * - `cluster`: a node failed for another reason, or the cluster did not recover after the faults.
  */

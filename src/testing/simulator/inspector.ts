@@ -1,5 +1,6 @@
 // Reads the snapshot and the comparable state of a replica.
 
+import { IndexNotReady } from "../../machine/database/database-table.js";
 import type { OpenMachine } from "../cluster/machine-driver.js";
 import { START_TIME_MS } from "../cluster/world.js";
 import { collectBody } from "../memory-snapshots.js";
@@ -11,11 +12,22 @@ export type Inspector<Subject> = (replica: OpenMachine<unknown, Subject>) => Pro
 /** @param compare the user's selection of what replicas must agree on */
 export function inspector<Subject>(compare: ((subject: Subject) => unknown) | undefined): Inspector<Subject> {
   return async (replica) => {
-    if (compare !== undefined) return viewOf({ state: await compare(replica.subject()) });
+    if (compare !== undefined)
+      return viewOf({ state: await unlessBuilding(() => compare(replica.subject())) });
     const state = replica.state();
     if (replica.isStateComplete) return viewOf({ state });
     return viewOf({ state, snapshot: decodeSnapshot(await snapshotOf(replica)) });
   };
+}
+
+/** Returns undefined if the user's function reads an index that is not complete. A query would wait for it. */
+export async function unlessBuilding(read: () => unknown): Promise<unknown> {
+  try {
+    return await read();
+  } catch (error) {
+    if (error instanceof IndexNotReady) return undefined;
+    throw error;
+  }
 }
 
 /** All replicas see the same clock here, so a snapshot may contain the time at which it was taken. */

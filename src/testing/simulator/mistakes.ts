@@ -78,7 +78,7 @@ export class Mistakes {
 function wrongReleases({ machine, definition, ledger, commandFormats }: TypedStateMachine): Machine[] {
   if (!hasFeature(ledger.format, "exactValues")) return [];
   const { database: _, ...storage } = machine.storage;
-  if (ledger.isDatabase) return [new Machine({ commands: {} }, storage)];
+  if (ledger.isDatabase) return [machine.previous ?? new Machine({ commands: {} }, storage)];
   if (machine.isDatabase) return [new Machine({ commands: {} }, machine.storage)];
   const version = commandFormats?.allowed ?? 1;
   const releases = [...new Set([1, machine.version])].map(

@@ -79,7 +79,10 @@ export class Recording<Subject> {
       if (!views.has(view)) views.set(view, { id, origin, reads });
     };
     await recordState(opening);
+    const evaluate = machine.evaluate?.bind(machine);
     const stateMachine = intercept(machine, {
+      // The handlers of a database may read the clocks and Math.random, and the seed must still repeat the run.
+      evaluate: evaluate && ((...args) => this.#ambient(id).run(() => evaluate(...args))),
       apply: async (commands, appliedIndex) => {
         // Recorded first, so that the replay reaches a command that throws.
         for (const { index, term, data } of commands) {

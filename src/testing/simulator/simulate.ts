@@ -19,11 +19,11 @@ export type SubjectOf<M> = M extends Machine
 /** The options of `simulate`. */
 export interface SimulateOptions<M, N = NodeOf<M>, Subject = SubjectOf<M>>
   extends SimulationSettings<N, Subject> {
-  /** The result of `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
+  /** The result of `defineDatabase`, `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
   readonly machine: M;
   /**
-   * The machine of the deployed release. The cluster starts with it, is partly upgraded, rolled back, and then fully upgraded. Both
-   * releases must apply every command alike until a new version is enabled.
+   * The machine of the deployed release. The cluster starts with it, is partly upgraded, rolled back, and then fully upgraded. Unless
+   * they are databases, both releases must apply every command alike until a new version is enabled.
    */
   readonly upgradeFrom?: Machine | MachineFactory | undefined;
   /** Called after each seed that passes, with the totals so far. */
@@ -40,7 +40,7 @@ export interface SimulationReport {
 
 /**
  * Runs a workload against a cluster with crashes, partitions, message loss, snapshots and membership changes, once for each seed.
- * It checks that `apply` is deterministic, that snapshots contain the whole state, and that the invariant holds after every command.
+ * It checks that no handler throws, that replicas and snapshots agree, and that the invariant holds after every command.
  *
  * @example
  * await simulate({

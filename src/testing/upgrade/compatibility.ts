@@ -18,6 +18,12 @@ export function isBlank(machine: StateMachine): boolean {
   return machine instanceof TypedStateMachine && machine.ledger.isBlank;
 }
 
+/** Whether the next release is a database without `previous`, and the state of the previous release is not a database yet. */
+export function precedesMoveIn(previous: StateMachine, next: StateMachine): boolean {
+  if (!(previous instanceof TypedStateMachine && next instanceof TypedStateMachine)) return false;
+  return next.machine.isOnlyDatabase && previous.database?.needsMoveIn === true;
+}
+
 /** Whether the previous release has tables in which the new one cannot see a difference. */
 export function dropsTables(previous: StateMachine, next: StateMachine): boolean {
   const tablesOf = (machine: StateMachine): readonly string[] =>
