@@ -71,7 +71,7 @@ function hunt(url, theme, { seeds, minutes }) {
       clearTimeout(timeout);
       clearTimeout(silence);
       const seed = /^seed (\d+): FAILED/m.exec(output)?.[1];
-      const tried = [...output.matchAll(/^seed \d+: ok/gm)].length;
+      const tried = new Set(output.match(/^seed \d+: ok/gm)).size;
       const crashed = status !== 0 && status !== null;
       if (seed !== undefined) resolve({ seeds: Number(seed), by: /^violated: ([^:\n]+)/m.exec(output)?.[1] });
       else if (isSpinning) resolve({ seeds: tried + 1, by: "infinite loop" });
@@ -94,7 +94,7 @@ function placesOf(mutants) {
     try {
       places.set(mutant, patch(sources, mutant));
     } catch (error) {
-      console.error(`${mutant.name}: ${error.message}; update it in test/programs/simulation/mutants.ts`);
+      console.error(`${mutant.name}: ${error.message}; update it in test/programs/simulation`);
     }
   }
   return places;

@@ -6,12 +6,17 @@ import { join } from "node:path";
 import { parseArgs } from "node:util";
 import { messageOf } from "../../../src/util/thrown.js";
 import { type CoreInput, recordCoreInputs } from "./core-inputs.js";
-import { MUTANTS } from "./mutants.js";
+import { DATABASE_MUTANTS } from "./database/mutants.js";
+import { DATABASE_THEME, simulateDatabase } from "./database/simulation.js";
+import { MUTANTS as STORE_MUTANTS } from "./mutants.js";
 import { howToOpen, playgroundStory } from "./playground-story.js";
 import { type Outcome, simulate } from "./simulation.js";
 import { THEME_NAMES } from "./swarm.js";
 
-export { MUTANTS, simulate };
+export { simulate };
+export const MUTANTS = [...STORE_MUTANTS, ...DATABASE_MUTANTS];
+
+const THEMES = [...THEME_NAMES, DATABASE_THEME];
 
 const USAGE = `usage: npm run simulate -- [--seed N | --seeds N [--from N] | --minutes N [--from N]] [--mutants [NAME]] [--theme NAME] [--tail LINES] [--quiet] [--first]`;
 
@@ -44,8 +49,7 @@ function parse(args: readonly string[]): Arguments | string {
   try {
     const { values } = parseArgs({ args: [...args], options: OPTIONS });
     const { quiet = false, first = false, theme } = values;
-    if (theme !== undefined && !THEME_NAMES.includes(theme))
-      return `--theme must be one of: ${THEME_NAMES.join(", ")}`;
+    if (theme !== undefined && !THEMES.includes(theme)) return `--theme must be one of: ${THEMES.join(", ")}`;
     const number = (name: keyof typeof OPTIONS, fallback: number): number => {
       if (values[name] === undefined) return fallback;
       const value = Number(values[name]);
@@ -86,16 +90,16 @@ export async function main(args: readonly string[]): Promise<number> {
   const outcomes = new Map<string, number>();
   for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1) {
     if (minutes > 0 && performance.now() - startedMs > minutes * 60_000) break;
-    const outcome = await simulate(seed, tail, theme);
     done += 1;
-    simulatedMs += outcome.simulatedMs;
-    for (const [what, times] of outcome.outcomes) outcomes.set(what, (outcomes.get(what) ?? 0) + times);
-    if (outcome.violation !== undefined) failed.push(seed);
-    if (outcome.violation !== undefined || !quiet) console.log(lineOf(outcome));
-    if (outcome.violation === undefined) continue;
-    console.log(storyOf(outcome, theme));
-    if (tail > 0) console.log(await writePlaygroundStory(outcome, theme));
-    if (first) break;
+    for await (const outcome of runsOf(seed, tail, theme)) {
+      simulatedMs += outcome.simulatedMs;
+      for (const [what, times] of outcome.outcomes) outcomes.set(what, (outcomes.get(what) ?? 0) + times);
+      if (outcome.violation !== undefined || !quiet) console.log(outcome.lines.join("\n"));
+      if (outcome.violation === undefined) continue;
+      failed.push(seed);
+      break;
+    }
+    if (first && failed.length > 0) break;
   }
   const wallMinutes = (performance.now() - startedMs) / 60_000;
   const hours = simulatedMs / 3_600_000;
@@ -110,6 +114,23 @@ export async function main(args: readonly string[]): Promise<number> {
       .join(", "),
   );
   return failed.length === 0 ? 0 : 1;
+}
+
+type Run = Pick<Outcome, "simulatedMs" | "outcomes"> & {
+  readonly violation: unknown;
+  readonly lines: readonly string[];
+};
+
+/** Without a theme, a seed runs the key-value store and then a database. */
+async function* runsOf(seed: number, tail: number, theme: string | undefined): AsyncGenerator<Run> {
+  if (theme !== DATABASE_THEME) {
+    const outcome = await simulate(seed, tail, theme);
+    const lines = [lineOf(outcome)];
+    if (outcome.violation !== undefined) lines.push(storyOf(outcome, theme));
+    if (outcome.violation !== undefined && tail > 0) lines.push(await writePlaygroundStory(outcome, theme));
+    yield { ...outcome, lines };
+  }
+  if (theme === undefined || theme === DATABASE_THEME) yield await simulateDatabase(seed, tail);
 }
 
 /** Reruns the seed to record the inputs of its nodes. */

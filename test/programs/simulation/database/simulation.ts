@@ -1,0 +1,126 @@
+// One seed of a database: random handlers run under the faults of the simulator for users, and the history is checked afterwards.
+
+import { isMember } from "../../../../src/raft/runtime/membership/membership.js";
+import { DEFAULT_TICK_INTERVAL_MS, SILENT } from "../../../../src/raft/runtime/options.js";
+import { TestCluster } from "../../../../src/testing/cluster/test-cluster.js";
+import type { TestNode } from "../../../../src/testing/cluster/test-node.js";
+import { TestReplica } from "../../../../src/testing/cluster/test-replica.js";
+import { World } from "../../../../src/testing/cluster/world.js";
+import { Faults } from "../../../../src/testing/simulator/faults.js";
+import { Mistakes } from "../../../../src/testing/simulator/mistakes.js";
+import { delay } from "../../../../src/util/delay.js";
+import { messageOf } from "../../../../src/util/thrown.js";
+import { Callers, scanOf } from "./callers.js";
+import { checkHistory } from "./checks.js";
+import { History, Violated } from "./history.js";
+import { changingReleases, MAX_ENTRY_BYTES } from "./releases.js";
+
+export const DATABASE_THEME = "databases";
+
+const CLIENTS = 3;
+const MAX_PAUSE_MS = 1_500;
+const CALM_BURSTS = 15;
+
+export interface DatabaseOutcome {
+  readonly violation: Violated | undefined;
+  readonly traceHash: string;
+  readonly simulatedMs: number;
+  /** How often each ending of a call, and each fate of an entry, has occurred. */
+  readonly outcomes: ReadonlyMap<string, number>;
+  /** One line about the run, and the report of a violation. */
+  readonly lines: readonly string[];
+}
+
+export async function simulateDatabase(seed: number, tailLines = 60): Promise<DatabaseOutcome> {
+  const world = new World(seed, DEFAULT_TICK_INTERVAL_MS);
+  const history = new History();
+  const violation = await run(world, history).then(
+    () => undefined,
+    (error: unknown) =>
+      error instanceof Violated ? error : new Violated("the cluster works", messageOf(error)),
+  );
+  const traceHash = world.trace.digest();
+  const line =
+    `seed ${seed}: ${violation === undefined ? "ok" : "FAILED"}, hash ${traceHash}, ` +
+    `a database with ${history.operations.length} operations and ${history.runs.length} runs of handlers`;
+  const story = violation && [
+    ...world.trace.tail(tailLines),
+    `violated: ${violation.invariant}: ${violation.message}`,
+    `replay: npm run simulate -- --seed ${seed} --theme ${DATABASE_THEME}`,
+  ];
+  const lines = [line, ...(story ?? [])];
+  return { violation, traceHash, simulatedMs: world.time.nowMs, outcomes: outcomesOf(history), lines };
+}
+
+async function run(world: World, history: History): Promise<void> {
+  const random = world.random.fork("database");
+  const maxLatencyMs = random.pick([2, 40, 150]);
+  world.network.latencyMs = () => random.skewed(0.1, maxLatencyMs);
+  const callers = new Callers(world, history, random);
+  const mistakes = new Mistakes(world, random);
+  const next = changingReleases({ world, history, random, mayCancel: callers.mayCancel });
+  const settings = {
+    size: random.pick([3, 3, 5]),
+    logger: SILENT,
+    comparison: { mode: "report" },
+    limits: { maxProposalBytes: MAX_ENTRY_BYTES, maxPendingProposals: random.pick([8, 1_000, 1_000]) },
+    raft: { maxSizePerMsg: 1_024, maxUncommittedSize: MAX_ENTRY_BYTES + random.pick([1_024, 2 ** 20]) },
+  } as const;
+  const cluster = await TestCluster.start(mistakes.wrap({ next }), settings, world);
+  try {
+    await runUnderFaults(cluster, new Faults(cluster, random, mistakes, false), async () => {
+      await cluster.run(delay(world.clock, random.skewed(0, MAX_PAUSE_MS)));
+      if (cluster.nodes.length > 0) await callers.sendBurst(replicasOf(cluster));
+    });
+    await cluster.tick(50);
+    const { membership } = (await cluster.leader()).raft;
+    const members = replicasOf(cluster).filter(({ id }) => isMember(membership, id));
+    callers.isCalm = true;
+    for (let burst = 0; burst < CALM_BURSTS; burst += 1) await callers.sendBurst(members);
+    // The entries of cancelled calls may still be in flight.
+    await cluster.tick(20);
+    for (const node of members) history.scans.push({ ...(await scanOf(node)), after: history.acknowledged });
+    checkHistory(history, await Object(random.pick(members).queries).receipts());
+  } finally {
+    await cluster.close();
+  }
+}
+
+/** The clients repeat their step until every fault has occurred once. */
+async function runUnderFaults(
+  cluster: TestCluster<TestNode>,
+  faults: Faults,
+  step: () => Promise<void>,
+): Promise<void> {
+  let isOver = false;
+  const [processFaults = [], networkFaults = []] = faults.lanes;
+  // The next leader then gets calls while its index is being built.
+  const deployAll = async (): Promise<void> => {
+    await Promise.allSettled(cluster.nodes.map(({ id }) => cluster.restart(id)));
+  };
+  const actors = [
+    faults
+      .run([...processFaults, deployAll, deployAll], () => true)
+      .finally(() => {
+        isOver = true;
+      }),
+    faults.run(networkFaults, () => isOver),
+    ...Array.from({ length: CLIENTS }, async () => {
+      while (!isOver) await step();
+    }),
+  ];
+  for (const actor of await Promise.allSettled(actors)) if (actor.status === "rejected") throw actor.reason;
+}
+
+function replicasOf({ nodes }: TestCluster<TestNode>): TestReplica[] {
+  return nodes.filter((node) => node instanceof TestReplica);
+}
+
+function outcomesOf({ operations, entries }: History): Map<string, number> {
+  const outcomes = new Map<string, number>();
+  const count = (what: string): unknown => outcomes.set(what, (outcomes.get(what) ?? 0) + 1);
+  for (const { endings } of operations) for (const { kind } of endings) count(`database ${kind}`);
+  for (const { committed } of entries.values())
+    if (committed?.isStale !== false) count(`database entry ${committed === undefined ? "lost" : "stale"}`);
+  return outcomes;
+}
