@@ -584,7 +584,9 @@ test("an overloaded node refuses a command before it validates the input", async
   const backlog = Promise.allSettled(Array.from({ length: 100 }, work));
   await clock.advance(600);
   validated = 0;
-  await expect(work()).rejects.toMatchObject({ code: "inboxFull", outcome: "notApplied" });
+  const refusal = work().catch((error: unknown) => error);
+  await clock.settle();
+  expect(await refusal).toMatchObject({ code: "inboxFull", outcome: "notApplied" });
   expect(validated).toBe(0);
   await clock.advance(2_000);
   await backlog;

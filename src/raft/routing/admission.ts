@@ -32,7 +32,7 @@ export class Admission {
   #overloads: Map<number, number> | undefined;
 
   constructor(
-    private readonly clock: Pick<Clock, "nowMs">,
+    private readonly clock: Pick<Clock, "nowMs" | "soon">,
     private readonly limits: CallBudgetLimits,
     private readonly onRefusal?: () => void,
   ) {}
@@ -45,7 +45,8 @@ export class Admission {
     if (this.#refuses(deadlineMs, startedMs)) {
       this.onRefusal?.();
       const problem = `this node is overloaded: ${this.#pending} of its commands are waiting`;
-      return Promise.reject(overloaded(problem));
+      // A caller that retries at once would otherwise never let the event loop turn.
+      return new Promise((_, reject) => this.clock.soon(() => reject(overloaded(problem))));
     }
     const isUnhindered = this.#pending < MIN_LIMIT;
     if (this.#pending === 0) this.#resume(startedMs);

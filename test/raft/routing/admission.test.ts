@@ -5,6 +5,7 @@ import { Admission } from "../../../src/raft/routing/admission.js";
 import { DEFAULT_CALL_BUDGET } from "../../../src/raft/routing/request.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { drainMicrotasks } from "../../../src/testing/time/microtasks.js";
 
 const STEP_MS = 10;
 
@@ -88,6 +89,16 @@ test("bursts that fit succeed again after an overload", async () => {
   const burst = call(390, 1_000);
   await offer(0, 1_000);
   expect(burst.applied).toBe(390);
+});
+
+test("a refusal comes in a later turn, so that a caller that retries at once cannot block the event loop", async () => {
+  const { call, offer } = cluster(4);
+  await offer(20, 3_000);
+  const tally = call(100, 1_000);
+  await drainMicrotasks();
+  expect(tally.refused).toBe(0);
+  await offer(0, STEP_MS);
+  expect(tally.refused).toBeGreaterThan(0);
 });
 
 test("a pause does not make a healthy node refuse", async () => {

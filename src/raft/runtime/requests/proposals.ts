@@ -26,6 +26,8 @@ const ENTRY_WEIGHT = 512;
 const MAX_FLUSH_MS = 10;
 /** Under overload, the front of the queue is always near its deadline. Without a margin, half of it would time out in the log. */
 const SHEDDING_MARGIN = 2;
+/** Deadlines that are passed on from clients vary a little. */
+const SIMILAR_DEADLINES = 1.25;
 
 /** The log index of an applied command, and the state machine's result for it. */
 export interface ProposeResult {
@@ -96,6 +98,8 @@ export class Proposals {
   readonly #window: AppendWindow;
   /** Whether the last flush has left proposals in the queue, and whether one was too late since the queue was last empty. */
   #backlog: "none" | "waiting" | "shedding" = "none";
+  /** The longest deadline among those that were too late. */
+  #missedDeadlineMs = 0;
   #traces: ProposalTraces | undefined;
   #bytes = 0;
   #queuedWeight = 0;
@@ -270,14 +274,26 @@ export class Proposals {
   }
 
   #isLate({ call }: Proposal, latencyMs: number, nowMs: number): boolean {
-    return call.deadlineAtMs - nowMs < latencyMs * (this.#backlog === "shedding" ? SHEDDING_MARGIN : 1);
+    const remainingMs = call.deadlineAtMs - nowMs;
+    if (this.#backlog !== "shedding") return remainingMs < latencyMs;
+    // Calls like those that were late get half of their time for the queue. Remote callers need the rest for the way here and back.
+    const isLikeMissed = call.deadlineAtMs - call.startedMs <= SIMILAR_DEADLINES * this.#missedDeadlineMs;
+    return remainingMs < Math.max(SHEDDING_MARGIN * latencyMs, isLikeMissed ? nowMs - call.startedMs : 0);
+  }
+
+  #missed({ deadlineAtMs, startedMs }: Call<ProposeResult>): void {
+    if (this.#backlog !== "shedding") this.#missedDeadlineMs = 0;
+    this.#backlog = "shedding";
+    // A call that was only refused for being like those does not extend the rule to longer deadlines.
+    if (deadlineAtMs - startedMs > SIMILAR_DEADLINES * this.#missedDeadlineMs)
+      this.#missedDeadlineMs = deadlineAtMs - startedMs;
   }
 
   #shed({ call }: Proposal, nowMs: number): void {
     const waitedMs = Math.round(nowMs - call.startedMs);
     const problem = `the leader is overloaded: after ${waitedMs} ms in its queue, the command would miss its deadline`;
     call.reject(this.#refusal(overloaded(problem)));
-    this.#backlog = "shedding";
+    this.#missed(call);
   }
 
   #refusal(error: RaftNodeError): RaftNodeError {
@@ -330,8 +346,8 @@ export class Proposals {
   }
 
   /** Called by the proposal itself. */
-  expired({ entryId }: Proposal): RaftNodeError | undefined {
-    if (this.#backlog === "waiting") this.#backlog = "shedding";
+  expired({ call, entryId }: Proposal): RaftNodeError | undefined {
+    if (this.#backlog !== "none") this.#missed(call);
     if (entryId === undefined || (this.context.isLeader && this.context.term === entryId.term))
       return undefined;
     return new RaftNodeError(

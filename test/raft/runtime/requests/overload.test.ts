@@ -65,6 +65,16 @@ test.each<Costs>([{ commandMs: 10 }, { commandMs: 10, roundTripMs: 100 }, { comm
   },
 );
 
+test("under a lasting overload, a response leaves well before its deadline", async () => {
+  const { group, node, offer } = await leading({ commandMs: 10 });
+  await offer(200, 12, 5_000);
+  const before = node.metrics.proposalDuration;
+  await offer(200, 2, 5_000);
+  const after = node.metrics.proposalDuration;
+  expect((after.sumMs - before.sumMs) / (after.count - before.count)).toBeLessThan(3_500);
+  await group.stop();
+});
+
 test("latency is back to normal within a deadline after the load has fallen", async () => {
   const { offer, tally } = await leading({ commandMs: 10 });
   await offer(300, 3, 1_000);
