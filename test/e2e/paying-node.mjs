@@ -104,6 +104,7 @@ async function pay(item) {
 
 let isPaying = true;
 const paying = (async () => {
+  while (options.members === undefined && !replica.node.isMember) await setTimeout(20);
   for (const item of retries) await pay(item);
   for (let count = 1; isPaying; count += 1) await Promise.all([pay(`${prefix}-${count}`), setTimeout(20)]);
 })().catch((error) => isPaying && alarm(undefined, error.message));
