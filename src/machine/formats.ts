@@ -1,6 +1,10 @@
 // What each format of typed machines enables. A setup entry enables a format once every member supports it, and the commands before
 // that entry are applied as earlier versions applied them. docs/file-formats.md describes the bytes.
 
+import { DATABASE_VERSION } from "../protocol/machine-version.js";
+
+export { DATABASE_VERSION };
+
 /** The features that each format adds. A row must not change once it is released. */
 const FORMATS = [
   {
@@ -67,17 +71,6 @@ export const NEWEST_FORMAT = Math.max(...FORMATS.map(({ format }) => format));
 
 /** The format that machines which replicate commands enable by themselves. */
 export const NEWEST_COMMAND_FORMAT = 4;
-
-/**
- * Every release of a database has this version, which is above that of any machine that it can follow. So the steps that enable a
- * version also make a state a database.
- */
-export const DATABASE_VERSION = 0xffff;
-
-/** Returns a version for a table or a log record. The number of a database means nothing to people. */
-export function versionLabel(version: number): number | "database" {
-  return version === DATABASE_VERSION ? "database" : version;
-}
 
 /** Returns a version for a sentence. */
 export function versionName(version: number): string {

@@ -2,7 +2,7 @@
 
 import { tasksOfGroup } from "../../admin/diagnosis/database-tasks.js";
 import type { MetricsResponse } from "../../gen/service_pb.js";
-import { versionLabel } from "../../machine/formats.js";
+import { versionLabel } from "../../protocol/machine-version.js";
 import { formatTable, toJsonLine } from "../output.js";
 import { roleName } from "../roles.js";
 import { databaseJson, databaseTable } from "./database-table.js";

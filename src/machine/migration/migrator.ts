@@ -6,6 +6,7 @@
 // snapshots, digests and queries see either the old state or the new one.
 
 import { isDeepStrictEqual } from "node:util";
+import { versionLabel } from "../../protocol/machine-version.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Clock, CommandFormats, FormatProposer, Logger } from "../../raft/runtime/ports.js";
@@ -22,14 +23,7 @@ import {
   type MigrationEntry,
 } from "../entry-format.js";
 import { WrongRelease } from "../errors.js";
-import {
-  DATABASE_VERSION,
-  formatWith,
-  hasFeature,
-  NEWEST_FORMAT,
-  versionLabel,
-  versionName,
-} from "../formats.js";
+import { DATABASE_VERSION, formatWith, hasFeature, NEWEST_FORMAT, versionName } from "../formats.js";
 import type { Machine } from "../machine.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
 import type { ReplicaState } from "../replica-state.js";

@@ -2,7 +2,7 @@
 // unknown command would diverge from the others.
 
 import type { MetricsResponse } from "../../gen/service_pb.js";
-import { versionLabel } from "../../machine/formats.js";
+import { versionLabel } from "../../protocol/machine-version.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
