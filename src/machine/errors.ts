@@ -2,6 +2,7 @@
 
 import type { LogIndex } from "../raft/core/types.js";
 import { adviceOf, remedy } from "../raft/remedies/remedy.js";
+import { RaftNodeError } from "../raft/runtime/errors.js";
 
 /** The value that `context.reject` creates. It is not an Error, because every node would pay for a stack trace. */
 export class Rejection<Code extends string = string, Details = unknown> {
@@ -25,6 +26,13 @@ export class CommandFailed extends Error {
     problem: string,
   ) {
     super(`command ${command} failed and was rolled back: ${problem}`);
+  }
+}
+
+/** A migration or the build of an index has not finished. The call that needs it is tried again until its deadline. */
+export class NotYetReadable extends RaftNodeError {
+  constructor(problem: string) {
+    super("readDropped", problem, { outcome: "notApplied" });
   }
 }
 

@@ -45,7 +45,9 @@ test("a reader of a new index waits for all of it, and a leader that does not kn
   const leader = await cluster.leader();
   await leader.commands.write([...manyJobs, [-1, { due: 0 }]]);
   const reader = await cluster.upgrade((leader.id % 3n) + 1n);
+  const count = reader.read(({ state }) => [...state.jobs.index("byQueue").range()].length);
   expect(await reader.queries.keysIn("q7")).toEqual([3607, 2707, 1807, 907, 7]);
+  expect(await count).toBe(ROWS);
   await leader.commands.write([
     [7, null],
     [907, { queue: "other", due: 0 }],

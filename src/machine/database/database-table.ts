@@ -1,27 +1,18 @@
 // The tables of a database. They add indexes and pages to those of a durable machine, and refuse options that they do not know.
 
-import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Bounds } from "../../util/rows.js";
 import { shown } from "../../util/shown.js";
 import { type CheckedPage, readStrictRangeOptions } from "../durable/range-options.js";
 import { AFTER_PREFIX, type RecordAccess, RecordTable, tablePrefix } from "../durable/table.js";
 import type { IndexFields } from "../durable/table-definition.js";
 import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../durable/table-keys.js";
+import { NotYetReadable } from "../errors.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import { CatalogReader, findIndex, type StoredIndex } from "./catalog.js";
 import { encodeIndexValue, indexPrefix, positionOf, rowsInIndex } from "./index-records.js";
 import type { DatabaseSchema } from "./schema.js";
 
 type Rows = IterableIterator<[unknown, unknown]>;
-
-/** The command or query that has read the index is tried again until its deadline. */
-export class IndexNotReady extends RaftNodeError {
-  constructor(table: string, name: string) {
-    super("readDropped", `the index ${name} of table ${table} is still being built`, {
-      outcome: "notApplied",
-    });
-  }
-}
 
 export function openDatabaseTables(
   { tables }: DatabaseSchema,
@@ -94,7 +85,8 @@ class IndexedTable extends RecordTable {
   #inIndex(name: string, fields: readonly string[], options: unknown): Rows {
     const range = readStrictRangeOptions(options);
     const index = findIndex(this.#catalog.read(), { table: this.name, fields });
-    if (index?.state !== "ready") throw new IndexNotReady(this.name, name);
+    if (index?.state !== "ready")
+      throw new NotYetReadable(`the index ${name} of table ${this.name} is still being built`);
     const bound = (values: unknown): string => encodeIndexBound(fields, values);
     const positions = boundsOf(range, { prefix: bound, bound, row: (row) => positionInIndex(index, row) });
     return this.decodeRows(rowsInIndex(this.#records, index, positions), range.limit);

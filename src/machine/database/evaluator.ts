@@ -7,13 +7,14 @@ import type { CommandContext } from "../definition.js";
 import type { DurableBackend } from "../durable/durable-backend.js";
 import type { RecordChange } from "../durable/record-store.js";
 import { type CommandEntry, encodeCommand, Outcome } from "../entry-format.js";
+import { NotYetReadable } from "../errors.js";
 import { MAX_MESSAGE_LENGTH, reportFailure } from "../handler-failure.js";
 import type { Payload } from "../input.js";
 import type { CommandMetrics } from "../inspection/command-metrics.js";
 import { timeAfter } from "../ledger/ledger.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
-import { IndexNotReady, openDatabaseTables } from "./database-table.js";
+import { openDatabaseTables } from "./database-table.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
 import { runHandler } from "./run-handler.js";
 import type { DatabaseSchema } from "./schema.js";
@@ -171,7 +172,7 @@ export class Evaluator {
   }
 
   #failure(command: string, { index, maxBytes }: AppendPosition, thrown: unknown): string {
-    if (thrown instanceof IndexNotReady) throw new RaftNodeError("proposalDropped", thrown.message);
+    if (thrown instanceof NotYetReadable) throw new RaftNodeError("proposalDropped", thrown.message);
     const message = reportFailure(this.parts.logger, { command, index }, thrown);
     // A character takes up to three bytes.
     return Outcome.failed + message.slice(0, Math.min(MAX_MESSAGE_LENGTH, maxBytes / 6));

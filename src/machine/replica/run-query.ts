@@ -2,46 +2,49 @@
 
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
-import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { delay } from "../../util/delay.js";
-import { IndexNotReady } from "../database/database-table.js";
+import { NotYetReadable } from "../errors.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { notEnabled } from "./command-sender.js";
 import type { ReplicaServices } from "./replica-port.js";
 
 const RETRY_MS = 100;
 
-/** The state does not allow the query yet. */
-class NotYet {
-  constructor(readonly problem: string) {}
-}
-
-export async function runQuery(
+export function runQuery(
   stateMachine: TypedStateMachine,
   port: ReplicaServices,
   name: string,
   input: unknown,
   options: StateReadOptions,
 ): Promise<unknown> {
-  const startedMs = port.clock.nowMs();
-  const read = (): unknown => {
+  const reader = (): unknown => {
     const query = stateMachine.definition.queries.get(name);
-    if (query === undefined)
-      return new NotYet(notEnabled(`query ${name}`, stateMachine.machine.since, stateMachine));
-    try {
-      return stateMachine.runQuery((state) => query(state, input));
-    } catch (error) {
-      if (error instanceof IndexNotReady) return new NotYet(error.message);
-      throw error;
-    }
+    if (query !== undefined) return stateMachine.runQuery((state) => query(state, input));
+    throw new NotYetReadable(notEnabled(`query ${name}`, stateMachine.machine.since, stateMachine));
   };
-  let result = await port.read(read, options);
-  while (result instanceof NotYet) {
-    const limitMs = Math.min(options.deadlineMs ?? port.defaultDeadlineMs, port.maxDeadlineMs);
-    const deadlineMs = startedMs + limitMs - port.clock.nowMs() - RETRY_MS;
-    if (deadlineMs < RETRY_MS) throw new RaftNodeError("readDropped", result.problem);
-    await delay(port.clock, RETRY_MS, options.signal);
-    result = await port.read(read, { ...plainOptions(options), deadlineMs });
+  return whenReadable(port, options, (limits) => port.read(reader, limits));
+}
+
+/** Repeats a read while the state does not allow it yet, up to its deadline. */
+export async function whenReadable<T>(
+  {
+    clock,
+    defaultDeadlineMs,
+    maxDeadlineMs,
+  }: Pick<ReplicaServices, "clock" | "defaultDeadlineMs" | "maxDeadlineMs">,
+  options: StateReadOptions,
+  read: (options: StateReadOptions) => Promise<T>,
+): Promise<T> {
+  const startedMs = clock.nowMs();
+  for (let limits = options; ; await delay(clock, RETRY_MS, options.signal)) {
+    try {
+      return await read(limits);
+    } catch (error) {
+      if (!(error instanceof NotYetReadable)) throw error;
+      const limitMs = Math.min(options.deadlineMs ?? defaultDeadlineMs, maxDeadlineMs);
+      const deadlineMs = startedMs + limitMs - clock.nowMs() - RETRY_MS;
+      if (deadlineMs < RETRY_MS) throw error;
+      limits = { ...plainOptions(options), deadlineMs };
+    }
   }
-  return result;
 }

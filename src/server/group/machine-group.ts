@@ -6,6 +6,7 @@ import { NEWEST_COMMAND_FORMAT } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
 import { type Replica, routedReplica } from "../../machine/replica/replica.js";
 import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
+import { whenReadable } from "../../machine/replica/run-query.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { LeaderError } from "../../raft/routing/errors.js";
@@ -61,7 +62,9 @@ export function resolveMachine<Options extends object>(
   const resolved: GroupSettings<TypedStateMachine> = {
     stateMachine: (dir) => openMachine(machine, { dir, logger }),
     extend: (group, client, cluster) => {
-      Object.assign(group, routedReplica(group.stateMachine, portOf(group, options, cluster), client));
+      const port = portOf(group, options, cluster);
+      Object.assign(group, routedReplica(group.stateMachine, port, client));
+      if (machine.isDatabase) Object.assign(group, { read: waitingForIndexes(group.read, port) });
       void group.stateMachine.needsSnapshot.then(() => saveState(group));
     },
   };
@@ -79,6 +82,10 @@ export function withGroupMachine(options: { readonly group?: unknown }): object 
       ...plainOptions(group(...args), GROUP_OPTION_NAMES),
     }),
   };
+}
+
+function waitingForIndexes(read: MachineGroup["read"], port: ReplicaServices): MachineGroup["read"] {
+  return (reader, options = {}) => whenReadable(port, options, (limits) => read(reader, limits));
 }
 
 function hasMachine(options: object): options is MachineGroupOptions {

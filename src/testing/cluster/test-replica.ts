@@ -8,6 +8,7 @@ import { encodeValue } from "../../machine/plain-data.js";
 import type { CommandOptions } from "../../machine/replica/command-sender.js";
 import { type Replica, routedReplica } from "../../machine/replica/replica.js";
 import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
+import { whenReadable } from "../../machine/replica/run-query.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
@@ -31,10 +32,12 @@ export class TestReplica<M extends Machine = Machine>
   readonly changes: Replica<M>["changes"];
   readonly whileLeader: Replica<M>["whileLeader"];
   readonly waitForBackfill: Replica<M>["waitForBackfill"];
+  readonly #process: NodeProcess;
 
   /** @param next the release whose commands and queries the test may call, even on a node that lacks them */
   constructor(process: NodeProcess, raft: RaftNode, machine: TypedStateMachine<M["types"]>, next: Machine) {
     super(process, raft, machine);
+    this.#process = process;
     const replica = routedReplica<M["types"]>(machine, portOf(process, raft), process.client);
     this.commands = {
       ...unavailable(next.commands, "proposalDropped"),
@@ -59,13 +62,15 @@ export class TestReplica<M extends Machine = Machine>
     reader: (machine: TypedStateMachine<M["types"]>) => T,
     options?: CallOptions,
   ): Promise<Awaited<T>> {
-    return super.read((machine) => {
+    const guarded = (machine: TypedStateMachine<M["types"]>): T => {
       if (machine.definition.storage.openMemory === undefined) return reader(machine);
       const before = encodeValue(machine.state);
       const result = reader(machine);
       if (encodeValue(machine.state) !== before) throw readOnlyError();
       return result;
-    }, options);
+    };
+    const limits = { clock: this.clock, ...DEFAULT_CALL_BUDGET };
+    return this.#process.call(() => whenReadable(limits, options ?? {}, (rest) => super.read(guarded, rest)));
   }
 }
 
