@@ -8,7 +8,11 @@ import { defineConfig, type Plugin } from "vitest/config";
 import { BaseSequencer, type TestSpecification } from "vitest/node";
 
 /** All but the unit tests run the build in dist/. */
-const BUILT = { globalSetup: "test/global-setup.ts", server: { deps: { external: [/\/dist\/.*\.js$/] } } };
+const BUILT = {
+  globalSetup: "test/global-setup.ts",
+  server: { deps: { external: [/\/dist\/.*\.js$/] } },
+  env: { NODES_MAY_WARN: "1" },
+};
 /** Every core is busy with tests, so garbage is collected less often and without extra threads. Sizes are in MiB. */
 const CHEAP_GC = [
   "--min-semi-space-size=32",

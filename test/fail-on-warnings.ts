@@ -14,11 +14,12 @@ process.env["NODE_REDIRECT_WARNINGS"] = file;
 const warnings: string[] = [];
 let reportedLength = 0;
 
-/** Many tests provoke problems in nodes that have no logger. */
+/** Real nodes may also warn of a slow disk or peer, which depends on the load of the machine. Simulated ones never do. */
+const mayNodesWarn = process.env["NODES_MAY_WARN"] === "1";
 const OWN_WARNING = /^.*RaftNodeWarning: .*\n(?:\(Use .*\n)?(?: .*\n)*(?:\(Use .*\n)?/gm;
 
 function record(warning: Error): void {
-  if (warning.name === "RaftNodeWarning") return;
+  if (mayNodesWarn && warning.name === "RaftNodeWarning") return;
   // grpc-js, which tests use as a stock client, sends an IP address as the TLS server name.
   if (/ServerName.*grpc-js/s.test(warning.stack ?? "")) return;
   warnings.push(warning.stack ?? warning.message);
@@ -27,7 +28,7 @@ function record(warning: Error): void {
 function requireNoWarnings(): void {
   const redirected = readFileSync(file, "utf8").slice(reportedLength);
   reportedLength += redirected.length;
-  const unexpected = redirected.replace(OWN_WARNING, "");
+  const unexpected = mayNodesWarn ? redirected.replace(OWN_WARNING, "") : redirected;
   if (unexpected !== "") warnings.push(`in a child process: ${unexpected}`);
   if (warnings.length > 0) throw new Error(`Node.js emitted a warning:\n${warnings.splice(0).join("\n")}`);
 }

@@ -15,6 +15,7 @@ import {
   table,
 } from "../../src/machine/index.js";
 import { encodeValue } from "../../src/machine/plain-data.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
 import { type TestCluster, type TestReplica, testCluster } from "../../src/testing.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import {
@@ -133,7 +134,7 @@ test("a replayed migration uses the initial values of its first run", async () =
 });
 
 test("after a migration has thrown, the cluster keeps serving and can be rolled back", async () => {
-  await using cluster = await testCluster({ machine: inTables(broken), upgradeFrom: first });
+  await using cluster = await testCluster({ machine: inTables(broken), upgradeFrom: first, logger: SILENT });
   await cluster.node(1).commands.deposit(deposit);
   await upgradeAll(cluster);
   await expect((await cluster.leader()).commands.ping()).rejects.toThrow(
@@ -209,7 +210,7 @@ test.each<[string, Machine]>([
   ["a migration", inCents()],
   ["a database", asDatabase(first)],
 ])("a node refuses %s whose previous lacks the enabled version", async (_, machine) => {
-  await using cluster = await testCluster({ machine, upgradeFrom: inMemory(undefined, 2) });
+  await using cluster = await testCluster({ machine, upgradeFrom: inMemory(undefined, 2), logger: SILENT });
   await cluster.tick(5);
   await expect(cluster.upgrade(1).then(() => cluster.tick(30))).rejects.toThrow("last deployed release");
 });
