@@ -36,7 +36,7 @@ export async function measureExample(
 ): Promise<void> {
   const states = [];
   for (const size of [Math.ceil(partitions / 10), partitions]) {
-    for (const node of await processes.embedded<ExampleCalls>("runExampleNode", "tables", 1)) {
+    for (const node of await processes.embedded<ExampleCalls>("runExampleNode", "database", 1)) {
       await node.call("fill", { partitions: size });
       states.push({ size, node });
     }
@@ -62,14 +62,12 @@ export async function runExampleNode(): Promise<void> {
     commands.registerBroker({ id: at + 1, address: `broker-${at}:9092` }, PATIENT);
   const calls: Record<Command, (at: number) => Promise<unknown>> = {
     "register-broker": register,
-    "reassign-batch": () => commands.reassignBatch(undefined, PATIENT),
+    "reassign-batch": () => commands.moveBatch(undefined, PATIENT),
     "create-topic": () => createTopic(PARTITIONS_PER_TOPIC),
   };
 
   serveCalls<ExampleCalls>({
     async fill({ partitions }) {
-      // Only the current release has this command, so it waits for the migrations.
-      await commands.reassignBatch(undefined, PATIENT);
       await inParallel(1, Array(BROKERS).keys(), register);
       await inParallel(4, Array(Math.ceil(partitions / LARGEST_TOPIC)).keys(), () =>
         createTopic(LARGEST_TOPIC),

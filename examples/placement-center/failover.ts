@@ -1,4 +1,4 @@
-// The leader's background work: it expires silent brokers, and reassigns their partitions.
+// The leader's background work: it expires silent brokers, and moves partitions.
 
 import { type HeartbeatTracker, trackHeartbeats } from "raft-node";
 import type { PlacementReplica } from "./machine.js";
@@ -16,16 +16,11 @@ export function expireSilentBrokers(replica: PlacementReplica, timeoutMs: number
 }
 
 /** Only one batch is in flight, so the commands of clients run in between. */
-export function reassignPartitions(replica: PlacementReplica): void {
-  replica.whileLeader(async ({ signal, sleep }) => {
+export function balancePartitions({ commands, queries, whileLeader }: PlacementReplica): void {
+  whileLeader(async ({ signal, sleep }) => {
     for (;;) {
-      const isPending = await replica.read(
-        // Until every node has been upgraded, the state is that of an earlier release.
-        ({ state }) => "reassignments" in state && [...state.reassignments.range({ limit: 1 })].length > 0,
-        { signal, consistency: "serializable" },
-      );
-      if (isPending) await replica.commands.reassignBatch(undefined, { signal });
-      else await sleep(POLL_MS);
+      if (await queries.isBalanced(undefined, { signal, consistency: "serializable" })) await sleep(POLL_MS);
+      else await commands.moveBatch(undefined, { signal });
     }
   });
 }

@@ -4,10 +4,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { HeartbeatTracker } from "raft-node";
 import { simulate, testCluster } from "raft-node/testing";
-import { expireSilentBrokers, reassignPartitions } from "./failover.js";
-import { invariant } from "./invariant.js";
-import { machine, type Placement, type PlacementReplica } from "./machine.js";
-import { type Subscription, type Update, watch } from "./watch.js";
+import { balancePartitions, expireSilentBrokers } from "./failover.js";
+import { machine, type PlacementReplica, type Tables } from "./machine.js";
+import { type Placement, type Subscription, type Update, watch } from "./watch.js";
 
 const TIMEOUT_MS = 3_000;
 const { signal } = new AbortController();
@@ -15,7 +14,6 @@ const { signal } = new AbortController();
 /** Starts a cluster in which two brokers have 1,500 partitions each, which is three batches or pages. */
 async function startCluster(onOpen: (node: PlacementReplica & { id: bigint }) => void = () => {}) {
   const cluster = await testCluster({ machine, onOpen });
-  await cluster.until(() => cluster.nodes.every(({ state }) => "reassignments" in state));
   const leader = await cluster.leader();
   const one = await leader.commands.registerBroker({ id: 1, address: "one:9092" });
   const two = await leader.commands.registerBroker({ id: 2, address: "two:9092" });
@@ -47,7 +45,7 @@ test("a silent broker's partitions move exactly once, even if the leader is part
   const heartbeats = new Map<bigint, HeartbeatTracker>();
   const { cluster, leader, one } = await startCluster((node) => {
     heartbeats.set(node.id, expireSilentBrokers(node, TIMEOUT_MS));
-    reassignPartitions(node);
+    balancePartitions(node);
   });
   const after = leader.raft.applied;
 
@@ -59,8 +57,8 @@ test("a silent broker's partitions move exactly once, even if the leader is part
   }
 
   const moved: number[] = [];
-  for await (const { command, result } of leader.changes({ after, until: leader.raft.applied }))
-    if (command === "reassignBatch") moved.push(result.placements.length);
+  for await (const { command, rows } of leader.changes({ after, until: leader.raft.applied }))
+    if (command === "moveBatch") moved.push(rows.filter(({ table }) => table === "partitions").length);
   assert.deepEqual(moved, [500, 500, 500]);
   assert.deepEqual(loadsAfter(await load(leader)), { "one:9092": 3_000 });
 });
@@ -68,31 +66,36 @@ test("a silent broker's partitions move exactly once, even if the leader is part
 test("a new leader finishes a failover", async () => {
   const { cluster, leader, two } = await startCluster();
   await leader.commands.expireBroker(two);
-  await leader.commands.reassignBatch();
+  await leader.commands.moveBatch();
   cluster.crash(leader.id);
 
-  for (const node of cluster.nodes) reassignPartitions(node);
+  for (const node of cluster.nodes) balancePartitions(node);
   await cluster.tick(50);
   assert.deepEqual(loadsAfter(await load(await cluster.leader())), { "one:9092": 3_000 });
 });
 
-test("a broker that returns during its failover keeps the remaining partitions", async () => {
-  const { cluster, leader, two } = await startCluster();
-  await leader.commands.expireBroker(two);
-  await leader.commands.reassignBatch();
-  await leader.commands.registerBroker({ id: 2, address: "new:9092" });
+test("brokers that return one after the other get their share, and the others learn what they have lost", async () => {
+  const { cluster, leader, one, two } = await startCluster(balancePartitions);
+  const received = await load(leader, { brokerId: 1 });
+  const after = leader.raft.applied;
+  for (const session of [one, two]) await leader.commands.expireBroker(session);
+  for (const id of [1, 2, 3, 4, 5, 6]) {
+    await leader.commands.registerBroker({ id, address: `new-${id}:9092` });
+    await cluster.tick(10);
+  }
 
-  reassignPartitions(leader);
-  await cluster.tick(10);
-  assert.deepEqual(loadsAfter(await load(leader, { brokerId: 2 })), { "new:9092": 1_000 });
+  assert.deepEqual(Object.values(loadsAfter(await load(leader))), [500, 500, 500, 500, 500, 500]);
+  for await (const update of watch(leader, { brokerId: 1, after }, signal))
+    if (received.push(update) > 0 && loadsAfter(received)["new-6:9092"] !== undefined) break;
+  assert.equal(loadsAfter(received)["new-1:9092"], 500);
 });
 
 test("a watch that resumes on another node gets the partitions that have moved behind its cursor", async () => {
   const { cluster, leader, two } = await startCluster();
   const received = (await load(leader)).slice(0, 4);
   await leader.commands.expireBroker(two);
-  await leader.commands.reassignBatch();
-  await leader.commands.reassignBatch();
+  await leader.commands.moveBatch();
+  await leader.commands.moveBatch();
   cluster.crash(leader.id);
 
   const rest = await load(await cluster.leader(), { cursor: received.at(-1)?.cursor });
@@ -118,25 +121,34 @@ test("a watch starts again if its position is older than the history", async () 
   const { leader, two } = await startCluster();
   const [first] = await load(leader);
   await leader.commands.expireBroker(two);
-  await leader.commands.reassignBatch();
+  await leader.commands.moveBatch();
   // Long names fill the history quickly.
   await leader.commands.registerBroker({ id: 1, address: "x".repeat(249) });
-  for (let topic = 0; topic < 16; topic += 1)
-    await leader.commands.createTopic({ name: `${topic}`.padEnd(249), partitions: 1_000 });
+  for (let topic = 0; topic < 9; topic += 1)
+    await leader.commands.createTopic({ name: `${topic}`.padEnd(249, "x"), partitions: 1_000 });
 
   const updates = await load(leader, { brokerId: 2, cursor: first?.cursor });
   assert.equal(updates[0]?.reset, true);
   assert.deepEqual(loadsAfter(updates), { "two:9092": 1_000 });
 });
 
-test("every partition is on a live broker, or waits for its batch", async () => {
+function invariant({ partitions, loads }: Tables): void {
+  const counted = new Map<string, number>();
+  for (const [, { brokerId, brokerAddress }] of partitions.range()) {
+    const owner = `${brokerId},${brokerAddress}`;
+    counted.set(owner, (counted.get(owner) ?? 0) + 1);
+  }
+  assert.deepEqual(new Map(Array.from(loads.range(), ([owner, count]) => [owner.join(), count])), counted);
+}
+
+test("the loads count the partitions under all faults", async () => {
   await simulate({
     machine,
     seeds: 3,
     // No broker sends heartbeats here, so each one expires unless it registers again.
     onOpen(node) {
       expireSilentBrokers(node, TIMEOUT_MS);
-      reassignPartitions(node);
+      balancePartitions(node);
     },
     workload: ({ node, random, step }) =>
       random.chance(0.7)

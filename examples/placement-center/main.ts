@@ -2,7 +2,7 @@
 
 import { inspect } from "node:util";
 import { embedRaftNode, parsePeers, runUntilSignal } from "raft-node";
-import { reassignPartitions } from "./failover.js";
+import { balancePartitions } from "./failover.js";
 import { PlacementService } from "./gen/placement_pb.js";
 import { machine } from "./machine.js";
 import { placementRoutes } from "./service.js";
@@ -33,7 +33,7 @@ const replica = await embedRaftNode({
   access: { tokensFile: TOKENS_FILE, serviceRoles: { [PlacementService.typeName]: ["client", "admin"] } },
   logger: { debug() {}, info: log("info"), warn: log("warn"), error: log("error") },
   machine,
-  onOpen: reassignPartitions,
+  onOpen: balancePartitions,
   routes: (replica) => placementRoutes(replica, Number(BROKER_TIMEOUT_MS)),
 });
 console.log(`node ${ID} listens on port ${replica.address.port}`);

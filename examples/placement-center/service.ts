@@ -16,7 +16,10 @@ export function placementRoutes(
   return (router) =>
     router.service(PlacementService, {
       registerBroker: (broker, context) => commands.registerBroker(broker, commandOptions(context)),
-      createTopic: (topic, context) => commands.createTopic(topic, commandOptions(context)),
+      async createTopic(topic, context) {
+        const owners = await commands.createTopic(topic, commandOptions(context));
+        return { placements: owners.map((owner, partition) => ({ topic: topic.name, partition, ...owner })) };
+      },
       async *watch(request, { signal }) {
         try {
           yield* watch(replica, request, signal);
@@ -28,17 +31,19 @@ export function placementRoutes(
         async heartbeat({ id, epoch }, { signal }) {
           // The heartbeat counts even if the query is slow. One of an expired session has no effect.
           heartbeats.record(epoch);
-          const broker = await queries.broker(id, { signal }).catch(retryIfBusy);
-          if (broker?.epoch !== epoch)
-            throw new ConnectError("the session has expired: register again", Code.NotFound);
-          return {};
+          // The local read does not wait for commands in flight. Only a linearizable one can prove that the session is gone.
+          for (const consistency of ["serializable", "linearizable"] as const)
+            if ((await queries.broker(id, { signal, consistency }).catch(retryIfBusy))?.epoch === epoch)
+              return {};
+          throw new ConnectError("the session has expired: register again", Code.NotFound);
         },
       }),
     });
 }
 
-/** A read can time out while the node migrates or catches up. `Unavailable` makes the client try again instead of giving up. */
+/** A read can fail while the node catches up or builds an index. `Unavailable` makes the client try again. */
 function retryIfBusy(error: unknown): never {
-  const isBusy = error instanceof RaftNodeError && ["deadlineExceeded", "inboxFull"].includes(error.code);
+  const isBusy =
+    error instanceof RaftNodeError && ["deadlineExceeded", "inboxFull", "readDropped"].includes(error.code);
   throw isBusy ? new ConnectError(error.message, Code.Unavailable) : error;
 }

@@ -1,16 +1,20 @@
-// Sends the placements in pages, and then their changes. The state changes between two pages, so each page is preceded by the
-// changes up to its log index. A client therefore misses nothing, and never sees an older placement after a newer one.
+// Sends the placements in pages, and then their changes. The rows change between two pages, so each page is preceded by the changes
+// up to its log index. A client therefore misses nothing, and never sees an older placement after a newer one.
 
 import { ChangesCompacted } from "raft-node";
-import { keyOf, type machine, type Placement, type PlacementReplica } from "./machine.js";
-import { allPlacements } from "./release-1.js";
+import type { Owner, PlacementReplica, Tables } from "./machine.js";
 
 const PAGE_SIZE = 500;
 
-/** The client has the changes up to `index`, and the placements before `next`. Without `next`, it has all placements. */
+export interface Placement extends Owner {
+  topic: string;
+  partition: number;
+}
+
+/** The client has the changes up to `index`, and the placements up to `last`. Without `last`, it has all placements. */
 interface Position {
   index: bigint;
-  next?: Placement | undefined;
+  last?: Placement | undefined;
 }
 
 export interface Subscription {
@@ -31,10 +35,16 @@ export async function* watch(
   { after = 0n, cursor, brokerId }: Subscription,
   signal: AbortSignal,
 ): AsyncGenerator<Update> {
-  async function* changes({ index: after, next }: Position, until?: bigint): AsyncGenerator<Update> {
-    for await (const { index, result } of replica.changes({ after, until, signal })) {
-      const placements = select(result.placements, brokerId);
-      if (placements.length > 0) yield update({ index, next }, placements);
+  async function* changes({ index: after, last }: Position, until?: bigint): AsyncGenerator<Update> {
+    for await (const { index, rows } of replica.changes({ after, until, signal })) {
+      const placements = rows.flatMap(({ table, key, value }) =>
+        table === "partitions" &&
+        value &&
+        [undefined, value.brokerId, value.formerId ?? value.brokerId].includes(brokerId)
+          ? placementOf([key, value])
+          : [],
+      );
+      if (placements.length > 0) yield update({ index, last }, placements);
     }
     // An aborted feed ends early, so no page may follow it.
     signal.throwIfAborted();
@@ -43,26 +53,27 @@ export async function* watch(
   async function* follow(position: Position | undefined): AsyncGenerator<Update> {
     // After one linearizable read, this node is at least as far as the client, and can read the pages locally.
     const newest = await replica.read(({ appliedIndex }) => appliedIndex, { signal });
-    // A later position comes from another log, as after a recovery. Waiting for it would skip changes.
+    // A later position comes from another cluster. Waiting for it would skip changes.
     if (position !== undefined && position.index > newest) position = undefined;
-    while (position === undefined || position.next !== undefined) {
-      const { index, next, placements } = await oneAtATime(() =>
+    while (position === undefined || position.last !== undefined) {
+      const { index, placements } = await oneAtATime(() =>
         replica.read(
           ({ state, appliedIndex }) => ({
             index: appliedIndex,
-            ...readPage(state, brokerId, position?.next),
+            placements: readPage(state, brokerId, position?.last),
           }),
           { signal, consistency: "serializable" },
         ),
       );
       if (position !== undefined) yield* changes(position, index);
-      yield { ...update({ index, next }, placements), reset: position === undefined };
-      position = { index, next };
+      const next = { index, last: placements[PAGE_SIZE - 1] };
+      yield { ...update(next, placements), reset: position === undefined };
+      position = next;
     }
     yield* changes(position);
   }
 
-  // A client that has fallen behind the node's history starts again with the first page.
+  // A client whose position the node does not have starts again with the first page.
   for (let start = cursor ?? (after > 0n ? { index: after } : undefined); ; start = undefined) {
     try {
       return yield* follow(start);
@@ -83,29 +94,27 @@ function oneAtATime<T>(read: () => Promise<T>): Promise<T> {
 
 /** The index is 0 until the last page, so a client that resumes without its cursor starts again instead of missing pages. */
 function update(position: Position, placements: Placement[]): Update {
-  return position.next === undefined
+  return position.last === undefined
     ? { index: position.index, placements }
     : { index: 0n, cursor: position, placements };
 }
 
 function readPage(
-  state: typeof machine.types.state,
+  { partitions }: Tables,
   brokerId: number | undefined,
-  first: Placement | undefined,
-): { placements: Placement[]; next: Placement | undefined } {
-  // The first release has no ordered table, so its state is one page until it has been migrated.
-  if (!("placements" in state))
-    return { placements: select(allPlacements(state), brokerId), next: undefined };
-  const rows = state.placements.range({
+  last: Placement | undefined,
+): Placement[] {
+  const rows = partitions.index("byOwner").range({
     prefix: brokerId === undefined ? undefined : [brokerId],
-    start: first && keyOf(first),
-    limit: PAGE_SIZE + 1,
+    after: last && [[last.topic, last.partition], last],
+    limit: PAGE_SIZE,
   });
-  const placements = Array.from(rows, ([, placement]) => placement);
-  const [next] = placements.splice(PAGE_SIZE);
-  return { placements, next };
+  return Array.from(rows, placementOf);
 }
 
-function select(placements: Placement[], brokerId: number | undefined): Placement[] {
-  return placements.filter((placement) => brokerId === undefined || placement.brokerId === brokerId);
+function placementOf([[topic, partition], { brokerId, brokerAddress }]: [
+  [string, number],
+  Owner,
+]): Placement {
+  return { topic, partition, brokerId, brokerAddress };
 }

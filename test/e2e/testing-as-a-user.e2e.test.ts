@@ -20,7 +20,10 @@ function newProject(): string {
 
 function runTests(cwd: string, ...words: string[]): string {
   const args = ["--test", "--test-reporter=tap", ...words];
-  return spawnSync(process.execPath, args, { cwd, encoding: "utf8" }).stdout;
+  const env = { ...process.env, NODE_REDIRECT_WARNINGS: undefined };
+  const { status, stdout } = spawnSync(process.execPath, args, { cwd, env, encoding: "utf8" });
+  if (status === 0) expect(stdout).not.toContain("Warning");
+  return stdout;
 }
 
 /** Saves the files that a guide shows. */
@@ -36,7 +39,7 @@ test("the tests in docs/upgrading-your-machine.md pass, and catch the page's pla
   const page = "docs/upgrading-your-machine.md";
   saveFiles(page, folder, (code) => code.replace("seeds: 10", "seeds: 1"));
   cpSync(join(folder, "release-1.mjs"), join(folder, "deployed.mjs"));
-  expect(runTests(folder)).toMatch(/# pass 2\n# fail 0\n/);
+  expect(runTests(folder)).toMatch(/# pass 3\n# fail 0\n/);
   saveFiles(page, folder, (code) => code.replace("+ euros)", "- euros)"));
   expect(runTests(folder)).toMatch(
     /seed 1: the new release applies a command differently.*command deposit\(/s,
@@ -55,18 +58,22 @@ test("the tests in docs/testing-your-machine.md pass, and catch the page's plant
   );
 });
 
-describe("examples/placement-center", () => {
+describe("the placement center and its earlier releases", () => {
+  const UPGRADE = "upgrade.test.ts";
+  const PLACEMENT = "../placement-center/machine.test.ts";
+
   /** The upgrade starts from a copy of the first release, `deployed.ts`, so that an edit of the original shows. */
   function testExample(
     file: string,
     edits: Record<string, (code: string) => string> = {},
     ...words: string[]
   ): string {
-    const folder = newProject();
-    cpSync(join(PROJECT_ROOT, "examples/placement-center"), folder, { recursive: true });
+    const project = newProject();
+    cpSync(join(PROJECT_ROOT, "examples"), project, { recursive: true });
+    const folder = join(project, "becoming-a-database");
     cpSync(join(folder, "release-1.ts"), join(folder, "deployed.ts"));
     const useCopy = (code: string): string => code.replace("./release-1.js", "./deployed.js");
-    for (const [name, edit] of Object.entries({ ...edits, "upgrade.test.ts": useCopy }))
+    for (const [name, edit] of Object.entries({ ...edits, [UPGRADE]: useCopy }))
       writeFileSync(join(folder, name), edit(readFileSync(join(folder, name), "utf8")));
     buildSync({
       entryPoints: [join(folder, file)],
@@ -79,13 +86,13 @@ describe("examples/placement-center", () => {
   }
 
   test("passes its own tests", () => {
-    expect(testExample("machine.test.ts")).toMatch(/# pass 8\n# fail 0\n/);
+    expect(testExample(PLACEMENT)).toMatch(/# pass 8\n# fail 0\n/);
   });
 
   test("passes the simulation of its upgrade, unless a deployed handler has changed", () => {
-    expect(testExample("upgrade.test.ts")).toMatch(/# pass 2\n# fail 0\n/);
+    expect(testExample(UPGRADE)).toMatch(/# pass 3\n# fail 0\n/);
     const changed = testExample(
-      "upgrade.test.ts",
+      UPGRADE,
       { "release-1.ts": (code) => code.replace("loadOf(a.id) - loadOf(b.id)", "$& || b.id - a.id") },
       "--test-name-pattern=release 1",
     );
@@ -96,31 +103,26 @@ describe("examples/placement-center", () => {
     const omit = (code: string): string =>
       code.replace("  commands: {", "  snapshot: ({ brokers }) => ({ brokers }),\n$&");
     const edits = { "release-1.ts": omit, "deployed.ts": omit };
-    expect(testExample("upgrade.test.ts", edits, "--test-name-pattern=release 1")).toMatch(
+    expect(testExample(UPGRADE, edits, "--test-name-pattern=release 1")).toMatch(
       /seed \d+: the snapshot omits.*command createTopic\(.*state\.topics\.get\("topic-\d+"\): an array vs \(missing\)/s,
     );
   });
 
-  test.each([
-    {
-      bug: "a clock read in apply",
-      find: "registeredAt: now",
-      replace: "registeredAt: Date.now()",
-      report:
-        /seed \d+: apply is not deterministic.*command registerBroker\(.*registeredAt: \d+ vs \d+.*Date\.now\(\)/s,
-    },
-    {
-      bug: "a broken invariant",
-      find: /(state\.brokers\.delete\(id\);)\s+startReassignment\(state, id\);/,
-      replace: "$1",
-      report: /seed \d+: the invariant is violated.*command expireBroker\(.*is on the dead broker/s,
-    },
-  ])("the simulation finds $bug", ({ find, replace, report }) => {
-    const output = testExample(
-      "machine.test.ts",
-      { "machine.ts": (code) => code.replace(find, replace) },
-      "--test-name-pattern=every partition",
+  test("the simulation finds a clock read in a replicated command", () => {
+    const readClock = (code: string): string => code.replace("registeredAt: now", "registeredAt: Date.now()");
+    const edits = { "release-1.ts": readClock, "deployed.ts": readClock };
+    expect(testExample(UPGRADE, edits, "--test-name-pattern=release 1")).toMatch(
+      /seed \d+: apply is not deterministic.*command registerBroker\(.*registeredAt: \d+ vs \d+.*Date\.now\(\)/s,
     );
-    expect(output).toMatch(report);
+  });
+
+  test("the simulation finds a broken invariant in a database", () => {
+    const forget = (code: string): string => code.replace("addLoad(state, move.from, -batch.length);", "");
+    const output = testExample(
+      PLACEMENT,
+      { "../placement-center/machine.ts": forget },
+      "--test-name-pattern=all faults",
+    );
+    expect(output).toMatch(/seed \d+: the invariant is violated.*command moveBatch\(/s);
   });
 });

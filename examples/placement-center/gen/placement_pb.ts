@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file placement.proto.
  */
 export const file_placement: GenFile = /*@__PURE__*/
-  fileDesc("Cg9wbGFjZW1lbnQucHJvdG8SCXBsYWNlbWVudCJYCglQbGFjZW1lbnQSDQoFdG9waWMYASABKAkSEQoJcGFydGl0aW9uGAIgASgNEhEKCWJyb2tlcl9pZBgDIAEoDRIWCg5icm9rZXJfYWRkcmVzcxgEIAEoCSI0ChVSZWdpc3RlckJyb2tlclJlcXVlc3QSCgoCaWQYASABKA0SDwoHYWRkcmVzcxgCIAEoCSIqCg1Ccm9rZXJTZXNzaW9uEgoKAmlkGAEgASgNEg0KBWVwb2NoGAIgASgEIhMKEUhlYXJ0YmVhdFJlc3BvbnNlIjYKEkNyZWF0ZVRvcGljUmVxdWVzdBIMCgRuYW1lGAEgASgJEhIKCnBhcnRpdGlvbnMYAiABKA0iPwoTQ3JlYXRlVG9waWNSZXNwb25zZRIoCgpwbGFjZW1lbnRzGAEgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudCJ1CgxXYXRjaFJlcXVlc3QSEgoFYWZ0ZXIYASABKARIAIgBARIhCgZjdXJzb3IYAiABKAsyES5wbGFjZW1lbnQuQ3Vyc29yEhYKCWJyb2tlcl9pZBgDIAEoDUgBiAEBQggKBl9hZnRlckIMCgpfYnJva2VyX2lkInoKDVdhdGNoUmVzcG9uc2USDQoFaW5kZXgYASABKAQSKAoKcGxhY2VtZW50cxgCIAMoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQSIQoGY3Vyc29yGAMgASgLMhEucGxhY2VtZW50LkN1cnNvchINCgVyZXNldBgEIAEoCCI7CgZDdXJzb3ISDQoFaW5kZXgYASABKAQSIgoEbmV4dBgCIAEoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQyxQIKEFBsYWNlbWVudFNlcnZpY2USUQoOUmVnaXN0ZXJCcm9rZXISIC5wbGFjZW1lbnQuUmVnaXN0ZXJCcm9rZXJSZXF1ZXN0GhgucGxhY2VtZW50LkJyb2tlclNlc3Npb24iA5ACAhJICglIZWFydGJlYXQSGC5wbGFjZW1lbnQuQnJva2VyU2Vzc2lvbhocLnBsYWNlbWVudC5IZWFydGJlYXRSZXNwb25zZSIDkAICElEKC0NyZWF0ZVRvcGljEh0ucGxhY2VtZW50LkNyZWF0ZVRvcGljUmVxdWVzdBoeLnBsYWNlbWVudC5DcmVhdGVUb3BpY1Jlc3BvbnNlIgOQAgISQQoFV2F0Y2gSFy5wbGFjZW1lbnQuV2F0Y2hSZXF1ZXN0GhgucGxhY2VtZW50LldhdGNoUmVzcG9uc2UiA5ACATABYgZwcm90bzM");
+  fileDesc("Cg9wbGFjZW1lbnQucHJvdG8SCXBsYWNlbWVudCJYCglQbGFjZW1lbnQSDQoFdG9waWMYASABKAkSEQoJcGFydGl0aW9uGAIgASgNEhEKCWJyb2tlcl9pZBgDIAEoDRIWCg5icm9rZXJfYWRkcmVzcxgEIAEoCSI0ChVSZWdpc3RlckJyb2tlclJlcXVlc3QSCgoCaWQYASABKA0SDwoHYWRkcmVzcxgCIAEoCSIqCg1Ccm9rZXJTZXNzaW9uEgoKAmlkGAEgASgNEg0KBWVwb2NoGAIgASgEIhMKEUhlYXJ0YmVhdFJlc3BvbnNlIjYKEkNyZWF0ZVRvcGljUmVxdWVzdBIMCgRuYW1lGAEgASgJEhIKCnBhcnRpdGlvbnMYAiABKA0iPwoTQ3JlYXRlVG9waWNSZXNwb25zZRIoCgpwbGFjZW1lbnRzGAEgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudCJ1CgxXYXRjaFJlcXVlc3QSEgoFYWZ0ZXIYASABKARIAIgBARIhCgZjdXJzb3IYAiABKAsyES5wbGFjZW1lbnQuQ3Vyc29yEhYKCWJyb2tlcl9pZBgDIAEoDUgBiAEBQggKBl9hZnRlckIMCgpfYnJva2VyX2lkInoKDVdhdGNoUmVzcG9uc2USDQoFaW5kZXgYASABKAQSKAoKcGxhY2VtZW50cxgCIAMoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQSIQoGY3Vyc29yGAMgASgLMhEucGxhY2VtZW50LkN1cnNvchINCgVyZXNldBgEIAEoCCI7CgZDdXJzb3ISDQoFaW5kZXgYASABKAQSIgoEbGFzdBgCIAEoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQyxQIKEFBsYWNlbWVudFNlcnZpY2USUQoOUmVnaXN0ZXJCcm9rZXISIC5wbGFjZW1lbnQuUmVnaXN0ZXJCcm9rZXJSZXF1ZXN0GhgucGxhY2VtZW50LkJyb2tlclNlc3Npb24iA5ACAhJICglIZWFydGJlYXQSGC5wbGFjZW1lbnQuQnJva2VyU2Vzc2lvbhocLnBsYWNlbWVudC5IZWFydGJlYXRSZXNwb25zZSIDkAICElEKC0NyZWF0ZVRvcGljEh0ucGxhY2VtZW50LkNyZWF0ZVRvcGljUmVxdWVzdBoeLnBsYWNlbWVudC5DcmVhdGVUb3BpY1Jlc3BvbnNlIgOQAgISQQoFV2F0Y2gSFy5wbGFjZW1lbnQuV2F0Y2hSZXF1ZXN0GhgucGxhY2VtZW50LldhdGNoUmVzcG9uc2UiA5ACATABYgZwcm90bzM");
 
 /**
  * @generated from message placement.Placement
@@ -27,8 +27,6 @@ export type Placement = Message<"placement.Placement"> & {
   partition: number;
 
   /**
-   * 0 while no broker is alive.
-   *
    * @generated from field: uint32 broker_id = 3;
    */
   brokerId: number;
@@ -159,8 +157,7 @@ export type WatchRequest = Message<"placement.WatchRequest"> & {
   cursor?: Cursor | undefined;
 
   /**
-   * Selects the placements on one broker. A broker loses partitions only with its session, so it starts a new Watch whenever it
-   * has registered.
+   * Selects the placements on one broker, and those that leave it.
    *
    * @generated from field: optional uint32 broker_id = 3;
    */
@@ -226,11 +223,11 @@ export type Cursor = Message<"placement.Cursor"> & {
   index: bigint;
 
   /**
-   * The first placement of the next page.
+   * The last placement that has been sent in a page.
    *
-   * @generated from field: placement.Placement next = 2;
+   * @generated from field: placement.Placement last = 2;
    */
-  next?: Placement | undefined;
+  last?: Placement | undefined;
 };
 
 /**

@@ -13,18 +13,15 @@ import { freePorts } from "../../support/ports.js";
 import { runOk } from "../support.js";
 import { installExample, run } from "./support.js";
 
-const CURRENT_RELEASE = 3;
-
-async function startNodes(firstRelease = CURRENT_RELEASE) {
+async function startNodes() {
   const [folder, ports] = await Promise.all([installExample(), freePorts(3)]);
   const MEMBERS = ports.map((port, at) => `${at + 1}=127.0.0.1:${port}`).join(",");
   return Promise.all(
     ports.map(async (port, at) => {
-      const start = (release = firstRelease) =>
-        run(folder, [release === CURRENT_RELEASE ? "main.mjs" : "earlier-main.mjs"], {
+      const start = () =>
+        run(folder, ["main.mjs"], {
           ID: `${at + 1}`,
           MEMBERS,
-          RELEASE: `${release}`,
           BROKER_TIMEOUT_MS: "6000",
         });
       const child = start();
@@ -135,46 +132,6 @@ test("the broker keeps its session and its subscription while each node in turn 
   expect(broker.stdout.match(/^topic.*/gm)).toEqual(nodes.map(({ id }) => `topic-${id}/0 is on broker 1`));
   expect([broker.child.exitCode, broker.stderr]).toEqual([null, ""]);
 });
-
-test.each([1, 2])(
-  "a rolling upgrade from release %i keeps the topics, and the broker's session and subscription",
-  async (earlier) => {
-    const nodes = await startNodes(earlier);
-    const broker = run(nodes[0]?.folder ?? "", ["broker.mjs"], {
-      ENDPOINTS: nodes.map(({ address }) => address).join(),
-      HEARTBEAT_MS: "50",
-    });
-    await broker.says(/has sent 10 heartbeats/);
-    const topics: string[] = [];
-    const restart = async (node: (typeof nodes)[number], release: number): Promise<void> => {
-      await node.child.kill();
-      node.child = node.start(release);
-      await node.child.says(/listens on port/);
-      const name = `topic-${topics.length}`;
-      topics.push(name);
-      await eventually(() =>
-        node.client.createTopic({ name, partitions: 1 }, { headers: { "idempotency-key": name } }),
-      );
-      const { value } = await eventually(() => node.client.watch({})[Symbol.asyncIterator]().next());
-      expect(value.placements).toMatchObject(topics.map((topic) => ({ topic, brokerId: 1 })));
-    };
-    const enabled = () =>
-      Promise.all(nodes.map(async ({ metrics }) => (await metrics.metrics({})).enabledMachineVersion));
-
-    await expect.poll(enabled).toEqual(nodes.map(() => earlier));
-    for (const node of nodes.slice(0, 1))
-      for (const release of [CURRENT_RELEASE, earlier]) await restart(node, release);
-    expect(await enabled()).toEqual(nodes.map(() => earlier));
-    for (const node of nodes) await restart(node, CURRENT_RELEASE);
-    await expect.poll(enabled).toEqual(nodes.map(() => CURRENT_RELEASE));
-    for (const node of nodes) await restart(node, CURRENT_RELEASE);
-
-    await expect
-      .poll(() => broker.stdout.match(/^topic.*/gm))
-      .toEqual(topics.map((name) => `${name}/0 is on broker 1`));
-    expect([broker.child.exitCode, broker.stderr]).toEqual([null, ""]);
-  },
-);
 
 test("a node with certificates and tokens serves only a broker that has a token", async () => {
   const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);

@@ -17,13 +17,10 @@ export async function installExample(): Promise<string> {
     symlinkSync(join(PROJECT_ROOT, scope), join(folder, scope));
   await build({
     absWorkingDir: PROJECT_ROOT,
-    entryPoints: [
-      ...["main", "broker", "gen/placement_pb"].map((out) => ({
-        in: `examples/placement-center/${out}.ts`,
-        out,
-      })),
-      { in: "test/e2e/placement-example/earlier-main.ts", out: "earlier-main" },
-    ],
+    entryPoints: ["main", "broker", "gen/placement_pb"].map((out) => ({
+      in: `examples/placement-center/${out}.ts`,
+      out,
+    })),
     outdir: folder,
     outExtension: { ".js": ".mjs" },
     bundle: true,

@@ -1,32 +1,18 @@
-// The first release, which kept its state in memory. Logs and backups need its handlers, so they must never change.
+// The first release, which kept its state in memory. Its handlers must not change until the state is a database.
 
-import { defineMachine, type ReadonlyState } from "raft-node";
+import { defineMachine } from "raft-node";
 import {
   BrokerSessionSchema,
   CreateTopicRequestSchema,
   RegisterBrokerRequestSchema,
-} from "./gen/placement_pb.js";
+} from "../placement-center/gen/placement_pb.js";
+import { type Broker, NO_BROKER, type Placement } from "./model.js";
 
-export interface Broker {
-  id: number;
-  address: string;
-  epoch: bigint;
-  registeredAt: number;
-}
-
-export interface Placement {
-  topic: string;
-  partition: number;
-  brokerId: number;
-  brokerAddress: string;
-}
-
-export interface State {
+interface State {
   brokers: Map<number, Broker>;
   topics: Map<string, Placement[]>;
 }
 
-export const NO_BROKER = 0;
 const MAX_PARTITIONS = 1_000;
 
 export const machine = defineMachine({
@@ -66,15 +52,7 @@ export const machine = defineMachine({
       },
     },
   },
-  queries: {
-    broker: (state, id: number) => state.brokers.get(id),
-    brokers: (state) => [...state.brokers.values()],
-  },
 });
-
-export function allPlacements(state: ReadonlyState<State>): Placement[] {
-  return [...state.topics.values()].flat().map((placement) => ({ ...placement }));
-}
 
 /** Assigns each partition without a live broker to the least loaded broker, and returns the placements that changed. */
 function place(state: State): Placement[] {

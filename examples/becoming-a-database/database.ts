@@ -1,0 +1,11 @@
+// The two releases with which the service becomes a database.
+
+import { defineDatabase } from "raft-node";
+import { commands, tables } from "./handlers.js";
+import { machine as previous } from "./release-2.js";
+
+/** Deploy this one node by node. It copies no rows. */
+export const moving = defineDatabase({ tables, commands, previous });
+
+/** Deploy this one when `doctor` says that no member needs the earlier definitions, and delete those. */
+export const moved = defineDatabase({ tables, commands });
