@@ -7,12 +7,13 @@ import { measureExample } from "./service/example.js";
 import { measureLargeState, measureScan, STEPS } from "./service/large-state.js";
 import type { Kind, MachineKind } from "./service/model.js";
 import { Processes } from "./service/processes.js";
+import { measureReshaping } from "./service/reshape.js";
 
-const PARTS = ["calls", "scan", ...STEPS, "example"] as const;
-const KINDS: readonly MachineKind[] = ["memory", "tables"];
+const PARTS = ["calls", "scan", ...STEPS, "example", "reshape"] as const;
+const KINDS: readonly MachineKind[] = ["memory", "tables", "database"];
 
 export const service: Benchmark = {
-  title: "a placement center on a machine in memory, on tables, and on etcd",
+  title: "a placement center as a database, on a machine in memory, on tables, and on etcd",
   options: {
     partitions: { text: "size of the large state; calls and scans use a tenth of it", default: 1_000_000 },
     seconds: { text: "duration of each turn of calls", default: 2 },
@@ -37,14 +38,21 @@ export const service: Benchmark = {
         compareCalls(processes, kinds, tenth, seconds, report),
       );
     }
+    const migrationMs = new Map<MachineKind, number | undefined>();
     for (const kind of machines) {
+      // A database has no migrations.
+      const ownSteps = steps.filter((step) => kind !== "database" || step !== "migration");
       if (parts.includes("scan"))
         await run(`scan: ${kind}`, (processes) => measureScan(processes, kind, tenth, report));
-      if (steps.length > 0)
-        await run(`large state: ${kind}`, (processes) =>
-          measureLargeState(processes, kind, partitions, steps, report),
-        );
+      if (ownSteps.length > 0)
+        await run(`large state: ${kind}`, async (processes) => {
+          migrationMs.set(kind, await measureLargeState(processes, kind, partitions, ownSteps, report));
+        });
     }
+    if (parts.includes("reshape"))
+      await run("new releases of a database", (processes) =>
+        measureReshaping(processes, partitions, migrationMs.get("tables"), report),
+      );
     if (parts.includes("example"))
       await run("the example", (processes) => measureExample(processes, partitions, report));
   },

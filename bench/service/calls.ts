@@ -50,7 +50,7 @@ export async function compareCalls(
     await measure(contender, { operation: "writeBroker", range: BROKERS, callers: 4 });
 
   for (const [name, load] of Object.entries(workloads(topicsFor(partitions), seconds))) {
-    let speedOfEtcd: number | undefined;
+    const speeds = new Map<Kind, number>();
     for (const [contender, { rate, medianMs, cpuMs }] of await takeTurns(contenders, load)) {
       const params = { kind: contender.kind, partitions };
       // The rate of a single caller mostly shows its pauses.
@@ -58,8 +58,11 @@ export async function compareCalls(
       if (load.callers > 1) report(`${name}-rate`, rate, "1/s", params);
       report(`${name}-median`, medianMs, "ms", params);
       report(`${name}-cpu`, cpuMs, "ms", params);
-      if (speedOfEtcd !== undefined) report(`${name}-times-etcd`, speed / speedOfEtcd, "x", params);
-      if (contender.kind === "etcd") speedOfEtcd = speed;
+      for (const peer of ["etcd", "tables"] as const) {
+        const speedOfPeer = speeds.get(peer);
+        if (speedOfPeer !== undefined) report(`${name}-times-${peer}`, speed / speedOfPeer, "x", params);
+      }
+      speeds.set(contender.kind, speed);
     }
   }
   for (const { kind, pids } of contenders) {

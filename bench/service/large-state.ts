@@ -15,13 +15,14 @@ export const STEPS = ["snapshot", "restore", "feeds", "migration"] as const;
 type Step = (typeof STEPS)[number];
 type Node = BenchProcess<NodeCalls>;
 
+/** Resolves with the duration of the migration, if that is among the steps. */
 export async function measureLargeState(
   processes: Processes,
   kind: MachineKind,
   partitions: number,
   steps: readonly Step[],
   report: Report,
-): Promise<void> {
+): Promise<number | undefined> {
   const nodes = await processes.embedded<NodeCalls>("runServiceNode", kind);
   const onAll = <Name extends keyof NodeCalls>(name: Name, args: NodeCalls[Name]["args"]) =>
     Promise.all(nodes.map((node) => node.call(name, args)));
@@ -41,8 +42,11 @@ export async function measureLargeState(
     return durationOf(() => node.call(step, { feeds: FEEDS }));
   }
 
+  let migrationMs: number | undefined;
   for (const step of steps) {
-    report(`${step}-duration`, (await run(step)) / 1_000, "s", params);
+    const durationMs = await run(step);
+    if (step === "migration") migrationMs = durationMs;
+    report(`${step}-duration`, durationMs / 1_000, "s", params);
     const observations = await onAll("endObservation", {});
     const most = (figure: keyof Observation): number => Math.max(...observations.map((seen) => seen[figure]));
     report(`${step}-longest-turn`, most("longestTurnMs"), "ms", params);
@@ -57,6 +61,7 @@ export async function measureLargeState(
     if (kind === "memory")
       report("snapshot-extra-heap-of-state", (100 * extraBytes) / stateBytes, "%", params);
   }
+  return migrationMs;
 }
 
 /** Runs the same loop over all partitions as a query and in `replica.read`. */

@@ -1,12 +1,14 @@
-// The placement center as a machine in memory and on tables. `fill` builds a large state quickly, and `announce` puts a topic
+// The placement center as a machine in memory, on tables, and as a database. `fill` builds a large state quickly, and `announce` puts a topic
 // into the change feed.
 
 import { z } from "zod";
 import {
+  defineDatabase,
   defineDurableMachine,
   defineMachine,
   type ReadonlyState,
   type ReadTransaction,
+  type Table,
   type Transaction,
   table,
 } from "../../src/index.js";
@@ -120,8 +122,41 @@ const onTables = {
 const firstInMemory = defineMachine(inMemory);
 const firstOnTables = defineDurableMachine(onTables);
 
+const withNotes = {
+  ...onTables,
+  tables: { ...tables, notes: table<number, string>() },
+  commands: {
+    ...onTables.commands,
+    addNote: {
+      input,
+      apply: ({ notes }: { notes: Table<number, string> }, id: number) => notes.put(id, "note"),
+    },
+  },
+};
+const withIndex = {
+  ...withNotes,
+  tables: { ...withNotes.tables, partitions: tables.partitions.index("byLeader", ["leader"]) },
+};
+
+/** Each release of the database adds to the one before. The backfill rewrites every partition. */
+export const DATABASES = {
+  first: defineDatabase(onTables),
+  table: defineDatabase(withNotes),
+  index: defineDatabase(withIndex),
+  backfill: defineDatabase({
+    ...withIndex,
+    backfills: {
+      nextEpoch: {
+        table: "partitions",
+        apply: ({ partitions }, [key, row]) => partitions.put(key, { ...row, epoch: row.epoch + 1 }),
+      },
+    },
+  }),
+};
+
 /** The second release of each kind gets a copy of the whole state, and changes one partition of each topic. */
 export const RELEASES = {
+  database: { first: DATABASES.first, second: DATABASES.table },
   memory: {
     first: firstInMemory,
     second: defineMachine({

@@ -1,6 +1,6 @@
-// The data and the operations of the placement center that the benchmark builds in three ways.
+// The data and the operations of the placement center that the benchmark builds in four ways.
 
-export type MachineKind = "memory" | "tables";
+export type MachineKind = "memory" | "tables" | "database";
 export type Kind = MachineKind | "etcd";
 
 export const BROKERS = 200;
