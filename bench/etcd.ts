@@ -60,7 +60,7 @@ export const etcd: Benchmark = {
       (command) => spawnSync(command, ["--help"]).error !== undefined,
     );
     if (missing.length > 0) {
-      note(`nothing was measured: put ${missing.join(" and ")} on the PATH (see docs/performance.md)`);
+      note(`nothing was measured: put ${missing.join(" and ")} on the PATH (see bench/README.md)`);
       return;
     }
     requireBuild();

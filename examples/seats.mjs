@@ -3,23 +3,23 @@
 //   curl -X PUT -H 'content-type: application/json' -d '{"name":"Ada"}' http://127.0.0.1:8001/seats/12
 
 import Fastify from "fastify";
-import { defineMachine, embedRaftNode, parsePeers, RaftNodeError } from "raft-node";
+import { defineDatabase, embedRaftNode, parsePeers, RaftNodeError, table } from "raft-node";
 import { z } from "zod";
 
-const machine = defineMachine({
-  initial: () => ({ holders: new Map() }),
+const machine = defineDatabase({
+  tables: { holders: table() },
   commands: {
     book: {
-      input: z.object({ seat: z.string(), name: z.string().min(1).max(100) }),
+      input: z.object({ seat: z.string().max(100), name: z.string().min(1).max(100) }),
       apply({ holders }, { seat, name }, { reject }) {
         const holder = holders.get(seat) ?? name;
         if (holder !== name) return reject("taken", `seat ${seat} is taken by ${holder}`);
-        holders.set(seat, name);
+        holders.put(seat, name);
         return { seat, name };
       },
     },
   },
-  queries: { holders: ({ holders }) => Object.fromEntries(holders) },
+  queries: { holders: ({ holders }) => Object.fromEntries(holders.range()) },
 });
 
 const { ID, MEMBERS = "", PORT, DATA = "data" } = process.env;

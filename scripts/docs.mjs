@@ -16,6 +16,9 @@ const TABLES = {
   settings: settingsTable,
   remedies: remediesTable,
   commands,
+  "examples/database/expiry.ts": listing,
+  "examples/database/new-shape.ts": listing,
+  "examples/database/pages.ts": listing,
   "examples/ready-loop.ts": listing,
   "examples/retry.ts": listing,
 };

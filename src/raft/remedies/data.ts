@@ -80,7 +80,7 @@ export const DATA_REMEDIES = {
   },
   exceededLimit: {
     when: "a node `has exceeded a limit` while it applied an entry, and keeps waiting",
-    see: "embedding.md#stack-overflows",
+    see: "command-machines.md#stack-overflows",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`start every node of the group, which then skips the command by itself if none can apply it`,
       option`if a member is lost for good, recover the group without it (docs/recovery.md), because a group that waits cannot remove a member`,
@@ -89,7 +89,7 @@ export const DATA_REMEDIES = {
   },
   possiblyAppliedEntry: {
     when: "the entry is older than a reboot, an upgrade or a recovery of that node",
-    see: "embedding.md#stack-overflows",
+    see: "command-machines.md#stack-overflows",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`the node cannot rule out that the write was acknowledged: restart it with more memory, a larger stack or a corrected program`,
       option`or give up the write with ${run("skip-entry", index, "--group", group)}`,

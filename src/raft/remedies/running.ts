@@ -123,7 +123,7 @@ export const RUNNING_REMEDIES = {
   },
   repairLeaderTask: {
     when: "a `whileLeader` task fails",
-    see: "embedding.md#work-on-the-leader",
+    see: "embedding-reference.md#work-on-the-leader",
     options: () => [
       option`read the error in that node's log, and remove its cause: the task restarts by itself, and no other node runs it meanwhile`,
     ],

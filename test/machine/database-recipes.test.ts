@@ -1,0 +1,61 @@
+// Tests the recipes in examples/database, which the manual lists.
+
+import { expect, test } from "vitest";
+import { z } from "zod";
+import * as expiry from "../../examples/database/expiry.js";
+import { first, second } from "../../examples/database/new-shape.js";
+import * as pages from "../../examples/database/pages.js";
+import { defineDatabase, table } from "../../src/index.js";
+import { testCluster } from "../../src/testing.js";
+
+test("paging visits every row in order", async () => {
+  await using cluster = await testCluster({ machine: pages.machine, size: 1 });
+  const ids = Array.from({ length: 250 }, (_, id) => id);
+  await Promise.all(ids.map((id) => cluster.node(1).commands.add([id, "text"])));
+  const seen: number[] = [];
+  for await (const [id] of pages.allNotes(cluster.node(1))) seen.push(id);
+  expect(seen).toEqual(ids);
+});
+
+test("the leader expires the sessions that were not renewed", async () => {
+  await using cluster = await testCluster({
+    machine: expiry.machine,
+    size: 1,
+    onOpen: expiry.expireSessions,
+  });
+  const node = cluster.node(1);
+  await Promise.all(["ada", "bob"].map((id) => node.commands.renew(id)));
+  await cluster.tick(300);
+  await node.commands.renew("bob");
+  await cluster.tick(320);
+  expect(Array.from(node.state.sessions.range(), ([id]) => id)).toEqual(["bob"]);
+});
+
+test("the first release converts every row, and the deployed one can read its writes meanwhile", async () => {
+  const deployed = defineDatabase({
+    tables: { accounts: table<string, { euros: number }>() },
+    commands: {
+      open: { input: z.string(), apply: ({ accounts }, name) => accounts.put(name, { euros: 2 }) },
+    },
+    queries: { cents: ({ accounts }, name: string) => 100 * (accounts.get(name)?.euros ?? 0) },
+  });
+  await using cluster = await testCluster({ machine: first, upgradeFrom: deployed });
+  for (const name of ["ada", "bob"]) await Object(cluster.node(1).commands).open(name);
+  for (const id of [1, 2]) await cluster.upgrade(id);
+  await cluster.run((await cluster.leader()).raft.transferLeadership(1n));
+  await cluster.node(1).commands.deposit({ name: "ada", cents: 50 });
+  expect(await cluster.node(3).queries.cents("ada")).toBe(250);
+  const last = await cluster.upgrade(3);
+  await last.waitForBackfill("toCents");
+  expect(Array.from(last.state.accounts.range(), ([, row]) => row)).toMatchObject([
+    { cents: 250 },
+    { cents: 200 },
+  ]);
+});
+
+test("the first release can read the writes of the second", async () => {
+  await using cluster = await testCluster({ machine: second, upgradeFrom: first, size: 1 });
+  await cluster.node(1).commands.deposit({ name: "ada", cents: 1 });
+  await (await cluster.upgrade(1)).commands.deposit({ name: "ada", cents: 2 });
+  expect(await (await cluster.downgrade(1)).queries.cents("ada")).toBe(3);
+});
