@@ -1,6 +1,6 @@
 // Reads the snapshot and the comparable state of a replica.
 
-import { IndexNotReady } from "../../machine/database/database-table.js";
+import { NotYetReadable } from "../../machine/errors.js";
 import type { OpenMachine } from "../cluster/machine-driver.js";
 import { START_TIME_MS } from "../cluster/world.js";
 import { collectBody } from "../memory-snapshots.js";
@@ -25,7 +25,7 @@ export async function unlessBuilding(read: () => unknown): Promise<unknown> {
   try {
     return await read();
   } catch (error) {
-    if (error instanceof IndexNotReady) return undefined;
+    if (error instanceof NotYetReadable) return undefined;
     throw error;
   }
 }
