@@ -5,7 +5,7 @@ import { Readable } from "node:stream";
 import fc from "fast-check";
 import { test } from "vitest";
 import { z } from "zod";
-import { IndexNotReady } from "../../src/machine/database/database-table.js";
+import { NotYetReadable } from "../../src/machine/errors.js";
 import { type Backfill, type DatabaseTransaction, defineDatabase, table } from "../../src/machine/index.js";
 import { RecordKind } from "../../src/machine/records.js";
 import { readRecords } from "../../src/machine/snapshot-body.js";
@@ -210,7 +210,7 @@ class Scenario implements AsyncDisposable {
           try {
             assert.deepEqual([...sourceOf(state, fields).range(options)], select(all, fields, options));
           } catch (error) {
-            if (!(error instanceof IndexNotReady)) throw error;
+            if (!(error instanceof NotYetReadable)) throw error;
           }
         }
       }
