@@ -297,7 +297,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
     await this.#state.restore(appliedIndex, readRecords(body), this.clock);
-    this.database?.replaced(appliedIndex);
+    this.database?.replaced();
     this.#state.recordProgram();
     this.#state.reportUndeclaredNames();
     this.feeds.publish();
@@ -323,7 +323,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     // The earlier commands of the batch may be flushed while the migration runs.
     this.#backend.advance(index - 1n);
     await this.#migrator.apply(entry, index);
-    this.database?.replaced(index);
+    this.database?.replaced();
     this.#state.recordProgram();
     this.#state.reportUndeclaredNames();
     return Buffer.from(Outcome.applied);
@@ -331,7 +331,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   #becomeDatabase(index: LogIndex): Uint8Array | Promise<Uint8Array> {
     const done = (): Uint8Array => {
-      this.database?.replaced(index);
+      this.database?.replaced();
       this.#state.recordProgram();
       return Buffer.from(Outcome.applied);
     };

@@ -34,8 +34,8 @@ export class Database {
     private readonly parts: Omit<EvaluatorParts, "backend">,
   ) {
     this.schema = parts.schema;
-    if (!this.needsMoveIn) this.#onMoveIn = undefined;
-    this.#catalogChanged();
+    if (state.machine.isOnlyDatabase) this.#onMoveIn = undefined;
+    this.replaced();
   }
 
   /** False until the log has made the state a database. Before that, it is blank or belongs to `previous`. */
@@ -53,7 +53,7 @@ export class Database {
     return this.needsMoveIn || this.#needsCompaction;
   }
 
-  /** Calls `compact` with the index at which the state has become a database, when this process sees that. */
+  /** Calls `compact` with the index at which the state has become a database, if this release has `previous`. */
   afterMoveIn(compact: (upTo: LogIndex) => Promise<void>): void {
     void this.#movedIn.then(compact).then(() => {
       this.#needsCompaction = false;
@@ -122,10 +122,11 @@ export class Database {
   }
 
   /** Call it when a snapshot, a migration or a setup entry has replaced the state. */
-  replaced(index: LogIndex): void {
-    if (this.isActive && this.#onMoveIn !== undefined) {
+  replaced(): void {
+    const { databaseSince } = this.state.backend.ledger;
+    if (databaseSince !== undefined && this.#onMoveIn !== undefined) {
       this.#needsCompaction = true;
-      this.#onMoveIn(index);
+      this.#onMoveIn(databaseSince);
       this.#onMoveIn = undefined;
     }
     this.#catalogChanged();

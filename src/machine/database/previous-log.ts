@@ -9,7 +9,7 @@ import { delay } from "../../util/delay.js";
 const RETRY_MS = 200;
 
 export interface PreviousLogParts {
-  readonly node: Pick<RaftNode, "compact" | "takeSnapshot">;
+  readonly node: Pick<RaftNode, "compact" | "status" | "takeSnapshot">;
   readonly stateMachine: Pick<StateMachine, "inMemory" | "durableIndex">;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -20,7 +20,7 @@ export interface PreviousLogParts {
 export async function discardPreviousLog(parts: PreviousLogParts, upTo: LogIndex): Promise<void> {
   const { node, stateMachine, clock, logger, stopped } = parts;
   const compact = async (): Promise<boolean> => (await node.compact({ upTo })).firstIndex > upTo;
-  while (!stopped.aborted) {
+  while (!stopped.aborted && node.status().firstIndex <= upTo) {
     // A snapshot copies every row, so tables on disk get the time to be flushed.
     const mayNeedSnapshot = stateMachine.inMemory === true || stateMachine.durableIndex >= upTo;
     try {

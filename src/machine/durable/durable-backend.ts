@@ -119,8 +119,8 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   /** The rows stay where they are. */
-  becomeDatabase(): void {
-    this.ledger.becomeDatabase();
+  becomeDatabase(index: LogIndex): void {
+    this.ledger.becomeDatabase(index);
     this.#openTables();
   }
 

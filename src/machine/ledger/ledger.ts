@@ -35,6 +35,7 @@ interface Header {
   readonly migratedTo?: number | undefined;
   readonly latestMs?: number;
   readonly keyClockMs?: number;
+  readonly databaseSince?: LogIndex;
   readonly lastWrites?: string;
 }
 
@@ -52,6 +53,8 @@ export class Ledger {
   format = 1;
   /** The version that the latest migration has enabled. */
   migratedTo: number | undefined;
+  /** The index of the entry that has made the state a database. */
+  databaseSince: LogIndex | undefined;
   /** In a database, the ID of the last entry whose writes were applied. */
   lastWrites = "";
   /** The highest `nowMs` so far. */
@@ -79,7 +82,7 @@ export class Ledger {
   }
 
   get isDatabase(): boolean {
-    return hasFeature(this.format, "database");
+    return this.databaseSince !== undefined;
   }
 
   /** The index of the latest command that was not a repetition, or 0. */
@@ -98,7 +101,8 @@ export class Ledger {
     return this.#sessions.admit(id).kind !== "new" || this.#keys.get(idempotencyKey) !== undefined;
   }
 
-  becomeDatabase(): void {
+  becomeDatabase(index: LogIndex): void {
+    this.databaseSince = index;
     this.format = formatWith("database");
     this.version = DATABASE_VERSION;
     this.migratedTo = DATABASE_VERSION;
@@ -186,10 +190,10 @@ export class Ledger {
     })();
   }
 
-  /** Returns all records as they are once a migration has enabled `version`. */
-  *recordsAfterMigration(version: number, format: number = this.format): Iterable<StateRecord> {
+  /** Returns all records as they are once a migration has enabled `version`, and made the state a database if `databaseSince` is given. */
+  *recordsAfterMigration(version: number, databaseSince?: LogIndex): Iterable<StateRecord> {
     for (const [key, text] of this.records())
-      yield [key, key === RecordKind.header ? this.#encodeHeader(format, version, version) : text];
+      yield [key, key === RecordKind.header ? this.#encodeHeader(version, version, databaseSince) : text];
   }
 
   /** Returns the records that changed since the last call. A deleted record has the value undefined. */
@@ -223,6 +227,7 @@ export class Ledger {
       this.version = header.machineVersion ?? header.version;
       this.format = header.format ?? 1;
       this.migratedTo = header.migratedTo;
+      this.databaseSince = header.databaseSince;
       this.lastWrites = header.lastWrites ?? "";
       this.#sessions.load(sessions, header.forgottenIndex);
       loadKeys();
@@ -239,10 +244,15 @@ export class Ledger {
       const entry = this.#keys.get(keyText(key.slice(1)));
       return entry && encodeKeyed(entry);
     }
-    return this.#encodeHeader(this.format, this.version, this.migratedTo);
+    return this.#encodeHeader(this.version, this.migratedTo, this.databaseSince);
   }
 
-  #encodeHeader(format: number, version: number, migratedTo: number | undefined): string {
+  #encodeHeader(
+    version: number,
+    migratedTo: number | undefined,
+    databaseSince: LogIndex | undefined,
+  ): string {
+    const format = databaseSince === undefined ? this.format : Math.max(this.format, formatWith("database"));
     const { nowMs, lastWrites } = this;
     const header: Header = { nowMs, version, forgottenIndex: this.#sessions.forgottenRevision };
     return encodeValue(
@@ -255,7 +265,7 @@ export class Ledger {
             machineVersion: version,
             ...(migratedTo && { migratedTo }),
             ...(hasFeature(format, "keyClock") && { latestMs: this.#latestMs, keyClockMs: this.#keyClockMs }),
-            ...(hasFeature(format, "database") && { lastWrites }),
+            ...(databaseSince !== undefined && { databaseSince, lastWrites }),
           },
     );
   }

@@ -150,9 +150,9 @@ export class Migrator implements CommandFormats {
     requireProgramFor(machine, { format, version: DATABASE_VERSION, migratedTo: DATABASE_VERSION });
     if (ledger.isDatabase) return undefined;
     if (machine.isOnlyDatabase && !ledger.isBlank) throw needsPrevious();
-    if (backend instanceof DurableBackend) return void backend.becomeDatabase();
+    if (backend instanceof DurableBackend) return void backend.becomeDatabase(index);
     if (!ledger.isBlank) throw otherStorage(ledger.version, "tables");
-    const records = ledger.recordsAfterMigration(DATABASE_VERSION, format);
+    const records = ledger.recordsAfterMigration(DATABASE_VERSION, index);
     return this.state.restore(index, inBatches(records, this.clock), this.clock);
   }
 
@@ -295,10 +295,7 @@ export class Migrator implements CommandFormats {
     const pinned = await draft.backend.pin();
     function* records(): Generator<StateRecord> {
       yield* changes;
-      yield* ledger.recordsAfterMigration(
-        target.since,
-        target.isDatabase ? formatWith("database") : ledger.format,
-      );
+      yield* ledger.recordsAfterMigration(target.since, target.isDatabase ? index : undefined);
       for (const record of pinned.records) if (record[0] >= RecordKind.state) yield record;
     }
     const onBatch = (): void => {

@@ -96,7 +96,7 @@ export function startUpkeep(
 function isWholeNode<Node extends object>(
   node: Node,
 ): node is Node & UpkeepParts["node"] & PreviousLogParts["node"] {
-  return ["id", "leaderId", "membership", "compact", "takeSnapshot"].every((name) => name in node);
+  return ["id", "leaderId", "membership", "compact", "status", "takeSnapshot"].every((name) => name in node);
 }
 
 export async function waitForBackfill(
