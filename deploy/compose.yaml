@@ -7,7 +7,7 @@
 name: placement-center
 
 x-node: &node
-  image: placement-center:0.3.0
+  image: placement-center:0.4.0
   build:
     context: ..
     dockerfile: deploy/Dockerfile

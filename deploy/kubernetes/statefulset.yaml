@@ -142,7 +142,7 @@ spec:
                     app.kubernetes.io/name: placement-center
       containers:
         - name: placement-center
-          image: placement-center:0.3.0
+          image: placement-center:0.4.0
           args: ["start", "--config", "/etc/placement-center/config/$(POD_NAME).toml"]
           env:
             - name: POD_NAME
