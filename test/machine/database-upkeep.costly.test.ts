@@ -4,6 +4,7 @@ import { backfillStatuses } from "../../src/machine/database/status.js";
 import { type Backfill, type DatabaseTransaction, defineDatabase, table } from "../../src/machine/index.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { testCluster } from "../../src/testing.js";
+import { snapshotOf } from "./support.js";
 
 interface Job {
   readonly queue?: string;
@@ -21,16 +22,25 @@ const write = {
   },
 };
 
+/** A reader of an unfinished index waits, even if it catches every error. */
+function orElse<T>(fallback: T, read: () => T): T {
+  try {
+    return read();
+  } catch {
+    return fallback;
+  }
+}
+
 const withoutIndex = defineDatabase({ tables: plain, commands: { write } });
 const withIndex = defineDatabase({
   tables: indexed,
   commands: {
     write,
-    count: { apply: ({ jobs }) => [...jobs.index("byQueue").range()].length },
+    count: { apply: ({ jobs }) => orElse(-1, () => [...jobs.index("byQueue").range()].length) },
   },
   queries: {
     keysIn: ({ jobs }, queue: string) =>
-      Array.from(jobs.index("byQueue").range({ prefix: [queue] }), ([key]) => key),
+      orElse([], () => Array.from(jobs.index("byQueue").range({ prefix: [queue] }), ([key]) => key)),
   },
 });
 
@@ -45,7 +55,7 @@ test("a reader of a new index waits for all of it, and a leader that does not kn
   const leader = await cluster.leader();
   await leader.commands.write([...manyJobs, [-1, { due: 0 }]]);
   const reader = await cluster.upgrade((leader.id % 3n) + 1n);
-  const count = reader.read(({ state }) => [...state.jobs.index("byQueue").range()].length);
+  const count = reader.read(({ state }) => orElse(-1, () => [...state.jobs.index("byQueue").range()].length));
   expect(await reader.queries.keysIn("q7")).toEqual([3607, 2707, 1807, 907, 7]);
   expect(await count).toBe(ROWS);
   await leader.commands.write([
@@ -59,14 +69,16 @@ test("a reader of a new index waits for all of it, and a leader that does not kn
 test("an index is removed once no member declares it, and a command waits while it is built again", async () => {
   await using cluster = await testCluster({ machine: withoutIndex, upgradeFrom: withIndex });
   const indexes = () => cluster.node(3).machine.database?.catalog.indexes.map(({ state }) => state);
-  const records = () => [...Object(cluster.node(3).machine.state.jobs).records()].length;
+  const snapshotBytes = async () => (await cluster.run(snapshotOf(cluster.node(3).machine))).length;
   await cluster.node(1).commands.write(manyJobs);
   for (const id of [1, 2]) await cluster.upgrade(id);
   await cluster.tick(50);
-  expect([indexes(), records() > 2 * ROWS]).toEqual([["ready"], true]);
+  expect(indexes()).toEqual(["ready"]);
+  const bytesWithIndex = await snapshotBytes();
   await cluster.upgrade(3);
   await cluster.tick(100);
-  expect([indexes(), records()]).toEqual([[], ROWS + 1]);
+  expect(indexes()).toEqual([]);
+  expect(bytesWithIndex - (await snapshotBytes())).toBeGreaterThan(20 * ROWS);
   const node = await cluster.downgrade((await cluster.leader()).id);
   await cluster.run((await cluster.leader()).raft.transferLeadership(node.id));
   expect(await Object(node.commands).count()).toBe(ROWS);
@@ -106,6 +118,11 @@ test("a range refuses bounds and rows of the wrong shape", async () => {
   expect(() => jobs.index("byQueue").range(Object({ prefix: "a" }))).toThrow("first values of [queue, due]");
   expect(() => jobs.range(Object({ after: 5 }))).toThrow("[key, value] row");
   expect(() => jobs.index("byQueue").range({ after: [5, { due: 1 }] })).toThrow("has the fields queue, due");
+  await cluster.node(1).commands.write([[5, Object({ queue: "a", due: new Date(1) })]]);
+  const after = JSON.parse(JSON.stringify([5, jobs.get(5)]));
+  expect(() => jobs.index("byQueue").range({ after })).toThrow("convert it back to a Date");
+  expect(() => Object(plain.jobs).index("byDue", ["due"], { unique: true })).toThrow("takes no options");
+  expect(() => Object(plain.jobs).index("byDay", ["due.day"])).toThrow("nested field");
   expectTypeOf(jobs.index("byQueue").range({ end: ["a", 5] })).toEqualTypeOf<
     IterableIterator<[number, Job]>
   >();
@@ -161,6 +178,7 @@ test("a failure pauses a backfill at its row, and a corrected release continues"
   await expect(faulty.waitForBackfill("visit", { signal: AbortSignal.abort() })).rejects.toMatchObject({
     code: "aborted",
   });
+  await expect(faulty.waitForBackfill("visit", Object({ deadlineMs: 1 }))).rejects.toThrow("pass signal");
   current = visiting();
   const corrected = await cluster.restart(1);
   await corrected.waitForBackfill("visit");
@@ -182,4 +200,52 @@ test("a backfill empties a table, and one that adds rows to its own table ends",
   await node.waitForBackfill("empty");
   const rows = backfillStatuses(Object(node.machine.database).catalog, ["1"]).map((status) => status.rows);
   expect([rows, [...node.state.jobs.range()]]).toEqual([[ROWS, 2 * ROWS], []]);
+});
+
+test.each<[string, Backfill<typeof plain>["apply"], string]>([
+  ["returns a value", (_, [, job]) => Object(job).due, "put the row instead"],
+  ["inserts a row ahead of itself", ({ jobs }, [key, job]) => jobs.put(key + 0.5, job), "the row 0.5"],
+])("a backfill that %s pauses without effect", async (_, apply, problem) => {
+  const machine = withBackfill({ table: "jobs", apply });
+  await using cluster = await testCluster({ machine, upgradeFrom: withoutIndex, size: 1, logger: SILENT });
+  await cluster.node(1).commands.write(manyJobs.slice(0, 2));
+  const before = cluster.node(1).state;
+  const node = await cluster.upgrade(1);
+  await cluster.tick(20);
+  expect(backfillStatuses(Object(node.machine.database).catalog, ["1"])).toMatchObject([
+    { state: "paused", rows: 0, failure: { error: expect.stringContaining(problem) } },
+  ]);
+  expect(node.state).toEqual(before);
+});
+
+test("a backfill ends although commands insert rows ahead of it faster than one batch visits them", async () => {
+  await using cluster = await testCluster({
+    machine: withBackfill(visiting()),
+    upgradeFrom: withoutIndex,
+    size: 2,
+  });
+  await cluster.node(1).commands.write([...manyJobs, [Number.MAX_SAFE_INTEGER, { due: 0 }]]);
+  await cluster.upgrade(1);
+  cluster.network.latencyMs = () => 20;
+  await cluster.upgrade(2);
+  const node = await cluster.leader();
+  const isComplete = () => node.machine.database?.catalog.backfills[0]?.isComplete === true;
+  let commands = 0;
+  const insert = async (): Promise<void> => {
+    while (commands++ < 60 && !isComplete())
+      await node.commands.write(
+        manyJobs.slice(0, 1_000).map(([key, job]) => [ROWS + commands * 1_000 + key, job]),
+      );
+  };
+  await Promise.all(Array.from({ length: 6 }, insert));
+  expect(commands).toBeLessThan(60);
+});
+
+test("a test compares the tables that it has kept as they were, and reads their current rows", async () => {
+  await using cluster = await testCluster({ machine: withoutIndex, size: 1 });
+  const node = cluster.node(1);
+  const before = node.state;
+  await node.commands.write([[1, { due: 0 }]]);
+  expect(node.state).not.toEqual(before);
+  expect(before.jobs.has(1)).toBe(true);
 });

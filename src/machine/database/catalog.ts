@@ -83,3 +83,17 @@ export function findIndex({ indexes }: Catalog, spec: IndexSpec): StoredIndex | 
 export function findBackfill({ backfills }: Catalog, name: string): StoredBackfill | undefined {
   return backfills.find((backfill) => backfill.name === name);
 }
+
+export function isAhead({ start, end }: Cursor, key: string): boolean {
+  return key >= start && key < end;
+}
+
+/** Whether a build or a backfill has yet to visit a key. */
+export function isAheadOfUpkeep({ indexes, backfills }: Catalog, key: string): boolean {
+  const hasYetToVisit = ({ cursor }: StoredIndex | StoredBackfill): boolean => isAhead(cursor, key);
+  return indexes.some(hasYetToVisit) || backfills.some(hasYetToVisit);
+}
+
+export function visitedRows({ indexes, backfills }: Catalog): number {
+  return [...indexes, ...backfills].reduce((sum, { cursor }) => sum + cursor.rows, 0);
+}

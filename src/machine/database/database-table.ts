@@ -1,16 +1,16 @@
 // The tables of a database. They add indexes and pages to those of a durable machine, and refuse options that they do not know.
 
+import { types } from "node:util";
 import type { Bounds } from "../../util/rows.js";
 import { shown } from "../../util/shown.js";
 import { type CheckedPage, readStrictRangeOptions } from "../durable/range-options.js";
 import { AFTER_PREFIX, type RecordAccess, RecordTable, tablePrefix } from "../durable/table.js";
 import type { IndexFields } from "../durable/table-definition.js";
 import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../durable/table-keys.js";
-import { NotYetReadable } from "../errors.js";
-import { RecordKind, type StateRecord } from "../records.js";
 import { CatalogReader, findIndex, type StoredIndex } from "./catalog.js";
-import { encodeIndexValue, indexPrefix, positionOf, rowsInIndex } from "./index-records.js";
+import { encodeIndexValue, positionOf, rowsInIndex } from "./index-records.js";
 import type { DatabaseSchema } from "./schema.js";
+import { unfinishedIndex } from "./unfinished-index.js";
 
 type Rows = IterableIterator<[unknown, unknown]>;
 
@@ -60,17 +60,8 @@ class IndexedTable extends RecordTable {
     );
   }
 
-  override on(records: RecordAccess): RecordTable {
-    return new IndexedTable(this.name, records, this.#indexes, new CatalogReader(records));
-  }
-
-  override *records(): Iterable<StateRecord> {
-    yield* super.records();
-    yield* this.#records.range({ start: RecordKind.catalog, end: RecordKind.index });
-    for (const index of this.#catalog.read().indexes) {
-      const start = indexPrefix(index);
-      if (index.table === this.name) yield* this.#records.range({ start, end: start + AFTER_PREFIX });
-    }
+  override clone(): RecordTable {
+    return new IndexedTable(this.name, this.#records, this.#indexes, this.#catalog);
   }
 
   index(name: unknown): { range(options?: unknown): Rows } {
@@ -85,11 +76,28 @@ class IndexedTable extends RecordTable {
   #inIndex(name: string, fields: readonly string[], options: unknown): Rows {
     const range = readStrictRangeOptions(options);
     const index = findIndex(this.#catalog.read(), { table: this.name, fields });
-    if (index?.state !== "ready")
-      throw new NotYetReadable(`the index ${name} of table ${this.name} is still being built`);
+    if (index?.state !== "ready") throw unfinishedIndex(this.name, name);
     const bound = (values: unknown): string => encodeIndexBound(fields, values);
-    const positions = boundsOf(range, { prefix: bound, bound, row: (row) => positionInIndex(index, row) });
+    const positions = boundsOf(range, {
+      prefix: bound,
+      bound,
+      row: (row) => this.#positionInIndex(index, row),
+    });
     return this.decodeRows(rowsInIndex(this.#records, index, positions), range.limit);
+  }
+
+  #positionInIndex(index: StoredIndex, [key, value]: readonly unknown[]): string {
+    const position = positionOf(index, encodeBound(key), value);
+    if (position === undefined)
+      throw new TypeError(
+        `after must be a [key, value] row whose value has the fields ${index.fields.join(", ")}`,
+      );
+    // Strings sort behind all dates, so the page would be empty, like the last one.
+    const [given, stored] = [Object(value), Object(this.get(key))];
+    const field = index.fields.find((name) => typeof given[name] === "string" && types.isDate(stored[name]));
+    if (field !== undefined)
+      throw new TypeError(`the field ${field} of after is a string, as from JSON: convert it back to a Date`);
+    return position;
   }
 
   /** A tuple key looks like a row, and would start every page at the beginning. */
@@ -126,14 +134,6 @@ function encodeIndexBound(fields: readonly string[], values: unknown): string {
   if (!parts.includes(undefined)) return parts.join("");
   throw new TypeError(
     `a bound in this index must be an array with the first values of [${fields.join(", ")}], but is ${shown(values)}`,
-  );
-}
-
-function positionInIndex(index: StoredIndex, row: readonly unknown[]): string {
-  const position = positionOf(index, encodeBound(row[0]), row[1]);
-  if (position !== undefined) return position;
-  throw new TypeError(
-    `after must be a [key, value] row whose value has the fields ${index.fields.join(", ")}`,
   );
 }
 

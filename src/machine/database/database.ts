@@ -53,6 +53,11 @@ export class Database {
     return this.needsMoveIn || this.#needsCompaction;
   }
 
+  /** Counts the rows that this node's handlers have inserted where a build or a backfill has yet to go. */
+  get insertedAhead(): number {
+    return this.#evaluator?.insertedAhead ?? 0;
+  }
+
   /** Calls `compact` with the index at which the state has become a database, if this release has `previous`. */
   afterMoveIn(compact: (upTo: LogIndex) => Promise<void>): void {
     void this.#movedIn.then(compact).then(() => {

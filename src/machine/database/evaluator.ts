@@ -75,6 +75,10 @@ export class Evaluator {
     return job instanceof Promise ? job : this.#run(job, request, callNames, position);
   }
 
+  get insertedAhead(): number {
+    return this.#transaction.insertedAhead;
+  }
+
   /** Frees the memory of the entries that have been applied. */
   applied(): void {
     this.#pending.dropApplied();

@@ -8,8 +8,9 @@ import type { RecordChange } from "../durable/record-store.js";
 import { type RecordAccess, tablePrefix } from "../durable/table.js";
 import { decodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
-import { type Catalog, CatalogReader } from "./catalog.js";
+import { type Catalog, CatalogReader, isAheadOfUpkeep } from "./catalog.js";
 import { indexRecordOf } from "./index-records.js";
+import { requiringIndexes } from "./unfinished-index.js";
 
 interface Write {
   readonly key: string;
@@ -19,6 +20,8 @@ interface Write {
 
 /** One instance serves all entries in turn, because the tables of the handlers refer to it. */
 export class Transaction implements RecordAccess {
+  /** Counts the rows that were inserted where a build or a backfill has yet to go. */
+  insertedAhead = 0;
   #open: BufferedRecords<RecordSource> | undefined;
   #writes: Write[] = [];
   #budget = Budget.UNLIMITED;
@@ -66,7 +69,7 @@ export class Transaction implements RecordAccess {
     this.#budget = new Budget();
     this.#unfinishedWrites = 0;
     try {
-      const result = userCode();
+      const result = requiringIndexes(userCode);
       this.#budget.check();
       if (this.#unfinishedWrites > 0) throw new Error("an exception has interrupted a write to a table");
       return result;
@@ -105,6 +108,7 @@ export class Transaction implements RecordAccess {
   set(key: string, value: string | undefined, before: string | undefined): void {
     this.#unfinishedWrites += 1;
     this.write(key, value, before);
+    if (before === undefined && isAheadOfUpkeep(this.catalog, key)) this.insertedAhead += 1;
     let rows: readonly [old: unknown, current: unknown] | undefined;
     for (const index of this.catalog.indexes) {
       if (index.state === "removing" || !key.startsWith(tablePrefix(index.table))) continue;

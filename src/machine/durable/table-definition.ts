@@ -64,12 +64,21 @@ class DeclaredTable implements TableDefinition {
 
   constructor(readonly indexes: IndexFields) {}
 
-  index(name: unknown, fields: unknown): DeclaredTable {
+  index(name: unknown, fields: unknown, options?: unknown): DeclaredTable {
     if (typeof name !== "string" || !isFieldList(fields)) {
       throw new TypeError(
         `index takes a name and an array of field names, as in index("byZone", ["zone"]), but got ${shown(name)} and ${shown(fields)}`,
       );
     }
+    if (options !== undefined)
+      throw new TypeError(
+        `the index ${name} takes no options: to keep a value unique, look it up in the handler`,
+      );
+    const path = fields.find((field) => field.includes("."));
+    if (path !== undefined)
+      throw new TypeError(
+        `the index ${name} cannot have the nested field ${path}: copy it to the top level of the row`,
+      );
     if (Object.hasOwn(this.indexes, name)) throw new TypeError(`the table has two indexes named ${name}`);
     return new DeclaredTable({ ...this.indexes, [name]: [...fields] });
   }

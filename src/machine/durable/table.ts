@@ -91,16 +91,20 @@ export function openTables(
 }
 
 export class RecordTable implements Table<unknown, unknown> {
+  readonly #name: string;
   readonly #prefix: string;
   readonly #records: RecordAccess;
   #hasWarned = false;
 
-  constructor(
-    readonly name: string,
-    records: RecordAccess,
-  ) {
+  constructor(name: string, records: RecordAccess) {
+    this.#name = name;
     this.#prefix = tablePrefix(name);
     this.#records = records;
+  }
+
+  /** An own property would be part of a handler's copy of the table, and change the results of logged commands. */
+  protected get name(): string {
+    return this.#name;
   }
 
   get(key: unknown): unknown {
@@ -129,9 +133,15 @@ export class RecordTable implements Table<unknown, unknown> {
     if (range.limit >= 1) yield* this.decodeRows(this.#records.range(this.#boundsOf(range)), range.limit);
   }
 
-  /** Returns the same table on other records. */
-  on(records: RecordAccess): RecordTable {
-    return new RecordTable(this.name, records);
+  /** Returns another object for the same table. */
+  clone(): RecordTable {
+    return new RecordTable(this.name, this.#records);
+  }
+
+  /** Returns a function that decodes the rows that the table has now. */
+  captureRows(): () => ReadonlyMap<unknown, unknown> {
+    const records = [...this.#records.range({ start: this.#prefix, end: this.#prefix + AFTER_PREFIX })];
+    return () => new Map(this.decodeRows(records, records.length));
   }
 
   protected *decodeRows(records: Iterable<StateRecord>, limit: number): IterableIterator<[unknown, unknown]> {
@@ -145,11 +155,6 @@ export class RecordTable implements Table<unknown, unknown> {
       remaining -= 1;
       if (remaining < 1) return;
     }
-  }
-
-  /** Returns the records that the table consists of. */
-  records(): Iterable<StateRecord> {
-    return this.#records.range({ start: this.#prefix, end: this.#prefix + AFTER_PREFIX });
   }
 
   /** An error would change the outcome of commands that are already in the log. */

@@ -41,6 +41,7 @@ type RowsOf<Types> = Types extends { readonly rows: infer Rows }
   ? {
       /** The rows that the command has written or deleted. Undefined if a handler of `previous` has run it. */
       readonly rows: Rows;
+      readonly backfill?: undefined;
     }
   : unknown;
 

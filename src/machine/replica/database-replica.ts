@@ -106,6 +106,8 @@ export async function waitForBackfill(
   options: BackfillWaitOptions,
 ): Promise<void> {
   const signal = checkedSignal(options.signal, invalid);
+  if ("deadlineMs" in options)
+    throw invalid("waitForBackfill has no deadlineMs: pass signal: AbortSignal.timeout(ms)");
   if (database?.schema.backfills.has(name) !== true)
     throw invalid(`this release declares no backfill named ${shown(name)}`);
   const isComplete = (): boolean => findBackfill(database.catalog, name)?.isComplete === true;

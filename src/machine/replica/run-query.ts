@@ -3,6 +3,7 @@
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { delay } from "../../util/delay.js";
+import { requiringIndexes } from "../database/unfinished-index.js";
 import { NotYetReadable } from "../errors.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { notEnabled } from "./command-sender.js";
@@ -22,7 +23,7 @@ export function runQuery(
     if (query !== undefined) return stateMachine.runQuery((state) => query(state, input));
     throw new NotYetReadable(notEnabled(`query ${name}`, stateMachine.machine.since, stateMachine));
   };
-  return whenReadable(port, options, (limits) => port.read(reader, limits));
+  return whenReadable(port, options, (limits) => port.read(() => requiringIndexes(reader), limits));
 }
 
 /** Repeats a read while the state does not allow it yet, up to its deadline. */

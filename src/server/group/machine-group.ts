@@ -2,6 +2,7 @@
 
 import { randomInt } from "node:crypto";
 import type { ConnectRouter } from "@connectrpc/connect";
+import { requiringIndexes } from "../../machine/database/unfinished-index.js";
 import { NEWEST_COMMAND_FORMAT } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
 import { type Replica, routedReplica } from "../../machine/replica/replica.js";
@@ -85,7 +86,10 @@ export function withGroupMachine(options: { readonly group?: unknown }): object 
 }
 
 function waitingForIndexes(read: MachineGroup["read"], port: ReplicaServices): MachineGroup["read"] {
-  return (reader, options = {}) => whenReadable(port, options, (limits) => read(reader, limits));
+  return (reader, options = {}) =>
+    whenReadable(port, options, (limits) =>
+      read((machine) => requiringIndexes(() => reader(machine)), limits),
+    );
 }
 
 function hasMachine(options: object): options is MachineGroupOptions {

@@ -1,5 +1,6 @@
 // A node of a test cluster that runs a typed machine.
 
+import { requiringIndexes } from "../../machine/database/unfinished-index.js";
 import type { Copied } from "../../machine/definition.js";
 import { NEWEST_FORMAT } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";
@@ -52,7 +53,7 @@ export class TestReplica<M extends Machine = Machine>
     this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));
   }
 
-  /** A copy of the state on this node, which may lag behind the leader's. Assertions can compare it, also if it consists of tables. */
+  /** The state on this node, which may lag behind the leader's. Assertions compare it as it is now, also if it consists of tables. */
   get state(): Copied<M["types"]["state"]> {
     return stateCopy(this.machine);
   }
@@ -63,7 +64,7 @@ export class TestReplica<M extends Machine = Machine>
     options?: CallOptions,
   ): Promise<Awaited<T>> {
     const guarded = (machine: TypedStateMachine<M["types"]>): T => {
-      if (machine.definition.storage.openMemory === undefined) return reader(machine);
+      if (machine.definition.storage.openMemory === undefined) return requiringIndexes(() => reader(machine));
       const before = encodeValue(machine.state);
       const result = reader(machine);
       if (encodeValue(machine.state) !== before) throw readOnlyError();

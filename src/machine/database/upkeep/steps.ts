@@ -5,12 +5,12 @@ import { tablePrefix } from "../../durable/table.js";
 import { decodeKey } from "../../durable/table-keys.js";
 import { describeThrown } from "../../handler-failure.js";
 import { keyText } from "../../inspection/key-text.js";
-import { isObject } from "../../object-kinds.js";
 import { decodeValue } from "../../plain-data.js";
 import {
   type Declaration,
   findBackfill,
   findIndex,
+  isAhead,
   type StoredBackfill,
   type StoredIndex,
 } from "../catalog.js";
@@ -88,10 +88,19 @@ function continueBackfill(name: string, context: UpkeepContext): void {
   const from = stored?.table === table ? stored.cursor : cursorOver(transaction, prefix);
   const { cursor, isLast, failure } = runBatch(context, from, ([key, text]) => {
     const row = [decodeKey(key, prefix.length), decodeValue(text)];
+    const { savepoint } = transaction;
     const result = transaction.run(() => backfill.apply(tables, row, { now, index }));
     requireNoPromise(result);
-    if (isObject(result))
-      throw new TypeError("apply returned an object, which has no effect: put the row instead");
+    // An arrow function returns the boolean of `delete`.
+    if (result !== undefined && typeof result !== "boolean")
+      throw new TypeError("apply returned a value, which has no effect: put the row instead");
+    const created = transaction
+      .writesSince(savepoint)
+      .find((write) => write.before === undefined && write.key > key && isAhead(from, write.key));
+    if (created !== undefined)
+      throw new RangeError(
+        `apply has created the row ${keyText(decodeKey(created.key, prefix.length))}, which it would then visit too: put new keys into another table`,
+      );
   });
   let progress: StoredBackfill = { name, table, isComplete: isLast, cursor };
   if (isLast) logger.info({ backfill: name, rows: cursor.rows }, "a backfill is complete");

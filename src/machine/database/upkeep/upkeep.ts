@@ -1,11 +1,11 @@
-// Sends the upkeep commands that are due on this node, one at a time. It reacts to events, so an idle group can sleep.
+// Sends the upkeep commands that are due on this node. It reacts to events, so an idle group can sleep.
 
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { memberIds } from "../../../raft/runtime/membership/membership.js";
 import type { Cancel, Clock, Logger } from "../../../raft/runtime/ports.js";
 import type { RaftNode } from "../../../raft/runtime/raft-node.js";
 import { delay } from "../../../util/delay.js";
-import { findBackfill } from "../catalog.js";
+import { findBackfill, visitedRows } from "../catalog.js";
 import type { Database } from "../database.js";
 import type { UpkeepCommand } from "./commands.js";
 import { nextUpkeep } from "./plan.js";
@@ -13,9 +13,12 @@ import { nextUpkeep } from "./plan.js";
 const RETRY_MS = 500;
 /** A command may have corrected the row in the meantime. A new leader, which may run a corrected release, tries at once. */
 const PAUSE_MS = 30_000;
+/** A pass ends only if it visits rows faster than commands insert them ahead of it. */
+const VISITS_PER_INSERT = 2;
+const MAX_BATCHES_IN_FLIGHT = 64;
 
 export interface UpkeepParts {
-  readonly database: Pick<Database, "needsMoveIn" | "catalog" | "schema" | "watch">;
+  readonly database: Pick<Database, "needsMoveIn" | "catalog" | "insertedAhead" | "schema" | "watch">;
   readonly node: Pick<RaftNode, "id" | "isLeader" | "leaderId" | "term" | "membership" | "on">;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -26,6 +29,7 @@ export interface UpkeepParts {
 
 export class Upkeep {
   #isRunning = false;
+  #batchesInFlight = 1;
   /** Defined while a backfill rests after a failure. */
   #pause: { readonly term: bigint; readonly cancel: Cancel } | undefined;
 
@@ -52,10 +56,10 @@ export class Upkeep {
   };
 
   async #run(): Promise<void> {
-    const { clock, logger, send, stopped } = this.parts;
+    const { clock, logger, stopped } = this.parts;
     for (let command = this.#due; command !== undefined; command = this.#due) {
       try {
-        await send(command);
+        await (command.name === "(declare)" ? this.parts.send(command) : this.#sendBatches(command));
         if (command.name === "(backfill)") this.#pauseIfFailed(command.input.backfill);
       } catch (error) {
         // Elections and overload are reported elsewhere.
@@ -66,6 +70,17 @@ export class Upkeep {
       }
     }
     this.#isRunning = false;
+  }
+
+  /** Batches queue up behind commands, so one at a time would get an ever smaller share as the load grows. */
+  async #sendBatches(command: UpkeepCommand): Promise<void> {
+    const { database, send } = this.parts;
+    const [visitedBefore, insertedBefore] = [visitedRows(database.catalog), database.insertedAhead];
+    await Promise.all(Array.from({ length: this.#batchesInFlight }, () => send(command)));
+    const rowsPerBatch = (visitedRows(database.catalog) - visitedBefore) / this.#batchesInFlight;
+    const dueRows = VISITS_PER_INSERT * (database.insertedAhead - insertedBefore);
+    const batches = rowsPerBatch > 0 ? Math.ceil(dueRows / rowsPerBatch) : 1;
+    this.#batchesInFlight = Math.min(Math.max(batches, 1), MAX_BATCHES_IN_FLIGHT);
   }
 
   get #due(): UpkeepCommand | undefined {

@@ -1,0 +1,25 @@
+// A call that reads an unfinished index is retried. If its code could catch the error, it would return a wrong result instead.
+
+import { NotYetReadable } from "../errors.js";
+
+/** Handlers and queries are synchronous, so this belongs to the one that is running. */
+let interruption: NotYetReadable | undefined;
+
+export function unfinishedIndex(table: string, index: string): NotYetReadable {
+  interruption = new NotYetReadable(`the index ${index} of table ${table} is still being built`);
+  return interruption;
+}
+
+/** @throws NotYetReadable if the function has read an unfinished index, whatever it has returned or thrown */
+export function requiringIndexes<T>(userCode: () => T): T {
+  interruption = undefined;
+  let result: T;
+  try {
+    result = userCode();
+  } catch (error) {
+    throw interruption ?? error;
+  }
+  // The promise of an asynchronous reader must reach its caller, or its rejection would be unhandled.
+  if (interruption !== undefined && !(result instanceof Promise)) throw interruption;
+  return result;
+}
