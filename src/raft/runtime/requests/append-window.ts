@@ -14,8 +14,15 @@ const BACKLOG_MS = 120;
 const MAX_WAIT_MS = 2;
 /** A window that has shrunk as far as it can still produces batches of this size. */
 const SMALL_BATCH = 3;
-/** Up to this time, a slow batch is assumed to be slow at any size. Beyond it, a small batch has to show that. */
+/** Up to this time, a slow batch is assumed to be slow at any size. Beyond it, a batch of another size has to show that. */
 const MAX_ASSUMED_CALL_MS = 125;
+/** Batches must differ in size by this factor, or noise would hide how their time depends on it. */
+const DISTINCT_SIZES = 1.4;
+
+interface Batch {
+  readonly entries: number;
+  readonly ms: number;
+}
 
 /** A measurement that one pause does not change. */
 class LowerOfLastTwo {
@@ -41,7 +48,8 @@ export class AppendWindow {
   /** The time that a batch of entries takes to apply. */
   readonly #batchMs = new LowerOfLastTwo();
   /** The part of it that does not depend on the size of the batch, such as a flush to the state machine's own disk. */
-  #smallBatchMs = 0;
+  #fixedMs = 0;
+  #lastBatch: Batch | undefined;
 
   constructor(
     private readonly clock: Pick<Clock, "nowMs">,
@@ -58,7 +66,10 @@ export class AppendWindow {
    */
   get size(): number {
     const entryMs = this.#throughput.recentMs ?? MAX_WAIT_MS;
-    const applyMs = Math.max(this.#smallBatchMs, Math.min(this.#batchMs.value, MAX_ASSUMED_CALL_MS));
+    const batchMs = this.#batchMs.value;
+    // A slow batch makes the next one clearly larger or smaller. Batches of one size would never show their fixed time.
+    const assumedMs = batchMs > 2 * MAX_ASSUMED_CALL_MS ? 0 : Math.min(batchMs, MAX_ASSUMED_CALL_MS);
+    const applyMs = Math.max(this.#fixedMs, assumedMs);
     return 1 + Math.ceil((BACKLOG_MS + 2 * (this.#commitMs.value + applyMs)) / entryMs);
   }
 
@@ -103,7 +114,10 @@ export class AppendWindow {
     const batchMs = nowMs - this.#countedMs;
     this.#throughput.add(entries, batchMs);
     this.#batchMs.add(batchMs);
-    if (entries <= SMALL_BATCH || batchMs < this.#smallBatchMs) this.#smallBatchMs = this.#batchMs.value;
+    const batch = { entries, ms: batchMs };
+    if (entries <= SMALL_BATCH || batchMs < this.#fixedMs) this.#fixedMs = this.#batchMs.value;
+    if (this.#lastBatch !== undefined) this.#fixedMs = fixedMsOf(this.#lastBatch, batch) ?? this.#fixedMs;
+    this.#lastBatch = batch;
     this.#countedMs = nowMs;
     this.#applied = index;
   }
@@ -118,4 +132,11 @@ export class AppendWindow {
   leaderChanged(): void {
     this.#probe = undefined;
   }
+}
+
+/** Extrapolates the times of two batches to an empty one. Returns undefined if their sizes are too similar. */
+function fixedMsOf(a: Batch, b: Batch): number | undefined {
+  if (Math.max(a.entries, b.entries) < DISTINCT_SIZES * Math.min(a.entries, b.entries)) return undefined;
+  const entryMs = (a.ms - b.ms) / (a.entries - b.entries);
+  return Math.min(a.ms - a.entries * entryMs, a.ms, b.ms);
 }

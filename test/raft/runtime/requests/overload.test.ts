@@ -114,6 +114,14 @@ test.each<Costs>([{ roundTripMs: 400 }, { callMs: 200 }])(
   },
 );
 
+test.each<Costs>([{ callMs: 400 }, { callMs: 500 }])(
+  "a leader keeps up when `apply` takes long for a batch of any size: %o",
+  async (costs) => {
+    const { offer, tally } = await leading(costs);
+    expect(await tally(await offer(100, 10, 5_000))).toMatchObject({ applied: 1_000 });
+  },
+);
+
 test("one slow command does not make a leader refuse the next burst", async () => {
   const costs = { commandMs: 3_000 };
   const { propose, tally } = await leading(costs);
