@@ -120,7 +120,8 @@ export class Admission {
   #failed({ code }: RaftNodeError, deadlineMs: number): void {
     this.#pending -= 1;
     const callMs = this.#backlog?.meanMs;
-    if (callMs !== undefined && (code === "inboxFull" || code === "deadlineExceeded"))
+    // A timeout is no sign of overload, because a slow network causes it too.
+    if (callMs !== undefined && code === "inboxFull")
       this.#extendOverload(deadlineMs, callMs, this.clock.nowMs());
   }
 }

@@ -113,6 +113,19 @@ test("a pause does not make a healthy node refuse", async () => {
   expect([paused.refused, after.refused, burst.applied]).toEqual([0, 0, 2_000]);
 });
 
+test("a timeout on a slow network does not make a healthy node refuse", async () => {
+  const { speed, call, offer } = cluster(100, 60);
+  await offer(2, 2_000, 500);
+  speed.roundTripMs = 340;
+  await offer(2, 3_000, 500);
+  speed.roundTripMs = 460;
+  const hurried = call(1, 450);
+  await offer(2, 500, 500);
+  speed.roundTripMs = 340;
+  const after = await offer(2, 3_000, 500);
+  expect([hurried.late, after.refused]).toEqual([1, 0]);
+});
+
 test("an overload of calls with short deadlines does not refuse those with long ones", async () => {
   const { call, offer } = cluster(4);
   await offer(20, 3_000);
