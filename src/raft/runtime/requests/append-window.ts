@@ -18,6 +18,8 @@ const SMALL_BATCH = 3;
 const MAX_ASSUMED_CALL_MS = 125;
 /** Batches must differ in size by this factor, or noise would hide how their time depends on it. */
 const DISTINCT_SIZES = 1.4;
+/** A batch that is this many times faster per entry holds another kind of commands. */
+const MUCH_FASTER = 10;
 
 interface Batch {
   readonly entries: number;
@@ -36,7 +38,9 @@ class LowerOfLastTwo {
 }
 
 export class AppendWindow {
-  readonly #throughput = new Throughput();
+  #throughput = new Throughput();
+  /** Whether proposals were waiting for the window when the last batch ended. */
+  #hadBacklog = false;
   /** The time up to which work has been counted. */
   #countedMs: number;
   #committed: LogIndex;
@@ -107,11 +111,16 @@ export class AppendWindow {
     this.#probe = undefined;
   }
 
-  applied(index: LogIndex): void {
+  /** @param hasBacklog whether proposals are waiting for the window */
+  applied(index: LogIndex, hasBacklog: boolean): void {
     if (index <= this.#applied) return;
     const nowMs = this.clock.nowMs();
     const entries = Number(index - this.#applied);
     const batchMs = nowMs - this.#countedMs;
+    // Slow commands that left no backlog say nothing about the next ones. Within a backlog, cheap and slow ones may alternate.
+    if (!this.#hadBacklog && MUCH_FASTER * batchMs < entries * (this.#throughput.recentMs ?? 0))
+      this.#throughput = new Throughput();
+    this.#hadBacklog = hasBacklog;
     this.#throughput.add(entries, batchMs);
     this.#batchMs.add(batchMs);
     const batch = { entries, ms: batchMs };

@@ -173,8 +173,9 @@ export class Proposals {
 
   /** The entries up to `index` are applied, which makes room in the window. */
   progressed(index: LogIndex): void {
-    this.#window.applied(index);
-    if (this.#backlog !== "none") this.context.wake();
+    const hasBacklog = this.#backlog !== "none";
+    this.#window.applied(index, hasBacklog);
+    if (hasBacklog) this.context.wake();
   }
 
   leaderChanged(): void {

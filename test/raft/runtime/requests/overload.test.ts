@@ -130,6 +130,18 @@ test("one slow command does not make a leader refuse the next burst", async () =
   expect(await tally(propose(1_000, 200))).toMatchObject({ applied: 1_000 });
 });
 
+test.each([0, 3_000])(
+  "a distant leader completes a cheap burst %i ms after a slow command",
+  async (idleMs) => {
+    const costs = { commandMs: 400, roundTripMs: 150 };
+    const { group, propose, tally } = await leading(costs);
+    await tally(propose(1, 5_000));
+    await group.clock.advance(idleMs);
+    costs.commandMs = 0.01;
+    expect(await tally(propose(2_000, 1_000))).toMatchObject({ applied: 2_000 });
+  },
+);
+
 test("a transfer of leadership does not overtake the proposals that wait for the window", async () => {
   const { group, node, propose, tally } = await leading({ commandMs: 10 });
   const calls = propose(300, 10_000);
