@@ -20,6 +20,7 @@ import { SILENT } from "../../src/raft/runtime/options.js";
 import { TestCluster } from "../../src/testing/cluster/test-cluster.js";
 import { typedDriver } from "../../src/testing/cluster/typed-driver.js";
 import { testCluster } from "../../src/testing.js";
+import { delay } from "../../src/util/delay.js";
 
 const tables = { accounts: table<string, number>() };
 const deposit = z.object({ name: z.string(), amount: z.number() });
@@ -169,6 +170,18 @@ test("concurrent calls keep their order although their schema is asynchronous", 
   const { commands } = await cluster.leader();
   const indexes = await Promise.all([1, 2, 3].map((number) => commands.mark(number)));
   expect(indexes).toEqual(indexes.toSorted((a, b) => Number(a - b)));
+});
+
+test("calls that time out in an asynchronous schema do not make an idle leader refuse others", async () => {
+  const input = z.number().refine((ms): Promise<boolean> => delay(clock, ms).then(() => true));
+  const machine = defineDatabase({ tables, commands: { wait: { input, apply: () => "done" } } });
+  await using cluster = await testCluster({ machine });
+  const { commands, clock } = await cluster.leader();
+  const overlapping = commands.wait(6_000, { deadlineMs: 10_000 });
+  const wait = (ms: number) => cluster.run(commands.wait(ms, { deadlineMs: 1_000 }));
+  for (let nth = 0; nth < 4; nth += 1) await expect(wait(1_500)).rejects.toThrow("deadline");
+  expect(await wait(600)).toBe("done");
+  await cluster.run(overlapping);
 });
 
 const recurse = (): number => recurse() + 1;

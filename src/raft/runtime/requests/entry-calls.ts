@@ -25,6 +25,8 @@ export class EntryCalls<C extends EntryWaiter> {
   #endedInQueue = 0;
   /** At most this many calls at the front of the queue were put back. */
   #putBack = 0;
+  /** The calls that have left the queue until they are put back. */
+  readonly #setAside = new Set<C>();
   /** The latest call for each index. */
   readonly #appended = new RingMap<C>();
   /**
@@ -46,9 +48,9 @@ export class EntryCalls<C extends EntryWaiter> {
     return this.#count;
   }
 
-  /** The number of pending calls that are not in the log. */
+  /** The number of pending calls in the queue. */
   get queued(): number {
-    return this.#count - this.#inLog;
+    return this.#count - this.#inLog - this.#setAside.size;
   }
 
   add(call: C): void {
@@ -61,6 +63,7 @@ export class EntryCalls<C extends EntryWaiter> {
   ended(call: C): void {
     this.#count -= 1;
     if (call.entryId === undefined) {
+      if (this.#setAside.delete(call)) return;
       this.#endedInQueue += 1;
       // While the disk hangs the queue is not drained, so ended calls would pile up in it.
       if (2 * this.#endedInQueue > this.#queued.length) this.#queued = [...this.takeQueued()];
@@ -100,9 +103,18 @@ export class EntryCalls<C extends EntryWaiter> {
     this.#queued = this.#queued.length === 0 ? queued : queued.concat(this.#queued);
   }
 
-  /** Returns a removed call to the front of the queue, behind those that were returned before it. */
+  /** Records that a removed call waits for something other than the log. */
+  setAside(waiter: C): void {
+    if (!waiter.call.settled) this.#setAside.add(waiter);
+  }
+
+  isSetAside(waiter: C): boolean {
+    return this.#setAside.has(waiter);
+  }
+
+  /** Returns a call that was set aside to the front of the queue, behind those that were returned before it. */
   putBack(waiter: C): void {
-    if (waiter.call.settled) return;
+    if (!this.#setAside.delete(waiter)) return;
     this.#putBack = Math.min(this.#putBack, this.#queued.length);
     this.#queued.splice(this.#putBack++, 0, waiter);
     this.context.wake();

@@ -264,12 +264,13 @@ export class Proposals {
   /** Returns whether the proposal is to be appended now. */
   #evaluate(proposal: Proposal, evaluation: Evaluation): boolean {
     const result = evaluation.next(proposal.command);
-    if (result instanceof Promise)
+    if (result instanceof Promise) {
+      this.#entries.setAside(proposal);
       result.then(
         () => this.#entries.putBack(proposal),
         (error: unknown) => this.context.fail(error),
       );
-    else if (result instanceof RaftNodeError) proposal.call.reject(result);
+    } else if (result instanceof RaftNodeError) proposal.call.reject(result);
     else proposal.data = result;
     return isBytes(result);
   }
@@ -347,8 +348,9 @@ export class Proposals {
   }
 
   /** Called by the proposal itself. */
-  expired({ call, entryId }: Proposal): RaftNodeError | undefined {
-    if (this.#backlog !== "none") this.#missed(call);
+  expired(proposal: Proposal): RaftNodeError | undefined {
+    const { call, entryId } = proposal;
+    if (this.#backlog !== "none" && !this.#entries.isSetAside(proposal)) this.#missed(call);
     if (entryId === undefined || (this.context.isLeader && this.context.term === entryId.term))
       return undefined;
     return new RaftNodeError(
