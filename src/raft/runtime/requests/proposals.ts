@@ -26,6 +26,8 @@ const ENTRY_WEIGHT = 512;
 const MAX_FLUSH_MS = 10;
 /** Under overload, the front of the queue is always near its deadline. Without a margin, half of it would time out in the log. */
 const SHEDDING_MARGIN = 2;
+/** An overload is sustained once this many calls were too late, with new ones arriving in between. */
+const SUSTAINED_MISSES = 3;
 /** Deadlines that are passed on from clients vary a little. */
 const SIMILAR_DEADLINES = 1.25;
 
@@ -96,9 +98,14 @@ class Proposal implements CallHooks {
 export class Proposals {
   readonly #entries: EntryCalls<Proposal>;
   readonly #window: AppendWindow;
-  /** Whether the last flush has left proposals in the queue, and whether one was too late since the queue was last empty. */
+  /** Whether the last flush has left proposals in the queue, and whether the overload is sustained. */
   #backlog: "none" | "waiting" | "shedding" = "none";
-  /** The longest deadline among those that were too late. */
+  /** How often calls were too late in this backlog. Those with no arrival in between count once. */
+  #misses = 0;
+  #hasArrivalSinceMiss = false;
+  /** Half a deadline after the last miss. */
+  #overloadEndsMs = 0;
+  /** The longest deadline among those that were too late under sustained overload. */
   #missedDeadlineMs = 0;
   #traces: ProposalTraces | undefined;
   #bytes = 0;
@@ -136,6 +143,7 @@ export class Proposals {
     this.#bytes += data.length;
     this.#queuedWeight += ENTRY_WEIGHT + data.length;
     this.#entries.add(proposal);
+    this.#hasArrivalSinceMiss = true;
     this.#traces ??= traceProposal && new ProposalTraces(traceProposal);
     proposal.trace = this.#traces?.begin(data.length, proposal.call.promise);
     return proposal.call.promise;
@@ -162,7 +170,13 @@ export class Proposals {
       if (log.lastIndex() > lastIndex) this.#window.appended(log.lastIndex(), startedMs);
     }
     if (this.#entries.queued === 0) this.#backlog = "none";
-    else if (this.#backlog === "none") this.#backlog = "waiting";
+    else if (this.#backlog === "none") {
+      this.#backlog = "waiting";
+      // Refusals can empty the queue for a moment, which does not end an overload.
+      if (this.context.clock.nowMs() < this.#overloadEndsMs) return;
+      this.#misses = 0;
+      this.#missedDeadlineMs = 0;
+    }
   }
 
   /** The commit index has advanced. */
@@ -277,14 +291,17 @@ export class Proposals {
 
   #isLate({ call }: Proposal, latencyMs: number, nowMs: number): boolean {
     const remainingMs = call.deadlineAtMs - nowMs;
-    if (this.#backlog !== "shedding") return remainingMs < latencyMs;
+    if (call.deadlineAtMs - call.startedMs > SIMILAR_DEADLINES * this.#missedDeadlineMs)
+      return remainingMs < latencyMs;
     // Calls like those that were late get half of their time for the queue. Remote callers need the rest for the way here and back.
-    const isLikeMissed = call.deadlineAtMs - call.startedMs <= SIMILAR_DEADLINES * this.#missedDeadlineMs;
-    return remainingMs < Math.max(SHEDDING_MARGIN * latencyMs, isLikeMissed ? nowMs - call.startedMs : 0);
+    return remainingMs < Math.max(SHEDDING_MARGIN * latencyMs, nowMs - call.startedMs);
   }
 
   #missed({ deadlineAtMs, startedMs }: Call<ProposeResult>): void {
-    if (this.#backlog !== "shedding") this.#missedDeadlineMs = 0;
+    if (this.#hasArrivalSinceMiss) this.#misses += 1;
+    this.#hasArrivalSinceMiss = false;
+    this.#overloadEndsMs = this.context.clock.nowMs() + (deadlineAtMs - startedMs) / 2;
+    if (this.#misses < SUSTAINED_MISSES) return;
     this.#backlog = "shedding";
     // A call that was only refused for being like those does not extend the rule to longer deadlines.
     if (deadlineAtMs - startedMs > SIMILAR_DEADLINES * this.#missedDeadlineMs)

@@ -142,6 +142,21 @@ test.each([0, 3_000])(
   },
 );
 
+test.each([1, 20])("calls that fit are not refused because %i others were late at once", async (late) => {
+  const { group, propose, tally } = await leading({ commandMs: 10 });
+  const bulk = propose(300, 60_000);
+  propose(late, 2_900);
+  await group.clock.advance(500);
+  expect(await tally([...bulk, ...propose(50, 3_500)])).toMatchObject({ applied: 350 });
+});
+
+test("an overload lasts although its refusals empty the queue for a moment", async () => {
+  const { offer, tally } = await leading({ commandMs: 10 });
+  await offer(200, 2, 500);
+  const { applied } = await tally(await offer(200, 5, 500));
+  expect(applied).toBeGreaterThan(0.8 * 500);
+});
+
 test("a transfer of leadership does not overtake the proposals that wait for the window", async () => {
   const { group, node, propose, tally } = await leading({ commandMs: 10 });
   const calls = propose(300, 10_000);
