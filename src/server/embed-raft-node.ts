@@ -21,7 +21,7 @@ import { statusPage } from "./services/monitoring/operator-pages.js";
 export interface EmbeddedReplica<M extends Machine = Machine> extends MachineGroup<M>, RunningProcess {}
 
 /**
- * Starts a node that replicates a machine from `defineMachine` or `defineDurableMachine`.
+ * Starts a node that replicates a machine from `defineDatabase`, `defineMachine` or `defineDurableMachine`.
  * @throws RaftNodeError `invalidArgument` for an invalid option, TlsConfigInvalid, AccessConfigInvalid, ListenError, NodeRemoved, or
  *   StorageFault if the folder is damaged, in use or belongs to another node. Nothing is left open.
  */

@@ -67,7 +67,10 @@ function textOf(value: unknown): string {
   try {
     if (typeof value !== "object" || value === null) return String(value);
     const error = "toJSON" in value && typeof value.toJSON === "function" ? value.toJSON() : value;
-    return typeof error.stack === "string" ? error.stack : inspect(error);
+    if (typeof error.stack !== "string") return inspect(error);
+    // The library wraps what the user's code has thrown, and only the cause has the line of the bug.
+    const cause: unknown = Object(Reflect.get(value, "cause")).stack;
+    return typeof cause === "string" ? `${error.stack}\ncaused by ${cause}` : error.stack;
   } catch {
     return "(cannot be printed)";
   }

@@ -249,6 +249,14 @@ describe("a node without a logger", () => {
     expect(warnings.filter((warning) => warning.startsWith("a repeated"))).toHaveLength(problems.length);
   });
 
+  test("prints the stack trace of an error's cause", async () => {
+    const warnings = recordWarnings();
+    const usersHandler = () => new Error("a bug");
+    DEFAULT_LOGGER.error({ error: new Error("it threw", { cause: usersHandler() }) }, "a wrapped problem");
+    await new Promise(setImmediate);
+    expect(warnings).toContainEqual(expect.stringMatching(/a wrapped problem.*caused by.*usersHandler/s));
+  });
+
   test("warns of listed members that its folder's cluster lacks", async () => {
     const warnings = recordWarnings();
     const dataDir = temporaryFolder();
