@@ -232,7 +232,7 @@ test.each<[string, Machine, boolean]>([
 
     await expect(nodes.embed(1, previous, { dataDir })).rejects.toThrow("cannot go back");
     const dump = (await runInProcess("log", "dump", dataDir)).lines.join("\n");
-    expect(dump).toMatch(/(becomes a|to the) database/);
+    expect(dump).toContain("succeeded; put balances");
   },
 );
 
