@@ -39,7 +39,7 @@ test("the tests in docs/upgrading-your-machine.md pass, and catch the page's pla
   const page = "docs/upgrading-your-machine.md";
   saveFiles(page, folder, (code) => code.replace("seeds: 10", "seeds: 1"));
   cpSync(join(folder, "release-1.mjs"), join(folder, "deployed.mjs"));
-  expect(runTests(folder)).toMatch(/# pass 3\n# fail 0\n/);
+  expect(runTests(folder)).toMatch(/# pass 2\n# fail 0\n/);
   saveFiles(page, folder, (code) => code.replace("+ euros)", "- euros)"));
   expect(runTests(folder)).toMatch(
     /seed 1: the new release applies a command differently.*command deposit\(/s,
