@@ -43,11 +43,18 @@ test("assertions compare and print the rows that tables had when the state was r
   const after = node.state;
   await node.commands.ping();
 
-  expect([before.balances.get("ada"), after.balances.get("ada")]).toEqual([undefined, 5]);
   expect(after).not.toEqual(before);
   expect(after).toEqual(node.state);
   expect([isDeepStrictEqual(after, before), isDeepStrictEqual(after, node.state)]).toEqual([false, true]);
   expect(inspect(after)).toBe("{ balances: Map(1) { 'ada' => 5 } }");
+});
+
+test("a table that a test has kept reads the node's current rows", async () => {
+  await using cluster = await testCluster({ machine: durableFromTheStart(1), size: 1 });
+  const node = await cluster.leader();
+  const { balances } = node.state;
+  await node.commands.deposit({ name: "ada", amount: 5 });
+  expect(balances.get("ada")).toBe(5);
 });
 
 test("a first command that fails while the initial state is recorded is known not to be applied", async () => {

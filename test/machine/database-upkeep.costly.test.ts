@@ -240,12 +240,3 @@ test("a backfill ends although commands insert rows ahead of it faster than one 
   await Promise.all(Array.from({ length: 6 }, insert));
   expect(commands).toBeLessThan(60);
 });
-
-test("a test compares the tables that it has kept as they were, and reads their current rows", async () => {
-  await using cluster = await testCluster({ machine: withoutIndex, size: 1 });
-  const node = cluster.node(1);
-  const before = node.state;
-  await node.commands.write([[1, { due: 0 }]]);
-  expect(node.state).not.toEqual(before);
-  expect(before.jobs.has(1)).toBe(true);
-});
