@@ -48,7 +48,9 @@ async function interruptedStreams() {
   const watch = client.watch({ prefix: "" });
   const metrics = createClient(RaftMetricsService, transport);
   const stream = resumeStream(metrics.watchMetrics, {}, () => ({}));
-  await Promise.all([watch.next(), stream.next(), client.members(), metrics.members({})]);
+  // A follower may not have applied the write yet, and a watch that has seen no revision may resume anywhere.
+  while ((await watch.next()).value?.revision === 0n);
+  await Promise.all([stream.next(), client.members(), metrics.members({})]);
   await Promise.all(nodes.map((node) => node.close()));
   const drain = async (updates: AsyncIterable<unknown>): Promise<void> => {
     for await (const _ of updates);
