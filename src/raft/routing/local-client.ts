@@ -53,7 +53,7 @@ export interface Proposal {
 
 export interface LocalClientOptions {
   readonly router: LeaderRouter;
-  readonly node: Pick<RaftNode, "propose" | "countRefusal">;
+  readonly node: Pick<RaftNode, "propose"> & { countRefusal(): void };
   readonly logger: Logger;
   /** Sends a proposal to another node. @throws LeaderError, `noLeader` if nothing was sent, or else `request.lost` */
   readonly forward: (address: string, proposal: Proposal, request: RoutedRequest) => Promise<ProposeResult>;
