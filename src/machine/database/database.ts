@@ -149,7 +149,7 @@ export class Database {
   }
 }
 
-/** Of the upkeep, the change feed shows only the rows that backfills write. */
+/** The change feed shows an upkeep entry only if a backfill has written rows in it. */
 function isChange({ command, outcome, changes }: WritesEntry): boolean {
   if (outcome[0] !== Outcome.applied) return false;
   return !isUpkeep(command.name) || changes.some(([key]) => key[0] === RecordKind.table);
