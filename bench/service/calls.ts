@@ -8,7 +8,7 @@ import { BROKERS, type Kind, topicsFor } from "./model.js";
 import type { Processes } from "./processes.js";
 
 /** A single turn may coincide with a snapshot or a comparison of states, also in another cluster. */
-const TURNS = 3;
+const TURNS = 5;
 
 type Figures = Record<"rate" | "medianMs" | "cpuMs", number>;
 
@@ -32,7 +32,7 @@ function workloads(topics: number, seconds: number): Record<string, Load> {
     "read-broker": { operation: "readBroker", range: BROKERS, ...busy },
     "read-broker-paced": { operation: "readBroker", range: BROKERS, ...paced },
     "read-topic": { operation: "readTopic", range: topics, ...busy },
-    "scan-all": { operation: "countLed", range: 1, callers: 1 },
+    "scan-all": { operation: "countLed", range: TURNS, callers: 1 },
   };
 }
 
@@ -79,11 +79,15 @@ async function start(processes: Processes, kind: Kind): Promise<Contender> {
   return { kind, nodes, pids: [...nodes.map(({ pid }) => pid), ...(etcd?.pids ?? [])] };
 }
 
-/** Returns the medians of each contender's turns. A load that uses each argument once has one turn. */
+/** Returns the medians of each contender's turns. A load that uses each argument once is divided among them. */
 async function takeTurns(contenders: readonly Contender[], load: Load): Promise<[Contender, Figures][]> {
   const samples = contenders.map((contender): [Contender, Figures[]] => [contender, []]);
-  for (let turn = 0; turn < (load.seconds === undefined ? 1 : TURNS); turn += 1)
-    for (const [contender, figures] of samples) figures.push(await measure(contender, load));
+  const firstOf = (turn: number): number => Math.floor((turn * load.range) / TURNS);
+  for (let turn = 0; turn < TURNS; turn += 1) {
+    const part =
+      load.seconds === undefined ? { ...load, first: firstOf(turn), range: firstOf(turn + 1) } : load;
+    for (const [contender, figures] of samples) figures.push(await measure(contender, part));
+  }
   return samples.map(([contender, figures]) => {
     const medianOf = (name: keyof Figures): number => median(figures.map((each) => each[name]));
     return [contender, { rate: medianOf("rate"), medianMs: medianOf("medianMs"), cpuMs: medianOf("cpuMs") }];

@@ -13,6 +13,8 @@ export interface Load {
   readonly range: number;
   /** Calls with random arguments for this long. Without it, the processes together use each argument once. */
   readonly seconds?: number;
+  /** Without `seconds`, the first argument. Default: 0. */
+  readonly first?: number;
   /** The mean pause after a call. */
   readonly pauseMs?: number;
 }
@@ -23,9 +25,9 @@ export type LoadCalls = {
 };
 
 export async function runLoad(service: Service, nodeId: number, load: Load): Promise<number[]> {
-  const { operation, callers, range, seconds, pauseMs } = load;
+  const { operation, callers, range, seconds, first = 0, pauseMs } = load;
   function* allArguments(): Generator<number> {
-    if (seconds === undefined) for (let next = nodeId - 1; next < range; next += NODES) yield next;
+    if (seconds === undefined) for (let next = first + nodeId - 1; next < range; next += NODES) yield next;
     else
       for (const endMs = performance.now() + 1_000 * seconds; performance.now() < endMs; )
         yield randomBelow(range);
