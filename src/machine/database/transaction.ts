@@ -27,6 +27,8 @@ export class Transaction implements RecordAccess {
   #budget = Budget.UNLIMITED;
   readonly #catalogReader = new CatalogReader(this);
   #catalog: Catalog | undefined;
+  /** The record that was read last. A write reads the value that it replaces, which the handler has usually just read. */
+  #recent: RecordChange | undefined;
   /** It stays above 0 if an exception has interrupted a write, which the handler may have caught. */
   #unfinishedWrites = 0;
 
@@ -40,6 +42,7 @@ export class Transaction implements RecordAccess {
   /** The writes stay in the records that `begin` was given. */
   end(): void {
     this.#open = undefined;
+    this.#recent = undefined;
     this.#writes = [];
   }
 
@@ -61,6 +64,7 @@ export class Transaction implements RecordAccess {
 
   rollBack(savepoint = 0): void {
     for (const { key, before } of this.#writes.splice(savepoint).reverse()) this.#records.set(key, before);
+    this.#recent = undefined;
     this.#catalog = undefined;
   }
 
@@ -93,12 +97,15 @@ export class Transaction implements RecordAccess {
   }
 
   get(key: string): string | undefined {
-    return this.#records.get(key);
+    if (this.#recent?.[0] !== key) this.#recent = [key, this.#records.get(key)];
+    return this.#recent[1];
   }
 
-  *range(bounds: Bounds): Generator<StateRecord> {
+  /** See `BufferedRecords.range`. */
+  *range(bounds: Bounds, pageRecords?: number): Generator<StateRecord> {
     const writes = this.#writes;
-    for (const record of this.#records.range(bounds)) {
+    for (const record of this.#records.range(bounds, pageRecords)) {
+      this.#recent = record;
       yield record;
       if (writes !== this.#writes) throw usedAfterReturn();
     }
@@ -124,6 +131,7 @@ export class Transaction implements RecordAccess {
   /** Changes one record. @param before the value that a rollback restores */
   write(key: string, value: string | undefined, before: string | undefined): void {
     const records = this.#records;
+    this.#recent = undefined;
     this.#writes.push({ key, value, before });
     records.set(key, value);
   }

@@ -58,14 +58,15 @@ export class BufferedRecords<Store extends RecordSource = RecordStore> {
   /**
    * Each step yields the record that follows the previous one at that moment. The result therefore does not depend on which layer
    * holds a record, which differs from node to node.
+   * @param fixedPageRecords how many records are read ahead. By default, that grows with each page.
    */
-  *range(bounds: Bounds, firstPageRecords: number = FIRST_PAGE_RECORDS): Generator<StateRecord> {
+  *range(bounds: Bounds, fixedPageRecords?: number): Generator<StateRecord> {
     const { reverse = false } = bounds;
     let { start, end = END_OF_KEYS } = bounds;
     let pageVersion: number | undefined;
     /** The next records of the store, last one first. Undefined when the store has no more. */
     let page: StateRecord[] | undefined;
-    let pageRecords = firstPageRecords;
+    let pageRecords = fixedPageRecords ?? FIRST_PAGE_RECORDS;
     /** Where the search for the next record began, and how many deleted ones it has passed. */
     let origin = reverse ? end : start;
     let passed = 0;
@@ -82,7 +83,7 @@ export class BufferedRecords<Store extends RecordSource = RecordStore> {
         pageVersion = this.#storeVersion;
         page = this.#store.scan(rest, pageRecords).reverse();
         if (page.length === 0) page = undefined;
-        pageRecords = Math.min(4 * pageRecords, MAX_PAGE_RECORDS);
+        pageRecords = fixedPageRecords ?? Math.min(4 * pageRecords, MAX_PAGE_RECORDS);
       }
       const stored = page?.at(-1);
       const buffered = this.#buffers.overlay(NO_ROWS, rest, 1, (row) => row.encoded).rows[0];

@@ -253,10 +253,10 @@ export class DurableBackend implements StateBackend<unknown> {
     }
   }
 
-  *#range(bounds: Bounds, firstPageRecords?: number): Generator<StateRecord> {
+  *#range(bounds: Bounds, pageRecords?: number): Generator<StateRecord> {
     this.requireIntact();
     try {
-      yield* this.#records.range(bounds, firstPageRecords);
+      yield* this.#records.range(bounds, pageRecords);
     } catch (error) {
       throw this.#readFailure(error);
     }

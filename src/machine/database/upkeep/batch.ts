@@ -11,9 +11,11 @@ import type { Transaction } from "../transaction.js";
 import { sizeOfChange } from "../writes-entry.js";
 
 /** Commands wait behind a batch, on the leader and on the way to the followers. */
-const MAX_BATCH_MS = 8;
+const MAX_BATCH_MS = 6;
 const MAX_BATCH_BYTES = 128 * 1024;
 const MAX_BATCH_ROWS = 2_000;
+/** The next batch reads again what this one has read ahead. */
+const PAGE_RECORDS = 64;
 /** The part of an entry that is left for the catalog. */
 const RESERVED_BYTES = 64 * 1024;
 
@@ -56,7 +58,7 @@ export function runBatch(
     cursor: { ...cursor, start, rows: cursor.rows + rows },
     isLast: false,
   });
-  for (const record of transaction.range(cursor)) {
+  for (const record of transaction.range(cursor, PAGE_RECORDS)) {
     const [key] = record;
     const isFull = rows >= MAX_BATCH_ROWS || bytes >= MAX_BATCH_BYTES || clock.nowMs() > endMs;
     if (rows > 0 && isFull) return stopAt(key);
