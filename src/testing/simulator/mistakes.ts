@@ -58,7 +58,8 @@ export class Mistakes {
     for (const machine of this.random.shuffled(
       node instanceof TestReplica ? wrongReleases(node.machine) : [],
     )) {
-      const release = `a release with version ${machine.version}${machine.previous === undefined ? " and no `previous`" : ""}`;
+      const name = machine.isDatabase ? "a database" : `version ${machine.version}`;
+      const release = `a release with ${name}${machine.previous === undefined ? " and no `previous`" : ""}`;
       this.world.note(`node ${id}`, `started by mistake with ${release}`);
       this.#wrong = { id, machine };
       try {
