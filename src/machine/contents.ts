@@ -24,19 +24,25 @@ export function tableContents({ records, release }: PinnedRecords): StateContent
   return { records: rowRecords(records), release, format: "tables 2" };
 }
 
+/** Lists the records as they are, which is several times faster. It requires that every replica has received the same text. */
+export function storedContents({ records, release }: PinnedRecords): StateContents {
+  const describe = ([key, text]: ContentRecord): ContentRecord => [pathOf(String(key)), text];
+  return { records, release, describe, format: "records 1", yieldsToCommands: true };
+}
+
+function pathOf(stored: string): string {
+  if (stored[0] !== RecordKind.table) return JSON.stringify(stored);
+  const nameEnd = stored.indexOf("\0");
+  const key = inline(decodeKey(stored.slice(nameEnd + 1)), Number.POSITIVE_INFINITY, new PinnedValues());
+  return `${stored.slice(1, nameEnd)}.get(${key})`;
+}
+
 function* rowRecords(rows: PinnedRecords["records"]): Generator<ContentRecord> {
   for (const [stored, text] of rows) {
-    // The catalog and the indexes of a database are compared as they are.
-    if (stored[0] !== RecordKind.table) {
-      yield [JSON.stringify(stored), text];
-      continue;
-    }
-    const pin = new PinnedValues();
-    const nameEnd = stored.indexOf("\0");
-    const key = inline(decodeKey(stored.slice(nameEnd + 1)), Number.POSITIVE_INFINITY, pin);
-    const path = `${stored.slice(1, nameEnd)}.get(${key})`;
-    // Without objects, the text has no order to ignore.
-    if (text.includes("{")) yield* valueRecords(path, decodeValue(text), MAX_INLINE_VALUES, pin);
+    const path = pathOf(stored);
+    // Only the objects in a row have an order to ignore.
+    if (stored[0] === RecordKind.table && text.includes("{"))
+      yield* valueRecords(path, decodeValue(text), MAX_INLINE_VALUES, new PinnedValues());
     else yield [path, text];
   }
 }

@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { stateRecords } from "../../src/machine/contents.js";
-import { defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
+import { defineDatabase, defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
 import { copyValue } from "../../src/machine/plain-data.js";
 import { openMachine } from "../../src/machine/typed-state-machine.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
@@ -148,4 +148,37 @@ test("both kinds of typed machine quarantine a replica whose handler acted diffe
     expect(others).toEqual([]);
     await expect(diverged?.changes({ after: 0n }).next()).rejects.toMatchObject({ code: "readDropped" });
   }
+});
+
+test("a database lists each row under a key that an operator can read", async () => {
+  const machine = defineDatabase({
+    tables: { rows: table<[string, number], object>() },
+    commands: { put: { apply: ({ rows }) => rows.put(["key", 1], { b: 1, a: 2 }) } },
+  });
+  await using cluster = await testCluster({ machine });
+  await cluster.node(1).commands.put();
+  const contents = await cluster.node(1).machine.contents();
+  const described = Array.from((await contents?.records) ?? [], (record) => contents?.describe?.(record));
+  contents?.release?.();
+  expect(described).toEqual([['rows.get(["key",1])', '{"b":1,"a":2}']]);
+});
+
+test("a database ignores the order of fields in the rows that it has inherited", async () => {
+  let calls = 0;
+  const tables = { rows: table<string, object>() };
+  const previous = defineDurableMachine({
+    tables,
+    commands: {
+      put: { apply: ({ rows }) => rows.put("key", ++calls === 1 ? { a: 1, b: 2 } : { b: 2, a: 1 }) },
+    },
+  });
+  const machine = defineDatabase({ tables, commands: {}, previous });
+  await using cluster = await testCluster({ machine, upgradeFrom: previous });
+  await Object(cluster.node(1).commands).put();
+  for (const id of [1, 2, 3]) await cluster.upgrade(id);
+  await cluster.until(() => cluster.nodes.every((node) => node.machine.ledger.isDatabase));
+  const restarted = await cluster.restart(1);
+  const lists = await Promise.all(cluster.nodes.map(async (node) => linesOf(await node.machine.contents())));
+  expect(lists).toEqual(Array(3).fill(['rows.get("key") = {"a":1,"b":2}']));
+  expect(restarted.raft.isQuarantined).toBe(false);
 });

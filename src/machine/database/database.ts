@@ -128,10 +128,10 @@ export class Database {
 
   /** Call it when a snapshot, a migration or a setup entry has replaced the state. */
   replaced(): void {
-    const { databaseSince } = this.state.backend.ledger;
-    if (databaseSince !== undefined && this.#onMoveIn !== undefined) {
+    const { database } = this.state.backend.ledger;
+    if (database !== undefined && this.#onMoveIn !== undefined) {
       this.#needsCompaction = true;
-      this.#onMoveIn(databaseSince);
+      this.#onMoveIn(database.index);
       this.#onMoveIn = undefined;
     }
     this.#catalogChanged();

@@ -11,7 +11,7 @@ import { finish, runInBackground, type Work, type WorkClock } from "../../util/w
 import type { PinnedRecords, StateBackend } from "../backend.js";
 import { Budget } from "../budget.js";
 import type { ChangeHistory } from "../change-history.js";
-import { tableContents } from "../contents.js";
+import { storedContents, tableContents } from "../contents.js";
 import { hasFeature } from "../formats.js";
 import { Ledger } from "../ledger/ledger.js";
 import { inBatches, RecordKind, type StateRecord } from "../records.js";
@@ -162,7 +162,9 @@ export class DurableBackend implements StateBackend<unknown> {
 
   /** During a compaction, a pin would make commands wait until the whole file is copied. */
   async contents(): Promise<StateContents | undefined> {
-    return this.#compactions > 0 ? undefined : tableContents(await this.pin(RecordKind.table));
+    if (this.#compactions > 0) return undefined;
+    const list = this.ledger.database?.hasMovedIn === false ? storedContents : tableContents;
+    return list(await this.pin(RecordKind.table));
   }
 
   restore(appliedIndex: LogIndex, batches: RecordBatches, clock: WorkClock): Promise<void> {

@@ -25,6 +25,13 @@ export const MAX_CLOCK_SKEW_MS = 5 * 60 * 1000;
 /** The messages of exceptions differ between versions of Node.js, so they are not part of the replicated state. */
 const FAILED_EARLIER = `${Outcome.failed}the handler threw during an earlier attempt; the nodes have logged the exception`;
 
+export interface DatabaseOrigin {
+  /** The index of the entry that has made the state a database. */
+  readonly index: LogIndex;
+  /** Whether it has inherited rows, which each replica has computed for itself. */
+  readonly hasMovedIn: boolean;
+}
+
 interface Header {
   readonly nowMs: number;
   /** After format 1, it is the highest possible one, so that earlier versions of the library refuse the state. */
@@ -35,7 +42,7 @@ interface Header {
   readonly migratedTo?: number | undefined;
   readonly latestMs?: number;
   readonly keyClockMs?: number;
-  readonly databaseSince?: LogIndex;
+  readonly database?: DatabaseOrigin;
   readonly lastWrites?: string;
 }
 
@@ -53,8 +60,7 @@ export class Ledger {
   format = 1;
   /** The version that the latest migration has enabled. */
   migratedTo: number | undefined;
-  /** The index of the entry that has made the state a database. */
-  databaseSince: LogIndex | undefined;
+  database: DatabaseOrigin | undefined;
   /** In a database, the ID of the last entry whose writes were applied. */
   lastWrites = "";
   /** The highest `nowMs` so far. */
@@ -82,7 +88,7 @@ export class Ledger {
   }
 
   get isDatabase(): boolean {
-    return this.databaseSince !== undefined;
+    return this.database !== undefined;
   }
 
   /** The index of the latest command that was not a repetition, or 0. */
@@ -102,7 +108,7 @@ export class Ledger {
   }
 
   becomeDatabase(index: LogIndex): void {
-    this.databaseSince = index;
+    this.database = { index, hasMovedIn: !this.isBlank };
     this.format = formatWith("database");
     this.version = DATABASE_VERSION;
     this.migratedTo = DATABASE_VERSION;
@@ -190,10 +196,10 @@ export class Ledger {
     })();
   }
 
-  /** Returns all records as they are once a migration has enabled `version`, and made the state a database if `databaseSince` is given. */
-  *recordsAfterMigration(version: number, databaseSince?: LogIndex): Iterable<StateRecord> {
+  /** Returns all records as they are once a migration has enabled `version`, and made the state a database if `database` is given. */
+  *recordsAfterMigration(version: number, database?: DatabaseOrigin): Iterable<StateRecord> {
     for (const [key, text] of this.records())
-      yield [key, key === RecordKind.header ? this.#encodeHeader(version, version, databaseSince) : text];
+      yield [key, key === RecordKind.header ? this.#encodeHeader(version, version, database) : text];
   }
 
   /** Returns the records that changed since the last call. A deleted record has the value undefined. */
@@ -227,7 +233,7 @@ export class Ledger {
       this.version = header.machineVersion ?? header.version;
       this.format = header.format ?? 1;
       this.migratedTo = header.migratedTo;
-      this.databaseSince = header.databaseSince;
+      this.database = header.database;
       this.lastWrites = header.lastWrites ?? "";
       this.#sessions.load(sessions, header.forgottenIndex);
       loadKeys();
@@ -244,15 +250,15 @@ export class Ledger {
       const entry = this.#keys.get(keyText(key.slice(1)));
       return entry && encodeKeyed(entry);
     }
-    return this.#encodeHeader(this.version, this.migratedTo, this.databaseSince);
+    return this.#encodeHeader(this.version, this.migratedTo, this.database);
   }
 
   #encodeHeader(
     version: number,
     migratedTo: number | undefined,
-    databaseSince: LogIndex | undefined,
+    database: DatabaseOrigin | undefined,
   ): string {
-    const format = databaseSince === undefined ? this.format : Math.max(this.format, formatWith("database"));
+    const format = database === undefined ? this.format : Math.max(this.format, formatWith("database"));
     const { nowMs, lastWrites } = this;
     const header: Header = { nowMs, version, forgottenIndex: this.#sessions.forgottenRevision };
     return encodeValue(
@@ -265,7 +271,7 @@ export class Ledger {
             machineVersion: version,
             ...(migratedTo && { migratedTo }),
             ...(hasFeature(format, "keyClock") && { latestMs: this.#latestMs, keyClockMs: this.#keyClockMs }),
-            ...(databaseSince !== undefined && { databaseSince, lastWrites }),
+            ...(database !== undefined && { database, lastWrites }),
           },
     );
   }

@@ -152,7 +152,7 @@ export class Migrator implements CommandFormats {
     if (machine.isOnlyDatabase && !ledger.isBlank) throw needsPrevious();
     if (backend instanceof DurableBackend) return void backend.becomeDatabase(index);
     if (!ledger.isBlank) throw otherStorage(ledger.version, "tables");
-    const records = ledger.recordsAfterMigration(DATABASE_VERSION, index);
+    const records = ledger.recordsAfterMigration(DATABASE_VERSION, { index, hasMovedIn: false });
     return this.state.restore(index, inBatches(records, this.clock), this.clock);
   }
 
@@ -295,7 +295,10 @@ export class Migrator implements CommandFormats {
     const pinned = await draft.backend.pin();
     function* records(): Generator<StateRecord> {
       yield* changes;
-      yield* ledger.recordsAfterMigration(target.since, target.isDatabase ? index : undefined);
+      yield* ledger.recordsAfterMigration(
+        target.since,
+        target.isDatabase ? { index, hasMovedIn: true } : undefined,
+      );
       for (const record of pinned.records) if (record[0] >= RecordKind.state) yield record;
     }
     const onBatch = (): void => {

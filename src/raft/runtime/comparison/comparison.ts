@@ -281,7 +281,7 @@ export class Comparison {
       const openMs = clock.nowMs() - startedMs;
       const isPinned = contents.release !== undefined;
       if (isPinned) resume();
-      part.scan = new Scan(clock, contents, inspections);
+      part.scan = new Scan(clock, contents, inspections, stateMachine);
       if (part !== this.#part) part.scan.end();
       const digest = await part.scan.run(isPinned ? undefined : progressed);
       if (part !== this.#part) return;
