@@ -68,15 +68,19 @@ export class Admission {
   #refuses(deadlineMs: number, nowMs: number): boolean {
     const callMs = this.#backlog?.meanMs;
     // An invalid deadline is rejected later, with a specific error.
-    if (callMs === undefined || !(deadlineMs > 0) || this.#pending < this.#limit(deadlineMs, callMs))
-      return false;
+    if (callMs === undefined || !(deadlineMs > 0)) return false;
     const isOverloaded = nowMs < (this.#overloads?.get(classOf(deadlineMs)) ?? 0);
-    const wouldMiss =
-      this.#pending * (this.#backlog?.bestMs ?? 0) > deadlineMs &&
-      this.#lastLatencyMs > EVIDENCE_SHARE * deadlineMs;
-    if (!isOverloaded && !wouldMiss) return false;
-    this.#extendOverload(deadlineMs, callMs, nowMs);
-    return true;
+    const isSlow = this.#lastLatencyMs > EVIDENCE_SHARE * deadlineMs;
+    const wouldMiss = isSlow && this.#pending * (this.#backlog?.bestMs ?? 0) > deadlineMs;
+    const refuses = (isOverloaded || wouldMiss) && this.#pending >= this.#limit(deadlineMs, callMs);
+    // The speed varies, so a node can go without a refusal for a while although it is still overloaded.
+    if (refuses || (isOverloaded && isSlow && this.#metBacklog(this.#lastLatencyMs)))
+      this.#extendOverload(deadlineMs, callMs, nowMs);
+    return refuses;
+  }
+
+  #metBacklog(latencyMs: number): boolean {
+    return latencyMs > 2 * this.#unhinderedMs + BACKLOG_MS;
   }
 
   /** The number of pending calls under overload. It leaves room for a distant leader or majority. */
@@ -85,7 +89,7 @@ export class Admission {
     return Math.min(Math.max(waitMs / callMs, MIN_LIMIT), MAX_LIMIT);
   }
 
-  /** An overload ends when the backlog could have drained without another refusal. */
+  /** An overload ends when the backlog could have drained without another sign of it. */
   #extendOverload(deadlineMs: number, callMs: number, nowMs: number): void {
     this.#overloads ??= new Map();
     this.#overloads.set(classOf(deadlineMs), nowMs + this.#limit(deadlineMs, callMs) * callMs);
@@ -110,7 +114,7 @@ export class Admission {
     this.#pending -= 1;
     this.#lastLatencyMs = latencyMs;
     if (isUnhindered || latencyMs < this.#unhinderedMs) this.#unhinderedMs = latencyMs;
-    if (latencyMs > 2 * this.#unhinderedMs + BACKLOG_MS || this.#hasOverload(nowMs)) {
+    if (this.#metBacklog(latencyMs) || this.#hasOverload(nowMs)) {
       this.#backlog ??= new Throughput();
       this.#backlog.add(1, nowMs - this.#countedMs);
     } else this.#backlog = undefined;

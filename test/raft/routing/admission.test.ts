@@ -75,6 +75,17 @@ test("an overloaded node keeps its throughput when the round trip becomes longer
   expect((await offer(8, 3_000)).applied).toBeGreaterThan(0.8 * 1_200);
 });
 
+test("an overload continues while a node that has become faster still has a long backlog", async () => {
+  const { speed, offer } = cluster(4);
+  await offer(8, 4_000);
+  speed.perStep = 6;
+  await offer(6, 1_500);
+  speed.perStep = 4;
+  const tally = await offer(12, 2_000);
+  await offer(0, 2_000);
+  expect(tally.late).toBe(0);
+});
+
 test("a burst that fits its deadlines succeeds whole, also when it arrives gradually", async () => {
   const { offer } = cluster(4);
   const tally = await offer(8, 900);
