@@ -103,7 +103,7 @@ export class Proposals {
   /** How often calls were too late in this backlog. Those with no arrival in between count once. */
   #misses = 0;
   #hasArrivalSinceMiss = false;
-  /** Half a deadline after the last miss. */
+  /** Half a deadline after the last miss, or 0 if the leader has had spare capacity since. */
   #overloadEndsMs = 0;
   /** The longest deadline among those that were too late under sustained overload. */
   #missedDeadlineMs = 0;
@@ -139,6 +139,9 @@ export class Proposals {
       throw this.#refusal(tooManyWaiting(this.count, "proposals"));
     }
     this.#requireTime(callOptions);
+    // A leader that has run out of work is not overloaded, however recently it has refused a call.
+    if (this.#overloadEndsMs > 0 && this.#backlog === "none" && 2 * this.count < this.#window.size)
+      this.#overloadEndsMs = 0;
     const proposal = new Proposal(data, this, calls, callOptions);
     this.#bytes += data.length;
     this.#queuedWeight += ENTRY_WEIGHT + data.length;

@@ -157,6 +157,17 @@ test("an overload lasts although its refusals empty the queue for a moment", asy
   expect(applied).toBeGreaterThan(0.8 * 500);
 });
 
+test("bursts that fit do not keep an earlier overload going", async () => {
+  const { group, propose, offer, tally } = await leading({ commandMs: 10 });
+  await offer(300, 5, 2_000);
+  const bursts: Promise<string>[][] = [];
+  for (let nth = 0; nth < 5; nth += 1) {
+    bursts.push(propose(140, 2_000));
+    await group.clock.advance(1_600);
+  }
+  expect(await tally(bursts.slice(-2).flat())).toMatchObject({ applied: 280 });
+});
+
 test("a transfer of leadership does not overtake the proposals that wait for the window", async () => {
   const { group, node, propose, tally } = await leading({ commandMs: 10 });
   const calls = propose(300, 10_000);
