@@ -14,6 +14,8 @@ const WORK_PER_STEP = 16 * 1024;
 const RECORD_WORK = 256;
 /** A scan that yields to commands takes a quarter of the time while there are any. */
 const REST_PER_WORK = 3;
+/** A stalled process measures a long slice, and a rest delays its exit. */
+const MAX_REST_MS = 50;
 const IDLE_AFTER_MS = 50;
 
 /** Counts the replicas of a process, which share the time for scans. */
@@ -72,7 +74,7 @@ export class Scan {
     const pause = async (): Promise<void> => {
       const nowMs = clock.nowMs();
       if (stateMachine.appliedIndex !== appliedIndex) appliedAtMs = nowMs;
-      const restMs = REST_PER_WORK * (this.busyMs - busyMs);
+      const restMs = Math.min(REST_PER_WORK * (this.busyMs - busyMs), MAX_REST_MS);
       [appliedIndex, busyMs] = [stateMachine.appliedIndex, this.busyMs];
       if (nowMs < appliedAtMs + IDLE_AFTER_MS) await delay(clock, restMs);
       await lane.next();
