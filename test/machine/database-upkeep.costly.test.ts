@@ -178,7 +178,10 @@ test("a failure pauses a backfill at its row, and a corrected release continues"
   await expect(faulty.waitForBackfill("visit", { signal: AbortSignal.abort() })).rejects.toMatchObject({
     code: "aborted",
   });
-  await expect(faulty.waitForBackfill("visit", Object({ deadlineMs: 1 }))).rejects.toThrow("pass signal");
+  for (const options of [{ deadlineMs: 1 }, 5_000])
+    await expect(Reflect.apply(faulty.waitForBackfill, faulty, ["visit", options])).rejects.toThrow(
+      "pass { signal",
+    );
   current = visiting();
   const corrected = await cluster.restart(1);
   await corrected.waitForBackfill("visit");
@@ -203,7 +206,7 @@ test("a backfill empties a table, and one that adds rows to its own table ends",
 });
 
 test.each<[string, Backfill<typeof plain>["apply"], string]>([
-  ["returns a value", (_, [, job]) => Object(job).due, "put the row instead"],
+  ["returns a value", (_, [, job]) => job, "put the row instead"],
   ["inserts a row ahead of itself", ({ jobs }, [key, job]) => jobs.put(key + 0.5, job), "the row 0.5"],
 ])("a backfill that %s pauses without effect", async (_, apply, problem) => {
   const machine = withBackfill({ table: "jobs", apply });
@@ -216,6 +219,27 @@ test.each<[string, Backfill<typeof plain>["apply"], string]>([
     { state: "paused", rows: 0, failure: { error: expect.stringContaining(problem) } },
   ]);
   expect(node.state).toEqual(before);
+});
+
+test.each<[string, Backfill<typeof plain>["apply"]]>([
+  ["returns the value of a condition", ({ jobs }, [key, job]) => job.due && jobs.put(key, job)],
+  ["replaces a later row", ({ jobs }, [, job]) => jobs.delete(1) && jobs.put(1, job)],
+  [
+    "deletes its own scratch row",
+    ({ jobs }, [key, job]) => {
+      jobs.put(key + 0.5, job);
+      jobs.delete(key + 0.5);
+    },
+  ],
+])("a backfill that %s completes", async (_, apply) => {
+  const machine = withBackfill({ table: "jobs", apply });
+  await using cluster = await testCluster({ machine, upgradeFrom: withoutIndex, size: 1, logger: SILENT });
+  await cluster.node(1).commands.write(manyJobs.slice(0, 2));
+  const node = await cluster.upgrade(1);
+  await cluster.tick(20);
+  expect(backfillStatuses(Object(node.machine.database).catalog, ["1"])).toMatchObject([
+    { state: "complete", rows: 2 },
+  ]);
 });
 
 test("a backfill ends although commands insert rows ahead of it faster than one batch visits them", async () => {

@@ -12,7 +12,7 @@ import { type Catalog, CatalogReader, isAheadOfUpkeep } from "./catalog.js";
 import { indexRecordOf } from "./index-records.js";
 import { requiringIndexes } from "./unfinished-index.js";
 
-interface Write {
+export interface Write {
   readonly key: string;
   readonly value: string | undefined;
   readonly before: string | undefined;

@@ -13,6 +13,7 @@ import { Upkeep, type UpkeepParts } from "../database/upkeep/upkeep.js";
 import { DATABASE_VERSION } from "../formats.js";
 import { unvalidatedCodec } from "../input.js";
 import type { CompiledCommand } from "../machine.js";
+import { isObject } from "../object-kinds.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import type { CommandRoute } from "./command-request.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
@@ -105,9 +106,9 @@ export async function waitForBackfill(
   name: string,
   options: BackfillWaitOptions,
 ): Promise<void> {
+  if (!isObject(options) || Reflect.get(options, "deadlineMs") !== undefined)
+    throw invalid("waitForBackfill takes no deadline: pass { signal: AbortSignal.timeout(ms) }");
   const signal = checkedSignal(options.signal, invalid);
-  if ("deadlineMs" in options)
-    throw invalid("waitForBackfill has no deadlineMs: pass signal: AbortSignal.timeout(ms)");
   if (database?.schema.backfills.has(name) !== true)
     throw invalid(`this release declares no backfill named ${shown(name)}`);
   const isComplete = (): boolean => findBackfill(database.catalog, name)?.isComplete === true;

@@ -16,6 +16,7 @@ import {
 } from "../catalog.js";
 import { indexPrefix, indexRecordOf } from "../index-records.js";
 import { requireNoPromise } from "../run-handler.js";
+import type { Write } from "../transaction.js";
 import { cursorOver, runBatch, type UpkeepContext } from "./batch.js";
 import type { UpkeepCommand } from "./commands.js";
 import { isDeclared } from "./plan.js";
@@ -91,15 +92,16 @@ function continueBackfill(name: string, context: UpkeepContext): void {
     const { savepoint } = transaction;
     const result = transaction.run(() => backfill.apply(tables, row, { now, index }));
     requireNoPromise(result);
-    // An arrow function returns the boolean of `delete`.
-    if (result !== undefined && typeof result !== "boolean")
+    // An arrow function may return the boolean of `delete`, or the condition in front of a `put`.
+    if (result && result !== true)
       throw new TypeError("apply returned a value, which has no effect: put the row instead");
-    const created = transaction
+    const ahead = transaction
       .writesSince(savepoint)
-      .find((write) => write.before === undefined && write.key > key && isAhead(from, write.key));
+      .filter((write) => write.key > key && isAhead(from, write.key));
+    const created = ahead.length > 0 ? createdKeyIn(ahead) : undefined;
     if (created !== undefined)
       throw new RangeError(
-        `apply has created the row ${keyText(decodeKey(created.key, prefix.length))}, which it would then visit too: put new keys into another table`,
+        `apply has created the row ${keyText(decodeKey(created, prefix.length))}, which it would then visit too: put new keys into another table`,
       );
   });
   let progress: StoredBackfill = { name, table, isComplete: isLast, cursor };
@@ -117,4 +119,13 @@ function continueBackfill(name: string, context: UpkeepContext): void {
     ...catalog,
     backfills: [...catalog.backfills.filter((other) => other.name !== name), progress],
   };
+}
+
+/** Returns a key that has a record after the writes, but had none before them. */
+function createdKeyIn(writes: readonly Write[]): string | undefined {
+  const first = new Map<string, Write>();
+  for (const write of writes) if (!first.has(write.key)) first.set(write.key, write);
+  const last = new Map(writes.map(({ key, value }) => [key, value]));
+  return [...first.values()].find(({ key, before }) => before === undefined && last.get(key) !== undefined)
+    ?.key;
 }
