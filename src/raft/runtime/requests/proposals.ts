@@ -239,7 +239,7 @@ export class Proposals {
     throw this.#refusal(
       overloaded(
         `the state machine needs about ${waitMs} ms for the ${this.count} queued proposals, and this one has a ` +
-          `deadline of ${deadlineMs} ms`,
+          `deadline of ${Math.round(deadlineMs)} ms`,
       ),
     );
   }
