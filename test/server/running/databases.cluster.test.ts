@@ -236,6 +236,39 @@ test.each<[string, Machine, boolean]>([
   },
 );
 
+// Each folder has the deposits 1, 2 and 4. A snapshot and the move follow the first one, and the others are only in the log.
+test.each(["database", "durable-to-database", "memory-to-database"])(
+  "the folder %s of format 5 opens with its rows, keys and changes",
+  async (name) => {
+    const nodes = await nodesOf(1);
+    const dataDir = releasedFolder(5, name);
+    for (const balance of [7, 15]) {
+      const replica = await nodes.embed(1, asDatabase(), { dataDir });
+      const keyed = (amount: number, idempotencyKey: string) =>
+        replica.commands.deposit({ name: "ada", amount }, { idempotencyKey });
+      expect(await replica.queries.balance("ada")).toBe(balance);
+      await Promise.all([keyed(1, "first"), keyed(4, "last"), keyed(8, "new")]);
+      await expect(keyed(5, "last")).rejects.toThrow("already used");
+      expect(await replica.queries.balance("ada")).toBe(15);
+      if (name !== "database") continue;
+      const changes = replica.changes({ after: 1n });
+      for (const value of [100, 300, 700, 1_500])
+        expect((await changes.next()).value?.rows).toMatchObject([{ key: "ada", value }]);
+    }
+  },
+);
+
+// The backfill has visited the job "a", and is paused at "b". The job "d" was added after it began, and is only in the log.
+test("a folder of format 5 keeps its index, and its backfill continues where it has paused", async () => {
+  const nodes = await nodesOf(1);
+  const replica = await nodes.embed(1, withIndex("mail"), { dataDir: releasedFolder(5, "paused-backfill") });
+  await replica.waitForBackfill("see");
+  expect(await replica.queries.keysIn("mail")).toEqual(["a", "d"]);
+  expect(await replica.queries.keysIn("x".repeat(1_000))).toEqual(["c"]);
+  const seen = await replica.read(({ state }) => Array.from(state.jobs.range(), ([, job]) => job.isSeen));
+  expect(seen).toEqual([true, true, true, undefined]);
+});
+
 test("a follower that forwards no commands still gets its index, and keeps it when it is recovered alone", async () => {
   const nodes = await nodesOf(3);
   const options = { members: nodes.members, forwarding: "refuse" };

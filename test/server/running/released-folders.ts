@@ -6,7 +6,7 @@ import { gunzipSync } from "node:zlib";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
 /** Returns a copy of a folder that the last version with this format wrote. */
-export function releasedFolder(format: 1 | 2 | 3 | 4, name: string): string {
+export function releasedFolder(format: 1 | 2 | 3 | 4 | 5, name: string): string {
   const root = temporaryFolder();
   const archive = readFileSync(new URL(`typed-format-${format}.json.gz`, import.meta.url));
   for (const [path, content] of Object.entries<string>(JSON.parse(String(gunzipSync(archive))))) {
