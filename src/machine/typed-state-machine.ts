@@ -14,6 +14,7 @@ import type {
 } from "../raft/runtime/ports.js";
 import { safeLogger } from "../raft/runtime/safe-logger.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
+import { emptyContext } from "../util/async-context.js";
 import { Lane } from "../util/lane.js";
 import { systemClock } from "../util/system-clock.js";
 import { runInSlices, type Work } from "../util/work.js";
@@ -217,6 +218,14 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     commands: readonly Command[],
     appliedIndex: LogIndex,
     maxResultBytes?: number,
+  ): readonly Uint8Array[] | Promise<readonly Uint8Array[]> {
+    return emptyContext().runInAsyncScope(() => this.#applyBatch(commands, appliedIndex, maxResultBytes));
+  }
+
+  #applyBatch(
+    commands: readonly Command[],
+    appliedIndex: LogIndex,
+    maxResultBytes: number | undefined,
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]> {
     const writable = this.#backend.whenWritable() ?? this.feeds.holdCommands();
     if (writable !== undefined)

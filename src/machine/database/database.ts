@@ -4,6 +4,7 @@ import { NO_BYTES } from "../../raft/core/messages.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { AppendPosition, Cancel, Command } from "../../raft/runtime/ports.js";
+import { type AsyncContext, emptyContext } from "../../util/async-context.js";
 import { DurableBackend } from "../durable/durable-backend.js";
 import { decodeEntry, type MachineEntry, Outcome } from "../entry-format.js";
 import { DATABASE_VERSION, formatWith, isSupportedFormat } from "../formats.js";
@@ -22,6 +23,8 @@ export class Database {
   catalog: Catalog = EMPTY_CATALOG;
   /** Only a node that leads needs one. */
   #evaluator: Evaluator | undefined;
+  /** The contexts of the calls that were made on this node, by their requests. */
+  readonly #callers = new WeakMap<Uint8Array, AsyncContext>();
   readonly #listeners = new Set<() => void>();
   #onMoveIn: ((index: LogIndex) => void) | undefined;
   readonly #movedIn = new Promise<LogIndex>((resolve) => {
@@ -85,6 +88,11 @@ export class Database {
     );
   }
 
+  /** Lets the schema and the handler of a request run in the context of its caller, if this node evaluates it. */
+  setCaller(request: Uint8Array, context: AsyncContext): void {
+    this.#callers.set(request, context);
+  }
+
   /** See `StateMachine.evaluate`. */
   evaluate(data: Uint8Array, position: AppendPosition): Uint8Array | Promise<void> {
     if (startsAsWrites(data)) throw invalid("only the leader can create an entry with writes");
@@ -92,7 +100,9 @@ export class Database {
     if (request?.kind !== "command" || request.parsedBy !== DATABASE_VERSION) return data;
     if (!this.isActive) throw new RaftNodeError("proposalDropped", "the state is not a database yet");
     this.#evaluator ??= new Evaluator({ ...this.parts, backend: this.#backend });
-    return this.#evaluator.evaluate(request, data, position);
+    const caller = isUpkeep(request.name) ? undefined : this.#callers.get(data);
+    const evaluator = this.#evaluator;
+    return (caller ?? emptyContext()).runInAsyncScope(() => evaluator.evaluate(request, data, position));
   }
 
   /** Returns the outcome, or undefined if the bytes are no entry. It runs none of the user's code. */

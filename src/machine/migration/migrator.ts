@@ -10,6 +10,7 @@ import { versionLabel } from "../../protocol/machine-version.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Clock, CommandFormats, FormatProposer, Logger } from "../../raft/runtime/ports.js";
+import { emptyContext } from "../../util/async-context.js";
 import { Lane } from "../../util/lane.js";
 import { messageOf } from "../../util/thrown.js";
 import { runInSlices, type Work } from "../../util/work.js";
@@ -92,7 +93,7 @@ export class Migrator implements CommandFormats {
       else if (version < target.since)
         throw new RaftNodeError("proposalDropped", "a member runs a later version of `previous`");
       else if (target.migrate === undefined) await this.#moveIn(leader);
-      else await this.#lead(target, leader);
+      else await emptyContext().runInAsyncScope(() => this.#lead(target, leader));
     }
   }
 

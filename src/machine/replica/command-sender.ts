@@ -7,6 +7,7 @@ import type { StateCallOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../raft/runtime/outcomes.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
+import { currentContext } from "../../util/async-context.js";
 import { tryAsync } from "../../util/try-async.js";
 import {
   type CommandId,
@@ -40,7 +41,7 @@ export interface CommandOptions extends StateCallOptions {
 
 type SentCommand = Pick<CompiledCommand, "name" | "since" | "input">;
 
-type Versions = Pick<TypedStateMachine, "machine" | "commandFormats" | "migrationFailure">;
+type Versions = Pick<TypedStateMachine, "machine" | "database" | "commandFormats" | "migrationFailure">;
 
 /** The parts of a command's entry that all of its attempts share. */
 interface Contents {
@@ -173,6 +174,7 @@ export class CommandSender {
       hasFeature(format, "parsedBy") ? definition.since : undefined,
     );
     const entry = encodeCommand(id, setup.nowMs(), contents.key, name, payload);
+    versions.database?.setCaller(entry, currentContext());
     return this.route.attempt(entry, request).then((applied) => this.#resultOf(request, name, applied));
   }
 

@@ -2,6 +2,7 @@
 
 import type { Term } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { currentContext } from "../../util/async-context.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { SerialQueue } from "../../util/serial-queue.js";
@@ -54,6 +55,7 @@ export function whileLeader(port: Port, health: TaskHealth, sender: Sender, work
   const { node } = port;
   let current: { readonly term: Term; readonly controller: AbortController } | undefined;
   const runs = new SerialQueue();
+  const caller = currentContext();
 
   const abort = (reason: string): void => {
     current?.controller.abort(new RaftNodeError("aborted", reason));
@@ -71,7 +73,7 @@ export function whileLeader(port: Port, health: TaskHealth, sender: Sender, work
     senders.set(signal, sender);
     void runs.add(() => runInTerm(port, health, work, term, signal).finally(() => health.ended(signal)));
   };
-  const unsubscribe = node.on("role", followLeadership);
+  const unsubscribe = node.on("role", () => caller.runInAsyncScope(followLeadership));
   followLeadership();
 
   const close = (): Promise<void> => {
