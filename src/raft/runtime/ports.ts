@@ -228,6 +228,12 @@ export interface StateMachine {
     | undefined;
 
   /**
+   * If true, a leader whose disk is full passes commands to `evaluate` instead of refusing them. That method must then refuse those
+   * that add data: see `AppendPosition.mustNotGrow`. Default: false.
+   */
+  readonly evaluatesWhenFull?: boolean | undefined;
+
+  /**
    * A counter that a long, asynchronous `apply` increments as it works. The call is reported as hanging only if the counter stays
    * the same for `hangTimeoutMs`. If absent, the whole call must end within that time.
    */
@@ -328,6 +334,8 @@ export interface AppendPosition {
   readonly term: Term;
   /** The size limit of the entry's data. */
   readonly maxBytes: number;
+  /** True if the disk is full and the command is not `essential`. If it adds data, throw the `RaftNodeError` `noSpace`. */
+  readonly mustNotGrow?: boolean | undefined;
 }
 
 /** The group for which a state was written. */

@@ -397,6 +397,7 @@ export class Runtime implements NodeContext {
       commandMs: () => this.#applier.commandMs,
       checkProposal: (command) => stateMachine.checkProposal?.(command),
       evaluate: stateMachine.evaluate?.bind(stateMachine),
+      evaluatesWhenFull: stateMachine.evaluatesWhenFull,
     });
   }
 

@@ -40,10 +40,10 @@ export class Evaluation {
   }
 
   /** Returns the data of the next entry, the reason for a refusal, or a promise that resolves when to ask again. */
-  next(command: Uint8Array): Uint8Array | RaftNodeError | Promise<void> {
+  next(command: Uint8Array, mustNotGrow: boolean): Uint8Array | RaftNodeError | Promise<void> {
     const { raft, maxBytes } = this;
     try {
-      const data = this.evaluate(command, { index: this.#index, term: raft.term, maxBytes });
+      const data = this.evaluate(command, { index: this.#index, term: raft.term, maxBytes, mustNotGrow });
       if (data instanceof Promise) return data;
       this.#index += 1n;
       this.#uncommittedBytes += data.length;

@@ -56,6 +56,7 @@ export interface ProposalsOptions {
   /** Throws if the state machine refuses a command. */
   readonly check?: ((command: Uint8Array) => void) | undefined;
   readonly evaluate?: Evaluate | undefined;
+  readonly evaluatesWhenFull?: boolean | undefined;
 }
 
 /** A pending proposal. The same object is the input to the core and the hooks of its call. */
@@ -67,6 +68,8 @@ class Proposal implements CallHooks {
   trace: ProposalTrace | undefined;
   /** The data of the entry: the command, unless the state machine has evaluated it. */
   data: Uint8Array;
+  /** See `AppendPosition.mustNotGrow`. */
+  mustNotGrow = false;
 
   constructor(
     readonly command: Uint8Array,
@@ -134,7 +137,9 @@ export class Proposals {
     const { calls, space } = this.context;
     this.#validate(data);
     this.options.check?.(data);
-    if (space === "exhausted" || (space === "full" && callOptions?.essential !== true)) throw noSpace(space);
+    const mustNotGrow = space === "full" && callOptions?.essential !== true;
+    if (space === "exhausted" || (mustNotGrow && this.options.evaluatesWhenFull !== true))
+      throw noSpace(space);
     if (this.count >= maxPending || this.#bytes + data.length > maxPendingBytes) {
       throw this.#refusal(tooManyWaiting(this.count, "proposals"));
     }
@@ -143,6 +148,7 @@ export class Proposals {
     if (this.#overloadEndsMs > 0 && this.#backlog === "none" && 2 * this.count < this.#window.size)
       this.#overloadEndsMs = 0;
     const proposal = new Proposal(data, this, calls, callOptions);
+    proposal.mustNotGrow = mustNotGrow;
     this.#bytes += data.length;
     this.#queuedWeight += ENTRY_WEIGHT + data.length;
     this.#entries.add(proposal);
@@ -280,7 +286,7 @@ export class Proposals {
 
   /** Returns whether the proposal is to be appended now. */
   #evaluate(proposal: Proposal, evaluation: Evaluation): boolean {
-    const result = evaluation.next(proposal.command);
+    const result = evaluation.next(proposal.command, proposal.mustNotGrow);
     if (result instanceof Promise) {
       this.#entries.setAside(proposal);
       result.then(

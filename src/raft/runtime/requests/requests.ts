@@ -22,6 +22,8 @@ export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex
   readonly checkProposal?: (command: Uint8Array) => void;
   /** See `StateMachine.evaluate`. */
   readonly evaluate?: Evaluate | undefined;
+  /** See `StateMachine.evaluatesWhenFull`. */
+  readonly evaluatesWhenFull?: boolean | undefined;
 }
 
 export class Requests {
@@ -44,6 +46,7 @@ export class Requests {
       appliedIndex: appliedIndex(),
       check: options.checkProposal,
       evaluate: options.evaluate,
+      evaluatesWhenFull: options.evaluate !== undefined && options.evaluatesWhenFull === true,
       traceProposal: settings.traceProposal,
     });
     this.confChanges = new ConfChanges(context);
