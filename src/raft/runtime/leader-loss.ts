@@ -5,11 +5,14 @@
 // | the transport reports the leader's process as down | immediately; with lease reads, after the lease |
 // | the leader of a group that has slept is silent | an election timeout after its last message |
 // | the leader of such a group says that it has stopped | immediately |
+//
+// During an `ElectionGrace`, silence counts only once the grace has passed.
 
 import type { Message } from "../../gen/eraftpb_pb.js";
 import { leaderOf } from "../core/raft/state.js";
 import type { RawNode } from "../core/raw-node.js";
 import { NO_NODE, type NodeId, type Term } from "../core/types.js";
+import type { ElectionGrace } from "./election-grace.js";
 import { isLeaderMessage } from "./message-kinds.js";
 import type { RaftNodeOptions } from "./options.js";
 import type { Clock, PeerLiveness, PeerTransport } from "./ports.js";
@@ -24,6 +27,8 @@ export interface LeaderLossDetectorParts {
   readonly clock: Pick<Clock, "nowMs">;
   /** See `PeerTransport.isDown`. */
   readonly isDown: (id: NodeId) => boolean;
+  /** Returns how much longer than usual a leader may be silent. */
+  readonly graceMs: (leader: NodeId) => number;
   readonly liveness?: Pick<PeerLiveness, "isAlive"> | undefined;
   /** See `RaftNodeOptions.preferredLeader`. */
   readonly preferredLeader?: ((candidates: readonly NodeId[]) => NodeId | undefined) | undefined;
@@ -36,6 +41,7 @@ export function createLeaderLossDetector(
   { options, settings }: { readonly options: RaftNodeOptions; readonly settings: NodeSettings },
   node: RawNode,
   transport: Pick<PeerTransport, "isDown">,
+  grace: Pick<ElectionGrace, "ms">,
 ): LeaderLossDetector {
   const { id, liveness, preferredLeader, fastFailover = true } = options;
   const { clock, config, electionTimeoutMs, leaseMs } = settings;
@@ -47,6 +53,8 @@ export function createLeaderLossDetector(
     node,
     clock,
     isDown,
+    // A crash ends the grace even without fast failover.
+    graceMs: (leader) => (grace.ms === 0 || transport.isDown?.(leader) === true ? 0 : grace.ms),
     liveness,
     preferredLeader,
     electionTimeoutMs,
@@ -59,8 +67,19 @@ export class LeaderLossDetector {
   #named: { readonly successor: NodeId; readonly term: Term } | undefined;
   #lastContactMs = 0;
   #isLeaderSilent = false;
+  /** The leader of a sleeping group sends nothing, so its silence begins when its process is lost. */
+  #lostMs: number | undefined;
 
   constructor(private readonly parts: LeaderLossDetectorParts) {}
+
+  /** Whether this node still waits for a leader that may be running a slow command. Its election clock stands still meanwhile. */
+  get isInGrace(): boolean {
+    const { node, clock, graceMs } = this.parts;
+    const { role } = node.raft;
+    if (role.kind !== "follower" || role.leader === NO_NODE) return false;
+    const waitMs = graceMs(role.leader);
+    return waitMs > 0 && clock.nowMs() - (this.#lostMs ?? this.#lastContactMs) < waitMs;
+  }
 
   nameSuccessor(successor: NodeId): void {
     this.#named = { successor, term: this.parts.node.raft.term };
@@ -71,16 +90,19 @@ export class LeaderLossDetector {
     if (!isFromLeader(this.parts.node, message)) return;
     this.#lastContactMs = this.parts.clock.nowMs();
     this.#isLeaderSilent = false;
+    this.#lostMs = undefined;
   }
 
   /** Called when `PeerLiveness` has lost contact with the leader's process. */
   leaderLost(): void {
     this.#isLeaderSilent = true;
+    this.#lostMs ??= this.parts.clock.nowMs();
   }
 
   /** Called when `PeerLiveness` is in contact with the leader's process again. */
   leaderReturned(): void {
     this.#isLeaderSilent = false;
+    this.#lostMs = undefined;
   }
 
   /** Called when the leader reports that it has stopped, which also ends its lease. */
@@ -96,7 +118,8 @@ export class LeaderLossDetector {
     if (role.kind !== "follower" || role.leader === NO_NODE) return;
     let waitMs: number;
     if (isDown(role.leader)) waitMs = LEASE_MARGIN * leaseMs;
-    else if (this.#isLeaderSilent && this.#namedSuccessor !== undefined) waitMs = electionTimeoutMs;
+    else if (this.#isLeaderSilent && this.#namedSuccessor !== undefined && !this.isInGrace)
+      waitMs = electionTimeoutMs;
     else return;
     // The evidence can be wrong. The lease that this node helped to grant began before the leader's last message (decision 0010).
     if (clock.nowMs() - this.#lastContactMs >= waitMs) this.#report();

@@ -10,6 +10,7 @@ import { GroupQueue } from "../shared/group-queue.js";
 import { Comparison } from "./comparison/comparison.js";
 import { completeComparison } from "./comparison/options.js";
 import { Standing } from "./comparison/standing.js";
+import { ElectionGrace } from "./election-grace.js";
 import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
 import { ApplyLag } from "./health/apply-lag.js";
@@ -79,6 +80,7 @@ export class Runtime implements NodeContext {
   readonly #ticker: Ticker;
   readonly #loop: ReadyLoop;
   readonly #leaderLoss: LeaderLossDetector;
+  readonly #grace: ElectionGrace;
   readonly #feed: CoreFeed;
   readonly #spaceMonitor: SpaceMonitor;
   #resolveFatal: (error: Error) => void = () => {};
@@ -118,6 +120,7 @@ export class Runtime implements NodeContext {
       notifyRemovedMs: electionTimeoutMs,
       liveness: options.liveness,
     });
+    this.#grace = new ElectionGrace(clock, electionTimeoutMs);
     this.requests = this.#makeRequests();
     const automaticTransfer = new AutomaticTransfer(this, this.requests.transfers);
     this.#health = new Health(this, {
@@ -158,7 +161,7 @@ export class Runtime implements NodeContext {
     });
     this.#spaceMonitor = new SpaceMonitor(this, automaticTransfer);
     this.#loop = this.#makeLoop();
-    this.#leaderLoss = createLeaderLossDetector(this, this.#node, this.#transport);
+    this.#leaderLoss = createLeaderLossDetector(this, this.#node, this.#transport, this.#grace);
     this.sleep = queue && this.#makeSleep(queue);
     this.#feed = this.#makeFeed();
   }
@@ -396,7 +399,7 @@ export class Runtime implements NodeContext {
       maxCommandBytes: () => this.#maxCommandBytes,
       commandMs: () => this.#applier.commandMs,
       checkProposal: (command) => stateMachine.checkProposal?.(command),
-      evaluate: stateMachine.evaluate?.bind(stateMachine),
+      evaluate: stateMachine.evaluate && this.#grace.timed(stateMachine.evaluate.bind(stateMachine)),
       evaluatesWhenFull: stateMachine.evaluatesWhenFull,
     });
   }

@@ -21,7 +21,7 @@ export interface CoreFeedParts {
   readonly node: RawNode;
   readonly inbox: Inbox;
   readonly gate: MessageGate;
-  readonly leaderLoss: Pick<LeaderLossDetector, "check" | "received">;
+  readonly leaderLoss: Pick<LeaderLossDetector, "check" | "received" | "isInGrace">;
   readonly loop: Pick<ReadyLoop, "acceptsEntries" | "received" | "wakeAfterWrite">;
   readonly ticker: Ticker;
   readonly requests: Requests;
@@ -86,11 +86,11 @@ export class CoreFeed {
   }
 
   #feedTicks(): void {
-    const { node, ticker, sleep } = this.parts;
+    const { node, ticker, sleep, leaderLoss } = this.parts;
     if (this.#beforeTicks > 0) return;
     for (let due = ticker.take(); due > 0 && sleep?.isAsleep !== true; due -= 1) {
       this.context.metrics.count("ticks");
-      node.tick();
+      if (!leaderLoss.isInGrace) node.tick();
       this.parts.comparison?.ticked();
       sleep?.ticked();
     }

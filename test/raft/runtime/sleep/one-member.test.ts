@@ -49,6 +49,7 @@ class Member {
       clock,
       liveness,
       isDown: () => false,
+      graceMs: () => 0,
       electionTimeoutMs: ELECTION_MS,
       leaseMs: 0,
     });
