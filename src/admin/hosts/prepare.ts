@@ -13,6 +13,7 @@ import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 import { type HostSurvey, isInProgress } from "../diagnosis/check-placement.js";
 import { spanClusters } from "../diagnosis/clusters.js";
+import { isClosedGroup0 } from "../diagnosis/group-view.js";
 import { type ClusterProcess, type ClusterState, clusterStateOf } from "./cluster-state.js";
 import {
   commandOf,
@@ -245,7 +246,31 @@ async function withNewcomer(
   }
   const found = await findProcess(state, id, address, connection);
   const entry = state.processes.get(id)?.entry ?? found.entry;
-  return withEntry(state, { ...found, entry }, { address, state: ProcessState.ACTIVE });
+  const informed = state.processes.has(id) ? state : await withClosedGroup0(state, found, connection);
+  return withEntry(informed, { ...found, entry }, { address, state: ProcessState.ACTIVE });
+}
+
+/** A cluster forgets a process that has left its last group, so only the process can say that it cannot return to group 0. */
+async function withClosedGroup0(
+  state: ClusterState,
+  { entry: { id }, address }: ClusterProcess,
+  { dialer, deadlineMs: timeoutMs }: Connection,
+): Promise<ClusterState> {
+  const { groups: own } = await createClient(RaftHostService, dialer.dial(address))
+    .groups({ limit: 1 }, { timeoutMs })
+    .catch((error: unknown) => {
+      throw unreachableNewcomer(id, address, error);
+    });
+  const groups = state.groups.map((group) =>
+    group.id === 0n && group.reports.every(({ processId }) => processId !== id)
+      ? { ...group, reports: [...group.reports, ...own.filter(isClosedGroup0)] }
+      : group,
+  );
+  return { ...state, groups };
+}
+
+function unreachableNewcomer(id: NodeId, address: string, error: unknown): HostOperationError {
+  return refused(`node ${id} cannot be reached at ${problemOf(error, address)}`, remedy("startNewcomer", id));
 }
 
 async function findProcess(
@@ -257,10 +282,7 @@ async function findProcess(
   const { processes } = await createClient(RaftHostService, dialer.dial(address))
     .processes({ onlyAsked: true }, { timeoutMs })
     .catch((error: unknown) => {
-      throw refused(
-        `node ${id} cannot be reached at ${problemOf(error, address)}`,
-        remedy("startNewcomer", id),
-      );
+      throw unreachableNewcomer(id, address, error);
     });
   const [{ metrics, zone = "" } = {}] = processes;
   if (metrics?.id !== id || metrics.clusterId !== clusterId)

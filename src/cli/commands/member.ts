@@ -98,7 +98,7 @@ function addAdd(command: Command, output: Output): void {
       const scope = await scopeOf(options, "group0IfSeen");
       await changeMembers(scopeOfNewcomer(scope, id), options, output, {
         operation: { type: "add", id, address },
-        joining: [id],
+        joining: [{ id, address }],
         inGroup: (client) => client.addLearner(id, address, { force }),
       });
     });
@@ -186,7 +186,7 @@ function addCommandsForAll(command: Command, output: Output): void {
       const members = [...toMembers(voters, false), ...toMembers(learners, true)];
       await changeMembers(await scopeOf(options, "group0"), options, output, {
         operation: { type: "set", members: listed, shrink },
-        joining: members.map(({ id }) => id),
+        joining: members,
         needsOneGroup: force || learners.length > 0,
         inGroup: (client) => client.changeMembership(members, { force }),
       });
@@ -240,7 +240,7 @@ function addReplace(command: Command, output: Output): void {
       };
       await changeMembers(await scopeOf(options, "process"), options, output, {
         operation: { type: "replace", id: oldId, newId, address },
-        joining: [newId],
+        joining: [{ id: newId, address }],
         inGroup: (client, endpoints) =>
           replaceMember(client, endpoints, replacement, { done, waiting }).finally(() => progress.clear()),
       });

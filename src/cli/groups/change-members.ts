@@ -1,9 +1,10 @@
 // Runs a `member` command in its scope, and prints the result.
 
+import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { isClosedGroup0 } from "../../admin/diagnosis/group-view.js";
 import { clusterStateOf, leftGroup0 } from "../../admin/hosts/cluster-state.js";
 import type { HostOperation } from "../../admin/hosts/operation.js";
-import type { ClusterMembers, PlacementClient } from "../../client/client.js";
+import type { ClusterMember, ClusterMembers, PlacementClient } from "../../client/client.js";
 import { GroupState, ProcessState } from "../../gen/service_pb.js";
 import { factsOfResponse } from "../../protocol/connect-errors.js";
 import type { NodeId } from "../../raft/core/types.js";
@@ -15,6 +16,7 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 import { memberAdmin } from "../member-replace.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 import { deleteRemoved, type OperationOptions, operate, refuseDryRun } from "./host-operation.js";
+import { survey } from "./query-host.js";
 import { announce, type Scope, scopeOf, within } from "./scope.js";
 
 export interface MemberChange {
@@ -24,9 +26,14 @@ export interface MemberChange {
   inGroup(client: PlacementClient, endpoints: readonly string[]): Promise<ClusterMembers>;
   /** True if a flag was given that has no meaning for all groups. */
   readonly needsOneGroup?: boolean;
-  /** The nodes that `inGroup` makes members. */
-  readonly joining?: readonly NodeId[];
+  /** The nodes that `inGroup` makes members. The address of a current member may be empty. */
+  readonly joining?: readonly Joining[];
 }
+
+type Joining = Pick<ClusterMember, "id" | "address">;
+
+/** The check of a joining node is optional, and this machine may have no route to its address. */
+const JOINING_DEADLINE_MS = 3_000;
 
 /** @throws CommandError unless the change is complete */
 export async function changeMembers(
@@ -62,19 +69,41 @@ export async function changeMembers(
 async function refuseReturnToGroup0(
   scope: Scope,
   options: ClientOptions,
-  joining: readonly NodeId[],
+  joining: readonly Joining[],
 ): Promise<void> {
   if (joining.length === 0 || (scope.kind === "group" && scope.id !== 0n)) return;
   // With --group, nobody has asked the nodes yet.
   const { group: _, ...wholeCluster } = options;
   const { host } = scope.kind === "group" && scope.host === undefined ? await scopeOf(wholeCluster) : scope;
   if (host === undefined) return;
-  const left = host.groups.filter(isClosedGroup0).map(({ processId }) => processId);
-  const returning = host.processes.find(({ id }) => joining.includes(id) && left.includes(id));
+  const views = [host, ...(await surveyUnknown(joining, host, wholeCluster))];
+  const returning = views
+    .flatMap(({ processes, groups }) =>
+      processes.filter(({ id }) => groups.some((group) => group.processId === id && isClosedGroup0(group))),
+    )
+    .find(({ id }) => joining.some((node) => node.id === id));
   if (returning === undefined) return;
   const fix = remedy("leftGroup0", returning.id, returning.address);
   const problem = `node ${returning.id} has left group 0, and cannot return to it`;
   throw new CommandError(ExitStatus.failed, `${problem}: ${adviceOf(fix)}`, "membershipRefused", fix);
+}
+
+/** Asks the joining nodes that the survey lacks, because a cluster forgets a process that has left its last group. */
+async function surveyUnknown(
+  joining: readonly Joining[],
+  host: HostSurvey,
+  options: ClientOptions,
+): Promise<HostSurvey[]> {
+  const { clusterId } = clusterStateOf(host);
+  const deadlineMs = Math.min(options.deadlineMs, JOINING_DEADLINE_MS);
+  const surveys = await Promise.all(
+    joining
+      .filter(({ id, address }) => address !== "" && !host.processes.some((known) => known.id === id))
+      .map(({ address }) => survey({ ...options, endpoints: [address], deadlineMs }, { id: 0n })),
+  );
+  return surveys.flatMap((own) =>
+    "failures" in own || clusterStateOf(own).clusterId !== clusterId ? [] : own,
+  );
 }
 
 /** The leader's refusals that end by themselves or once nodes run. */

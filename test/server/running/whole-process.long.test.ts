@@ -370,7 +370,8 @@ test("a process that has left group 0 adds a newer one to another group, and is 
 async function afterLeavingGroup0(groups: readonly number[]) {
   const addresses = await addressesFor(4);
   const hosts = await Promise.all(addresses.slice(0, 3).map((at) => startAt(at)));
-  const [first, third] = [byId(hosts, 1n), byId(hosts, 3n)];
+  const first = byId(hosts, 1n);
+  let third = byId(hosts, 3n);
   for (const id of groups) await (await createEverywhere(hosts, id))[2]?.write("started");
   const run = async (...args: readonly string[]) => {
     const { status, lines, notes } = await runInProcess(
@@ -381,23 +382,45 @@ async function afterLeavingGroup0(groups: readonly number[]) {
     return `${status}: ${[...lines, notes].join("\n")}`;
   };
   const repeat = (...args: readonly string[]) => expect.poll(() => run(...args)).toMatch(/^0/);
-  await repeat("member", "remove", "3", "--group", "0");
-  await expect.poll(() => third.host.groups()[0]?.state).toBe("removed");
-  await third.host.close();
-  await startAt(third.at, third.dataDir);
+  for (;;) {
+    // An attempt that has failed may still have taken effect.
+    await expect
+      .poll(() => run("member", "remove", "3", "--group", "0"))
+      .toMatch(/^0|node 3 is not a member/);
+    await expect.poll(() => third.host.groups()[0]?.state).toBe("removed");
+    await third.host.close();
+    third = await startAt(third.at, third.dataDir);
+    if (third.host.groups()[0]?.voters.length === 0) break;
+    // It was only told of its removal, so its replica still runs. No leader sends it the entry any more, unless it returns.
+    await repeat("member", "add", "3", third.at.address, "--group", "0");
+  }
   return { hosts, first, third, spare: addresses[3]?.address ?? "", run, repeat };
 }
 
 test("no command returns a process to group 0, but one that is sent there finds the group", async () => {
   const { first, third, spare, run, repeat } = await afterLeavingGroup0([0]);
   const { address } = third.at;
+  const runAtFirst = async (...args: readonly string[]) => {
+    const { status, lines, notes } = await runInProcess("member", ...args, "-e", first.at.address);
+    return `${status}: ${[...lines, notes].join("\n")}`;
+  };
+  // The members forget a removed node after an election timeout.
+  await expect
+    .poll(() => runAtFirst("list", "--all-groups"))
+    .toSatisfy((says: string) => says.startsWith("0") && !says.includes(address));
   for (const args of [
     ["add", "3", address],
     ["add", "3", address, "--group", "0"],
     ["replace", "2", "--with", `3=${address}`, "--group", "0"],
     ["set", "1", "2", "--learners", `3=${address}`],
-  ])
-    expect(await run("member", ...args)).toMatch(/^1: .*node 3 has left group 0.*add 3 \S+ --all-groups/s);
+  ]) {
+    const refusal = /^1: .*node 3 has left group 0.*add 3 \S+ --all-groups/s;
+    expect(await runAtFirst(...args)).toMatch(refusal);
+    expect(await run("member", ...args)).toMatch(refusal);
+  }
+  await expect
+    .poll(() => runAtFirst("replace", "2", "--with", `3=${address}`, "--dry-run"))
+    .toMatch(/^1: .*node 3 left group 0/s);
   await repeat("member", "add", "3", address, "--all-groups");
   expect(first.host.groups()[0]?.learners).toEqual([]);
   await startAt({ id: 4n, address: spare });
