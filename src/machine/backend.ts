@@ -20,6 +20,8 @@ export interface StateBackend<State> {
   readonly durableIndex: LogIndex;
   /** See `StateMachine.stateOwner`. A state in memory does not store it. */
   owner?: StateOwner | undefined;
+  /** The size of the file that holds the state, if there is one. */
+  readonly fileBytes?: number | undefined;
   /** Whether so many changes wait for the disk that the batch of commands should end. */
   readonly isFull?: boolean;
 

@@ -27,7 +27,7 @@ export function tableContents({ records, release }: PinnedRecords): StateContent
 /** Lists the records as they are, which is several times faster. It requires that every replica has received the same text. */
 export function storedContents({ records, release }: PinnedRecords): StateContents {
   const describe = ([key, text]: ContentRecord): ContentRecord => [pathOf(String(key)), text];
-  return { records, release, describe, format: "records 1", yieldsToCommands: true };
+  return { records, release, describe, format: "records 1" };
 }
 
 function pathOf(stored: string): string {

@@ -8,7 +8,9 @@ import { inBatches, RecordKind, type StateRecord } from "./records.js";
 
 const MAGIC = Buffer.from("RNMACH\x00\x01", "latin1");
 const LENGTHS_BYTES = 6;
-const CHUNK_BYTES = 256 * 1024;
+/** The sink takes at least one turn of the event loop for each chunk, and the turns of a busy program are long. */
+const CHUNK_BYTES = 1024 * 1024;
+const FIRST_CHUNK_BYTES = 64 * 1024;
 const END: StateRecord = ["", ""];
 
 /** Whether these are the first bytes of a typed machine's snapshot. */
@@ -36,11 +38,13 @@ export async function writeRecords(
     await runInBackground(writer.addAll(batch), clock);
     for (const chunk of writer.takeChunks()) await sink(chunk);
   }
+  writer.endChunk();
+  for (const chunk of writer.takeChunks()) await sink(chunk);
 }
 
 class RecordWriter {
   #chunks: Buffer[] = [];
-  #buffer = Buffer.allocUnsafe(CHUNK_BYTES);
+  #buffer = Buffer.allocUnsafe(FIRST_CHUNK_BYTES);
   /** The part of the buffer that is not in `#chunks` yet. */
   #start = 0;
   #end = MAGIC.copy(this.#buffer);
@@ -63,9 +67,8 @@ class RecordWriter {
     }
   }
 
-  /** Returns at least one chunk, which may be empty: the sink notes the progress, and can cancel. */
+  /** Returns the complete chunks, or else an empty one: the sink notes the progress, and can cancel. */
   takeChunks(): Buffer[] {
-    this.#endChunk();
     return this.#chunks.length === 0 ? [Buffer.alloc(0)] : this.#chunks.splice(0);
   }
 
@@ -81,7 +84,7 @@ class RecordWriter {
   #writePieces(): void {
     if (this.#pieces.length === 0) return;
     this.#write(RecordKind.state, "", this.#joinedBytes);
-    this.#endChunk();
+    this.endChunk();
     this.#chunks = this.#chunks.concat(this.#pieces.splice(0));
   }
 
@@ -90,7 +93,7 @@ class RecordWriter {
     const valueBytes = Buffer.byteLength(value);
     const recordBytes = LENGTHS_BYTES + key.length + valueBytes;
     if (this.#end + recordBytes > this.#buffer.length) {
-      this.#endChunk();
+      this.endChunk();
       this.#buffer = Buffer.allocUnsafe(Math.max(CHUNK_BYTES, recordBytes));
       this.#start = 0;
       this.#end = 0;
@@ -101,7 +104,7 @@ class RecordWriter {
     this.#end += buffer.write(value, this.#end);
   }
 
-  #endChunk(): void {
+  endChunk(): void {
     for (let at = this.#start; at < this.#end; at += CHUNK_BYTES)
       this.#chunks.push(this.#buffer.subarray(at, Math.min(at + CHUNK_BYTES, this.#end)));
     this.#start = this.#end;

@@ -73,9 +73,6 @@ export async function openMachine<Types extends MachineTypes>(
 
 const NOT_A_COMMAND = `${Outcome.invalid}the bytes are not a typed command: use replica.commands instead of write`;
 
-/** The node sizes a batch by the commands before it, which may have been much cheaper. */
-const MAX_BATCH_MS = 10;
-
 function reject<Code extends string, Details>(
   code: Code,
   message: string = code,
@@ -210,6 +207,11 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return this.#backend.inMemory;
   }
 
+  /** @internal */
+  get fileBytes(): number | undefined {
+    return this.#backend.fileBytes;
+  }
+
   get isWatched(): boolean {
     return this.feeds.size > 0;
   }
@@ -233,7 +235,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     const outcomes: Uint8Array[] = [];
     try {
       let bytes = 0;
-      const endMs = this.clock.nowMs() + MAX_BATCH_MS;
+      // The node sizes a batch by the commands before it, which may have been much cheaper.
+      const isOver = Lane.of(this.clock, "commands").slice();
       for (const command of commands) {
         const outcome = this.#applyEntry(command);
         if (outcome instanceof Promise) {
@@ -249,7 +252,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
         outcomes.push(outcome);
         bytes += outcome.length;
         if (maxResultBytes === undefined) continue;
-        if (bytes >= maxResultBytes || this.#backend.isFull === true || this.clock.nowMs() > endMs) break;
+        if (bytes >= maxResultBytes || this.#backend.isFull === true || isOver()) break;
       }
     } catch (error) {
       const isIntact = error instanceof RuntimeLimitExceeded && maxResultBytes !== undefined;
@@ -391,12 +394,12 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   /** The entry that ends format 1 copies a state in memory. */
   #setUpInSlices(entry: SetupEntry, index: LogIndex): Uint8Array | Promise<Uint8Array> {
-    const { clock } = this;
+    const lane = Lane.of(this.clock, "background");
     const pause = (): Promise<void> => {
       this.#setupSlices += 1;
-      return Lane.of(clock, "background").next();
+      return lane.next();
     };
-    const outcome = runInSlices(this.#setUp(entry), { clock, pause });
+    const outcome = runInSlices(this.#setUp(entry), { lane, pause });
     if (!(outcome instanceof Promise)) return outcome;
     this.#backend.advance(index - 1n);
     return outcome.then((bytes) => {

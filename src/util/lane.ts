@@ -1,5 +1,6 @@
-// Shares the turns of the event loop among any number of callers and groups. Each lane has a time budget per turn, so timers and
-// I/O run every few milliseconds, and no kind of work waits behind another kind. Within a lane, tasks run in arrival order.
+// The scheduler of a process. It shares the turns of the event loop among any number of callers and groups, so that timers and I/O
+// run every few milliseconds. Each kind of work has a lane with a budget per turn, in which tasks run in arrival order. Long work
+// asks its lane for a slice, and has no time limit of its own. See docs/decisions/0038.
 
 export interface WorkClock {
   /** The clock that this one wraps. Both share one budget. */
@@ -10,21 +11,23 @@ export interface WorkClock {
 }
 
 /**
- * Within these limits, a lane with a backlog gets as much time as the rest of the turn took. A command needs several turns, so they
- * stay short in a process that is otherwise idle.
+ * Work that has not waited gets `sliceMs`. A lane with a backlog gets as much time as the rest of the turn took, from `minMs` to
+ * `sliceMs`: a command needs several turns, so they stay short in a process that is otherwise idle.
  */
 const BUDGETS = {
-  commands: { minMs: 10, maxMs: 15 },
-  reads: { minMs: 2, maxMs: 5 },
-  /** The later slices of large responses. */
-  responses: { minMs: 5, maxMs: 5 },
-  feeds: { minMs: 1, maxMs: 10 },
-  background: { minMs: 1, maxMs: 5 },
+  /** The handlers of a database, and `apply`. */
+  commands: { minMs: 10, sliceMs: 10 },
+  reads: { minMs: 2, sliceMs: 5 },
+  /** Large responses, and the store's watches. */
+  responses: { minMs: 5, sliceMs: 5 },
+  feeds: { minMs: 1, sliceMs: 10 },
+  /** Snapshots, comparisons, migrations and cleaning. */
+  background: { minMs: 1, sliceMs: 5 },
 } as const;
 
 type LaneName = keyof typeof BUDGETS;
 
-/** In a busy program, the lanes in which callers wait share as much time as the program itself took, up to this. */
+/** In a busy program, the lanes with a backlog share as much time as the program itself took, up to this. */
 const MAX_MATCHED_MS = 100;
 
 /** A turn can serve this many tasks, plus twice as many as the last one did. */
@@ -65,7 +68,7 @@ export class Lane {
   private constructor(
     private readonly clock: WorkClock,
     private readonly process: Process,
-    private readonly budget: { readonly minMs: number; readonly maxMs: number },
+    private readonly budget: (typeof BUDGETS)[LaneName],
   ) {}
 
   static of(clock: WorkClock, name: LaneName): Lane {
@@ -77,10 +80,21 @@ export class Lane {
     return lane;
   }
 
+  /** The length of a slice, for work that has to be sized in advance. */
+  get sliceMs(): number {
+    return this.budget.sliceMs;
+  }
+
+  /** Begins a slice, and returns the function that tells whether it is over. Work that has waited gets the rest of the budget. */
+  slice(): () => boolean {
+    const endMs = this.#endMs ?? this.clock.nowMs() + this.sliceMs;
+    return () => this.clock.nowMs() >= endMs;
+  }
+
   /** Whether a task may start or continue without waiting. */
   get hasTime(): boolean {
     if (this.#endMs !== undefined) return this.clock.nowMs() < this.#endMs;
-    return this.#spentMs < this.budget.maxMs && this.#backlog === 0;
+    return this.#spentMs < this.sliceMs && this.#backlog === 0;
   }
 
   /** Like `hasTime`, for a caller that cannot see the end of its work. Everything until the next turn counts against the budget. */
@@ -120,7 +134,7 @@ export class Lane {
   /** Counts work that has run without waiting. */
   charge(durationMs: number): void {
     this.#spentMs += durationMs;
-    if (this.#spentMs >= this.budget.maxMs) this.#schedule();
+    if (this.#spentMs >= this.sliceMs) this.#schedule();
   }
 
   get #backlog(): number {
@@ -166,13 +180,13 @@ export class Lane {
   }
 
   #beginTurn(turn: Turn): void {
-    const { minMs, maxMs } = this.budget;
+    const { minMs, sliceMs } = this.budget;
     const nowMs = this.clock.nowMs();
     const othersMs = nowMs - turn.scheduledAtMs;
     // Lanes that matched each other's time would make every turn longer than the last.
     const programMs = othersMs - (this.process.servedMs - turn.servedBeforeMs);
     turn.startedAtMs = nowMs;
-    this.#endMs = nowMs + Math.max(minMs, Math.min(othersMs, maxMs), this.#shareOf(programMs));
+    this.#endMs = nowMs + Math.max(minMs, Math.min(othersMs, sliceMs), this.#shareOf(programMs));
     // A long backlog is not copied in every turn.
     if (this.#due.length <= this.#waiting.length) {
       this.#due = this.#waiting.reverse().concat(this.#due);
@@ -181,10 +195,8 @@ export class Lane {
   }
 
   #shareOf(programMs: number): number {
-    if (this.budget === BUDGETS.background) return 0;
     let sharing = 1;
-    for (const [name, lane] of this.process.lanes)
-      if (name !== "background" && lane !== this && lane.#backlog > 0) sharing += 1;
+    for (const lane of this.process.lanes.values()) if (lane !== this && lane.#backlog > 0) sharing += 1;
     return Math.min(programMs, MAX_MATCHED_MS) / sharing;
   }
 

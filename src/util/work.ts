@@ -6,8 +6,6 @@ export type { WorkClock };
 
 export type Work<T> = Generator<void, T, void>;
 
-/** How long work may hold the event loop at a time. */
-const SLICE_MS = 5;
 const ITEMS_PER_STEP = 1_024;
 
 /** Runs the work without a pause. */
@@ -25,14 +23,14 @@ export function* mapInSlices<T, R>(items: Iterable<T>, map: (item: T) => R): Wor
 }
 
 export interface SliceOptions {
-  readonly clock: Pick<WorkClock, "nowMs">;
-  /** Awaited between two slices. A rejection ends the work. */
-  readonly pause: () => Promise<void>;
+  readonly lane: Lane;
+  /** Awaited between two slices, and must include `lane.next()`, which is the default. A rejection ends the work. */
+  readonly pause?: () => Promise<void>;
   /** Ends a slice early. */
   readonly mustPause?: () => boolean;
 }
 
-/** Work that fits into one slice returns its result directly. */
+/** The first slice runs at once, and the others wait in the lane. Work that fits into one slice returns its result directly. */
 export function runInSlices<T>(work: Work<T>, options: SliceOptions): T | Promise<T> {
   const first = runSlice(work, options);
   return first.done === true ? first.value : runRemainingSlices(work, options);
@@ -41,20 +39,17 @@ export function runInSlices<T>(work: Work<T>, options: SliceOptions): T | Promis
 async function runRemainingSlices<T>(work: Work<T>, options: SliceOptions): Promise<T> {
   for (;;) {
     // Thrown into the work, so that its `finally` blocks run.
-    await options.pause().catch((error: unknown) => work.throw(error));
+    await (options.pause?.() ?? options.lane.next()).catch((error: unknown) => work.throw(error));
     const step = runSlice(work, options);
     if (step.done === true) return step.value;
   }
 }
 
-function runSlice<T>(
-  work: Work<T>,
-  { clock, mustPause }: Omit<SliceOptions, "pause">,
-): IteratorResult<void, T> {
-  const endMs = clock.nowMs() + SLICE_MS;
+function runSlice<T>(work: Work<T>, { lane, mustPause }: SliceOptions): IteratorResult<void, T> {
+  const isOver = lane.slice();
   for (;;) {
     const step = work.next();
-    if (step.done === true || clock.nowMs() >= endMs || mustPause?.() === true) return step;
+    if (step.done === true || isOver() || mustPause?.() === true) return step;
   }
 }
 
@@ -62,26 +57,14 @@ export interface Cancellable {
   readonly signal: AbortSignal;
 }
 
-/** Runs the work of a call. Its first slice runs at once, and the others take turns. @param call ends the work when it is cancelled */
+/** Runs the work of a call. @param call ends the work when it is cancelled */
 export function runInTurns<T>(work: Work<T>, clock: WorkClock, call?: Cancellable): T | Promise<T> {
-  const first = runSlice(work, { clock });
-  return first.done === true ? first.value : continueInLane(work, clock, Lane.of(clock, "responses"), call);
+  const lane = Lane.of(clock, "responses");
+  return runInSlices(work, { lane, pause: () => lane.runLater(() => call?.signal.throwIfAborted()) });
 }
 
 /** Runs work that many groups may start at once, such as a snapshot. Even its first step may have to wait for a later turn. */
-export function runInBackground<T>(work: Work<T>, clock: WorkClock, call?: Cancellable): T | Promise<T> {
+export function runInBackground<T>(work: Work<T>, clock: WorkClock): T | Promise<T> {
   const lane = Lane.of(clock, "background");
-  const mustPause = (): boolean => !lane.hasTime;
-  const first = mustPause() ? undefined : lane.runNow(() => runSlice(work, { clock, mustPause }));
-  return first?.done === true ? first.value : continueInLane(work, clock, lane, call);
-}
-
-function continueInLane<T>(
-  work: Work<T>,
-  clock: WorkClock,
-  lane: Lane,
-  call: Cancellable | undefined,
-): Promise<T> {
-  const pause = (): Promise<void> => lane.runLater(() => call?.signal.throwIfAborted());
-  return runRemainingSlices(work, { clock, pause, mustPause: () => !lane.hasTime });
+  return lane.run(() => runInSlices(work, { lane }));
 }

@@ -260,6 +260,70 @@ test("the file reuses its pages after lmdb has thrown in a scan", async () => {
   expect(statSync(join(dir, FILE)).size).toBeLessThan(10 * value.length);
 });
 
+/** Opens a store with 500 records, one or two to a page. */
+async function filledStore() {
+  const store = await LmdbRecordStore.open(temporaryFolder());
+  onTestFinished(() => store.close());
+  const records = Array.from({ length: 500 }, (_, at) => [`t${1_000 + 2 * at}`, "x".repeat(1_500)] as const);
+  await store.write(records, 1n);
+  return { store, records };
+}
+
+test("a pin yields the records of its moment, whatever is written while it is read", async () => {
+  const { store } = await filledStore();
+  const key = fc.integer({ min: 990, max: 2_010 }).map((at) => `t${at}`);
+  const changes = fc.array(fc.tuple(key, fc.option(fc.string(), { nil: undefined, freq: 2 })), {
+    size: "medium",
+  });
+  const steps = fc.array(fc.record({ reads: fc.nat(200), changes }), { minLength: 2, maxLength: 5 });
+  const property = fc.asyncProperty(key, steps, async (start, drawn) => {
+    const before = store.pin(start);
+    const expected = [...before.records];
+    before.release();
+    const { records, release } = store.pin(start);
+    const seen: unknown[] = [];
+    const iterator = records[Symbol.iterator]();
+    for (const { reads, changes } of [...drawn, { reads: 2_000, changes: [] }]) {
+      for (let count = 0; count < reads; count += 1) seen.push(iterator.next().value);
+      await store.write(changes, 2n);
+    }
+    release();
+    expect(seen.filter((record) => record !== undefined)).toEqual(expected);
+  });
+  await fc.assert(property, propertyRuns(15));
+});
+
+test("the file reuses its pages while it is pinned", async () => {
+  const { store, records } = await filledStore();
+  const [pinned, bytesBefore] = [store.pin(), store.fileBytes];
+  const scattered = records.filter((_, at) => at % 20 === 0);
+  for (let index = 2n; index <= 30n; index += 1n)
+    await store.write(
+      scattered.map(([key]) => [key, String(index).repeat(700)]),
+      index,
+    );
+  expect(store.fileBytes).toBeLessThan(1.5 * bytesBefore);
+  expect([...pinned.records]).toEqual(records);
+});
+
+test("a pin stays correct when the earlier values exceed their memory", async () => {
+  const { store } = await filledStore();
+  const large = [..."abcde"].map((name) => [`u${name}`, name.repeat(9_000_000)] as const);
+  await store.write(large, 2n);
+  const { records } = store.pin("u");
+  for (const [key] of large)
+    await store.write(
+      [
+        [key, undefined],
+        [`${key}2`, "new"],
+      ],
+      3n,
+    );
+  expect([...records].map(([key, value]) => [key, value.length])).toEqual(
+    large.map(([key]) => [key, 9_000_000]),
+  );
+});
+
 test("an invalid key fails only its command, and a query cannot write", async () => {
   const { commands, queries } = await standalone(machine, { dir: temporaryFolder() });
   await expect(commands.name("x".repeat(2_000))).rejects.toThrow("at most 1024 bytes");

@@ -27,7 +27,7 @@ test("the later slices of many calls share the budget of a turn", async () => {
   expect(await clock.longestTurnOf(() => Promise.all(results))).toBeLessThanOrEqual(10);
 });
 
-test.each([runInTurns, runInBackground])("cancelled work releases what it holds (%#)", async (run) => {
+test("cancelled work releases what it holds", async () => {
   const clock = new BusyClock();
   const call = new AbortController();
   let isReleased = false;
@@ -38,7 +38,7 @@ test.each([runInTurns, runInBackground])("cancelled work releases what it holds 
       isReleased = true;
     }
   }
-  const result = run(work(), clock, call);
+  const result = runInTurns(work(), clock, call);
   call.abort(new Error("cancelled"));
   await expect(result).rejects.toThrow("cancelled");
   expect(isReleased).toBe(true);
@@ -86,10 +86,11 @@ test("a lane recovers from fake timers that have dropped its turn", async () => 
 
 test.each([
   { programMs: 50, lanes: ["reads"], longestMs: 100 },
-  { programMs: 40, lanes: ["reads", "feeds", "commands", "responses"], longestMs: 85 },
+  { programMs: 40, lanes: ["reads", "feeds", "commands", "responses"], longestMs: 80 },
   { programMs: 500, lanes: ["reads", "feeds"], longestMs: 600 },
-  { programMs: 50, lanes: ["background"], longestMs: 55 },
-  { programMs: 0, lanes: ["reads", "feeds", "commands", "responses"], longestMs: 35 },
+  { programMs: 50, lanes: ["background"], longestMs: 100 },
+  { programMs: 50, lanes: ["commands", "background"], longestMs: 100 },
+  { programMs: 0, lanes: ["reads", "feeds", "commands", "responses"], longestMs: 30 },
 ] as const)(
   "in a program that works in slices of $programMs ms, $lanes extend a turn to $longestMs ms",
   async ({ programMs, lanes, longestMs }) => {

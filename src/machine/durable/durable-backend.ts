@@ -86,6 +86,10 @@ export class DurableBackend implements StateBackend<unknown> {
     return this.inMemory ? 0n : this.#records.store.appliedIndex;
   }
 
+  get fileBytes(): number | undefined {
+    return this.#fault === undefined ? this.#records.store.fileBytes : undefined;
+  }
+
   get isFull(): boolean {
     return this.#records.pendingBytes >= MAX_PENDING_BYTES;
   }

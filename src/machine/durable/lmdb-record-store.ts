@@ -18,6 +18,7 @@ import { systemClock } from "../../util/system-clock.js";
 import { mapInSlices, runInTurns } from "../../util/work.js";
 import type { PinnedRecords } from "../backend.js";
 import { type StateRecord, weightOf } from "../records.js";
+import { type FilePin, PinnedView } from "./pinned-view.js";
 import { MACHINE_FILE, type RecordBatches, type RecordChange, type RecordStore } from "./record-store.js";
 
 const INCOMING_PREFIX = "incoming";
@@ -45,6 +46,7 @@ export class LmdbRecordStore implements RecordStore {
   owner: StateOwner | undefined;
   #path: string;
   #lmdb: StateEnvironment;
+  readonly #views = new Set<PinnedView>();
   /** The copy that this store reads after it has given up its file. */
   #standIn: string | undefined;
   /** Set if a rebuild failed after its rename, or has closed the file. Writes to this file could then be lost at the next start. */
@@ -125,6 +127,10 @@ export class LmdbRecordStore implements RecordStore {
     await this.write(pending, appliedIndex);
   }
 
+  get fileBytes(): number {
+    return this.#lmdb.usage().fileBytes;
+  }
+
   get(key: string): string | undefined {
     const stored = this.#lmdb.get(key);
     return stored && unseal(this.#path, key, stored);
@@ -140,10 +146,10 @@ export class LmdbRecordStore implements RecordStore {
   async write(changes: Iterable<RecordChange>, appliedIndex: LogIndex): Promise<void> {
     if (this.#fault !== undefined) throw this.#fault;
     // Everything is encoded first, because an exception inside a batch would not undo its earlier writes.
-    const encode = ([key, value]: RecordChange): [string, Buffer | undefined] => [
-      key,
-      value === undefined ? undefined : seal(key, value),
-    ];
+    const encode = ([key, value]: RecordChange): [string, Buffer | undefined] => {
+      for (const view of this.#views) view.willChange(key);
+      return [key, value === undefined ? undefined : seal(key, value)];
+    };
     const encoded = await runInTurns(mapInSlices(changes, encode), systemClock);
     const owner = this.owner && { clusterId: this.owner.clusterId, groupId: this.owner.groupId.toString() };
     const about: About = { format: FILE_FORMAT, appliedIndex: appliedIndex.toString(), owner };
@@ -154,11 +160,22 @@ export class LmdbRecordStore implements RecordStore {
         void (value === undefined ? root.remove(key) : root.put(key, value));
     });
     this.appliedIndex = appliedIndex;
+    for (const view of this.#views) view.written();
   }
 
   pin(start = ""): PinnedRecords {
+    const view = new PinnedView({ get: (key) => this.get(key), pin: () => this.#pinFile() }, start);
+    this.#views.add(view);
+    const release = (): void => {
+      this.#views.delete(view);
+      view.release();
+    };
+    return { records: view.records, release };
+  }
+
+  #pinFile(): FilePin {
     const pin = this.#lmdb.pin(this.#path);
-    return { records: readPinned(this.#path, pin, start), release: pin.release };
+    return { read: (start) => readPinned(this.#path, pin, start), release: pin.release };
   }
 
   rebuild(appliedIndex: LogIndex, batches: RecordBatches): Promise<RecordStore> {

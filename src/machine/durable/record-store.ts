@@ -20,6 +20,8 @@ export interface RecordStore {
   readonly appliedIndex: LogIndex;
   /** Stored with every write, and kept by `rebuild`. */
   owner?: StateOwner | undefined;
+  /** Absent if the store has no file. */
+  readonly fileBytes?: number;
   get(key: string): string | undefined;
   /** Returns up to `limit` records from the start of the bounds. It may return fewer, but none only if the bounds are empty. */
   scan(bounds: Bounds, limit: number): StateRecord[];

@@ -14,8 +14,6 @@ const MAX_PATH_SEGMENTS = 100;
 const MAX_SEGMENT_LENGTH = 8_192;
 const PREVIEW_LENGTH = 200;
 const MAX_VALUE_LENGTH = 65_536;
-/** Large rows are slow to decode, so a page is read in slices, between which the node sends its heartbeats. */
-const SLICE_MS = 10;
 
 export type InspectedMachine = Pick<TypedStateMachine, "state" | "appliedIndex">;
 
@@ -53,7 +51,9 @@ export async function readState(
   }
   const maxRows = limit === 0 ? DEFAULT_ROWS : limit;
   const rows: Row[] = [];
-  for (let next = start; ; await Lane.of(systemClock, "responses").next()) {
+  // Large rows are slow to decode, so a page is read in slices.
+  const lane = Lane.of(systemClock, "responses");
+  for (let next = start; ; await lane.next()) {
     signal?.throwIfAborted();
     // Each slice follows the path again, because a snapshot may have replaced the state.
     const value = valueAt(machine.state, path);
@@ -61,7 +61,7 @@ export async function readState(
     const container = containerOf(value);
     if (container === undefined)
       return { ...found, value: valueText(value, MAX_VALUE_LENGTH), rows: [], next: "" };
-    next = appendSlice(rows, container.children(next), maxRows);
+    next = appendSlice(rows, container.children(next), maxRows, lane);
     if (next === "" || rows.length === maxRows) return { ...found, rows, next };
   }
 }
@@ -79,11 +79,11 @@ function valueAt(state: unknown, path: readonly string[]): unknown {
 }
 
 /** Returns the cursor of the first child that was left out, or an empty string if none was. */
-function appendSlice(rows: Row[], children: Iterable<Child>, maxRows: number): string {
-  let untilMs: number | undefined;
+function appendSlice(rows: Row[], children: Iterable<Child>, maxRows: number, lane: Lane): string {
+  let isOver: (() => boolean) | undefined;
   for (const { key, cursor, value } of children) {
-    if (rows.length === maxRows || (untilMs !== undefined && performance.now() > untilMs)) return cursor;
-    untilMs ??= performance.now() + SLICE_MS;
+    if (rows.length === maxRows || isOver?.() === true) return cursor;
+    isOver ??= lane.slice();
     const type = typeOf(value);
     rows.push({ key, type, preview: type === "table" ? "" : valueText(value, PREVIEW_LENGTH) });
   }

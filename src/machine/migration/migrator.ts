@@ -275,7 +275,7 @@ export class Migrator implements CommandFormats {
       report(nowMs);
       afterSlice?.(nowMs - startedMs);
     };
-    const mustPause = (): boolean => draft.backend.isFull === true || !lane.hasTime;
+    const mustPause = (): boolean => draft.backend.isFull === true;
     function* counted(): Work<void> {
       for (const _ of draft.fill(source, initial)) {
         steps += 1;
@@ -283,7 +283,7 @@ export class Migrator implements CommandFormats {
       }
     }
     report(startedMs);
-    await lane.run(() => runInSlices(counted(), { clock, pause, mustPause }));
+    await lane.run(() => runInSlices(counted(), { lane, pause, mustPause }));
     // These throw a storage error that `migrate` has caught.
     await draft.backend.whenWritable();
     await source.whenWritable();

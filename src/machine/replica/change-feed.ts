@@ -73,8 +73,6 @@ export interface ChangesOptions {
 const DONE = { done: true, value: undefined } as const;
 /** Feeds that wake together all pass the check of the budget before the first consumer runs, so only a few may. */
 const MAX_WOKEN_AT_ONCE = 8;
-/** Those few have this long to consume a batch before the next one is applied, so they keep up with any rate of commands. */
-const PROMPT_MS = 15;
 
 /** It is not a generator, because `return` must also end a `next` that is waiting. */
 export class ChangeFeed implements AsyncIterableIterator<Change> {
@@ -92,6 +90,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   /** Defined while the feed consumes the batch that has woken it. */
   #wokenAtMs: number | undefined;
   readonly #lane: Lane;
+  readonly #commands: Lane;
   readonly #until: LogIndex | undefined;
   readonly #signal: AbortSignal | undefined;
 
@@ -115,6 +114,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     this.#progress = { after: index, isAsking: false, isDelayed: false, onChange: this.#onChange };
     this.#until = until;
     this.#lane = Lane.of(stateMachine.clock, "feeds");
+    this.#commands = Lane.of(stateMachine.clock, "commands");
     // Without a recovery, a bare index that the log has not reached is in the future.
     if (isChange || port.wasRecovered?.() === true)
       this.#unverified = { now: isChange ? after.now : undefined };
@@ -203,7 +203,9 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
 
   /** If it returns false, the feed is woken when its lane has time. */
   #mayYield(): boolean {
-    if (this.#wokenAtMs !== undefined && this.stateMachine.clock.nowMs() - this.#wokenAtMs < PROMPT_MS)
+    const { clock } = this.stateMachine;
+    // A woken feed consumes its batch before the next one is applied, so it keeps up with any rate of commands.
+    if (this.#wokenAtMs !== undefined && clock.nowMs() - this.#wokenAtMs < this.#commands.sliceMs)
       return true;
     const mayContinue = this.#place === "granted" || (this.#place === "none" && this.#lane.enter());
     if (mayContinue) this.#place = "none";
@@ -211,10 +213,10 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     return mayContinue;
   }
 
-  /** A prompt feed spends the budget for applying, which bounds the sum over all groups. */
+  /** A woken feed spends the budget for applying, which bounds the sum over all groups. */
   #pause(): void {
     const { clock } = this.stateMachine;
-    if (this.#wokenAtMs !== undefined) Lane.of(clock, "commands").charge(clock.nowMs() - this.#wokenAtMs);
+    if (this.#wokenAtMs !== undefined) this.#commands.charge(clock.nowMs() - this.#wokenAtMs);
     this.#wokenAtMs = undefined;
     if (this.#place === "granted") this.#place = "none";
   }

@@ -385,8 +385,6 @@ export interface StateContents {
    * wait until the last record has been read.
    */
   release?(): void;
-  /** @internal Whether the scan of a pinned view slows down while commands are being applied. */
-  readonly yieldsToCommands?: boolean;
 }
 
 /** A pinned, point-in-time view of a state machine's state. */

@@ -87,6 +87,8 @@ export class MachineMonitor {
         "Leader tasks that have failed and not recovered.",
         versions.failingLeaderTasks ?? 0,
       );
+      const fileBytes = replicas.reduce((sum, replica) => sum + (replica.fileBytes ?? 0), 0);
+      text.gauge("machine_file_size_bytes", "Size of the files that hold the machines' tables.", fileBytes);
       const failures = replicas.reduce(
         (sum, { leaderTasks }) => sum + leaderTasks.failures,
         this.#taskFailuresOfClosed,

@@ -122,8 +122,8 @@ class WatchStream {
     private readonly memory: ResponseMemory,
     private readonly signal: AbortSignal,
   ) {
-    const { machine, clock, watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = parts;
-    this.#queue = new WatchQueue(machine.history.scheduler, clock, () => this.#wakeup.wake());
+    const { machine, watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = parts;
+    this.#queue = new WatchQueue(machine.history.scheduler, () => this.#wakeup.wake());
     this.#marksPerNotification = Math.ceil(watchProgressIntervalMs / ISOLATION_CHECK_MS);
     this.#markIntervalMs = watchProgressIntervalMs / this.#marksPerNotification;
   }

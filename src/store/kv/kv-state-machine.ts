@@ -28,9 +28,10 @@ import { removeCopies } from "../../raft/storage/lmdb/copy-and-swap.js";
 import { isMissing, makeFolderDurable } from "../../raft/storage/storage-files.js";
 import { delay } from "../../util/delay.js";
 import type { HistogramView } from "../../util/histogram.js";
+import { Lane } from "../../util/lane.js";
 import { systemClock } from "../../util/system-clock.js";
 import { toError } from "../../util/thrown.js";
-import { finish, runInSlices, type SliceOptions, type Work } from "../../util/work.js";
+import { finish, runInSlices, type Work } from "../../util/work.js";
 import { readEtcdTxn } from "../etcd/etcd-reads.js";
 import type { KvAuth } from "../users/auth.js";
 import { decodeCommand, encodeAllowFormat } from "./commands/kv-command.js";
@@ -83,11 +84,6 @@ export class KvStateMachine implements StateMachine {
   #appliedSlices = 0;
   #isCleaning = false;
   #cleanTimer: NodeJS.Timeout | undefined;
-  readonly #cleaningSlices: SliceOptions = {
-    clock: systemClock,
-    mustPause: () => this.#writes.isBatchFull,
-    pause: () => this.#pause(),
-  };
   /** The file is being closed or replaced, so nothing more may be written to it. */
   #isStopping = false;
   #failure: Error | undefined;
@@ -419,14 +415,10 @@ export class KvStateMachine implements StateMachine {
         `asked to apply ${first} to ${appliedIndex}, but the state already contains ${this.appliedIndex}`,
       );
     }
-    return runInSlices(this.#apply(commands, appliedIndex, maxResultBytes), {
-      clock: systemClock,
-      mustPause: () => this.#writes.isBatchFull,
-      pause: () => {
-        this.#appliedSlices += 1;
-        this.#state.history.wake();
-        return this.#pause();
-      },
+    const work = this.#apply(commands, appliedIndex, maxResultBytes);
+    return this.#changeInSlices(work, Lane.of(systemClock, "commands"), () => {
+      this.#appliedSlices += 1;
+      this.#state.history.wake();
     });
   }
 
@@ -450,19 +442,23 @@ export class KvStateMachine implements StateMachine {
     }
   }
 
-  /** Pauses between two slices of work that changes the tables. */
-  async #pause(): Promise<void> {
-    this.#writes.schedule();
-    await new Promise<void>((resolve) => systemClock.soon(resolve));
-    await this.#writes.waitForBacklog();
-    this.#throwIfFailed();
+  /** Runs work that changes the tables, no faster than the disk takes the changes. */
+  #changeInSlices<T>(work: Work<T>, lane: Lane, onPause?: () => void): T | Promise<T> {
+    const pause = async (): Promise<void> => {
+      onPause?.();
+      this.#writes.schedule();
+      await lane.next();
+      await this.#writes.waitForBacklog();
+      this.#throwIfFailed();
+    };
+    return runInSlices(work, { lane, pause, mustPause: () => this.#writes.isBatchFull });
   }
 
   /** Cleans the first pages at once, and the rest in the background. */
   #cleanHistory(): void {
     if (this.#isCleaning || this.#isStopping || this.#failure !== undefined) return;
     this.#isCleaning = true;
-    void runInSlices(this.#cleanPages(), this.#cleaningSlices);
+    void this.#changeInSlices(this.#cleanPages(), Lane.of(systemClock, "background"));
   }
 
   *#cleanPages(): Work<void> {

@@ -281,7 +281,7 @@ export class Comparison {
       const openMs = clock.nowMs() - startedMs;
       const isPinned = contents.release !== undefined;
       if (isPinned) resume();
-      part.scan = new Scan(clock, contents, inspections, stateMachine);
+      part.scan = new Scan(clock, contents, inspections);
       if (part !== this.#part) part.scan.end();
       const digest = await part.scan.run(isPinned ? undefined : progressed);
       if (part !== this.#part) return;

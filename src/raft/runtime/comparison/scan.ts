@@ -2,21 +2,15 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type StateDigest, StateDigestSchema } from "../../../gen/records/raft_pb.js";
-import { delay } from "../../../util/delay.js";
 import { hash32 } from "../../../util/hash32.js";
 import { Lane } from "../../../util/lane.js";
-import { runInBackground, runInSlices, type Work } from "../../../util/work.js";
-import type { Clock, ContentRecord, StateContents, StateMachine } from "../ports.js";
+import { runInBackground, type Work } from "../../../util/work.js";
+import type { Clock, ContentRecord, StateContents } from "../ports.js";
 import type { Inspection } from "./inspection.js";
 
 /** The clock is read after this much work. A record counts as its size plus `RECORD_WORK`. */
 const WORK_PER_STEP = 16 * 1024;
 const RECORD_WORK = 256;
-/** A scan that yields to commands takes a quarter of the time while there are any. */
-const REST_PER_WORK = 3;
-/** A stalled process measures a long slice, and a rest delays its exit. */
-const MAX_REST_MS = 50;
-const IDLE_AFTER_MS = 50;
 
 /** Counts the replicas of a process, which share the time for scans. */
 export class ScanShare {
@@ -41,7 +35,6 @@ export class Scan {
     private readonly clock: Clock,
     private readonly contents: StateContents,
     private readonly inspections: readonly Inspection[],
-    private readonly stateMachine: Pick<StateMachine, "appliedIndex">,
   ) {}
 
   /** Resolves with undefined if the scan was cancelled. @param progressed is called after each step */
@@ -50,10 +43,7 @@ export class Scan {
     try {
       const records = (await contents.records)[Symbol.iterator]();
       await Lane.of(clock, "background").next();
-      const work = this.#digest(records, progressed);
-      return await (contents.yieldsToCommands === true
-        ? this.#runWithRests(work)
-        : runInBackground(work, clock));
+      return await runInBackground(this.#digest(records, progressed), clock);
     } finally {
       this.end();
     }
@@ -63,23 +53,6 @@ export class Scan {
   end(): void {
     if (!this.#isOver) this.contents.release?.();
     this.#isOver = true;
-  }
-
-  /** All replicas scan at once, and a process that is never idle responds late on a machine without spare cores. */
-  #runWithRests<T>(work: Work<T>): T | Promise<T> {
-    const { clock, stateMachine } = this;
-    const lane = Lane.of(clock, "background");
-    let { appliedIndex } = stateMachine;
-    let [busyMs, appliedAtMs] = [0, Number.NEGATIVE_INFINITY];
-    const pause = async (): Promise<void> => {
-      const nowMs = clock.nowMs();
-      if (stateMachine.appliedIndex !== appliedIndex) appliedAtMs = nowMs;
-      const restMs = Math.min(REST_PER_WORK * (this.busyMs - busyMs), MAX_REST_MS);
-      [appliedIndex, busyMs] = [stateMachine.appliedIndex, this.busyMs];
-      if (nowMs < appliedAtMs + IDLE_AFTER_MS) await delay(clock, restMs);
-      await lane.next();
-    };
-    return runInSlices(work, { clock, pause, mustPause: () => !lane.hasTime });
   }
 
   *#digest(records: Iterator<ContentRecord>, progressed?: () => void): Work<StateDigest | undefined> {

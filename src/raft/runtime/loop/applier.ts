@@ -49,8 +49,6 @@ export interface ApplierParts {
   readonly guard?: ApplyGuard | undefined;
 }
 
-/** How long to apply consecutive batches before yielding to the event loop. */
-const MAX_MS_WITHOUT_YIELD = 10;
 /** The number of recent `apply` calls whose minimum gives `commandMs`. */
 const RECENT_CALLS = 8;
 /** The batch size until the state machine's speed has been measured. */
@@ -79,8 +77,8 @@ export class Applier {
   #whenIdle: (() => void) | undefined;
   #halting: Promise<void> | undefined;
   #halted = false;
-  /** When the event loop was last known to have run. */
-  #yieldedAtMs = 0;
+  /** Whether the applier has worked for a whole slice. The lane itself sees only the synchronous part of `apply`. */
+  #isSliceOver = (): boolean => false;
   /** The groups of a process share the time for applying. */
   readonly #lane: Lane;
   /** An applier that has waited in its lane applies at least one batch. */
@@ -194,7 +192,7 @@ export class Applier {
   #start(): void {
     if (this.#busy) return;
     this.#busy = true;
-    this.#yieldedAtMs = this.context.clock.nowMs();
+    this.#isSliceOver = this.#lane.slice();
     this.#work();
   }
 
@@ -259,12 +257,11 @@ export class Applier {
 
   /** Applies the next batch or membership change, and removes it from `queue`. */
   #applyNext(queue: Entry[]): unknown {
-    const { clock } = this.context;
     const { guard } = this.parts;
     const next = queue[0];
     if (next === undefined || next.index <= this.#abandonedIndex) return this.#tasks.shift();
     // A synchronous state machine must not starve network I/O, especially during a long replay.
-    const hasTime = clock.nowMs() - this.#yieldedAtMs < MAX_MS_WITHOUT_YIELD && this.#lane.hasTime;
+    const hasTime = this.#lane.hasTime && !this.#isSliceOver();
     if (!hasTime && !this.#hasWaited) return this.#yieldToEventLoop();
     this.#hasWaited = false;
     const batch = leadingCommands(queue, this.#batchLimit(next));
@@ -288,7 +285,7 @@ export class Applier {
   async #yieldToEventLoop(): Promise<void> {
     await this.#lane.next();
     this.#hasWaited = true;
-    this.#yieldedAtMs = this.context.clock.nowMs();
+    this.#isSliceOver = this.#lane.slice();
   }
 
   /** The number of entries from `next` on that one call may apply. */
@@ -372,10 +369,11 @@ export class Applier {
     if (isFull || durationMs < this.#commandMs * commands) this.#recordCommandMs(commands, durationMs);
   }
 
-  /** Sizes batches to fit `MAX_MS_WITHOUT_YIELD`, because the process is blocked while the state machine computes. */
+  /** Sizes batches to fit a slice, because the process is blocked while the state machine computes. */
   #limitBatch(commands: number, blockedMs: number): void {
-    if (blockedMs > MAX_MS_WITHOUT_YIELD) {
-      this.#batchEntries = Math.max(1, Math.floor((commands * MAX_MS_WITHOUT_YIELD) / blockedMs));
+    const { sliceMs } = this.#lane;
+    if (blockedMs > sliceMs) {
+      this.#batchEntries = Math.max(1, Math.floor((commands * sliceMs) / blockedMs));
     } else if (2 * commands > this.#batchEntries) {
       this.#batchEntries = Math.min(2 * this.#batchEntries, this.parts.maxBatchEntries);
     }

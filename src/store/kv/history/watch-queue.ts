@@ -1,14 +1,13 @@
 // The watches of one stream that have work to do. They are served in order, within the slices that all watches of the node share.
 
-import type { Clock } from "../../../raft/runtime/ports.js";
-import { SLICE_MS, type WatchScheduler } from "./watch-scheduler.js";
+import type { WatchScheduler } from "./watch-scheduler.js";
 
 export class WatchQueue<T> {
   readonly #ready = new Set<T>();
   /** A new iterator would skip all deleted entries again. This one never reaches the end, so it also sees later additions. */
   readonly #order = this.#ready.values();
   #slice: "none" | "awaited" | "granted" | "running" = "none";
-  #sliceEndMs = 0;
+  #isSliceOver = (): boolean => true;
   /** A round consists of the watches that were ready when it began. It may take several slices. */
   #leftInRound = 0;
   #takenInRound = 0;
@@ -16,7 +15,6 @@ export class WatchQueue<T> {
   /** @param onSlice is called when `take` should be tried again */
   constructor(
     private readonly scheduler: WatchScheduler,
-    private readonly clock: Pick<Clock, "nowMs">,
     private readonly onSlice: () => void,
   ) {}
 
@@ -51,11 +49,10 @@ export class WatchQueue<T> {
 
   #hasSlice(): boolean {
     if (this.#slice === "awaited") return false;
-    const nowMs = this.clock.nowMs();
-    if (this.#slice === "running" && nowMs < this.#sliceEndMs) return true;
+    if (this.#slice === "running" && !this.#isSliceOver()) return true;
     const slice = this.#slice === "granted" ? undefined : this.scheduler.next();
     this.#slice = slice === undefined ? "running" : "awaited";
-    this.#sliceEndMs = nowMs + SLICE_MS;
+    this.#isSliceOver = this.scheduler.lane.slice();
     void slice?.then(() => {
       this.#slice = "granted";
       this.onSlice();

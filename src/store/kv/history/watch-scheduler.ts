@@ -1,12 +1,12 @@
 // Schedules the work of watches. One change can wake thousands of them, and the loss of a node can send as many here to catch up.
-// Running them all at once would delay heartbeats and calls, so they run for a few milliseconds at a time, in arrival order.
+// Running them all at once would delay heartbeats and calls, so they run in the slices of a lane, in arrival order.
 //
 // After a round of many watches, the next round waits in proportion to their number. Writes proceed meanwhile, and each watch then
 // sends their events in one response, which costs both sides far less than a response for each.
 
 import type { Clock } from "../../../raft/runtime/ports.js";
+import { Lane } from "../../../util/lane.js";
 
-export const SLICE_MS = 5;
 /** A response takes less than this, so that watches leave most of the time to writes and other calls. */
 const PAUSE_PER_WATCH_MS = 0.05;
 /** Rounds of fewer than 100 watches follow each other at once. */
@@ -14,13 +14,16 @@ const MIN_PAUSE_MS = 5;
 const MAX_PAUSE_MS = 50;
 
 export class WatchScheduler {
+  readonly lane: Lane;
   readonly #waiting = new Set<() => void>();
   #isActive = false;
-  /** Until this time, the watches of the first round start at once. */
-  #directUntilMs = 0;
+  /** Defined until the rounds begin. Watches start at once until that slice is over. */
+  #isFirstSliceOver: (() => boolean) | undefined;
   #directCount = 0;
 
-  constructor(private readonly clock: Pick<Clock, "nowMs" | "soon" | "after">) {}
+  constructor(private readonly clock: Pick<Clock, "nowMs" | "soon" | "after">) {
+    this.lane = Lane.of(clock, "responses");
+  }
 
   /** Whether any watches are waiting for their slice. */
   get areAwaited(): boolean {
@@ -29,36 +32,35 @@ export class WatchScheduler {
 
   /** Call this before each piece of synchronous work. Returns undefined if the work can start now. */
   next(): Promise<void> | undefined {
-    const nowMs = this.clock.nowMs();
-    this.#activate(nowMs);
-    if (nowMs >= this.#directUntilMs) return new Promise((resolve) => this.#waiting.add(resolve));
+    this.#activate();
+    if (this.#isFirstSliceOver?.() !== false) return new Promise((resolve) => this.#waiting.add(resolve));
     this.#directCount += 1;
     return undefined;
   }
 
   /** Counts watches that have run within the slice of another one. */
   count(watches: number): void {
-    this.#activate(this.clock.nowMs());
+    this.#activate();
     this.#directCount += watches;
   }
 
-  #activate(nowMs: number): void {
+  #activate(): void {
     if (this.#isActive) return;
     this.#isActive = true;
-    this.#directUntilMs = nowMs + SLICE_MS;
+    this.#isFirstSliceOver = this.lane.slice();
     this.clock.soon(() => void this.#runRounds());
   }
 
   async #runRounds(): Promise<void> {
-    const { clock } = this;
-    this.#directUntilMs = Number.NEGATIVE_INFINITY;
-    let sliceEndMs = clock.nowMs() + SLICE_MS;
+    const { clock, lane } = this;
+    this.#isFirstSliceOver = undefined;
+    let isOver = lane.slice();
     do {
       const round = [...this.#waiting];
       for (const begin of round) {
-        if (clock.nowMs() >= sliceEndMs) {
-          await new Promise<void>((resolve) => clock.soon(resolve));
-          sliceEndMs = clock.nowMs() + SLICE_MS;
+        if (isOver()) {
+          await lane.next();
+          isOver = lane.slice();
         }
         this.#waiting.delete(begin);
         begin();

@@ -51,12 +51,13 @@ export class ReadMeter {
 
   /** Like `runInTurns`. */
   run<T>(work: Work<T>, clock: Pick<Clock, "nowMs" | "soon">, call: Cancellable): T | Promise<T> {
+    const lane = Lane.of(clock, "responses");
     const pause = async (): Promise<void> => {
       this.#require(SCAN_BYTES);
-      await Lane.of(clock, "responses").next();
+      await lane.next();
       call.signal.throwIfAborted();
     };
-    return runInSlices(work, { clock, pause });
+    return runInSlices(work, { lane, pause });
   }
 
   #require(bytes: number): void {

@@ -5,7 +5,7 @@ import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import type { NodeId } from "../../../../src/raft/core/types.js";
 import type { Divergence, DivergenceStore } from "../../../../src/raft/runtime/comparison/options.js";
 
-import type { ContentRecord, StateContents } from "../../../../src/raft/runtime/ports.js";
+import type { StateContents } from "../../../../src/raft/runtime/ports.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { readComparisonSignal } from "../../../../src/raft/runtime/signals.js";
 
@@ -349,36 +349,6 @@ test("a member whose scan is slow is judged when it ends, and applies commands m
   await group.clock.settle();
   expect(quarantined(group)).toEqual([follower]);
 });
-
-test.each([
-  { isBusy: false, leastMs: 200, mostMs: 250 },
-  { isBusy: true, leastMs: 600, mostMs: 1_000 },
-])(
-  "a scan that yields to commands rests only while there are any: %o",
-  async ({ isBusy, leastMs, mostMs }) => {
-    const { group, leader } = await start();
-    const { machine, node } = group.at(leader);
-    let scanMs: number | undefined;
-    function* records(): Generator<ContentRecord> {
-      const startedMs = group.clock.nowMs();
-      for (let at = 0; at < 200; at += 1) {
-        group.clock.jump(1);
-        if (isBusy) void node.propose(bytesOf("meanwhile"));
-        yield [String(at), "x".repeat(20_000)];
-      }
-      scanMs = group.clock.nowMs() - startedMs;
-    }
-    machine.contents = () => ({
-      records: records(),
-      format: "own",
-      release: () => {},
-      yieldsToCommands: true,
-    });
-    await run(group, node.compareStates());
-    expect(scanMs).toBeGreaterThanOrEqual(leastMs);
-    expect(scanMs).toBeLessThanOrEqual(mostMs);
-  },
-);
 
 test("an unchanged state is compared again after an hour", async () => {
   const { group, follower } = await start();
