@@ -25,12 +25,20 @@ export interface DatabaseTaskStatus {
     | undefined;
 }
 
+/** A handler or a backfill that has recently blocked a node. */
+export interface SlowHandlerStatus {
+  readonly name: string;
+  readonly durationMs: number;
+  readonly groupId: bigint;
+}
+
 /** The indexes and backfills of the databases on a node, and whether they need their earlier definitions. */
 export interface DatabaseStatus {
   readonly declaresPrevious: boolean;
   readonly needsPrevious: boolean;
   readonly tasks: DatabaseTaskStatus[];
   readonly hasMoreTasks: boolean;
+  readonly slowHandlers?: SlowHandlerStatus[];
 }
 
 /** Adds up the tasks that have the same name and state, and sorts them by urgency. It keeps the failure of the lowest group. */

@@ -5,7 +5,7 @@ import { maxOf, minOf } from "../../raft/core/types.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { checkAgreement } from "./check-agreement.js";
-import { checkPreviousOfGroup, checkTasks } from "./check-database.js";
+import { checkPreviousOfGroup, checkSlowHandlers, checkTasks } from "./check-database.js";
 import {
   checkAddresses,
   checkBootstrap,
@@ -70,6 +70,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkMigrations(responses),
     ...checkTasks(tasksOfGroup(replicas)),
     ...checkPreviousOfGroup(members, replicas),
+    ...checkSlowHandlers(responses),
     ...checkLeaderTasks(responses),
     ...checkClocks(responses),
   ];

@@ -1,4 +1,5 @@
-// Diagnoses a database: the progress of its indexes and backfills, and whether the next release may delete `previous`.
+// Diagnoses a database: the progress of its indexes and backfills, its slow handlers, and whether the next release may delete
+// `previous`.
 
 import type { Member, MetricsResponse, ProcessReport } from "../../gen/service_pb.js";
 import type { DatabaseTaskStatus } from "../../protocol/database-report.js";
@@ -23,6 +24,16 @@ function checkTask(task: DatabaseTaskStatus, hasManyGroups: boolean): Finding {
   if (failure !== undefined) return warning(kind, subject, says, remedy("correctBackfill"));
   if (waitingFor.length > 0) return warning(kind, subject, says, remedy("declareBackfill"));
   return ok(kind, subject, says);
+}
+
+export function checkSlowHandlers(responses: readonly { readonly metrics: MetricsResponse }[]): Finding[] {
+  return responses.flatMap(({ metrics: { id, database } }) =>
+    (database?.slowHandlers ?? []).map(({ name, durationMs, groupId }) => {
+      const place = groupId === 0n ? "" : ` of group ${groupId}`;
+      const says = `${name}${place} has blocked it for ${durationMs} ms within the last hour`;
+      return warning("slowHandler", `node ${id}`, says, remedy("splitHandler"));
+    }),
+  );
 }
 
 export function checkPreviousOfGroup(

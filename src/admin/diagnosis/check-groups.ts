@@ -13,7 +13,7 @@ import {
   checkSnapshotFailures,
   checkVersions,
 } from "./check-cluster.js";
-import { checkPreviousOfProcesses, checkTasks } from "./check-database.js";
+import { checkPreviousOfProcesses, checkSlowHandlers, checkTasks } from "./check-database.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions } from "./check-identity.js";
 import { checkProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
@@ -72,6 +72,7 @@ export function checkGroups(
     ...checkMigrations(responses),
     ...checkTasks(tasksOfProcesses(processes)),
     ...checkPreviousOfProcesses(processes),
+    ...checkSlowHandlers(responses),
     ...checkLeaderTasks(responses),
     ...checkClocks(responses),
   ];

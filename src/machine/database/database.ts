@@ -4,6 +4,7 @@ import { NO_BYTES } from "../../raft/core/messages.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { AppendPosition, Cancel, Command } from "../../raft/runtime/ports.js";
+import { noSpace } from "../../raft/runtime/requests/request-errors.js";
 import { type AsyncContext, emptyContext } from "../../util/async-context.js";
 import { DurableBackend } from "../durable/durable-backend.js";
 import { decodeEntry, type MachineEntry, Outcome } from "../entry-format.js";
@@ -14,11 +15,13 @@ import { requireSupportedFormat } from "../required-program.js";
 import { type Catalog, CatalogReader, EMPTY_CATALOG } from "./catalog.js";
 import { Evaluator, type EvaluatorParts } from "./evaluator.js";
 import type { DatabaseSchema } from "./schema.js";
+import { SlowHandlers } from "./slow-handlers.js";
 import { isUpkeep } from "./upkeep/commands.js";
 import { decodeWrites, startsAsWrites, type WritesEntry } from "./writes-entry.js";
 
 export class Database {
   readonly schema: DatabaseSchema;
+  readonly slowHandlers: SlowHandlers;
   /** The catalog of the applied state. */
   catalog: Catalog = EMPTY_CATALOG;
   /** Only a node that leads needs one. */
@@ -34,9 +37,10 @@ export class Database {
 
   constructor(
     private readonly state: ReplicaState,
-    private readonly parts: Omit<EvaluatorParts, "backend">,
+    private readonly parts: Omit<EvaluatorParts, "backend" | "slowHandlers">,
   ) {
     this.schema = parts.schema;
+    this.slowHandlers = new SlowHandlers(parts.clock, parts.logger);
     if (state.machine.isOnlyDatabase) this.#onMoveIn = undefined;
     this.replaced();
   }
@@ -97,9 +101,16 @@ export class Database {
   evaluate(data: Uint8Array, position: AppendPosition): Uint8Array | Promise<void> {
     if (startsAsWrites(data)) throw invalid("only the leader can create an entry with writes");
     const request = decodeEntry(data);
-    if (request?.kind !== "command" || request.parsedBy !== DATABASE_VERSION) return data;
+    if (request?.kind !== "command" || request.parsedBy !== DATABASE_VERSION) {
+      if (position.mustNotGrow === true) throw noSpace("full");
+      return data;
+    }
     if (!this.isActive) throw new RaftNodeError("proposalDropped", "the state is not a database yet");
-    this.#evaluator ??= new Evaluator({ ...this.parts, backend: this.#backend });
+    this.#evaluator ??= new Evaluator({
+      ...this.parts,
+      backend: this.#backend,
+      slowHandlers: this.slowHandlers,
+    });
     const caller = isUpkeep(request.name) ? undefined : this.#callers.get(data);
     const evaluator = this.#evaluator;
     return (caller ?? emptyContext()).runInAsyncScope(() => evaluator.evaluate(request, data, position));

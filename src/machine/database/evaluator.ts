@@ -15,9 +15,11 @@ import { timeAfter } from "../ledger/ledger.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { decodeValue, encodeValue } from "../plain-data.js";
 import { openDatabaseTables } from "./database-table.js";
+import { addsData, DatabaseFull } from "./full-disk.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
 import { runHandler } from "./run-handler.js";
 import type { DatabaseSchema } from "./schema.js";
+import type { SlowHandlers } from "./slow-handlers.js";
 import { Transaction } from "./transaction.js";
 import { isUpkeep, type UpkeepCommand } from "./upkeep/commands.js";
 import { runUpkeep } from "./upkeep/steps.js";
@@ -29,6 +31,7 @@ export interface EvaluatorParts {
   readonly backend: DurableBackend;
   readonly clock: WorkClock;
   readonly logger: Logger;
+  readonly slowHandlers: SlowHandlers;
   readonly metrics: () => Pick<CommandMetrics, "record"> | undefined;
 }
 
@@ -69,10 +72,12 @@ export class Evaluator {
     const callNames = namesOf(request);
     // A repetition is appended as it is. When it is applied, the ledger has the outcome of its first copy.
     if (this.#pending.hasCall(callNames) || this.parts.backend.ledger.knows(request)) return data;
-    const job = isUpkeep(request.name)
-      ? this.#upkeep(request, position)
-      : this.#command(request, data, position);
-    return job instanceof Promise ? job : this.#run(job, request, callNames, position);
+    if (isUpkeep(request.name))
+      return this.#run(this.#upkeep(request, position), request, callNames, position);
+    return this.parts.slowHandlers.time({ kind: "command", name: request.name }, () => {
+      const job = this.#command(request, data, position);
+      return job instanceof Promise ? job : this.#run(job, request, callNames, position);
+    });
   }
 
   get insertedAhead(): number {
@@ -84,8 +89,8 @@ export class Evaluator {
     this.#pending.dropApplied();
   }
 
-  #upkeep({ name, payload }: CommandEntry, { index, maxBytes }: AppendPosition): Job {
-    const { schema, clock, logger } = this.parts;
+  #upkeep({ name, payload }: CommandEntry, { index, maxBytes, mustNotGrow = false }: AppendPosition): Job {
+    const { schema, clock, logger, slowHandlers } = this.parts;
     const parts = {
       transaction: this.#transaction,
       tables: this.#tables,
@@ -94,6 +99,8 @@ export class Evaluator {
       logger,
       index,
       maxBytes,
+      mustNotGrow,
+      slowHandlers,
     };
     const run = (now: number): string => {
       runUpkeep({ name, input: decodeValue(payload.toString()) } as UpkeepCommand, { ...parts, now });
@@ -159,6 +166,7 @@ export class Evaluator {
     try {
       finished = finish(job.input, job.run(nowMs));
       requireFits(finished.bytes, maxBytes);
+      if (position.mustNotGrow === true && finished.changes.some(addsData)) throw new DatabaseFull();
     } catch (error) {
       transaction.rollBack();
       const failure = this.#failure(name, position, error);
@@ -176,6 +184,7 @@ export class Evaluator {
   }
 
   #failure(command: string, { index, maxBytes }: AppendPosition, thrown: unknown): string {
+    if (thrown instanceof DatabaseFull) throw thrown;
     if (thrown instanceof NotYetReadable) throw new RaftNodeError("proposalDropped", thrown.message);
     const message = reportFailure(this.parts.logger, { command, index }, thrown);
     // A character takes up to three bytes.

@@ -101,6 +101,13 @@ export const RUNNING_REMEDIES = {
       option`the state is unchanged: roll all nodes back to the previous release, then deploy a corrected one`,
     ],
   },
+  splitHandler: {
+    when: "a handler or a backfill blocks the leader",
+    see: "embedding-reference.md#slow-handlers",
+    options: () => [
+      option`deploy a release in which it does less at a time, for example by giving its range a limit: the node serves nothing while it runs, and may lose its leadership`,
+    ],
+  },
   correctBackfill: {
     when: "a backfill is paused",
     see: "troubleshooting.md#a-database-does-not-finish-a-change",

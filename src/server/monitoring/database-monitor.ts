@@ -7,6 +7,7 @@ import {
   type DatabaseStatus,
   type DatabaseTaskStatus,
   mergeTasks,
+  type SlowHandlerStatus,
   TASK_STATES,
 } from "../../protocol/database-report.js";
 import type { GroupId } from "../../raft/core/types.js";
@@ -17,6 +18,7 @@ import { summaryOf } from "../../util/visible-text.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 
 const MAX_TASKS = 32;
+const MAX_SLOW_HANDLERS = 8;
 
 interface MonitoredDatabase {
   readonly groupId: GroupId;
@@ -81,7 +83,23 @@ function databaseStatus(
     needsPrevious: replicas.some(({ database }) => database.needsPrevious),
     tasks: shown(tasks),
     hasMoreTasks: tasks.length > MAX_TASKS,
+    slowHandlers: slowestHandlers(replicas),
   };
+}
+
+function slowestHandlers(replicas: readonly MonitoredDatabase[]): SlowHandlerStatus[] {
+  const runs = replicas
+    .flatMap(({ groupId, database }) =>
+      database.slowHandlers.recent.map(({ name, durationMs }) => ({
+        name: summaryOf(name),
+        durationMs,
+        groupId,
+      })),
+    )
+    .sort((a, b) => b.durationMs - a.durationMs);
+  const byName = new Map<string, SlowHandlerStatus>();
+  for (const run of runs) if (!byName.has(run.name)) byName.set(run.name, run);
+  return [...byName.values()].slice(0, MAX_SLOW_HANDLERS);
 }
 
 function tasksOf({ groupId, node, database: { catalog } }: MonitoredDatabase): DatabaseTaskStatus[] {

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import {
+  type DatabaseTransaction,
   defineDatabase,
   embedRaftNode,
   type Machine,
@@ -15,6 +16,7 @@ import {
 import { MACHINE_FILE } from "../../../src/machine/durable/record-store.js";
 import { DATABASE_VERSION } from "../../../src/machine/formats.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
+import type { Logger } from "../../../src/raft/runtime/ports.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { asDatabase, durableFromTheStart, first, inCents, inTables } from "../../machine/releases.js";
 import { closeAfterTest } from "../../support/teardown.js";
@@ -26,7 +28,7 @@ const GROUP = { callBudget: { defaultDeadlineMs: 60_000 }, tickIntervalMs: TICK_
 const PATIENT = { deadlineMs: 60_000 };
 
 /** Nodes that keep their folders, and restart with any release. */
-async function nodesOf(size: number, clusterId = "typed") {
+async function nodesOf(size: number, clusterId = "typed", logger: Logger = SILENT) {
   const members = await addressesFor(size);
   const folder = temporaryFolder();
   const running = new Map<number, { close(): Promise<void> }>();
@@ -37,7 +39,7 @@ async function nodesOf(size: number, clusterId = "typed") {
     dataDir: join(folder, `${id}`),
     listen: at(id).address,
     http: "127.0.0.1:0",
-    logger: SILENT,
+    logger,
   });
   const stop = async (id: number): Promise<void> => running.get(id)?.close();
   const track = <Running extends Parameters<typeof closeAfterTest>[0]>(
@@ -70,6 +72,7 @@ async function nodesOf(size: number, clusterId = "typed") {
 }
 
 const plain = { jobs: table<string, { queue: string; isSeen?: true }>() };
+type Jobs = DatabaseTransaction<typeof plain>;
 const indexed = { jobs: plain.jobs.index("byQueue", ["queue"]) };
 const input = z.record(z.string(), z.string());
 
@@ -147,6 +150,29 @@ describe.each([
     for (const id of [1, 2]) await start(nodes, id, withIndex());
     await expect.poll(doctor).toContain(`see: complete${place}, ${3 * ids.length} rows visited`);
     expect(await doctor()).not.toContain("earlier definitions");
+  });
+
+  test("the log and doctor name a slow command and a slow backfill, with their times", async () => {
+    const block = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 510);
+    const logged: object[] = [];
+    const nodes = await nodesOf(1, "typed", { ...SILENT, warn: (fields) => void logged.push(fields) });
+    const commands = {
+      add: { apply: ({ jobs }: Jobs) => jobs.put("a", { queue: "mail" }) },
+      tidy: { apply: block },
+    };
+    const { replicas } = await start(nodes, 1, defineDatabase({ tables: plain, commands }));
+    await replicas[0]?.commands.add();
+    await replicas[0]?.commands.tidy();
+    const warningOf = (name: string): RegExp =>
+      new RegExp(`^warning .*${name}${place && " of group 1"} has blocked it for \\d{3,} ms`, "m");
+    expect(await nodes.output("doctor")).toMatch(warningOf("command tidy"));
+
+    const backfills = { see: { table: "jobs", apply: block } } as const;
+    const next = await start(nodes, 1, defineDatabase({ tables: plain, commands, backfills }));
+    await next.replicas[0]?.waitForBackfill("see");
+    expect(await nodes.output("doctor")).toMatch(warningOf("backfill see"));
+    for (const fields of [{ command: "tidy" }, { backfill: "see", row: "a" }])
+      expect(logged).toContainEqual(expect.objectContaining({ ...fields, durationMs: expect.any(Number) }));
   });
 
   test("doctor says that the earlier definitions can go only when every member has said so", async () => {

@@ -6,7 +6,9 @@ import type { WorkClock } from "../../../util/work.js";
 import { AFTER_PREFIX } from "../../durable/table.js";
 import type { StateRecord } from "../../records.js";
 import type { Cursor } from "../catalog.js";
+import { addsData, DatabaseFull } from "../full-disk.js";
 import type { DatabaseSchema } from "../schema.js";
+import type { SlowHandlers } from "../slow-handlers.js";
 import type { Transaction } from "../transaction.js";
 import { sizeOfChange } from "../writes-entry.js";
 
@@ -30,6 +32,8 @@ export interface UpkeepContext {
   readonly now: number;
   readonly index: LogIndex;
   readonly maxBytes: number;
+  readonly mustNotGrow: boolean;
+  readonly slowHandlers: SlowHandlers;
 }
 
 export interface Batch {
@@ -47,7 +51,7 @@ export function cursorOver(transaction: Transaction, prefix: string): Cursor {
 
 /** Visits the next records. Each visit is atomic. */
 export function runBatch(
-  { transaction, clock, maxBytes }: UpkeepContext,
+  { transaction, clock, maxBytes, mustNotGrow }: UpkeepContext,
   cursor: Cursor,
   visit: (record: StateRecord) => void,
 ): Batch {
@@ -74,6 +78,9 @@ export function runBatch(
       transaction.rollBack(savepoint);
       return { ...stopAt(key), failure: { key, thrown } };
     }
+    // The evaluator would refuse the entry too, but only after the pass has logged that it is complete.
+    if (mustNotGrow && transaction.writesSince(savepoint).some((write) => addsData([write.key, write.value])))
+      throw new DatabaseFull();
     if (bytes > room) {
       transaction.rollBack(savepoint);
       return stopAt(key);

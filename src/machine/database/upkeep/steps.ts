@@ -79,7 +79,7 @@ function continueIndex(index: StoredIndex, context: UpkeepContext): StoredIndex 
 }
 
 function continueBackfill(name: string, context: UpkeepContext): void {
-  const { transaction, tables, schema, logger, now, index } = context;
+  const { transaction, tables, schema, logger, slowHandlers, now, index } = context;
   const backfill = schema.backfills.get(name);
   const stored = findBackfill(transaction.catalog, name);
   // The command was forwarded to a new leader, which plans for itself.
@@ -90,7 +90,10 @@ function continueBackfill(name: string, context: UpkeepContext): void {
   const { cursor, isLast, failure } = runBatch(context, from, ([key, text]) => {
     const row = [decodeKey(key, prefix.length), decodeValue(text)];
     const { savepoint } = transaction;
-    const result = transaction.run(() => backfill.apply(tables, row, { now, index }));
+    const result = slowHandlers.time(
+      { kind: "backfill", name, describeRow: () => keyText(decodeKey(key, prefix.length)) },
+      () => transaction.run(() => backfill.apply(tables, row, { now, index })),
+    );
     requireNoPromise(result);
     // An arrow function may return the boolean of `delete`, or the condition in front of a `put`.
     if (result && result !== true)
