@@ -44,6 +44,8 @@ export interface HostTransportOptions {
   readonly authorization?: (() => string | undefined) | undefined;
   /** Returns the header that peers pass to `verifyPeer` of `raftRoutes`. It is called for each envelope. Default: none. */
   readonly identityHeader?: (() => string) | undefined;
+  /** Receives the identity header of a peer that has rejected this node's, if the peer has sent it. */
+  readonly onIdentityRejected?: ((by: NodeId, identityHeader: string) => void) | undefined;
   /** The counters that `raftRoutes` updates, which `metrics()` then reports. */
   readonly received?: ReceivedMetrics | undefined;
   /** The `host:port` at which peers reach this node. */

@@ -2,10 +2,9 @@
 
 import { toConnectError } from "../../protocol/connect-errors.js";
 import type { GroupId } from "../../raft/core/types.js";
-import { DataLossDetected } from "../../raft/runtime/errors.js";
 import { groupRoutes } from "../../raft/transport/group-calls.js";
 import { hostRoutes } from "../../raft/transport/host-service.js";
-import { removedSender } from "../../raft/transport/peers/admission.js";
+import { rejectedIdentity, removedSender } from "../../raft/transport/peers/admission.js";
 import type { SenderChecksOptions } from "../../raft/transport/peers/sender-checks.js";
 import type { OpenUnknownGroup } from "../../raft/transport/peers/unknown-groups.js";
 import type { Routes } from "../../rpc/calls/routing.js";
@@ -47,10 +46,7 @@ export function memberRoutes(host: HostProcess, group: GroupId, { node, inbox, c
 }
 
 /** @param isForGroup0 whether the calls concern group 0 alone. A process that has left it may still be a member of other groups. */
-function senderChecks(
-  { options, network, fail, condemn, clock }: HostProcess,
-  isForGroup0: boolean,
-): SenderChecksOptions {
+function senderChecks({ options, network, clock }: HostProcess, isForGroup0: boolean): SenderChecksOptions {
   const { id, clusterId, tls, insecurePeers } = options;
   const { identities, transport, duplicates } = network;
   return {
@@ -60,9 +56,10 @@ function senderChecks(
     requireTlsOffLoopback: insecurePeers !== true,
     verifyPeer: (from, identityHeader) => {
       const rejection = identities.verifyPeer(from, identityHeader);
-      if (rejection?.kind === "dataLoss") condemn(new DataLossDetected(id, rejection.problem));
-      if (rejection?.kind === "suspectedLoss") fail(new DataLossDetected(id, rejection.problem));
-      if (rejection?.kind !== "removed") return rejection?.problem;
+      if (rejection === undefined) return undefined;
+      network.stopIfLost(rejection);
+      if (rejection.kind !== "removed")
+        return rejectedIdentity(rejection.problem, identities.identityHeader());
       return isForGroup0 ? removedSender(from, clusterId) : undefined;
     },
     learnAddress: (from, address) => {

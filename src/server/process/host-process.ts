@@ -87,7 +87,7 @@ export interface HostProcess {
   /** Resolves when all groups must stop: a log write has failed, or the folder has lost data that others rely on. */
   readonly fatal: Promise<Error>;
   readonly fail: (error: Error) => void;
-  /** Like `fail`, and marks the folder so that it never starts again. That needs proof. */
+  /** Like `fail`, and marks the folder so that it never starts again. That needs proof, unless the folder has no writes. */
   readonly condemn: (error: DataLossDetected) => void;
   /** Each startup step registers its cleanup here. */
   readonly cleanup: Cleanup;
@@ -141,11 +141,10 @@ export async function prepareProcess<T>(
     const certificates = await loadCertificates(common);
     const callers = await loadAccess(common, hasPeers);
     const folder = await openFolder(common);
-    const hasGroup0 = folder.logs.groupIds.includes(0n);
     const connections = await openConnections(common, {
+      ...folder,
       certificates,
       access: callers.access,
-      hasGroup0,
       manyGroups,
     });
     return await start({
@@ -266,14 +265,24 @@ async function openConnections(
   {
     certificates,
     access,
-    hasGroup0,
+    logs,
+    fail,
+    condemn,
     manyGroups,
-  }: Pick<HostProcess, "certificates" | "access"> & Record<"hasGroup0" | "manyGroups", boolean>,
+  }: Pick<HostProcess, "certificates" | "access" | "logs" | "fail" | "condemn"> &
+    Pick<ProcessKind, "manyGroups">,
 ): Promise<Pick<HostProcess, "network" | "identity" | "dialer">> {
   const { clock, options, logger, cleanup } = common;
   const { authorization } = access;
   const tls = certificates && (() => certificates.peers.clientTls);
-  const network = await openNetwork({ ...common, tls, authorization, hasGroup0 });
+  const network = await openNetwork({
+    ...common,
+    tls,
+    authorization,
+    groupIds: logs.groupIds,
+    fail,
+    condemn,
+  });
   const { identities } = network;
   const restoredFrom = await new DurableTextFile(restoredFromFile(options.dataDir), logger).read();
   const rehearsalOf = await new DurableTextFile(rehearsalFile(options.dataDir), logger).read();

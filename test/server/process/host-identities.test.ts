@@ -45,3 +45,24 @@ test("peers detect a stale copy of a folder, but accept an up-to-date one", asyn
   expect(old.identities.verifyPeer(2n, two.identities.identityHeader())).toMatchObject({ kind: "dataLoss" });
   expect(one.identities.verifyPeer(2n, two.identities.identityHeader())).toBeUndefined();
 });
+
+test.each([
+  { history: "has never had a leader", term: 1n, kind: "dataLoss" },
+  { history: "has just elected one", term: 2n, kind: "unknownPeer" },
+  { history: "has closed a group", term: 1n, closes: true, kind: "unknownPeer" },
+  { history: "has a group that did not open", term: 1n, hasOtherGroups: true, kind: "unknownPeer" },
+])(
+  "a sole process that $history gives the verdict $kind on a stranger that knows it with another folder",
+  async ({ term, closes, hasOtherGroups, kind }) => {
+    const [earlier, stranger] = await Promise.all([start(1n), start(2n)]);
+    stranger.identities.verifyPeer(1n, earlier.identities.identityHeader());
+    const options = { dir: temporaryFolder(), self: 1n, hasGroup0: false, hasOtherGroups };
+    const identities = await HostIdentities.open({ ...options, clock: new ManualClock(), logger: SILENT });
+    onTestFinished(() => identities.close());
+    const alone = membershipOf(newConfState({ voters: [1n] }), 1n, new Map());
+    identities.adopt(7n, alone, () => term);
+    identities.adopt(8n, alone, () => 1n);
+    if (closes) identities.forget(8n);
+    expect(identities.verifyPeer(2n, stranger.identities.identityHeader())?.kind).toBe(kind);
+  },
+);

@@ -50,6 +50,11 @@ class Member {
   ask(other: Member): string | undefined {
     return other.stores.verifyPeer(this.id, this.stores.identityHeader())?.kind;
   }
+
+  /** Returns the other member's verdict once this one has rejected a request of it. */
+  reject(other: Member): string | undefined {
+    return other.stores.verifyRejection(this.id, this.stores.identityHeader())?.kind;
+  }
 }
 
 /** Starts members that have held an election, and have all heard from each other. */
@@ -78,6 +83,7 @@ test.each([
     const node = pick(own, 2n);
     const known = node.stores.identityHeader();
     expect(pick(twin, sender).ask(node)).toBe("unknownPeer");
+    expect(pick(twin, sender).reject(node)).toBeUndefined();
     expect(pick(own, 3n).ask(node)).toBeUndefined();
     expect(node.stores.suspendedBy).toBeUndefined();
     expect(node.stores.identityHeader()).toBe(known);
@@ -198,13 +204,38 @@ test("a removed id may be reused, regardless of members that are behind", async 
   expect(two.ask(three)).toBe("unknownPeer");
 });
 
-test("only a member can suspend a node", async () => {
+test("only a member can suspend a node that has had a leader", async () => {
   const [one, two] = await Promise.all([Member.start(1n), Member.start(2n)]);
   two.ask(one);
   const successor = await Member.start(2n);
+  successor.term = 2n;
   const identityHeader = one.stores.identityHeader();
   expect(successor.stores.verifyPeer(9n, identityHeader)?.kind).toBe("unknownPeer");
   expect(successor.stores.verifyPeer(1n, identityHeader)?.kind).toBe("suspended");
+});
+
+test.each([
+  { node: "a new node", voters: [1n, 2n], term: 1n, asked: "suspended", rejected: "suspended" },
+  { node: "a new sole voter", voters: [1n], term: 1n, asked: "dataLoss", rejected: "dataLoss" },
+  { node: "a node with data", voters: [1n, 2n], term: 2n, asked: "unknownPeer", rejected: undefined },
+  { node: "a sole voter with data", voters: [1n], term: 2n, asked: "unknownPeer", rejected: undefined },
+])(
+  "$node gives the verdict $asked if a node outside its members knows it with another folder",
+  async ({ voters, term, asked, rejected }) => {
+    const three = pick(await cluster(members(9n, 1n, 2n, 3n)), 3n);
+    const start = async () => Object.assign(await Member.start(1n, members(1n, ...voters)), { term });
+    expect({ asked: three.ask(await start()), rejected: three.reject(await start()) }).toEqual({
+      asked,
+      rejected,
+    });
+  },
+);
+
+test("a new node that a twin cluster has rejected joins its own cluster", async () => {
+  const [own, twin] = await Promise.all([cluster(THREE, [1n, 3n]), cluster(THREE)]);
+  const late = await Member.start(2n);
+  expect(pick(twin, 3n).reject(late)).toBe("suspended");
+  expect(pick(own, 1n).ask(late)).toBeUndefined();
 });
 
 test("known identities survive a restart", async () => {

@@ -12,13 +12,17 @@ import { expectationOf } from "../../../src/client/known-cluster.js";
 import { RaftClientService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { errorDetail } from "../../../src/protocol/connect-errors.js";
+import { DataLossDetected } from "../../../src/raft/runtime/errors.js";
 import { clientRoutes } from "../../../src/server/services/client-service.js";
 import { runInProcess } from "../../cli/recorded-output.js";
+import { watchedLogger } from "../../raft/storage/support.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { addressesFor, leaderOf, startWords, type TestAddress } from "../services/nodes.js";
+import { addressesFor, leaderOf, startWords, type TestAddress, transportTo } from "../services/nodes.js";
 import { byId, createEverywhere, start, startHosts, textOf } from "./hosts.js";
 
 const PATIENT = { deadlineMs: 30_000 };
+/** The outcome must not depend on how soon a peer calls or responds. */
+const NO_ELECTIONS = { electionTick: 36_000 };
 
 function startWritable(at: TestAddress, options: Parameters<typeof startWords>[1]) {
   return startWords(at, { ...options, routes: clientRoutes });
@@ -28,6 +32,16 @@ async function startGroup(count: number) {
   const addresses = await addressesFor(count);
   const nodes = await Promise.all(addresses.map((at) => startWritable(at, { members: addresses })));
   return { addresses, nodes, leader: await leaderOf(nodes) };
+}
+
+/** Returns the folder of a cluster of one node, which has acknowledged a write where no other node could call it. */
+async function folderOfTwin(id: bigint, word: string): Promise<string> {
+  const [{ address } = expect.fail("there is one address")] = await addressesFor(1);
+  const dataDir = temporaryFolder();
+  const twin = await startWritable({ id, address }, { members: [{ id, address }], dataDir });
+  await twin.write(word, PATIENT);
+  await twin.close();
+  return dataDir;
 }
 
 /** Resolves with a function that writes through `clusterTransport`, once that has learned its cluster. */
@@ -55,9 +69,10 @@ test("clients and the command do not continue in a twin that has taken the leade
   // The first response makes the client ask for its cluster, and the second follows that answer.
   await client.members();
   await client.members();
+  const dataDir = await folderOfTwin(taken.id, "twin");
   await leader.close();
-  const twin = await startWritable(taken, { members: [taken] });
-  await twin.write("twin", PATIENT);
+  const twin = await startWritable(taken, { dataDir });
+  await twin.node.readIndex(PATIENT);
 
   for (const word of "bcdef") await write(word);
   expect((await client.members()).members).toHaveLength(3);
@@ -69,6 +84,68 @@ test("clients and the command do not continue in a twin that has taken the leade
   const endpoints = ["-e", addresses.map(({ address }) => address).join(), "--deadline-ms", "30000"];
   expect((await runInProcess("doctor", ...endpoints)).lines.join()).toContain("belong to different clusters");
   expect((await runInProcess("member", "remove", "2", ...endpoints)).notes).toContain("several clusters");
+});
+
+test("the first node of a grown cluster does not start a second one after it has lost its folder", async () => {
+  const { addresses, nodes } = await startGroup(3);
+  const [first = expect.fail("there are addresses")] = addresses;
+  await nodes[0]?.write("a", PATIENT);
+  for (const { node } of nodes) await node.readIndex(PATIENT);
+  await nodes[0]?.close();
+  const options = { members: [first], dataDir: temporaryFolder(), raft: NO_ELECTIONS };
+  const emptied = await startWritable(first, options);
+  expect((await emptied.node.fatal).message).toMatch(
+    /has lost data .* knows node 1 with another data folder/,
+  );
+  await emptied.close();
+
+  await Promise.all(nodes.map((node) => node.close()));
+  await expect(startWritable(first, options)).rejects.toBeInstanceOf(DataLossDetected);
+});
+
+test("two emptied nodes believe the third, which rejects them but cannot call them", async () => {
+  const { addresses, nodes } = await startGroup(3);
+  await nodes[0]?.write("a", PATIENT);
+  for (const { node } of nodes) await node.readIndex(PATIENT);
+  await Promise.all(nodes.slice(0, 2).map((node) => node.close()));
+  const moved = await addressesFor(2);
+  const members = [...moved, ...addresses.slice(2)];
+  for (const at of moved) {
+    const emptied = await startWritable(at, { members, raft: NO_ELECTIONS });
+    const client = createClient(RaftMetricsService, transportTo(emptied));
+    await expect.poll(async () => (await client.metrics({})).identity?.suspendedBy).toBe(3n);
+  }
+  expect(nodes[2]?.stateMachine.text).toBe("a");
+});
+
+test("two clusters with one id warn, and doctor's advice saves the writes of both", async () => {
+  const addresses = await addressesFor(2);
+  const [kept = expect.fail("there are addresses"), taken = expect.fail("there are two")] = addresses;
+  const [ownLog, twinLog] = [watchedLogger(), watchedLogger()];
+  const [own, lost] = await Promise.all([
+    startWritable(kept, { members: addresses, logger: ownLog }),
+    startWritable(taken, { members: addresses }),
+  ]);
+  for (const word of "abc") await own.write(word, PATIENT);
+  const dataDir = await folderOfTwin(taken.id, "twin");
+  await lost.close();
+  const twin = await startWritable(taken, { dataDir, logger: twinLog });
+  await twin.node.readIndex(PATIENT);
+  const warnings = ({ warn }: typeof ownLog) =>
+    warn.mock.calls.filter(([, message]) => message.startsWith("two clusters have this cluster id"));
+  await expect.poll(() => [warnings(ownLog).length, warnings(twinLog).length]).toEqual([1, 1]);
+  await expect.poll(() => own.node.leaderId).toBeUndefined();
+
+  const patient = ["--deadline-ms", "30000"];
+  const report = (await runInProcess("doctor", "-e", kept.address, ...patient)).lines.join(" ");
+  expect(report).toContain(`cluster 1 has its own writes up to index ${own.node.status().commit} `);
+  expect(report).toMatch(/has no leader; cluster 2 has its own writes up to index 4 .*, and accepts more/);
+  expect(report).toContain("delete no data folder");
+  for (const { address } of addresses) {
+    const file = join(temporaryFolder(), "backup");
+    const saved = await runInProcess("snapshot", "save", file, "-e", address, "--from", address, ...patient);
+    expect(saved, saved.notes).toMatchObject({ status: 0 });
+  }
 });
 
 test("a client rejects a rehearsal at its only address, and continues in a restored cluster", async () => {

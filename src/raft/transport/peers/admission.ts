@@ -2,7 +2,7 @@
 // use headers, and run before the body is decoded.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { ErrorDetailSchema } from "../../../gen/service_pb.js";
+import { ErrorDetailSchema, NodeIdentitySchema } from "../../../gen/service_pb.js";
 import { type Connection, connectionKey, isLoopback } from "../../../rpc/calls/connection.js";
 import type { NodeId } from "../../core/types.js";
 import type { PeerInbox } from "../../runtime/ports.js";
@@ -89,6 +89,17 @@ export function isRemovedError(error: unknown): boolean {
     error.code === Code.PermissionDenied &&
     reasonOf(error) === REMOVED_REASON
   );
+}
+
+/** The error for a sender whose identity header is rejected. It carries this node's own, because this node may be unable to call. */
+export function rejectedIdentity(problem: string, identityHeader: string): ConnectError {
+  const detail = { desc: NodeIdentitySchema, value: { folders: identityHeader } };
+  return new ConnectError(problem, Code.PermissionDenied, undefined, [detail]);
+}
+
+/** Returns the identity header of a peer that has responded with `rejectedIdentity`. Versions up to 0.4.0 send none. */
+export function identityOfRejecter(error: unknown): string | undefined {
+  return error instanceof ConnectError ? error.findDetails(NodeIdentitySchema)[0]?.folders : undefined;
 }
 
 const WRONG_RECIPIENT_REASON: EnvelopeErrorCode = "wrongRecipient";

@@ -11,6 +11,7 @@ import { PeerLink } from "../carriers/peer-link.js";
 import { isAddress } from "../headers.js";
 import type { TransportLimits } from "../limits.js";
 import type { ProcessLiveness } from "../liveness/process-liveness.js";
+import { identityOfRejecter } from "./admission.js";
 import { CallHeaders, type CallHeadersOptions } from "./call-headers.js";
 import type { PeerContact } from "./deliveries.js";
 import { EnvelopeChannel } from "./envelope-channel.js";
@@ -35,6 +36,7 @@ export interface PeerConnectorOptions extends CallHeadersOptions {
   readonly clock: Clock;
   readonly random?: (() => number) | undefined;
   readonly tls?: (() => SecureClientSessionOptions) | undefined;
+  readonly onIdentityRejected?: ((by: NodeId, identityHeader: string) => void) | undefined;
   /** Observes all traffic to peers, except snapshot bodies. */
   readonly liveness: Pick<ProcessLiveness, "responded" | "failed" | "disconnected">;
 }
@@ -79,6 +81,8 @@ export class PeerConnector {
         session.reject(new TransportError("refused", describeError(error)));
         sender.closeStreams();
         liveness.failed(id, "refused");
+        const identityHeader = identityOfRejecter(error);
+        if (identityHeader !== undefined) this.options.onIdentityRejected?.(id, identityHeader);
       },
     };
     const headers = new CallHeaders(this.options, id).now;

@@ -21,6 +21,8 @@ export interface HostIdentitiesOptions {
   readonly self: NodeId;
   /** Whether the folder contains group 0, open or not. */
   readonly hasGroup0: boolean;
+  /** Whether it contains any other group. Default false. */
+  readonly hasOtherGroups?: boolean | undefined;
   readonly clock: Pick<Clock, "nowMs">;
   readonly logger: Logger;
 }
@@ -28,6 +30,11 @@ export interface HostIdentitiesOptions {
 interface KnownGroup {
   readonly membership: Membership;
   readonly durableTerm: () => Term;
+}
+
+/** The groups whose terms cannot be read, because they were closed or may fail to open. */
+interface ClosedGroups {
+  mayHaveElected: boolean;
 }
 
 export class HostIdentities {
@@ -42,6 +49,7 @@ export class HostIdentities {
     identities: MemberIdentities,
     private readonly epoch: FolderEpoch,
     groups: Map<GroupId, KnownGroup>,
+    private readonly closedGroups: ClosedGroups,
   ) {
     this.#identities = identities;
     this.#groups = groups;
@@ -65,7 +73,11 @@ export class HostIdentities {
       term = groups.get(0n)?.durableTerm() ?? term;
       return term === undefined ? undefined : term + epoch.current;
     };
-    return new HostIdentities(await MemberIdentities.open({ ...options, durableTerm }), epoch, groups);
+    const closedGroups: ClosedGroups = { mayHaveElected: options.hasOtherGroups === true };
+    // The epoch follows an election only after some seconds.
+    const hasUncountedElection = (): boolean => closedGroups.mayHaveElected || terms().length > 0;
+    const identities = await MemberIdentities.open({ ...options, durableTerm, hasUncountedElection });
+    return new HostIdentities(identities, epoch, groups, closedGroups);
   }
 
   isMember(id: NodeId): boolean {
@@ -106,7 +118,9 @@ export class HostIdentities {
   forget(id: GroupId): void {
     const before = this.#groups.get(id);
     this.#groups.delete(id);
-    if (before !== undefined) this.#count(memberIds(before.membership), -1);
+    if (before === undefined) return;
+    this.#count(memberIds(before.membership), -1);
+    this.closedGroups.mayHaveElected = true;
   }
 
   /** Returns the header that is sent with every request to another process. */
@@ -116,6 +130,10 @@ export class HostIdentities {
 
   verifyPeer(from: NodeId, identityHeader: string): Rejection | undefined {
     return this.#identities.verifyPeer(from, identityHeader);
+  }
+
+  verifyRejection(from: NodeId, identityHeader: string): Rejection | undefined {
+    return this.#identities.verifyRejection(from, identityHeader);
   }
 
   /** Resolves when all pending writes are durable. */

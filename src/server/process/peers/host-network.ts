@@ -1,7 +1,8 @@
 // The peer network of a process. All groups share one transport and one record of data folder identities.
 
 import type { SecureClientSessionOptions } from "node:http2";
-import type { NodeId } from "../../../raft/core/types.js";
+import type { GroupId, NodeId } from "../../../raft/core/types.js";
+import { DataLossDetected } from "../../../raft/runtime/errors.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import { createHostTransport, type HostTransport } from "../../../raft/transport/host-transport.js";
 import { ReceivedMetrics } from "../../../raft/transport/transport-metrics.js";
@@ -11,11 +12,14 @@ import { logFolder } from "../host-folder.js";
 import type { ListeningOptions } from "../host-options.js";
 import { DuplicateNodeDetector } from "./duplicate-node-detector.js";
 import { HostIdentities } from "./host-identities.js";
+import type { Rejection } from "./member-identities.js";
 
 export interface HostNetwork {
   readonly transport: HostTransport;
   readonly received: ReceivedMetrics;
   readonly identities: HostIdentities;
+  /** Stops the process if the rejection means that its folder has lost data. */
+  readonly stopIfLost: (rejection: Rejection | undefined) => void;
   readonly duplicates: DuplicateNodeDetector;
   /** The address that each member has named in its latest request. */
   readonly advertised: Map<NodeId, { readonly address: string; readonly atMs: number }>;
@@ -24,8 +28,10 @@ export interface HostNetwork {
 export interface HostNetworkOptions {
   readonly options: ListeningOptions;
   readonly incarnation: string;
-  /** Whether the folder contains group 0, open or not. */
-  readonly hasGroup0: boolean;
+  /** The groups that the folder contains. */
+  readonly groupIds: readonly GroupId[];
+  readonly fail: (error: Error) => void;
+  readonly condemn: (error: DataLossDetected) => void;
   readonly tls: (() => SecureClientSessionOptions) | undefined;
   readonly authorization: () => string | undefined;
   readonly clock: Clock;
@@ -37,14 +43,22 @@ export interface HostNetworkOptions {
 export async function openNetwork({
   options,
   cleanup,
-  hasGroup0,
+  groupIds,
+  fail,
+  condemn,
   ...common
 }: HostNetworkOptions): Promise<HostNetwork> {
   const { clock, logger } = common;
   const { id, clusterId, dataDir, electionTimeoutMs, transportLimits: limits } = options;
   const dir = logFolder(dataDir);
-  const identities = await HostIdentities.open({ dir, self: id, hasGroup0, clock, logger });
+  const hasGroup0 = groupIds.includes(0n);
+  const hasOtherGroups = groupIds.some((group) => group !== 0n);
+  const identities = await HostIdentities.open({ dir, self: id, hasGroup0, hasOtherGroups, clock, logger });
   cleanup.add(() => identities.close());
+  const stopIfLost = (rejection: Rejection | undefined): void => {
+    if (rejection?.kind === "dataLoss") condemn(new DataLossDetected(id, rejection.problem));
+    if (rejection?.kind === "suspectedLoss") fail(new DataLossDetected(id, rejection.problem));
+  };
   const received = new ReceivedMetrics();
   const transport = createHostTransport({
     ...common,
@@ -54,10 +68,11 @@ export async function openNetwork({
     electionTimeoutMs,
     received,
     identityHeader: () => identities.identityHeader(),
+    onIdentityRejected: (by, header) => stopIfLost(identities.verifyRejection(by, header)),
     advertisedAddress: advertisedAddress(options),
   });
   cleanup.add(() => transport.close());
   const isMember = identities.isMember.bind(identities);
   const duplicates = new DuplicateNodeDetector({ clock, logger, isMember });
-  return { transport, received, identities, duplicates, advertised: new Map() };
+  return { transport, received, identities, stopIfLost, duplicates, advertised: new Map() };
 }

@@ -8,6 +8,7 @@ import {
   type FolderRecord,
   type FolderRecords,
   formatRecords,
+  hasSeenElection,
   parseRecords,
   type Report,
 } from "../../../protocol/folder-records.js";
@@ -18,6 +19,7 @@ import { REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-faul
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import { disputeBetween } from "./disputes.js";
 import { Suspension, type SuspensionOptions } from "./suspension.js";
+import { TwinWarning } from "./twin-warning.js";
 
 export interface Rejection {
   /**
@@ -25,7 +27,7 @@ export interface Rejection {
    * - `removed`: the sender was removed, and does not know it.
    * - `suspended`: a peer has reported that it knows this node with another folder.
    * - `suspectedLoss`: peers keep reporting that. This node should stop, but its folder may start again.
-   * - `dataLoss`: the sender has proven that this node's folder is an old copy.
+   * - `dataLoss`: the sender has proven that this node's folder is an old copy, or knows a new sole member with another folder.
    */
   readonly kind: "unknownPeer" | "removed" | "suspended" | "suspectedLoss" | "dataLoss";
   readonly problem: string;
@@ -36,6 +38,8 @@ export interface MemberIdentitiesOptions extends SuspensionOptions {
   readonly membership?: Membership | undefined;
   /** Returns the term on this node's disk, or undefined if it is unknown, which skips the term check. */
   readonly durableTerm: () => Term | undefined;
+  /** Returns whether a group may have held an election that `durableTerm` does not show yet. Default: none has. */
+  readonly hasUncountedElection?: (() => boolean) | undefined;
 }
 
 /** Holds the newest identity header of this node. */
@@ -69,6 +73,7 @@ export class MemberIdentities {
   readonly #id: string;
   readonly #known: Map<NodeId, FolderRecord>;
   readonly #suspension: Suspension;
+  readonly #twinWarning: TwinWarning;
   #members: ReadonlySet<NodeId> = new Set();
   #asOf: LogIndex = 0n;
   #recoveredAt: bigint | undefined;
@@ -89,6 +94,7 @@ export class MemberIdentities {
     this.#recoveredAt = saved?.recoveredAt;
     this.#known.delete(self);
     this.#suspension = suspension;
+    this.#twinWarning = new TwinWarning(options);
     if (membership === undefined) this.#members = new Set(this.#known.keys());
     else this.#setMembership(membership);
   }
@@ -147,6 +153,7 @@ export class MemberIdentities {
     // Older versions and foreign members do not send this header.
     if (records === undefined) return this.#rejectWhileSuspended();
     const report = { ...records, from };
+    this.#twinWarning.check(this.report, report);
     const rejection =
       this.#rejectOldCopy(report) ??
       this.#rejectDisputed(report) ??
@@ -156,6 +163,26 @@ export class MemberIdentities {
     if (this.#learn(report)) this.#changed();
     if (this.#members.has(from)) this.#lastHeaders.set(from, text);
     return undefined;
+  }
+
+  /**
+   * Checks the identity header with which a peer has rejected a request of this node. That peer may be unable to call, and new
+   * nodes would elect a leader meanwhile. Returns the verdict if this node is new and believes the peer.
+   */
+  verifyRejection(from: NodeId, text: string): Rejection | undefined {
+    const records = parseRecords(text);
+    if (records === undefined) return undefined;
+    const report = { ...records, from };
+    this.#twinWarning.check(this.report, report);
+    return this.#isNew && disputeBetween(this.report, report) === "receiver"
+      ? this.#believe(report)
+      : undefined;
+  }
+
+  /** Whether this node has never had a leader, and so has acknowledged nothing. */
+  get #isNew(): boolean {
+    const { durableTerm, hasUncountedElection } = this.#options;
+    return durableTerm() !== undefined && !hasSeenElection(this.report) && hasUncountedElection?.() !== true;
   }
 
   #current(): { readonly report: Report; readonly header: string } {
@@ -175,7 +202,7 @@ export class MemberIdentities {
     for (const id of this.#known.keys()) if (!this.#members.has(id)) this.#known.delete(id);
   }
 
-  /** Only a member's report can suspend or stop this node. A node with an empty log knows no members yet. */
+  /** Only a member's report can suspend or stop a node that has data. A node with an empty log knows no members yet. */
   #listensTo(from: NodeId): boolean {
     return this.#members.size === 0 || this.#members.has(from);
   }
@@ -205,17 +232,28 @@ export class MemberIdentities {
           kind: "unknownPeer",
           problem: `this is node ${self} of another cluster with the same id: check the addresses of node ${from}`,
         };
-      case "receiver": {
-        const problem = `node ${from} knows node ${self} with another data folder`;
-        if (!this.#listensTo(from)) return { kind: "unknownPeer", problem };
-        this.#suspension.begin(report);
-        this.#lastHeaders.clear();
-        return { kind: this.#suspension.isPersistent ? "suspectedLoss" : "suspended", problem };
-      }
+      case "receiver":
+        // A new node's members are only those of its settings. The cluster may have grown since they were written.
+        if (this.#listensTo(from) || this.#isNew) return this.#believe(report);
+        return { kind: "unknownPeer", problem: knownWithOtherFolder(from, self) };
       default:
         if ((report.folders.get(self)?.id ?? this.#id) === this.#id) this.#suspension.reconsider(report);
         return undefined;
     }
+  }
+
+  /** Acts on a report that names another folder for this node. */
+  #believe(report: Report): Rejection {
+    const { self } = this.#options;
+    const problem = knownWithOtherFolder(report.from, self);
+    // A sole member would elect itself although it is suspended, and has no leader that could overrule the report.
+    if (this.#isNew && this.#members.size === 1 && this.#members.has(self)) {
+      const ifTwin = `if node ${report.from} belongs to another cluster, correct its addresses, and delete this folder, which has no writes`;
+      return { kind: "dataLoss", problem: `${problem} (${ifTwin})` };
+    }
+    this.#suspension.begin(report);
+    this.#lastHeaders.clear();
+    return { kind: this.#suspension.isPersistent ? "suspectedLoss" : "suspended", problem };
   }
 
   /** A node that joins has applied no membership yet; one with an older membership than this node's was removed. */
@@ -254,4 +292,8 @@ export class MemberIdentities {
     this.#lastHeaders.clear();
     this.#file.writeSoon(() => this.identityHeader());
   }
+}
+
+function knownWithOtherFolder(peer: NodeId, self: NodeId): string {
+  return `node ${peer} knows node ${self} with another data folder`;
 }
