@@ -2,7 +2,8 @@
 
 import type { Member } from "../../gen/service_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import { byCluster } from "./clusters.js";
+import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
+import { byCluster, includeTwins, remedyForClusters } from "./clusters.js";
 import { type Finding, problem } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { type Presence, remedyForMajority } from "./lost-majority.js";
@@ -12,18 +13,32 @@ import { hasResponded, leadersAmong, type NodeResponse, type NodeResult } from "
 export function checkClusterIds(responses: readonly NodeResponse[]): Finding | undefined {
   const clusters = byCluster(responses, ({ metrics }) => metrics);
   if (clusters.length <= 1) return undefined;
-  const hasTwins = new Set(responses.map(({ metrics }) => metrics.clusterId)).size < clusters.length;
+  const hasTwins = includeTwins(responses);
   const numberOf = (response: NodeResponse): string =>
     hasTwins ? ` (cluster ${clusters.findIndex((some) => some.includes(response)) + 1})` : "";
   const each = responses
     .map((response) => `${response.endpoint} belongs to ${response.metrics.clusterId}${numberOf(response)}`)
     .join(", ");
+  const writes = hasTwins ? clusters.map((some, at) => `; cluster ${at + 1} ${describeWrites(some)}`) : [];
   return problem(
     "identity",
     "cluster",
-    `the endpoints belong to different clusters: ${each}`,
-    remedy("oneCluster"),
+    `the endpoints belong to different clusters: ${each}${writes.join("")}`,
+    remedyForClusters(responses),
   );
+}
+
+/** Says what a cluster began with, how far it has come, and whether it still accepts writes. */
+function describeWrites(cluster: readonly NodeResponse[]): string {
+  const nodes = cluster.map(({ metrics }) => metrics);
+  if (nodes.some(({ identity }) => identity?.manyGroups))
+    return "has its own writes in the groups that `placement-center status` lists for its endpoints";
+  const { commit, term } = nodes.reduce((newest, node) => (node.commit > newest.commit ? node : newest));
+  if (commit <= BOOTSTRAP_INDEX) return "reports no writes";
+  const isRestored = nodes.some(({ identity }) => identity?.restoredFrom || identity?.rehearsal);
+  const origin = isRestored ? "began with a backup, " : "";
+  const hasLeader = nodes.some(({ leaderId }) => leaderId !== 0n);
+  return `${origin}has its own writes up to index ${commit} (term ${term}), and ${hasLeader ? "accepts more" : "has no leader"}`;
 }
 
 /** Finds node ids that two processes use, whether both responded here or another node received messages from both. */

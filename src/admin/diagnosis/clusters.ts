@@ -6,12 +6,22 @@ import {
   type Folders,
   hasSeenElection,
   parseRecords,
+  shareFolder,
 } from "../../protocol/folder-records.js";
+import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 
-export type IdentifiedNode = Pick<MetricsResponse, "id" | "clusterId" | "identity">;
+export type IdentifiedNode = Pick<MetricsResponse, "id" | "clusterId" | "identity" | "membership">;
+
+interface NodeReport {
+  readonly metrics?: IdentifiedNode | undefined;
+}
 
 export function inDifferentClusters(one: IdentifiedNode, other: IdentifiedNode): boolean {
-  return one.clusterId !== other.clusterId || areDifferentClusters(foldersOf(one), foldersOf(other));
+  if (one.clusterId !== other.clusterId) return true;
+  const [own, others] = [foldersOf(one), foldersOf(other)];
+  if (areDifferentClusters(own, others)) return true;
+  // Clusters whose nodes have different ids contradict each other about no folder.
+  return own.size > 0 && others.size > 0 && !shareFolder(own, others) && haveOtherMembers(one, other);
 }
 
 /** Returns the items of each cluster, in the order of their first items. Items without a node are omitted. */
@@ -28,8 +38,27 @@ export function byCluster<T>(items: readonly T[], nodeOf: (item: T) => Identifie
   return clusters.map((cluster) => cluster.items);
 }
 
-export function spanClusters(reports: readonly { readonly metrics?: IdentifiedNode | undefined }[]): boolean {
+export function spanClusters(reports: readonly NodeReport[]): boolean {
   return byCluster(reports, ({ metrics }) => metrics).length > 1;
+}
+
+/** Whether two of the clusters that these nodes belong to have the same cluster id. */
+export function includeTwins(reports: readonly NodeReport[]): boolean {
+  const ids = byCluster(reports, ({ metrics }) => metrics).map(([first]) => first?.metrics?.clusterId);
+  return new Set(ids).size < ids.length;
+}
+
+/** The advice for nodes of several clusters. If they share an id, a folder may be the only copy of this cluster's writes. */
+export function remedyForClusters(reports: readonly NodeReport[]): Remedy {
+  return remedy(includeTwins(reports) ? "twinClusters" : "oneCluster");
+}
+
+/** Whether both nodes have a single group, and no member in common. With many groups, one membership does not list all nodes. */
+function haveOtherMembers(one: IdentifiedNode, other: IdentifiedNode): boolean {
+  const [own = [], others = []] = [one, other].map(({ identity, membership }) =>
+    identity?.manyGroups === false ? membership?.members.map(({ id }) => id) : undefined,
+  );
+  return own.length > 0 && others.length > 0 && !own.some((id) => others.includes(id));
 }
 
 /** A node that has lost its folder is no cluster of its own: it must be possible to diagnose and replace it. */

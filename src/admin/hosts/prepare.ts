@@ -12,7 +12,7 @@ import { type IdOption, readGroupId, readId } from "../../server/process/node-op
 import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 import { type HostSurvey, isInProgress } from "../diagnosis/check-placement.js";
-import { spanClusters } from "../diagnosis/clusters.js";
+import { remedyForClusters, spanClusters } from "../diagnosis/clusters.js";
 import { isClosedGroup0 } from "../diagnosis/group-view.js";
 import { type ClusterProcess, type ClusterState, clusterStateOf } from "./cluster-state.js";
 import {
@@ -93,7 +93,7 @@ export async function prepare(
 ): Promise<ClusterState> {
   const survey = await surveyPatiently(connection);
   if (spanClusters(survey.processes))
-    throw refused("the endpoints belong to several clusters", remedy("oneCluster"));
+    throw refused("the endpoints belong to several clusters", remedyForClusters(survey.processes));
   const state = clusterStateOf(survey);
   const last = state.lastOperation;
   const isOther = ownRun === undefined && operation.type !== "add" && last?.command !== commandOf(operation);

@@ -2,7 +2,7 @@
 
 import { Option } from "commander";
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
-import { spanClusters } from "../../admin/diagnosis/clusters.js";
+import { remedyForClusters, spanClusters } from "../../admin/diagnosis/clusters.js";
 import { isRunning } from "../../admin/diagnosis/group-view.js";
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
 import { type NoHost, replicaCount } from "../../admin/hosts/survey.js";
@@ -118,7 +118,7 @@ function requireOneCluster(scope: Scope): Scope {
   const nodes = scope.host?.processes ?? (scope.kind === "only" ? scope.nodes : undefined);
   // Commands for all groups make a survey of their own, and check that.
   if (scope.kind === "all" || !spanClusters(nodes ?? [])) return scope;
-  const fix = remedy("oneCluster");
+  const fix = remedyForClusters(nodes ?? []);
   throw new CommandError(
     ExitStatus.failed,
     `the endpoints belong to several clusters: ${adviceOf(fix)}`,

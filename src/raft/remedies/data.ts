@@ -244,6 +244,14 @@ export const DATA_REMEDIES = {
       option`stop the one that is not at the member's address, and never start that copy of the data folder again`,
     ],
   },
+  twinClusters: {
+    when: "two clusters have the same cluster id",
+    see: "recovery.md#two-clusters-with-one-id",
+    options: () => [
+      option`if they are meant to be separate, list the nodes of one cluster only, and correct any address that leads to the other`,
+      option`otherwise delete no data folder, because each cluster may have the only copy of some writes: stop the clients, save a backup of each with ${run("snapshot", "save", "FILE", "--endpoints", "ENDPOINT", "--from", "ENDPOINT")}, and only then choose the one to keep (docs/recovery.md, Two clusters with one id)`,
+    ],
+  },
   restoredDifferently: {
     when: "nodes were restored from different backups",
     see: "backups.md#restore",

@@ -10,7 +10,12 @@ import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
 import type { Finding } from "../../../src/admin/diagnosis/finding.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
-import { type MetricsResponse, MetricsResponseSchema, Role } from "../../../src/gen/service_pb.js";
+import {
+  type MetricsResponse,
+  MetricsResponseSchema,
+  NodeIdentitySchema,
+  Role,
+} from "../../../src/gen/service_pb.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/store/server.js";
 import { freePorts } from "../../support/ports.js";
@@ -230,6 +235,21 @@ describe("cluster findings", () => {
       "nodes of two clusters have the same id",
       [...HEALTHY, at("h:9", response(3n, { clusterId: "d", incarnation: "another" }))],
       [/^problem identity .*h:9 belongs to d/],
+    ],
+    [
+      "two clusters have the same cluster id, and different node ids",
+      [
+        response(1n, { identity: create(NodeIdentitySchema, { folders: "1;1=0011223344556677.5" }) }),
+        response(7n, {
+          identity: create(NodeIdentitySchema, { folders: "1;7=8899aabbccddeeff.5", restoredFrom: "b" }),
+          membership: { members: members([7n, 8n]) },
+          leaderId: 0n,
+          commit: 40n,
+        }),
+      ],
+      [
+        /cluster 1 has its own writes up to index 5000 .* cluster 2 began with a backup, .* index 40 .* no leader/,
+      ],
     ],
     [
       "a running node is not a member",
