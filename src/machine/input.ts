@@ -66,7 +66,7 @@ export function inputCodec(command: string, schema: InputSchema | undefined): In
   return "~standard" in schema ? standardCodec(command, schema) : protobufCodec(command, schema);
 }
 
-/** Encodes the input of a database's command as the caller has passed it, because the leader validates it. */
+/** Encodes an input as the caller has passed it. */
 export function unvalidatedCodec(command: string): InputCodec {
   return {
     encode: (input) => encodePlain(command, input),
@@ -74,9 +74,10 @@ export function unvalidatedCodec(command: string): InputCodec {
   };
 }
 
-function encodePlain(command: string, input: unknown): string {
+/** @throws RaftNodeError `invalidArgument` */
+export function encodePlain(command: string, input: unknown): string {
   try {
-    return encodeValue(input, { maxDepth: MAX_DEPTH });
+    return encodeValue(input, { maxDepth: MAX_DEPTH, acceptsDefaults: true });
   } catch (error) {
     throw invalidInput(command, messageOf(error), error);
   }

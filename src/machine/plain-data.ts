@@ -3,6 +3,7 @@
 // Nothing here recurses, because a state may be deeper than the call stack.
 
 import { parseJson } from "../util/json.js";
+import { withOwnDefaults } from "./message-defaults.js";
 import {
   contentsOf,
   type Fields,
@@ -23,6 +24,8 @@ export interface EncodeOptions {
   readonly maxLength?: number;
   /** Refuses what the encoding would otherwise simplify, such as a getter or a gap in an array. */
   readonly isStrict?: boolean;
+  /** Accepts protobuf messages that inherit their defaults. Logged commands that have failed on one must fail again. */
+  readonly acceptsDefaults?: boolean;
 }
 
 /** @throws TypeError if the value is not plain data, or exceeds a limit */
@@ -122,12 +125,13 @@ class Encoder {
     return isObject(value) ? this.#beginObject(value) : primitiveText(value);
   }
 
-  #beginObject(value: object): string {
+  #beginObject(given: object): string {
     this.#positions ??= new Map();
-    const position = this.#positions.get(value);
+    const position = this.#positions.get(given);
     if (position !== undefined) return `{"$":"ref","v":${position}}`;
-    this.#positions.set(value, this.#positions.size);
-    const { maxDepth = Number.POSITIVE_INFINITY, isStrict = false } = this.options;
+    this.#positions.set(given, this.#positions.size);
+    const { maxDepth = Number.POSITIVE_INFINITY, isStrict = false, acceptsDefaults = false } = this.options;
+    const value = acceptsDefaults ? withOwnDefaults(given) : given;
     if (this.#open.length >= maxDepth)
       throw new TypeError(`the value is nested more than ${maxDepth} levels deep`);
     const kind = kindOf(value);

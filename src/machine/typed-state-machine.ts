@@ -31,6 +31,7 @@ import { MAX_MESSAGE_LENGTH, reportFailure } from "./handler-failure.js";
 import type { CommandMetrics } from "./inspection/command-metrics.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
+import { sharingOwnDefaults } from "./message-defaults.js";
 import { Migrator, type SliceClock } from "./migration/migrator.js";
 import { copyValue, encodeValue } from "./plain-data.js";
 import { OpenFeeds } from "./replica/open-feeds.js";
@@ -168,7 +169,9 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   /** Runs a query, and returns a copy of its result. */
   runQuery<Result>(query: (state: unknown) => Result): Result {
     const backend = this.#backend;
-    return backend.runQuery === undefined ? copyValue(query(backend.state)) : backend.runQuery(query);
+    return backend.runQuery === undefined
+      ? copyValue(query(backend.state), sharingOwnDefaults())
+      : backend.runQuery(query);
   }
 
   /** The part of the replicated state that belongs to the library. */

@@ -46,5 +46,5 @@ export function requireNoPromise(result: unknown): void {
 }
 
 function encodeResult(result: unknown): string {
-  return encodeValue(result, { maxLength: MAX_RESULT_LENGTH });
+  return encodeValue(result, { maxLength: MAX_RESULT_LENGTH, acceptsDefaults: true });
 }

@@ -3,7 +3,7 @@
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
 import { type Budget, Cost, MAX_BYTES } from "../budget.js";
-import { decodeValue, encodeValue } from "../plain-data.js";
+import { decodeValue, type EncodeOptions, encodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import { type CheckedRange, readRangeOptions } from "./range-options.js";
 import type { TableDefinition } from "./table-definition.js";
@@ -117,7 +117,7 @@ export class RecordTable implements Table<unknown, unknown> {
 
   put(key: unknown, value: unknown): void {
     const budget = this.#records.budget();
-    const text = encodeValue(value, budget.isLimited ? { isStrict: true, maxLength: MAX_BYTES } : {});
+    const text = this.encode(value, budget.isLimited ? { isStrict: true, maxLength: MAX_BYTES } : {});
     budget.work(count(text, ",") + STEPS_PER_ENCODED_OBJECT * objectsIn(text));
     this.#write(this.#recordKey(key), text);
   }
@@ -142,6 +142,10 @@ export class RecordTable implements Table<unknown, unknown> {
   captureRows(): () => ReadonlyMap<unknown, unknown> {
     const records = [...this.#records.range({ start: this.#prefix, end: this.#prefix + AFTER_PREFIX })];
     return () => new Map(this.decodeRows(records, records.length));
+  }
+
+  protected encode(value: unknown, options: EncodeOptions): string {
+    return encodeValue(value, options);
   }
 
   protected *decodeRows(records: Iterable<StateRecord>, limit: number): IterableIterator<[unknown, unknown]> {
