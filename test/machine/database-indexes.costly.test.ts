@@ -84,14 +84,17 @@ function machineOf({ indexes, hasBackfill }: Release) {
       sweep: {
         input: z.custom<Sweep>(),
         apply(tables, { fields, reverse, writes }) {
-          const before = select([...tables.items.range()], fields, { reverse });
-          const seen: Row[] = [];
+          const rowsAfter = (after?: Row): Row[] =>
+            select([...tables.items.range()], fields, { reverse, after });
+          let [expected] = rowsAfter();
+          const remaining = [...writes];
           for (const row of sourceOf(tables, fields).range({ reverse })) {
-            assert.deepEqual(row[1], tables.items.get(row[0]));
-            const next = writes[seen.push(row) - 1];
+            assert.deepEqual(row, expected);
+            const next = remaining.shift();
             if (next !== undefined) write(tables, next);
+            [expected] = rowsAfter(row);
           }
-          assertUnchangedRows(seen, before, writes);
+          assert.equal(expected, undefined);
         },
       },
     },

@@ -10,6 +10,7 @@ export interface Selection {
   readonly prefix?: readonly unknown[] | undefined;
   readonly start?: readonly unknown[] | undefined;
   readonly end?: readonly unknown[] | undefined;
+  readonly after?: Row | undefined;
   readonly reverse?: boolean | undefined;
 }
 
@@ -49,15 +50,20 @@ function compareKeys(a: Key, b: Key): number {
 export function select(
   all: readonly Row[],
   fields: Fields,
-  { prefix, start, end, reverse }: Selection,
+  { prefix, start, end, after, reverse }: Selection,
 ): Row[] {
   const valuesOf = ([, value]: Row): unknown[] => fields.map((field) => Object(value)[field]);
+  const compare = (a: Row, b: Row): number =>
+    compareLists(valuesOf(a), valuesOf(b)) || compareKeys(a[0], b[0]);
   const found = all
     .filter((row) => valuesOf(row).every((value) => partOf(value) !== undefined))
     .filter((row) => prefix === undefined || compareLists(valuesOf(row), prefix) === 0)
     .filter((row) => start === undefined || compareLists(valuesOf(row), start) >= 0)
     .filter((row) => end === undefined || compareLists(valuesOf(row), end) < 0)
-    .sort((a, b) => compareLists(valuesOf(a), valuesOf(b)) || compareKeys(a[0], b[0]));
+    .filter(
+      (row) => after === undefined || (reverse === true ? compare(after, row) : compare(row, after)) > 0,
+    )
+    .sort(compare);
   return reverse === true ? found.reverse() : found;
 }
 

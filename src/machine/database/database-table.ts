@@ -7,10 +7,15 @@ import { type CheckedPage, readStrictRangeOptions } from "../durable/range-optio
 import { AFTER_PREFIX, type RecordAccess, RecordTable, tablePrefix } from "../durable/table.js";
 import type { IndexFields } from "../durable/table-definition.js";
 import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../durable/table-keys.js";
+import type { EncodeOptions } from "../plain-data.js";
+import type { StateRecord } from "../records.js";
 import { CatalogReader, findIndex, type StoredIndex } from "./catalog.js";
-import { encodeIndexValue, positionOf, rowsInIndex } from "./index-records.js";
+import { encodeIndexValue, positionOf, positionOfRecord, rowsInIndex } from "./index-records.js";
+import { RangeWrites, type WriteLog } from "./range-writes.js";
 import type { DatabaseSchema } from "./schema.js";
+import { Transaction } from "./transaction.js";
 import { unfinishedIndex } from "./unfinished-index.js";
+import { type Warn, warningOnce } from "./warning-once.js";
 
 type Rows = IterableIterator<[unknown, unknown]>;
 
@@ -30,12 +35,14 @@ class IndexedTable extends RecordTable {
   readonly #records: RecordAccess;
   readonly #indexes: IndexFields;
   readonly #catalog: CatalogReader;
+  readonly #warnOnce: Warn;
 
   constructor(name: string, records: RecordAccess, indexes: IndexFields, catalog: CatalogReader) {
     super(name, records);
     this.#records = records;
     this.#indexes = indexes;
     this.#catalog = catalog;
+    this.#warnOnce = warningOnce(records.logger);
   }
 
   override get(key: unknown): unknown {
@@ -73,6 +80,10 @@ class IndexedTable extends RecordTable {
     );
   }
 
+  protected override encode(value: unknown, options: EncodeOptions): string {
+    return super.encode(value, { ...options, acceptsDefaults: true });
+  }
+
   #inIndex(name: string, fields: readonly string[], options: unknown): Rows {
     const range = readStrictRangeOptions(options);
     const index = findIndex(this.#catalog.read(), { table: this.name, fields });
@@ -83,7 +94,33 @@ class IndexedTable extends RecordTable {
       bound,
       row: (row) => this.#positionInIndex(index, row),
     });
-    return this.decodeRows(rowsInIndex(this.#records, index, positions), range.limit);
+    const log = this.#records instanceof Transaction ? this.#records : undefined;
+    const rows = rowsInIndex(this.#records, index, positions, log);
+    return this.decodeRows(
+      log === undefined ? rows : this.#noticingMoves(rows, name, index, log),
+      range.limit,
+    );
+  }
+
+  /** A handler that raises the indexed field of each row meets that row again and again. */
+  *#noticingMoves(
+    rows: Iterable<StateRecord>,
+    name: string,
+    index: StoredIndex,
+    log: WriteLog,
+  ): Generator<StateRecord> {
+    const writes = new RangeWrites(log, tablePrefix(this.name));
+    for (const record of rows) {
+      const original = writes.originalOf(record[0]);
+      const from = original === undefined ? undefined : positionOfRecord(index, [record[0], original]);
+      if (from !== undefined && from !== positionOfRecord(index, record))
+        this.#warnOnce(
+          { table: this.name, index: name },
+          `a range over the index ${name} of table ${this.name} has met a row that its own handler has moved, so it may change that row ` +
+            "repeatedly: collect the rows first, as in [...range]",
+        );
+      yield record;
+    }
   }
 
   #positionInIndex(index: StoredIndex, [key, value]: readonly unknown[]): string {
@@ -92,11 +129,19 @@ class IndexedTable extends RecordTable {
       throw new TypeError(
         `after must be a [key, value] row whose value has the fields ${index.fields.join(", ")}`,
       );
-    // Strings sort behind all dates, so the page would be empty, like the last one.
+    // Strings sort behind all dates, so rows would be skipped. But the row may also have been converted since it was read.
     const [given, stored] = [Object(value), Object(this.get(key))];
-    const field = index.fields.find((name) => typeof given[name] === "string" && types.isDate(stored[name]));
+    const field = index.fields.find(
+      (name) =>
+        typeof given[name] === "string" &&
+        types.isDate(stored[name]) &&
+        stored[name].toJSON() === given[name],
+    );
     if (field !== undefined)
-      throw new TypeError(`the field ${field} of after is a string, as from JSON: convert it back to a Date`);
+      this.#warnOnce(
+        { table: this.name },
+        `the field ${field} of after is a string, but a Date in table ${this.name}. If the row has travelled as JSON, the page is wrong: convert it back to a Date`,
+      );
     return position;
   }
 

@@ -6,12 +6,14 @@
 
 import { types } from "node:util";
 import type { Bounds } from "../../util/rows.js";
+import { SortedRows } from "../../util/sorted-rows.js";
 import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../durable/table.js";
 import { encodePart, isKeyPart } from "../durable/table-keys.js";
 import { isObject } from "../object-kinds.js";
 import { decodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
 import type { StoredIndex } from "./catalog.js";
+import { RangeWrites, type WriteLog } from "./range-writes.js";
 
 /** With the longest key of a row and the prefix of the index, this stays below LMDB's 1,978 bytes. */
 const MAX_POSITION_BYTES = 896;
@@ -52,11 +54,30 @@ export function indexRecordOf(index: Index, rowKey: string, row: unknown): State
   return [indexPrefix(index) + stored, String(stored.length - encodedKey.length)];
 }
 
-/** Yields the records of the table's rows whose positions are within the bounds. The table may change meanwhile. */
+/** Returns undefined if the row is not in the index. */
+export function positionOfRecord(index: Index, [rowKey, text]: StateRecord): string | undefined {
+  return positionOf(index, rowKey.slice(tablePrefix(index.table).length), decodeValue(text));
+}
+
+/** Returns a field whose value is of a type that an index holds, but which it cannot hold. */
+export function outOfRangeField({ fields }: Index, row: unknown): string | undefined {
+  if (!isObject(row)) return undefined;
+  return fields.find((field) => {
+    const value: unknown = Reflect.get(row, field);
+    const isNumeric = typeof value === "number" || typeof value === "bigint" || types.isDate(value);
+    return isNumeric && encodeIndexValue(value) === undefined;
+  });
+}
+
+/**
+ * Yields the records of the table's rows whose positions are within the bounds. The table may change meanwhile.
+ * @param log has the writes of the handler that iterates
+ */
 export function* rowsInIndex(
   records: Records,
   index: Index,
   positions: Bounds & { readonly end: string },
+  log: WriteLog | undefined,
 ): Generator<StateRecord> {
   const prefix = indexPrefix(index);
   const { reverse } = positions;
@@ -74,7 +95,7 @@ export function* rowsInIndex(
       yield [rowKey, records.get(rowKey) ?? ""];
     }
     if (run === undefined) return;
-    yield* rowsInRun(records, index, run, positions);
+    yield* rowsInRun(records, index, run, positions, log);
     if (reverse === true) end = run;
     else start = run + AFTER_PREFIX;
   }
@@ -84,24 +105,34 @@ function* rowsInRun(
   records: Records,
   index: Index,
   run: string,
-  { start, end, reverse }: Bounds & { readonly end: string },
+  bounds: Bounds,
+  log: WriteLog | undefined,
 ): Generator<StateRecord> {
+  const cut = run.slice(indexPrefix(index).length);
+  /** The position is undefined unless the row is in this run. */
   const read = (rowKey: string): { readonly text: string; readonly position: string | undefined } => {
     const text = records.get(rowKey) ?? "";
     records.budget().allocate(text.length);
-    const encodedKey = rowKey.slice(tablePrefix(index.table).length);
-    return { text, position: positionOf(index, encodedKey, decodeValue(text)) };
+    const position = positionOfRecord(index, [rowKey, text]);
+    return { text, position: position?.startsWith(cut) === true ? position : undefined };
   };
-  const found: { readonly rowKey: string; readonly position: string }[] = [];
-  for (const record of records.range({ start: run, end: run + AFTER_PREFIX })) {
-    const rowKey = rowKeyOf(index, record);
+  const sorted = new SortedRows<{ readonly key: string; readonly rowKey: string }>();
+  const positions = new Set<string>();
+  const add = (rowKey: string): void => {
     const { position } = read(rowKey);
-    if (position !== undefined && position >= start && position < end) found.push({ rowKey, position });
-  }
-  found.sort((a, b) => (a.position < b.position ? -1 : 1));
-  for (const { rowKey, position } of reverse === true ? found.reverse() : found) {
-    const current = read(rowKey);
-    if (current.position === position) yield [rowKey, current.text];
+    if (position === undefined || positions.has(position)) return;
+    positions.add(position);
+    sorted.insert({ key: position, rowKey });
+  };
+  for (const record of records.range({ start: run, end: run + AFTER_PREFIX })) add(rowKeyOf(index, record));
+  const writes = log && new RangeWrites(log, tablePrefix(index.table));
+  for (let rest = bounds; ; ) {
+    const [next] = sorted.first(rest, 1);
+    if (next === undefined) return;
+    const current = read(next.rowKey);
+    if (current.position === next.key) yield [next.rowKey, current.text];
+    for (const rowKey of writes?.take() ?? []) add(rowKey);
+    rest = bounds.reverse === true ? { ...rest, end: next.key } : { ...rest, start: `${next.key}\0` };
   }
 }
 

@@ -6,11 +6,14 @@ import { Budget } from "../budget.js";
 import type { BufferedRecords, RecordSource } from "../durable/buffered-records.js";
 import type { RecordChange } from "../durable/record-store.js";
 import { type RecordAccess, tablePrefix } from "../durable/table.js";
+import { decodeKey } from "../durable/table-keys.js";
+import { keyText } from "../inspection/key-text.js";
 import { decodeValue } from "../plain-data.js";
 import { RecordKind, type StateRecord } from "../records.js";
-import { type Catalog, CatalogReader, isAheadOfUpkeep } from "./catalog.js";
-import { indexRecordOf } from "./index-records.js";
+import { type Catalog, CatalogReader, isAheadOfUpkeep, type StoredIndex } from "./catalog.js";
+import { indexRecordOf, outOfRangeField } from "./index-records.js";
 import { requiringIndexes } from "./unfinished-index.js";
+import { type Warn, warningOnce } from "./warning-once.js";
 
 export interface Write {
   readonly key: string;
@@ -32,7 +35,11 @@ export class Transaction implements RecordAccess {
   /** It stays above 0 if an exception has interrupted a write, which the handler may have caught. */
   #unfinishedWrites = 0;
 
-  constructor(readonly logger: Logger) {}
+  readonly warnOnce: Warn;
+
+  constructor(readonly logger: Logger) {
+    this.warnOnce = warningOnce(logger);
+  }
 
   begin(records: BufferedRecords<RecordSource>): void {
     this.#open = records;
@@ -120,12 +127,25 @@ export class Transaction implements RecordAccess {
     for (const index of this.catalog.indexes) {
       if (index.state === "removing" || !key.startsWith(tablePrefix(index.table))) continue;
       rows ??= [decodeValue(before ?? ""), decodeValue(value ?? "")];
-      const [old, current] = rows.map((row) => indexRecordOf(index, key, row));
+      const [old, current] = [indexRecordOf(index, key, rows[0]), this.newIndexRecord(index, key, rows[1])];
       if (old?.[0] === current?.[0]) continue;
       if (old !== undefined) this.write(old[0], undefined, this.get(old[0]));
       if (current !== undefined) this.write(current[0], current[1], undefined);
     }
     this.#unfinishedWrites -= 1;
+  }
+
+  /** Returns the record that a row gets in an index. It warns if a value unexpectedly keeps the row out. */
+  newIndexRecord(index: StoredIndex, key: string, row: unknown): StateRecord | undefined {
+    const record = indexRecordOf(index, key, row);
+    const field = record === undefined ? outOfRangeField(index, row) : undefined;
+    if (field === undefined) return record;
+    const { table, fields } = index;
+    this.warnOnce(
+      { table, row: keyText(decodeKey(key, tablePrefix(table).length)) },
+      `the index ${table}(${fields.join(", ")}) omits a row whose field ${field} is NaN, an invalid Date or a bigint beyond 64 bits: store another value`,
+    );
+    return undefined;
   }
 
   /** Changes one record. @param before the value that a rollback restores */

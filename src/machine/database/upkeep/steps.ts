@@ -5,7 +5,8 @@ import { tablePrefix } from "../../durable/table.js";
 import { decodeKey } from "../../durable/table-keys.js";
 import { describeThrown } from "../../handler-failure.js";
 import { keyText } from "../../inspection/key-text.js";
-import { decodeValue } from "../../plain-data.js";
+import { decodeValue, encodeValue } from "../../plain-data.js";
+import type { StateRecord } from "../../records.js";
 import {
   type Declaration,
   findBackfill,
@@ -14,7 +15,7 @@ import {
   type StoredBackfill,
   type StoredIndex,
 } from "../catalog.js";
-import { indexPrefix, indexRecordOf } from "../index-records.js";
+import { indexPrefix } from "../index-records.js";
 import { requireNoPromise } from "../run-handler.js";
 import type { Write } from "../transaction.js";
 import { cursorOver, runBatch, type UpkeepContext } from "./batch.js";
@@ -65,7 +66,7 @@ function continueIndex(index: StoredIndex, context: UpkeepContext): StoredIndex 
   const isBuilding = index.state === "building";
   const { cursor, isLast, failure } = runBatch(context, index.cursor, ([key, text]) => {
     if (!isBuilding) return transaction.write(key, undefined, text);
-    const record = indexRecordOf(index, key, decodeValue(text));
+    const record = transaction.newIndexRecord(index, key, decodeValue(text));
     if (record !== undefined) transaction.write(record[0], record[1], transaction.get(record[0]));
   });
   if (failure !== undefined) throw failure.thrown;
@@ -98,9 +99,13 @@ function continueBackfill(name: string, context: UpkeepContext): void {
     // An arrow function may return the boolean of `delete`, or the condition in front of a `put`.
     if (result && result !== true)
       throw new TypeError("apply returned a value, which has no effect: put the row instead");
-    const ahead = transaction
-      .writesSince(savepoint)
-      .filter((write) => write.key > key && isAhead(from, write.key));
+    const writes = transaction.writesSince(savepoint);
+    if (hasLostChange(row[1], [key, text], writes))
+      transaction.warnOnce(
+        { backfill: name, table, row: keyText(decodeKey(key, prefix.length)) },
+        `the backfill ${name} has changed its row without put, which has no effect: put the row, and deploy the backfill under a new name`,
+      );
+    const ahead = writes.filter((write) => write.key > key && isAhead(from, write.key));
     const created = ahead.length > 0 ? createdKeyIn(ahead) : undefined;
     if (created !== undefined)
       throw new RangeError(
@@ -122,6 +127,18 @@ function continueBackfill(name: string, context: UpkeepContext): void {
     ...catalog,
     backfills: [...catalog.backfills.filter((other) => other.name !== name), progress],
   };
+}
+
+/** Whether the value differs from its record, and was stored neither there nor elsewhere. */
+function hasLostChange(value: unknown, [key, text]: StateRecord, writes: readonly Write[]): boolean {
+  if (writes.some((write) => write.key === key)) return false;
+  try {
+    const current = encodeValue(value);
+    return current !== text && !writes.some((write) => write.value === current);
+  } catch {
+    // It was plain data when it was read.
+    return true;
+  }
 }
 
 /** Returns a key that has a record after the writes, but had none before them. */

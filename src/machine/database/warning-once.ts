@@ -1,0 +1,15 @@
+// Warns of a likely mistake in the user's code, which may recur for every row.
+
+import type { Logger } from "../../raft/runtime/ports.js";
+
+export type Warn = (fields: object, message: string) => void;
+
+/** Logs each message once. Messages may contain names from the definition, but no data. */
+export function warningOnce(logger: Logger): Warn {
+  const reported = new Set<string>();
+  return (fields, message) => {
+    if (reported.has(message)) return;
+    reported.add(message);
+    logger.warn({ ...fields, needsAction: true }, message);
+  };
+}
