@@ -1,4 +1,4 @@
-import { expect, expectTypeOf, test } from "vitest";
+import { describe, expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import { backfillStatuses } from "../../src/machine/database/status.js";
 import { type Backfill, type DatabaseTransaction, defineDatabase, table } from "../../src/machine/index.js";
@@ -43,6 +43,15 @@ const withIndex = defineDatabase({
       orElse([], () => Array.from(jobs.index("byQueue").range({ prefix: [queue] }), ([key]) => key)),
   },
 });
+
+/** Collects the warnings that need a person. */
+function recorder() {
+  const warnings: string[] = [];
+  const warn = (fields: object, message: string): void => {
+    if ("needsAction" in fields) warnings.push(message);
+  };
+  return { warnings, logger: { ...SILENT, warn } };
+}
 
 const ROWS = 4_500;
 const manyJobs = Array.from({ length: ROWS }, (_, key): [number, Job] => [
@@ -118,14 +127,101 @@ test("a range refuses bounds and rows of the wrong shape", async () => {
   expect(() => jobs.index("byQueue").range(Object({ prefix: "a" }))).toThrow("first values of [queue, due]");
   expect(() => jobs.range(Object({ after: 5 }))).toThrow("[key, value] row");
   expect(() => jobs.index("byQueue").range({ after: [5, { due: 1 }] })).toThrow("has the fields queue, due");
-  await cluster.node(1).commands.write([[5, Object({ queue: "a", due: new Date(1) })]]);
-  const after = JSON.parse(JSON.stringify([5, jobs.get(5)]));
-  expect(() => jobs.index("byQueue").range({ after })).toThrow("convert it back to a Date");
   expect(() => Object(plain.jobs).index("byDue", ["due"], { unique: true })).toThrow("takes no options");
   expect(() => Object(plain.jobs).index("byDay", ["due.day"])).toThrow("nested field");
   expectTypeOf(jobs.index("byQueue").range({ end: ["a", 5] })).toEqualTypeOf<
     IterableIterator<[number, Job]>
   >();
+});
+
+test.each([
+  ["2030-01-0?", []],
+  // That is also what a Date looks like after it has travelled as JSON.
+  ["2030-01-0?T00:00:00.000Z", [expect.stringContaining("convert it back to a Date")]],
+])("a page follows a row whose string %s has become a Date", async (pattern, expected) => {
+  const { warnings, logger } = recorder();
+  await using cluster = await testCluster({ machine: withIndex, size: 1, logger });
+  const { commands, queries, machine } = await cluster.leader();
+  const rowOf = (key: number): [number, Job] => [
+    key,
+    Object({ queue: "a", due: pattern.replace("?", `${key}`) }),
+  ];
+  await commands.write([rowOf(1), rowOf(2), [1, Object({ queue: "a", due: new Date("2030-01-01") })]]);
+  await queries.keysIn("a");
+  for (const _ of [1, 2])
+    expect([...machine.state.jobs.index("byQueue").range({ after: rowOf(1) })]).toEqual([rowOf(2)]);
+  expect(warnings).toEqual(expected);
+});
+
+type Jobs = DatabaseTransaction<typeof indexed>["jobs"];
+
+const postpone = (jobs: Jobs, rows: Iterable<[number, Job]>): void => {
+  for (const [key, job] of rows) if (job.due < 20) jobs.put(key, { ...job, due: job.due + 10 });
+};
+
+describe.each([1, 3_000])("with indexed values of %i bytes", (length) => {
+  const queue = "q".repeat(length);
+  const all = (jobs: Jobs) => jobs.index("byQueue").range();
+  test.each<[string, (jobs: Jobs) => void, number[], number]>([
+    ["moves rows ahead meets them again, and warns once", (jobs) => postpone(jobs, all(jobs)), [20, 21], 1],
+    ["is collected first changes each row once", (jobs) => postpone(jobs, [...all(jobs)]), [10, 11], 0],
+    [
+      "inserts rows ahead meets them, and does not warn",
+      (jobs) => {
+        for (const [key, { due }] of all(jobs)) if (due < 4) jobs.put(key + 2, { queue, due: due + 2 });
+      },
+      [0, 1, 2, 3, 4, 5],
+      0,
+    ],
+    [
+      "changes a row ahead without moving it does not warn",
+      (jobs) => {
+        for (const [key] of all(jobs)) jobs.put(1, { queue, due: 1, visits: key });
+      },
+      [0, 1],
+      0,
+    ],
+  ])("a range that %s", async (_, update, dues, count) => {
+    const { warnings, logger } = recorder();
+    const commands = { write, update: { apply: ({ jobs }: { jobs: Jobs }) => update(jobs) } };
+    const machine = defineDatabase({ tables: indexed, commands });
+    await using cluster = await testCluster({ machine, size: 1, logger });
+    const node = await cluster.leader();
+    await node.commands.write([0, 1].map((due) => [due, { queue, due }]));
+    await node.commands.update();
+    expect(Array.from(node.state.jobs.range(), ([, { due }]) => due)).toEqual(dues);
+    expect(warnings).toEqual(Array(count).fill(expect.stringContaining("index byQueue")));
+  });
+});
+
+describe.each(["a write", "a build"])("in %s", (occasion) => {
+  test.each<[unknown, number]>([
+    [2n ** 64n, 1],
+    [new Date(Number.NaN), 1],
+    [Number.NaN, 1],
+    [null, 0],
+  ])("an index omits the value %s with %i warnings", async (due, count) => {
+    const { warnings, logger } = recorder();
+    const upgradeFrom = occasion === "a build" ? withoutIndex : withIndex;
+    await using cluster = await testCluster({ machine: withIndex, upgradeFrom, size: 1, logger });
+    await cluster.tick(20);
+    await cluster.node(1).commands.write([1, 2].map((key) => [key, Object({ queue: "a", due })]));
+    expect(await (await cluster.upgrade(1)).queries.keysIn("a")).toEqual([]);
+    expect(warnings).toEqual(Array(count).fill(expect.stringContaining("jobs(queue, due) omits a row")));
+  });
+});
+
+test("a node that leads again maintains an index that was declared under another leader", async () => {
+  await using cluster = await testCluster({ machine: withIndex, upgradeFrom: withoutIndex });
+  const first = await cluster.leader();
+  await first.commands.write([[1, { queue: "a", due: 0 }]]);
+  const second = cluster.node((first.id % 3n) + 1n);
+  await cluster.run(first.raft.transferLeadership(second.id));
+  const reader = await cluster.upgrade((second.id % 3n) + 1n);
+  expect(await reader.queries.keysIn("a")).toEqual([1]);
+  await cluster.run(second.raft.transferLeadership(first.id));
+  await first.commands.write([[2, { queue: "a", due: 0 }]]);
+  expect(await reader.queries.keysIn("a")).toEqual([1, 2]);
 });
 
 const visiting = (failsAt?: number): Backfill<typeof plain> => ({
@@ -186,6 +282,59 @@ test("a failure pauses a backfill at its row, and a corrected release continues"
   const corrected = await cluster.restart(1);
   await corrected.waitForBackfill("visit");
   expect(visitsOn(corrected)).toEqual(new Set([1]));
+});
+
+test("a release that lacks an unfinished backfill warns once, and reports it as waiting", async () => {
+  const { warnings, logger } = recorder();
+  const machine = withBackfill(visiting(1));
+  await using cluster = await testCluster({ machine, upgradeFrom: withoutIndex, size: 1, logger });
+  await cluster.node(1).commands.write(manyJobs.slice(0, 2));
+  await cluster.upgrade(1);
+  await cluster.tick(20);
+  expect(warnings).toEqual([]);
+  const node = await cluster.downgrade(1);
+  await cluster.tick(50);
+  expect(warnings).toEqual([expect.stringContaining("backfill visit is unfinished")]);
+  expect(backfillStatuses(Object(node.machine.database).catalog, ["1"])).toEqual([
+    { name: "visit", state: "waiting", rows: 1, waitingFor: ["1"], failure: undefined },
+  ]);
+});
+
+test("a release that lacks a complete backfill does not warn while it replays the batches", async () => {
+  const { warnings, logger } = recorder();
+  await using cluster = await testCluster({
+    machine: withBackfill(visiting()),
+    upgradeFrom: withoutIndex,
+    size: 1,
+    logger,
+  });
+  await cluster.node(1).commands.write(manyJobs);
+  await (await cluster.upgrade(1)).waitForBackfill("visit");
+  const node = await cluster.downgrade(1);
+  await cluster.tick(50);
+  expect([warnings, backfillStatuses(Object(node.machine.database).catalog, ["1"])]).toEqual([[], []]);
+});
+
+test.each<[string, number, Backfill<typeof plain>["apply"]]>([
+  ["changes its row without put", 1, (_, [, job]) => void Object.assign(job, { visits: 1 })],
+  [
+    "changes its row and puts it",
+    0,
+    ({ jobs }, [key, job]) => jobs.put(key, Object.assign(job, { visits: 1 })),
+  ],
+  [
+    "puts its changed row elsewhere",
+    0,
+    ({ jobs }, [, job]) => jobs.put(-1, Object.assign(job, { visits: 1 })),
+  ],
+  ["leaves its row alone", 0, () => {}],
+])("a backfill that %s completes with %i warnings", async (_, count, apply) => {
+  const { warnings, logger } = recorder();
+  const machine = withBackfill({ table: "jobs", apply });
+  await using cluster = await testCluster({ machine, upgradeFrom: withoutIndex, size: 1, logger });
+  await cluster.node(1).commands.write(manyJobs.slice(0, 2));
+  await (await cluster.upgrade(1)).waitForBackfill("visit");
+  expect(warnings).toEqual(Array(count).fill(expect.stringContaining("without put")));
 });
 
 test("a backfill empties a table, and one that adds rows to its own table ends", async () => {

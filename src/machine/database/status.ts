@@ -23,16 +23,21 @@ export function indexStatuses({ indexes }: Catalog): IndexStatus[] {
   return indexes.map(({ table, fields, state, cursor }) => ({ table, fields, state, rows: cursor.rows }));
 }
 
-/** Lists the backfills that a member declares. */
+/** Lists the backfills that a member declares, and those that have begun and not ended. */
 export function backfillStatuses(catalog: Catalog, members: readonly string[]): BackfillStatus[] {
   const declarations = catalog.declarations.filter(({ member }) => members.includes(member));
-  return [...new Set(declarations.flatMap(({ backfills }) => backfills))].map((name): BackfillStatus => {
+  const declared = new Set(declarations.flatMap(({ backfills }) => backfills));
+  const unfinished = catalog.backfills.flatMap(({ name, isComplete }) => (isComplete ? [] : name));
+  return [...new Set([...declared, ...unfinished])].map((name): BackfillStatus => {
     const stored = findBackfill(catalog, name);
     const rows = stored?.cursor.rows ?? 0;
     if (stored?.isComplete === true)
       return { name, state: "complete", rows, waitingFor: [], failure: undefined };
     const waitingFor = membersWithout(catalog, members, name);
-    const failure = stored?.failure && { table: stored.table, ...stored.failure };
+    // No leader retries the row of a backfill that nobody declares.
+    const failure = declared.has(name)
+      ? stored?.failure && { table: stored.table, ...stored.failure }
+      : undefined;
     const isWaiting = stored === undefined || waitingFor.length > 0;
     return { name, state: failure ? "paused" : isWaiting ? "waiting" : "running", rows, waitingFor, failure };
   });

@@ -8,6 +8,7 @@ import { tryAsync } from "../../util/try-async.js";
 import { findBackfill } from "../database/catalog.js";
 import type { Database } from "../database/database.js";
 import { discardPreviousLog, type PreviousLogParts } from "../database/previous-log.js";
+import { warnOfUndeclaredBackfills } from "../database/undeclared-backfills.js";
 import type { UpkeepCommand } from "../database/upkeep/commands.js";
 import { Upkeep, type UpkeepParts } from "../database/upkeep/upkeep.js";
 import { DATABASE_VERSION } from "../formats.js";
@@ -85,13 +86,15 @@ export function startUpkeep(
     attempt: (command, request) => route.attempt(command, request, { alwaysForward: true }),
   };
   const sender = new CommandSender(port, forwarding, setup, stateMachine);
+  const catchUp = (): Promise<void> => port.read(() => {}, { deadlineMs });
   const send = async ({ name, input }: UpkeepCommand): Promise<void> => {
     await sender.send({ name, since: DATABASE_VERSION, input: unvalidatedCodec(name) }, input, {
       deadlineMs,
     });
-    if (!node.isLeader) await port.read(() => {}, { deadlineMs });
+    if (!node.isLeader) await catchUp();
   };
   new Upkeep({ database, node, clock, logger, send, stopped }).start();
+  warnOfUndeclaredBackfills({ database, catchUp, clock, logger, stopped });
 }
 
 function isWholeNode<Node extends object>(

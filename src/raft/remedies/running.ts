@@ -119,7 +119,10 @@ export const RUNNING_REMEDIES = {
   declareBackfill: {
     when: "a backfill waits for a member",
     see: "troubleshooting.md#a-database-does-not-finish-a-change",
-    options: () => [option`start every member with the release that declares the backfill, learners too`],
+    options: () => [
+      option`start every member with the release that declares the backfill, learners too`,
+      option`if it has begun and is no longer needed, declare it with an empty apply until it is complete`,
+    ],
   },
   keepPrevious: {
     when: "a database may still need its earlier definitions",
