@@ -19,6 +19,7 @@ const TABLES = {
   "examples/database/expiry.ts": listing,
   "examples/database/new-shape.ts": listing,
   "examples/database/pages.ts": listing,
+  "examples/database/rename.ts": listing,
   "examples/ready-loop.ts": listing,
   "examples/retry.ts": listing,
 };

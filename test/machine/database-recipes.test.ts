@@ -5,7 +5,12 @@ import { z } from "zod";
 import * as expiry from "../../examples/database/expiry.js";
 import { first, second } from "../../examples/database/new-shape.js";
 import * as pages from "../../examples/database/pages.js";
-import { defineDatabase, table } from "../../src/index.js";
+import * as rename from "../../examples/database/rename.js";
+import { defineDatabase, type Machine, table } from "../../src/index.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import type { MachineContext } from "../../src/testing/cluster/machine-driver.js";
+import { TestCluster } from "../../src/testing/cluster/test-cluster.js";
+import { typedDriver } from "../../src/testing/cluster/typed-driver.js";
 import { testCluster } from "../../src/testing.js";
 
 test("paging visits every row in order", async () => {
@@ -58,4 +63,48 @@ test("the first release can read the writes of the second", async () => {
   await cluster.node(1).commands.deposit({ name: "ada", cents: 1 });
   await (await cluster.upgrade(1)).commands.deposit({ name: "ada", cents: 2 });
   expect(await (await cluster.downgrade(1)).queries.cents("ada")).toBe(3);
+});
+
+test("a table is renamed without losing a write or a deletion, whichever release leads", async () => {
+  const deployed = defineDatabase({
+    tables: { users: table<string, number>() },
+    commands: {
+      deposit: { input: z.string(), apply: ({ users }, name) => users.put(name, (users.get(name) ?? 0) + 1) },
+      close: { input: z.string(), apply: ({ users }, name) => void users.delete(name) },
+    },
+    queries: { all: ({ users }) => [...users.range()] },
+  });
+  let release: Machine = deployed;
+  const open = (context: MachineContext) => typedDriver(release, SILENT).open(context);
+  await using cluster = await TestCluster.start(
+    { next: { ...typedDriver(deployed, SILENT), open } },
+    { size: 2 },
+  );
+  const expected = new Map<string, number>();
+  let round = 0;
+  /** Each leader adds a row, changes one, and deletes the one that the leader before it has added. */
+  const writeOnEachLeader = async (): Promise<void> => {
+    for (const node of cluster.nodes) {
+      const leader = await cluster.leader();
+      if (leader.id !== node.id) await cluster.run(leader.raft.transferLeadership(node.id));
+      await node.commands["close"]?.(`user ${round}`);
+      expected.delete(`user ${round++}`);
+      for (const name of ["ada", `user ${round}`]) {
+        await node.commands["deposit"]?.(name);
+        expected.set(name, (expected.get(name) ?? 0) + 1);
+      }
+      for (const { queries } of cluster.nodes) expect(new Map(await Object(queries).all())).toEqual(expected);
+    }
+  };
+  await writeOnEachLeader();
+  const steps = [[rename.first, "pruneAccounts"], [rename.second], [rename.third, "dropUsers"]] as const;
+  for (const [next, backfill] of steps) {
+    release = next;
+    for (const id of [1, 2]) {
+      await cluster.restart(id);
+      await writeOnEachLeader();
+    }
+    if (backfill !== undefined) await Object(cluster.node(1)).waitForBackfill(backfill);
+  }
+  expect([...Object(cluster.node(1).state).users.range()]).toEqual([]);
 });
