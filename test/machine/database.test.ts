@@ -3,9 +3,10 @@ import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import { ConfStateSchema } from "../../src/gen/eraftpb_pb.js";
 import type { StrictCommands } from "../../src/machine/database/definition.js";
+import { encodeBeginning } from "../../src/machine/database/move-in.js";
 import { decodeWrites } from "../../src/machine/database/writes-entry.js";
-import { encodeCommand } from "../../src/machine/entry-format.js";
-import { DATABASE_VERSION } from "../../src/machine/formats.js";
+import { encodeCommand, encodeSetup } from "../../src/machine/entry-format.js";
+import { DATABASE_VERSION, formatWith } from "../../src/machine/formats.js";
 import {
   type Change,
   CommandFailed,
@@ -443,4 +444,17 @@ test("a new database takes commands while a member has never started", async () 
   await using cluster = await testCluster({ machine: bank(0) });
   cluster.crash(followerOf((await cluster.leader()).id));
   expect((await (await cluster.leader()).commands.deposit({ name: "ada", amount: 1 })).balance).toBe(1);
+});
+
+test("a state that previous is about to write does not begin as a database", async () => {
+  await using cluster = await testCluster({
+    machine: defineDatabase({ tables, commands: {}, previous: durable }),
+    upgradeFrom: durable,
+  });
+  const { id } = await cluster.leader();
+  const { raft } = await cluster.upgrade(id);
+  await cluster.run((await cluster.leader()).raft.transferLeadership(id));
+  const inFlight = raft.propose(encodeSetup(formatWith("splitState"), ""));
+  await expect(cluster.run(raft.propose(encodeBeginning()))).rejects.toThrow("not a database yet");
+  await cluster.run(inFlight);
 });

@@ -14,6 +14,7 @@ import type { ReplicaState } from "../replica-state.js";
 import { requireSupportedFormat } from "../required-program.js";
 import { type Catalog, CatalogReader, EMPTY_CATALOG } from "./catalog.js";
 import { Evaluator, type EvaluatorParts } from "./evaluator.js";
+import { MoveInGate } from "./move-in.js";
 import type { DatabaseSchema } from "./schema.js";
 import { SlowHandlers } from "./slow-handlers.js";
 import { isUpkeep } from "./upkeep/commands.js";
@@ -28,6 +29,7 @@ export class Database {
   #evaluator: Evaluator | undefined;
   /** The contexts of the calls that were made on this node, by their requests. */
   readonly #callers = new WeakMap<Uint8Array, AsyncContext>();
+  readonly #moveInGate: MoveInGate;
   readonly #listeners = new Set<() => void>();
   #onMoveIn: ((index: LogIndex) => void) | undefined;
   readonly #movedIn = new Promise<LogIndex>((resolve) => {
@@ -41,6 +43,7 @@ export class Database {
   ) {
     this.schema = parts.schema;
     this.slowHandlers = new SlowHandlers(parts.clock, parts.logger);
+    this.#moveInGate = new MoveInGate(state);
     if (state.machine.isOnlyDatabase) this.#onMoveIn = undefined;
     this.replaced();
   }
@@ -103,6 +106,7 @@ export class Database {
     const request = decodeEntry(data);
     if (request?.kind !== "command" || request.parsedBy !== DATABASE_VERSION) {
       if (position.mustNotGrow === true) throw noSpace("full");
+      if (request !== undefined && this.needsMoveIn) this.#moveInGate.admit(request, data, position);
       return data;
     }
     if (!this.isActive) throw new RaftNodeError("proposalDropped", "the state is not a database yet");

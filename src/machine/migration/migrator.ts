@@ -15,6 +15,7 @@ import { Lane } from "../../util/lane.js";
 import { messageOf } from "../../util/thrown.js";
 import { runInSlices, type Work } from "../../util/work.js";
 import { describeInitial } from "../backend.js";
+import { encodeBeginning, MOVE_IN, makesDatabase, notYetDatabase } from "../database/move-in.js";
 import { DurableBackend } from "../durable/durable-backend.js";
 import {
   encodeEnableVersion,
@@ -54,7 +55,6 @@ export class Migrator implements CommandFormats {
   #retryAtMs = 0;
   #isHoldingCommands = false;
   #isApplying = false;
-  #isMovingIn = false;
   #trial: Migrated | undefined;
   /** Settles when the leader's run has stopped using files. */
   #running: Promise<unknown> | undefined;
@@ -87,12 +87,15 @@ export class Migrator implements CommandFormats {
   /** Runs the migrations up to `version` in order. */
   async enable(version: number, leader: FormatProposer): Promise<void> {
     while (this.allowed < version) {
-      const { definition, machine } = this.state;
+      const { backend, definition, machine } = this.state;
       const target = machine.after(definition);
       if (version <= definition.version) await leader.propose(this.allow(version));
       else if (version < target.since)
         throw new RaftNodeError("proposalDropped", "a member runs a later version of `previous`");
-      else if (target.migrate === undefined) await this.#moveIn(leader);
+      // Commands need not wait: those behind the entry have no effect, and are sent to the database again.
+      else if (target.migrate === undefined) await leader.propose(MOVE_IN);
+      else if (leader.hasMemberWithoutPrevious === true && backend.ledger.isBlank)
+        await leader.propose(encodeBeginning());
       else await emptyContext().runInAsyncScope(() => this.#lead(target, leader));
     }
   }
@@ -101,11 +104,8 @@ export class Migrator implements CommandFormats {
   check(entry: MachineEntry): void {
     if (entry.kind === "migration") {
       if (!this.#wasTried(entry)) throw invalid("only the leader can propose a migration");
-    } else if (entry.kind === "setup" && entry.format === formatWith("database") && !this.#mayMoveIn) {
-      throw new RaftNodeError(
-        "proposalDropped",
-        "the state is not a database yet: every node must run one first",
-      );
+    } else if (makesDatabase(entry) && !this.state.machine.isDatabase) {
+      throw notYetDatabase();
     } else if (this.#isHoldingCommands) {
       throw new RaftNodeError(
         "proposalDropped",
@@ -155,21 +155,6 @@ export class Migrator implements CommandFormats {
     if (!ledger.isBlank) throw otherStorage(ledger.version, "tables");
     const records = ledger.recordsAfterMigration(DATABASE_VERSION, { index, hasMovedIn: false });
     return this.state.restore(index, inBatches(records, this.clock), this.clock);
-  }
-
-  get #mayMoveIn(): boolean {
-    const { machine, backend } = this.state;
-    return this.#isMovingIn || machine.isOnlyDatabase || backend.ledger.isDatabase;
-  }
-
-  /** Commands need not wait: those behind the entry have no effect, and are sent to the database again. */
-  #moveIn(leader: FormatProposer): Promise<unknown> {
-    this.#isMovingIn = true;
-    try {
-      return leader.propose(encodeSetup(formatWith("database"), ""));
-    } finally {
-      this.#isMovingIn = false;
-    }
   }
 
   async #lead(target: Machine, leader: FormatProposer): Promise<void> {

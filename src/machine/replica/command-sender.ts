@@ -155,8 +155,8 @@ export class CommandSender {
   }
 
   #attempt(request: NumberedCommand, contents: Contents): Promise<unknown> {
-    const { name, since } = contents.command;
-    if (since > (this.versions.commandFormats?.allowed ?? 1)) throw this.#notEnabled(name, since);
+    // The preparation of a new group may enable the command.
+    if (!this.setup.mayBeginAsDatabase) this.#requireEnabled(contents.command);
     const preparation = this.setup.prepare(request);
     return preparation?.then(() => this.#propose(request, contents)) ?? this.#propose(request, contents);
   }
@@ -164,6 +164,7 @@ export class CommandSender {
   #propose(request: NumberedCommand, contents: Contents): Promise<unknown> {
     const { port, setup, versions } = this;
     const { name } = contents.command;
+    this.#requireEnabled(contents.command);
     const definition = this.#definition;
     const payload = definition === versions.machine ? contents.payload : contents.earlier?.get(definition);
     if (payload === undefined) throw this.#notEnabled(name, definition.version + 1);
@@ -200,6 +201,10 @@ export class CommandSender {
   get #definition(): Machine {
     const { machine, commandFormats } = this.versions;
     return machine.at(Math.max(commandFormats?.allowed ?? 1, this.#knownVersion));
+  }
+
+  #requireEnabled({ name, since }: SentCommand): void {
+    if (since > (this.versions.commandFormats?.allowed ?? 1)) throw this.#notEnabled(name, since);
   }
 
   #notEnabled(name: string, version: number): RaftNodeError {

@@ -4,6 +4,7 @@
 import type { RoutedRequest } from "../../raft/routing/request.js";
 import { factsOf, withFacts } from "../../raft/runtime/error-facts.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { encodeBeginning } from "../database/move-in.js";
 import { formatWith, NEWEST_COMMAND_FORMAT } from "../formats.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
@@ -37,6 +38,12 @@ export class GroupSetup {
   /** The format in which commands may be written. */
   get format(): number {
     return Math.max(this.stateMachine.ledger.format, this.#writtenFormat);
+  }
+
+  /** Whether the group is new, and may still begin as a database instead of with `previous`. */
+  get mayBeginAsDatabase(): boolean {
+    const { database, ledger } = this.stateMachine;
+    return database?.needsMoveIn === true && ledger.isBlank && this.port.surveyBeginning !== undefined;
   }
 
   nowMs(): number {
@@ -79,6 +86,7 @@ export class GroupSetup {
 
   async #run(deadlineMs: number): Promise<void> {
     const { port } = this;
+    if (this.mayBeginAsDatabase) await this.#beginAsDatabase(deadlineMs);
     let reports = await this.#survey(false);
     while (reports === undefined) {
       // This waits until a majority is reachable and this node has caught up, and otherwise fails as a write would.
@@ -94,6 +102,27 @@ export class GroupSetup {
     this.#isRecorded = true;
     if (format >= NEWEST_COMMAND_FORMAT && !reports.includes(undefined))
       this.#repeatAtMs = port.clock.nowMs() + REPEAT_MS;
+  }
+
+  /** Makes a new group a database at once if a member needs that, or may soon. */
+  async #beginAsDatabase(deadlineMs: number): Promise<void> {
+    const { port, route } = this;
+    const catchUp = (): Promise<void> => port.read(() => {}, { deadlineMs });
+    await catchUp();
+    const beginning = this.mayBeginAsDatabase ? await port.surveyBeginning?.() : undefined;
+    if (beginning === undefined || beginning === "previous") return;
+    const request = new CommandRequest(port, { deadlineMs });
+    this.#write = request;
+    await route.retrier.run(request, async () => {
+      try {
+        if (this.mayBeginAsDatabase) await route.attempt(encodeBeginning(), request);
+      } catch (error) {
+        // A leader with an earlier version of raft-node refuses the entry until every member responds.
+        const isRefused = error instanceof RaftNodeError && error.code === "proposalDropped";
+        if (!isRefused || beginning === "database") throw error;
+      }
+    });
+    await catchUp();
   }
 
   /** Returns undefined if no other member has responded or this node has to catch up, unless this is the last attempt. */

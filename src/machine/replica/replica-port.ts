@@ -49,8 +49,13 @@ export interface ReplicaPort {
   isFinal?(error: RaftNodeError): boolean;
 }
 
+/** The definitions with which all members of a new group can begin. */
+export type Beginning = "previous" | "database" | "either";
+
 /** A port without its `write`, for which the typed API has a `CommandRoute`. */
 export interface ReplicaServices extends Omit<ReplicaPort, "write"> {
   /** Whether the cluster may have used log indexes twice. Default: it has not. */
   wasRecovered?(): boolean;
+  /** Asks the other members of a new group whose database has `previous`. It never rejects. Default: `previous`. */
+  surveyBeginning?(): Promise<Beginning>;
 }

@@ -367,6 +367,8 @@ export interface FormatProposer {
   isStillSupported(): Promise<boolean>;
   /** The newest format of typed machines that all other members support. Default: that of this node. */
   readonly typedMachineFormat?: number | undefined;
+  /** Whether another member runs a database without `previous`. Default: false. */
+  readonly hasMemberWithoutPrevious?: boolean | undefined;
 }
 
 /** One part of a state, such as a key with its value. */

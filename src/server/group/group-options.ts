@@ -9,6 +9,7 @@ import type { NodeLimits, RaftOptions } from "../../raft/runtime/options.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
 import type { CompactionOptions } from "../../raft/runtime/snapshots/snapshotting.js";
 import type { EmbedContext, RaftGroup } from "../embedded-node.js";
+import type { DatabaseMonitor } from "../monitoring/database-monitor.js";
 import type { ClusterIdentity } from "../process/peers/cluster-identity.js";
 import type { PeerReports } from "../process/peers/peer-reports.js";
 import type { StoreRules } from "../security/access.js";
@@ -84,4 +85,5 @@ export interface GroupSettings<M extends StateMachine> extends GroupOptions<M>, 
 export interface ClusterView {
   readonly peerReports: PeerReports;
   readonly identity: Pick<ClusterIdentity, "wasRecovered">;
+  readonly machines: { readonly databases: Pick<DatabaseMonitor, "hasRunOn"> };
 }

@@ -26,6 +26,7 @@ import {
   type GroupOptions,
   type GroupSettings,
 } from "./group-options.js";
+import { surveyBeginning } from "./new-database.js";
 
 /** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */
 export interface MachineGroup<M extends Machine = Machine>
@@ -101,7 +102,7 @@ function hasMachine(options: object): options is MachineGroupOptions {
 function portOf(
   group: RaftGroup<TypedStateMachine>,
   { callBudget, forwarding }: MachineGroupOptions,
-  { peerReports, identity }: ClusterView,
+  { peerReports, identity, machines }: ClusterView,
 ): ReplicaServices {
   return {
     node: group.node,
@@ -116,6 +117,7 @@ function portOf(
       (error.code === "notLeader" && forwarding === "refuse") ||
       (error.code === "nodeStopped" && group.calls.isDraining && !(error instanceof LeaderError)),
     surveyMembers: () => (group.groupId === 0n ? surveyMembers(group) : surveyProcesses(group, peerReports)),
+    surveyBeginning: () => surveyBeginning(group, machines.databases),
     wasRecovered: () => identity.wasRecovered,
   };
 }

@@ -2,6 +2,7 @@
 
 import type { Database } from "../../machine/database/database.js";
 import { backfillStatuses, indexStatuses } from "../../machine/database/status.js";
+import type { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import {
   type DatabaseStatus,
@@ -10,7 +11,7 @@ import {
   type SlowHandlerStatus,
   TASK_STATES,
 } from "../../protocol/database-report.js";
-import type { GroupId } from "../../raft/core/types.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { memberIds } from "../../raft/runtime/membership/membership.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
@@ -35,6 +36,14 @@ export class DatabaseMonitor {
     if (database !== undefined)
       this.#open.set(groupId, { groupId, node, database, declaresPrevious: machine.previous !== undefined });
     return () => this.#open.delete(groupId);
+  }
+
+  /** Whether a node is a member of a group in which this machine is a database already. It can then not go back to `previous`. */
+  hasRunOn(id: NodeId, { storage }: Machine): boolean {
+    return [...this.#open.values()].some(
+      ({ node, database }) =>
+        database.schema === storage.database && database.isActive && memberIds(node.membership).includes(id),
+    );
   }
 
   statusOf(groupId: GroupId): DatabaseStatus | undefined {

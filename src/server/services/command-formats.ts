@@ -43,6 +43,11 @@ interface SurveyedMember {
   readonly metrics: MetricsResponse | undefined;
 }
 
+/** Whether the member runs a database that cannot apply the entries of an earlier machine. */
+export function lacksPrevious({ metrics }: SurveyedMember): boolean {
+  return metrics?.database?.declaresPrevious === false;
+}
+
 /** The newest format that a member can read. */
 interface MemberFormat {
   readonly id: NodeId;
@@ -152,6 +157,7 @@ export class CommandFormatMonitor {
           (await this.survey()).every(({ metrics }) => (metrics?.commandFormat ?? 0) >= format) &&
           node.membership === membership,
         typedMachineFormat: Math.min(...members.map(({ metrics }) => metrics?.typedMachineFormat ?? 0)),
+        hasMemberWithoutPrevious: members.some(lacksPrevious),
       };
       try {
         await (formats.enable?.(format, leader) ?? leader.propose(formats.allow(format)));

@@ -10,6 +10,7 @@ import {
   embedRaftNode,
   type Machine,
   type MachineGroup,
+  type MachineHost,
   startRaftHost,
   table,
 } from "../../../src/index.js";
@@ -341,4 +342,81 @@ test("idle groups with indexes sleep, and a group that moves keeps its index and
   expect(await spare.group(7)?.queries.keysIn("mail")).toEqual(["a"]);
   await spare.group(7)?.waitForBackfill("see");
   await expect.poll(() => spare.metrics().groups.asleep).toBe(2);
+});
+
+describe("a group that is created while a release deletes previous", () => {
+  const deposit = { name: "ada", amount: 1 };
+
+  /** Creates group 7 on these hosts, and returns the replica of the first one once the given node leads. */
+  async function create<M extends Machine>(
+    hosts: readonly MachineHost<M>[],
+    members: TestAddress[],
+    leader: bigint,
+  ) {
+    const groups = await Promise.all(hosts.map((host) => host.createGroup({ id: 7, members })));
+    const moveLeader = async (): Promise<bigint | undefined> => {
+      await groups.find(({ node }) => node.isLeader)?.node.transferLeadership(leader);
+      return groups[0]?.node.leaderId;
+    };
+    await expect.poll(moveLeader).toBe(leader);
+    return groups[0] ?? expect.fail();
+  }
+
+  test.each([
+    { kind: "durable", previous: durableFromTheStart(), leader: 1n, running: [1, 2] },
+    { kind: "durable", previous: durableFromTheStart(), leader: 2n, running: [1, 2] },
+    { kind: "in memory", previous: first, leader: 1n, running: [1, 2] },
+    { kind: "in memory", previous: first, leader: 1n, running: [1, 2, 3] },
+    { kind: "in memory", previous: first, leader: 2n, running: [1, 2, 3] },
+  ])("runs on all nodes if previous is $kind, and node $leader of $running leads", async (given) => {
+    const nodes = await nodesOf(3);
+    const { members } = nodes;
+    const hosts = await Promise.all(
+      given.running.map((id) => nodes.host(id, asDatabase(id === 1 ? given.previous : undefined))),
+    );
+    await (await create(hosts, members, given.leader)).commands.deposit(deposit);
+    for (const id of [3, 1]) hosts[id - 1] = await nodes.host(id, asDatabase());
+    for (const host of hosts)
+      expect(await (await host.createGroup({ id: 7, members })).queries.balance("ada")).toBe(1);
+  });
+
+  test("takes a command that previous lacks as its first one", async () => {
+    const nodes = await nodesOf(2);
+    const definition = { tables: plain, commands: { greet: { apply: () => "hello" } } };
+    const hosts = await Promise.all([
+      nodes.host(1, defineDatabase({ ...definition, previous: durableFromTheStart() })),
+      nodes.host(2, defineDatabase(definition)),
+    ]);
+    expect(await (await create(hosts, nodes.members, 2n)).commands.greet()).toBe("hello");
+  });
+
+  test.each([
+    {
+      title: "begins as a database without a member that has run one",
+      returnsWith: asDatabase(),
+      hasRun: true,
+    },
+    {
+      title: "begins with previous without a member that has not",
+      returnsWith: durableFromTheStart(),
+      hasRun: false,
+    },
+  ])("$title", async ({ returnsWith, hasRun }) => {
+    const nodes = await nodesOf(3);
+    const { members } = nodes;
+    const machine = asDatabase(durableFromTheStart());
+    const hosts = await Promise.all([1, 2, 3].map((id) => nodes.host(id, machine)));
+    const size = hasRun ? 3 : 2;
+    const earlier = await Promise.all(
+      hosts.slice(0, size).map((host) => host.createGroup({ id: 6, members: members.slice(0, size) })),
+    );
+    await expect
+      .poll(() => earlier.some(({ stateMachine }) => stateMachine.database?.needsPrevious))
+      .toBe(false);
+    await nodes.stop(3);
+    await (await create(hosts.slice(0, 2), members, 1n)).commands.deposit(deposit);
+    const returned = await (await nodes.host<Machine>(3, returnsWith)).createGroup({ id: 7, members });
+    await returned.read(() => {});
+    expect(returned.stateMachine.ledger).toMatchObject({ isBlank: false, isDatabase: hasRun });
+  });
 });
