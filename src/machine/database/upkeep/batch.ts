@@ -2,7 +2,7 @@
 
 import type { LogIndex } from "../../../raft/core/types.js";
 import type { Logger } from "../../../raft/runtime/ports.js";
-import type { WorkClock } from "../../../util/work.js";
+import { Lane, type WorkClock } from "../../../util/lane.js";
 import { AFTER_PREFIX } from "../../durable/table.js";
 import type { StateRecord } from "../../records.js";
 import type { Cursor } from "../catalog.js";
@@ -13,7 +13,6 @@ import type { Transaction } from "../transaction.js";
 import { sizeOfChange } from "../writes-entry.js";
 
 /** Commands wait behind a batch, on the leader and on the way to the followers. */
-const MAX_BATCH_MS = 6;
 const MAX_BATCH_BYTES = 128 * 1024;
 const MAX_BATCH_ROWS = 2_000;
 /** The next batch reads again what this one has read ahead. */
@@ -56,7 +55,7 @@ export function runBatch(
   visit: (record: StateRecord) => void,
 ): Batch {
   const room = maxBytes - Math.min(RESERVED_BYTES, maxBytes / 2);
-  const endMs = clock.nowMs() + MAX_BATCH_MS;
+  const isOver = Lane.of(clock, "background").slice();
   let [rows, bytes] = [0, 0];
   const stopAt = (start: string): Batch => ({
     cursor: { ...cursor, start, rows: cursor.rows + rows },
@@ -64,7 +63,7 @@ export function runBatch(
   });
   for (const record of transaction.range(cursor, PAGE_RECORDS)) {
     const [key] = record;
-    const isFull = rows >= MAX_BATCH_ROWS || bytes >= MAX_BATCH_BYTES || clock.nowMs() > endMs;
+    const isFull = rows >= MAX_BATCH_ROWS || bytes >= MAX_BATCH_BYTES || isOver();
     if (rows > 0 && isFull) return stopAt(key);
     const { savepoint } = transaction;
     try {
