@@ -213,6 +213,7 @@ export type Message = Message$1<"eraftpb.Message"> & {
   /**
    * The field that raft-rs used before `priority` existed. Set to the same value when that is positive.
    * raft-node extension: in responses to appends and heartbeats, the entries left to apply, if only they keep the sender from leading.
+   * Otherwise, in heartbeats and their responses, the entries up to `commit` that no member is known to have applied.
    *
    * @generated from field: uint64 deprecated_priority = 14;
    */

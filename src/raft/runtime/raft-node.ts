@@ -188,10 +188,15 @@ export class RaftNode implements AsyncDisposable {
 
   /**
    * On a leader, returns whether the member can take over writes, according to its last report. It cannot if it lacks disk space,
-   * is slow or impaired, lags, or is about to stop.
+   * is slow or impaired, or is about to stop.
    */
   hasFreeSpace(id: NodeId): boolean {
     return this.#runtime.peers.hasFreeSpace(id);
+  }
+
+  /** @internal Like `hasFreeSpace`, but also false while the member lags. */
+  acceptsLeadership(id: NodeId): boolean {
+    return this.#runtime.peers.backlogOf(id) === 0;
   }
 
   /** @deprecated Use `hasFreeSpace`. */

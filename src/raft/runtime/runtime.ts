@@ -132,7 +132,7 @@ export class Runtime implements NodeContext {
       applying: () => options.applyGuard?.hold?.operation ?? this.#applier.operation,
       snapshotting: () => this.snapshotting.operation,
     });
-    this.applyLag = new ApplyLag(this.settings, this.#node.raft.log);
+    this.applyLag = new ApplyLag(this, this.#node.raft.log);
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
     const queue = options.liveness && (options.liveness.queue ?? new GroupQueue(clock, electionTimeoutMs));

@@ -8,7 +8,7 @@ import { newMessage } from "../core/messages.js";
 import type { LogIndex, NodeId } from "../core/types.js";
 import { BOOTSTRAP_TERM } from "./membership/membership.js";
 
-// `priority`, `deprecated_priority` and `commit` of a follower's responses.
+// `priority`, `deprecated_priority` and `commit` of a follower's responses, and of heartbeats.
 
 const DECLINES_LEADERSHIP = 1n;
 
@@ -21,6 +21,23 @@ export function markDeclinesLeadership(messages: readonly Message[]): void {
 export function markLagging(messages: readonly Message[], backlog: bigint): void {
   markDeclinesLeadership(messages);
   for (const message of messages) if (respondsToLeader(message)) message.deprecatedPriority = backlog;
+}
+
+/** In heartbeats and their responses: says how much of the message's commit index no member is known to have applied. */
+export function markApplied(messages: readonly Message[], applied: LogIndex): void {
+  for (const message of messages)
+    if (reportsApplied(message) && message.commit > applied)
+      message.deprecatedPriority = message.commit - applied;
+}
+
+/** Returns an index that some member has applied, or 0. An older version seems to have applied all that it has committed. */
+export function readApplied(message: Message): LogIndex {
+  return reportsApplied(message) ? message.commit - message.deprecatedPriority : 0n;
+}
+
+function reportsApplied({ msgType, priority }: Message): boolean {
+  const isHeartbeat = msgType === MessageType.MsgHeartbeat || msgType === MessageType.MsgHeartbeatResponse;
+  return isHeartbeat && priority !== DECLINES_LEADERSHIP;
 }
 
 /** Returns how many committed entries the sender has yet to apply, if that is its only reason to decline leadership. */

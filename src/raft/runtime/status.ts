@@ -64,7 +64,7 @@ export interface NodeStatus {
   readonly readysInFlight: number;
   /** The duration of the current or latest write to the log, if it has reached `limits.slowAppendMs` and is less than a minute old. */
   readonly slowWriteMs?: number | undefined;
-  /** How long committed entries wait to be applied, if that is half an election timeout or more. The node then lets others lead. */
+  /** How long this node is behind a peer in applying entries, if that is half an election timeout or more. The node then lets others lead. */
   readonly applyLagMs?: number | undefined;
   /** Why the latest attempt to create a snapshot has failed. Undefined once the node has a newer snapshot. */
   readonly snapshotFailure?: string | undefined;

@@ -100,7 +100,7 @@ class LedGroup implements BalancedGroup {
     return { commit: 5n, firstIndex: 3n, transferringTo, progress };
   }
 
-  hasFreeSpace(): boolean {
+  acceptsLeadership(): boolean {
     return this.obstacle !== "full";
   }
 

@@ -11,7 +11,7 @@ import type { Peers } from "../membership/peers.js";
 import { asksForVote } from "../message-kinds.js";
 import type { NodeContext } from "../node-context.js";
 import type { Reads } from "../requests/reads.js";
-import { acceptsLeadership, readBacklog } from "../signals.js";
+import { acceptsLeadership, readApplied, readBacklog } from "../signals.js";
 import { isComplete } from "../snapshots/snapshot-bodies.js";
 
 /** Limits warnings: a leader resends an ignored message with its heartbeats until an operator fixes the problem. */
@@ -19,7 +19,7 @@ const WARN_EVERY_MS = 10_000;
 
 export interface MessageGateOptions {
   readonly id: NodeId;
-  readonly peers: Pick<Peers, "recordContact" | "membership" | "refuse" | "spaceReported">;
+  readonly peers: Pick<Peers, "applied" | "recordContact" | "membership" | "refuse" | "spaceReported">;
   /** Run first, to check that the sender and the receiver are the replicas that each expects. */
   readonly guards: readonly { accepts(message: Message): boolean }[];
   readonly reads: Pick<Reads, "forfeitLease">;
@@ -75,6 +75,8 @@ export class MessageGate {
     if (message.term !== 0n && msgType !== MessageType.MsgTransferLeader) peers.recordContact(from);
     const hasSpace = acceptsLeadership(message);
     if (hasSpace !== undefined) peers.spaceReported(from, hasSpace, readBacklog(message));
+    const applied = readApplied(message);
+    if (applied > (peers.applied ?? 0n)) peers.applied = applied;
     if (message.snapshot !== undefined && !isComplete(message.snapshot)) {
       const remedy =
         "transfer the leadership to a node that runs raft-node, or have this leader keep its whole log";

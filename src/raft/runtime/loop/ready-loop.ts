@@ -11,7 +11,13 @@ import type { SlownessMonitor } from "../health/slowness-monitor.js";
 import type { NodeContext } from "../node-context.js";
 import type { DurableLog, HardState, Message, PeerTransport, Snapshot } from "../ports.js";
 import type { Reads } from "../requests/reads.js";
-import { markDeclinesLeadership, markDeferrable, markLagging, markRestoring } from "../signals.js";
+import {
+  markApplied,
+  markDeclinesLeadership,
+  markDeferrable,
+  markLagging,
+  markRestoring,
+} from "../signals.js";
 import { Acknowledgements } from "./acknowledgements.js";
 import type { Applier } from "./applier.js";
 import { CommitNotices } from "./commit-notices.js";
@@ -30,7 +36,7 @@ export interface ReadyLoopParts {
   readonly tickIntervalMs: number;
   /** Whether leaders may transfer leadership to this node. */
   readonly isEligibleAsLeader: () => boolean;
-  readonly applyLag: Pick<ApplyLag, "lags">;
+  readonly applyLag: Pick<ApplyLag, "furthestApplied" | "lags">;
   readonly appendMonitor: Pick<SlownessMonitor, "ended">;
   /** Whether callers are waiting for entries to be applied on this node. */
   readonly isAwaited: () => boolean;
@@ -268,9 +274,11 @@ export class ReadyLoop {
   #send(messages: readonly Message[]): void {
     if (messages.length === 0 || this.#halted) return;
     const { log } = this.parts.node.raft;
+    const { applyLag } = this.parts;
     if (log.isRestoring) markRestoring(messages, log.applied);
     if (!this.parts.isEligibleAsLeader()) markDeclinesLeadership(messages);
-    else if (this.parts.applyLag.lags()) markLagging(messages, log.committed - log.applied);
+    else if (applyLag.lags()) markLagging(messages, log.committed - log.applied);
+    markApplied(messages, applyLag.furthestApplied);
     this.parts.mark(messages);
     const needed = messages.filter(this.#acknowledgements.isNeeded);
     this.context.metrics.count("messagesSent", needed.length);

@@ -41,6 +41,8 @@ export class Peers {
   #sleptMs = 0;
   /** A member said that this node was removed, and no leader has said otherwise since. */
   reportedRemoved = false;
+  /** The highest index that a peer has reported as applied. Undefined before the first report. */
+  applied: LogIndex | undefined;
 
   constructor(private readonly options: PeersOptions) {
     this.#membership = options.membership;
@@ -111,14 +113,16 @@ export class Peers {
       this.#declining = (this.#declining ?? new Map()).set(id, backlog);
   }
 
-  /** False if the peer has reported to this leader that it should not lead, for lack of space or for another reason. */
+  /** False if the peer has reported to this leader that it should not lead, for any reason but lag. */
   hasFreeSpace(id: NodeId): boolean {
-    return this.#declining?.has(id) !== true;
+    return this.backlogOf(id) < Number.POSITIVE_INFINITY;
   }
 
   /** How many entries the peer must apply before it accepts leadership: 0 if it does, and Infinity if that would not help. */
   backlogOf(id: NodeId): number {
-    return this.hasFreeSpace(id) ? 0 : Number(this.#declining?.get(id) ?? Number.POSITIVE_INFINITY);
+    return this.#declining?.has(id) === true
+      ? Number(this.#declining.get(id) ?? Number.POSITIVE_INFINITY)
+      : 0;
   }
 
   isActive(id: NodeId): boolean {

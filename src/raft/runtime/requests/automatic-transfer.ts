@@ -20,7 +20,7 @@ export interface AutomaticTransferContext extends Pick<NodeContext, "clock" | "i
   readonly isAsleep: boolean;
   readonly ledForMs: number;
   readonly options: { readonly id: NodeId };
-  readonly peers: Pick<Peers, "backlogOf" | "hasFreeSpace" | "isActive">;
+  readonly peers: Pick<Peers, "backlogOf" | "isActive">;
   readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
   coreStatus(): Status;
 }
@@ -44,7 +44,7 @@ export class AutomaticTransfer {
     if (reason === "logWriteHangs") return;
     const { progress = [], firstIndex } = this.context.coreStatus();
     const eligible = progress.filter(
-      (peer) => canTakeOver(peer, firstIndex) && peers.isActive(peer.id) && peers.hasFreeSpace(peer.id),
+      (peer) => canTakeOver(peer, firstIndex) && peers.isActive(peer.id) && peers.backlogOf(peer.id) === 0,
     );
     const to = mostUpToDate({ progress: eligible, firstIndex }, options.id, peers);
     if (to === undefined) return;

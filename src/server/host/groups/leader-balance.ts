@@ -19,7 +19,7 @@ export interface BalancedNode {
   status(): Pick<NodeStatus, "commit" | "firstIndex" | "transferringTo"> & {
     readonly progress: readonly Pick<ProgressStatus, "id" | "state" | "matched" | "committedIndex">[];
   };
-  hasFreeSpace(id: NodeId): boolean;
+  acceptsLeadership(id: NodeId): boolean;
   transferLeadership(to: NodeId, options: CallOptions): Promise<NodeId>;
 }
 
@@ -142,7 +142,7 @@ export class LeaderBalance {
 }
 
 /**
- * Whether the target can take over at once: it has all committed entries and free space, and no transfer or membership change is
+ * Whether the target can take over at once: it has all committed entries and accepts leadership, and no transfer or membership change is
  * in progress.
  */
 export function isReady(node: BalancedNode, to: NodeId): boolean {
@@ -151,7 +151,7 @@ export function isReady(node: BalancedNode, to: NodeId): boolean {
   const isCaughtUp = target !== undefined && canTakeOver(target, firstIndex) && target.matched >= commit;
   return (
     isCaughtUp &&
-    node.hasFreeSpace(to) &&
+    node.acceptsLeadership(to) &&
     transferringTo === undefined &&
     node.membership.votersOutgoing.length === 0
   );

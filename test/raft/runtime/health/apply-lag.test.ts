@@ -65,14 +65,39 @@ describe.each(["follower", "other"] as const)("while the %s lags", (which) => {
 
   test("it reports the lag, and accepts leadership again once it has caught up", async () => {
     const { group, leader, lagging, release } = await laggingGroup();
-    const seen = () => [lagging.node.status().applyLagMs, leader.node.hasFreeSpace(lagging.id)];
-    expect(seen()).toEqual([expect.any(Number), false]);
+    const { node, id } = lagging;
+    const seen = () => [
+      node.status().applyLagMs,
+      leader.node.acceptsLeadership(id),
+      leader.node.hasFreeSpace(id),
+    ];
+    expect(seen()).toEqual([expect.any(Number), false, true]);
     release();
     await group.clock.advance(2 * TICK_MS);
-    expect(seen()).toEqual([undefined, true]);
+    expect(seen()).toEqual([undefined, true, true]);
     await group.stop();
   });
 });
+
+test.each(["leader", "follower"] as const)(
+  "a command that is slow everywhere makes no node lag, until the %s has applied it",
+  async (which) => {
+    const { group, leader, [which]: first } = await settledGroup(OPTIONS);
+    const { stations } = group;
+    const releases = stations.map(holdMachine);
+    const lagging = () =>
+      stations.filter(({ node }) => node.status().applyLagMs !== undefined).map(({ id }) => id);
+    const written = leader.node.propose(Buffer.from("x"), { deadlineMs: 100 * ELECTION_MS });
+    await group.clock.advance(5 * ELECTION_MS);
+    expect(lagging()).toEqual([]);
+    releases[stations.indexOf(first)]?.();
+    await group.clock.advance(ELECTION_MS);
+    expect(lagging()).toEqual(stations.map(({ id }) => id).filter((id) => id !== first.id));
+    for (const release of releases) release();
+    await resultOf(group, written);
+    await group.stop();
+  },
+);
 
 test.each([
   { behindTicks: 3, lags: false },
@@ -80,7 +105,8 @@ test.each([
 ])("under steady writes, a node lags always or never: %o", ({ behindTicks, lags }) => {
   const clock = new ManualClock();
   const log = { applied: 0n, committed: BigInt(behindTicks) };
-  const lag = new ApplyLag({ clock, electionTimeoutMs: ELECTION_MS }, log);
+  const settings = { clock, electionTimeoutMs: ELECTION_MS };
+  const lag = new ApplyLag({ settings, peers: { applied: 1_000n }, isLeader: false }, log);
   const verdicts = Array.from({ length: 100 }, () => {
     clock.jump(TICK_MS);
     log.applied += 1n;

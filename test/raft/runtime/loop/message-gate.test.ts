@@ -33,6 +33,7 @@ function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}
       recordContact: (id) => contacts.push(id),
       membership,
       refuse: (id) => refusedSenders.push(id),
+      applied: undefined,
       spaceReported: (_, hasSpace) => spaceReported.push(hasSpace),
     },
     guards: [],
