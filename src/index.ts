@@ -49,6 +49,7 @@ export type { EmbeddedNode, RaftGroup } from "./server/embedded-node.js";
 export type { MachineGroup } from "./server/group/machine-group.js";
 export type { MachineHost, RaftHost } from "./server/host/raft-host.js";
 export { startRaftHost } from "./server/host/start-raft-host.js";
+export type { AddressListOptions, WithAddresses } from "./server/process/address-list.js";
 export { runUntilSignal } from "./server/run-until-signal.js";
 export type { AccessOptions } from "./server/security/access.js";
 export type { TlsOptions } from "./server/security/tls.js";

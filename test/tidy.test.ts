@@ -58,6 +58,7 @@ const SERVER_FOLDERS = [
   "process",
   "group",
   "host",
+  "discovery",
 ];
 
 /** The only runtime files that storage and transport may import, so that a simulator can supply its own ports. */

@@ -107,6 +107,11 @@ export function parseEtcdHostPort(text: string): string {
   return text;
 }
 
+/** Parses `host:port,host:port`. */
+export function parseAddressList(text: string): readonly string[] {
+  return text.split(",").map((address) => parseHostPort(address.trim()));
+}
+
 /** Parses `1=host:port,2=host:port`. */
 export function parseMembers(text: string): ReadonlyMap<bigint, string> {
   return rethrowAsUsage(() => parsePeers(text, "members"));

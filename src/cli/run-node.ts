@@ -1,7 +1,7 @@
 // Runs one node in this process until a signal or the supervisor stops it.
 
 import pino from "pino";
-import type { PlacementConfig } from "../store/config.js";
+import type { AnyPlacementConfig } from "../store/config.js";
 import { startPlacementCenter } from "../store/server.js";
 import { paintFor } from "./colours.js";
 import type { LogLevel } from "./config/settings.js";
@@ -18,9 +18,13 @@ import { isSupervised, onSupervisorStop, reportToSupervisor } from "./processes/
 const FORCED_EXIT_MS = 5_000;
 
 /** @throws CommandError if the node cannot start, or fails fatally */
-export async function runNode(config: PlacementConfig, logLevel: LogLevel, asJson: boolean): Promise<void> {
+export async function runNode(
+  config: AnyPlacementConfig,
+  logLevel: LogLevel,
+  asJson: boolean,
+): Promise<void> {
   allowHeapGrowth();
-  const base = { node: String(config.id), pid: process.pid };
+  const base = { node: String(config.id ?? config.advertise), pid: process.pid };
   // JSON leaves the control characters from U+007F up unescaped.
   const options = { level: logLevel, base, hooks: { streamWrite: printableText } };
   const logger: pino.Logger = pino(

@@ -2,16 +2,19 @@
 
 import type { Machine } from "../machine/machine.js";
 import { plainOptions } from "../raft/core/plain-options.js";
+import { invalid } from "../raft/runtime/errors.js";
 import { isMember, type Membership, wasRemoved } from "../raft/runtime/membership/membership.js";
 import type { Logger, StateMachine } from "../raft/runtime/ports.js";
+import { type HostDiscovery, prepareDiscovery } from "./discovery/host-discovery.js";
 import { EMBED_OPTION_NAMES, type EmbedMachineOptions, type EmbedOptions } from "./embed-options.js";
-import type { EmbeddedNode, RunningProcess } from "./embedded-node.js";
+import type { EmbeddedNode, RaftGroup, RunningProcess } from "./embedded-node.js";
 import { metricsPage } from "./group/group-metrics.js";
 import { type MachineGroup, resolveMachine } from "./group/machine-group.js";
 import { peerRoutes } from "./group/peer-routes.js";
 import { HostedGroups } from "./host/groups/hosted-groups.js";
 import { consoleFiles } from "./http/console-files.js";
 import { operatorHandler, pagesOf } from "./http/operator-http.js";
+import { newNodeId, readAddressList, usesAddresses, type WithAddresses } from "./process/address-list.js";
 import { prepareProcess, reloads } from "./process/host-process.js";
 import { openListeners } from "./process/listeners.js";
 import { checkNodeOptions, type MemberList } from "./process/node-options.js";
@@ -26,7 +29,7 @@ export interface EmbeddedReplica<M extends Machine = Machine> extends MachineGro
  *   StorageFault if the folder is damaged, in use or belongs to another node. Nothing is left open.
  */
 export function embedRaftNode<M extends Machine>(
-  options: EmbedMachineOptions<M>,
+  options: EmbedMachineOptions<M> | WithAddresses<EmbedMachineOptions<M>>,
 ): Promise<EmbeddedReplica<M>>;
 /**
  * Starts a node with a state machine that works on bytes. If it fails, nothing is left open, and the error's message is written
@@ -40,18 +43,34 @@ export function embedRaftNode<M extends Machine>(
  * @throws StorageFault if the folder is damaged, in use, or belongs to another node or cluster
  * @throws any error that `stateMachine` throws
  */
-export function embedRaftNode<M extends StateMachine>(options: EmbedOptions<M>): Promise<EmbeddedNode<M>>;
+export function embedRaftNode<M extends StateMachine>(
+  options: EmbedOptions<M> | WithAddresses<EmbedOptions<M>>,
+): Promise<EmbeddedNode<M>>;
 export async function embedRaftNode<M extends StateMachine>(
-  given: EmbedOptions<M> | EmbedMachineOptions<Machine>,
+  given:
+    | EmbedOptions<M>
+    | EmbedMachineOptions<Machine>
+    | WithAddresses<EmbedOptions<M>>
+    | WithAddresses<EmbedMachineOptions<Machine>>,
 ): Promise<EmbeddedNode<M>> {
+  const list = usesAddresses(given) ? readAddressList(given, invalid) : undefined;
   const plain = plainOptions(given, EMBED_OPTION_NAMES);
+  if (list !== undefined) Object.assign(plain, { id: newNodeId(), listen: plain.listen ?? list.advertise });
   const options = checkNodeOptions(resolveMachine(plain, given.logger) as EmbedOptions<M>);
   const { id, members, gateway } = options;
   const advertise = options.advertise ?? members.find((member) => member.id === id)?.address;
-  const kind = { hasPeers: members.length !== 1, manyGroups: false };
-  return prepareProcess({ ...options, advertise }, kind, async (host) => {
+  const kind = { hasPeers: (list?.addresses ?? members).length !== 1, manyGroups: false };
+  return prepareProcess({ ...options, advertise, keepsStoredId: list !== undefined }, kind, async (host) => {
     const { access, logger, version } = host;
-    const groups = new HostedGroups(host, () => options);
+    if (list === undefined && members.length === 0 && "addresses" in given) warnOfIgnoredAddresses(logger);
+    const discover = list && (await prepareDiscovery(host, list.addresses));
+    let discovery: HostDiscovery | undefined;
+    // The application's `onOpen` may send commands, which must wait for the cluster.
+    const onOpen = (opened: RaftGroup<M>): void => {
+      discovery = discover?.(opened);
+      options.onOpen?.(opened);
+    };
+    const groups = new HostedGroups(host, () => ({ ...options, onOpen }));
     const { group, services, clientRoutes, memberRoutes } = await groups.open(0n, { members });
     warnOfIgnoredMembers(members, group.node.membership, logger);
     host.network.identities.allOpen();
@@ -59,7 +78,8 @@ export async function embedRaftNode<M extends StateMachine>(
     const consoleFile = consoleFiles("embedded", options.console);
     const listeners = await openListeners(host, {
       routes: (router) => {
-        peerRoutes(host)(router);
+        peerRoutes(host, undefined, discovery?.onMisaddressed)(router);
+        discovery?.routes(router);
         clientRoutes(router);
         memberRoutes(router);
       },
@@ -78,9 +98,17 @@ export async function embedRaftNode<M extends StateMachine>(
       files: (path) => gateway?.files?.(path) ?? consoleFile?.(path),
     });
     if (options.listen !== undefined) host.network.transport.announce();
+    discovery?.start();
     const close = () => groups.close();
     return { ...group, ...listeners, ...reloads(host), close, [Symbol.asyncDispose]: close };
   });
+}
+
+function warnOfIgnoredAddresses(logger: Logger): void {
+  logger.warn(
+    { needsAction: true },
+    "addresses is ignored, because id is set: omit id to let this node form or join its cluster by itself",
+  );
 }
 
 /** If the ignored nodes start with the same list and are a majority of it, they form a cluster of their own. */

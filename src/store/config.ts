@@ -12,6 +12,12 @@ import type { SpaceLimits } from "../raft/storage/space-guard.js";
 import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../rpc/dialing/address.js";
 import { CONSOLE_MODES, type ConsoleMode } from "../server/http/console-files.js";
 import {
+  type AddressListOptions,
+  readAddressList,
+  usesAddresses,
+  type WithAddresses,
+} from "../server/process/address-list.js";
+import {
   type AddressOption,
   checkMembers,
   type IdOption,
@@ -115,6 +121,9 @@ export interface PlacementConfig {
   readonly logLevel?: LogLevelControl | undefined;
 }
 
+/** A configuration with `id`, or one with `addresses`. */
+export type AnyPlacementConfig = PlacementConfig | WithAddresses<PlacementConfig>;
+
 const CONFIG_NAMES: readonly string[] = Object.keys({
   id: true,
   clusterId: true,
@@ -146,13 +155,18 @@ const CONFIG_NAMES: readonly string[] = Object.keys({
   logLevel: true,
 } satisfies Record<keyof PlacementConfig, true>);
 
-export interface CheckedPlacementConfig
+/** How a node finds its place in the cluster. */
+type CheckedPlace =
+  | { readonly id: NodeId; readonly members: ReadonlyMap<NodeId, string> }
+  | AddressListOptions;
+
+export type CheckedPlacementConfig = CheckedSettings & CheckedPlace;
+
+interface CheckedSettings
   extends Omit<
     PlacementConfig,
     "id" | "listen" | "http" | "etcd" | "probes" | "limits" | "members" | "console"
   > {
-  readonly id: NodeId;
-  readonly members: ReadonlyMap<NodeId, string>;
   readonly listen: HostAndPort;
   readonly http: HostAndPort | undefined;
   readonly etcd: HostAndPort | undefined;
@@ -224,9 +238,10 @@ export function parsePeers(text: string, name = "peers"): ReadonlyMap<NodeId, st
 }
 
 /** Fills in the defaults of a configuration and validates it. @throws PlacementConfigInvalid */
-export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementConfig {
-  const id = readId(config.id, "id", invalidConfig);
-  const members = readMembers(config.members, invalidConfig);
+export function checkPlacementConfig(config: AnyPlacementConfig): CheckedPlacementConfig {
+  const place: CheckedPlace = usesAddresses(config)
+    ? readAddressList(config, invalidConfig)
+    : { id: readId(config.id, "id", invalidConfig), members: readMembers(config.members, invalidConfig) };
   if (!CLUSTER_ID.test(config.clusterId)) {
     throw new PlacementConfigInvalid(
       `cluster id ${JSON.stringify(config.clusterId)} must be 1 to 64 letters, digits, ".", "_" or "-"`,
@@ -240,17 +255,17 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
   if (config.name !== undefined && !MEMBER_NAME.test(config.name)) {
     throw invalidConfig(`name ${JSON.stringify(config.name)} must be ${MEMBER_NAME_RULE}`);
   }
-  if (needsMembers(config)) checkMembers(id, members, invalidConfig);
+  if (place.id !== undefined && needsMembers(config)) checkMembers(place.id, place.members, invalidConfig);
   if (config.autoCompaction !== undefined) checkAutoCompaction(config.autoCompaction);
   const { console = "on", watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = config;
   requireInteger("watchProgressIntervalMs", watchProgressIntervalMs, OPTION_RANGES.watchProgressIntervalMs);
   if (!CONSOLE_MODES.includes(console)) {
     throw invalidConfig(`console is ${JSON.stringify(console)}: give ${CONSOLE_MODES.join(", ")}`);
   }
+  const { id: _id, members: _members, ...settings } = plainOptions(config, CONFIG_NAMES);
   return {
-    ...plainOptions(config, CONFIG_NAMES),
-    id,
-    members,
+    ...settings,
+    ...place,
     listen: readAddress(config.listen, "listen", invalidConfig),
     http: config.http === undefined ? undefined : readAddress(config.http, "http", invalidConfig),
     etcd: config.etcd === undefined ? undefined : readEtcdAddress(config.etcd),

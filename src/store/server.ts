@@ -5,11 +5,17 @@ import type { HostAndPort } from "../rpc/dialing/address.js";
 import { embedRaftNode } from "../server/embed-raft-node.js";
 import type { EmbeddedNode, RaftGroup } from "../server/embedded-node.js";
 import { consoleFiles } from "../server/http/console-files.js";
+import type { WithAddresses } from "../server/process/address-list.js";
 import { clientsAddressAt } from "../server/process/addresses.js";
 import { findStartProblems } from "../server/process/host-process.js";
 import { memoryShare } from "../util/memory-limit.js";
 import { systemClock } from "../util/system-clock.js";
-import { type CheckedPlacementConfig, checkPlacementConfig, type PlacementConfig } from "./config.js";
+import {
+  type AnyPlacementConfig,
+  type CheckedPlacementConfig,
+  checkPlacementConfig,
+  type PlacementConfig,
+} from "./config.js";
 import { EtcdCallMetrics } from "./etcd/etcd-call-metrics.js";
 import { etcdRefusal } from "./etcd/etcd-errors.js";
 import { ETCD_GATEWAY } from "./etcd/etcd-gateway.js";
@@ -53,10 +59,12 @@ export interface PlacementCenter extends AsyncDisposable {
  * Returns the problems that would keep a node from starting: bad certificates or tokens, and addresses that require them. It
  * opens neither the listeners nor the data folder.
  */
-export function findPlacementProblems(config: PlacementConfig): Promise<readonly unknown[]> {
-  const { etcd, members, ...options } = checkPlacementConfig(config);
-  const advertise = options.advertise ?? members.get(options.id);
-  return findStartProblems({ ...options, clients: etcd, advertise }, members.size !== 1);
+export function findPlacementProblems(config: AnyPlacementConfig): Promise<readonly unknown[]> {
+  const checked = checkPlacementConfig(config);
+  const options = { ...checked, clients: checked.etcd };
+  if (checked.id === undefined) return findStartProblems(options, checked.addresses.length !== 1);
+  const advertise = checked.advertise ?? checked.members.get(checked.id);
+  return findStartProblems({ ...options, advertise }, checked.members.size !== 1);
 }
 
 /**
@@ -64,14 +72,16 @@ export function findPlacementProblems(config: PlacementConfig): Promise<readonly
  * @throws PlacementConfigInvalid, TlsConfigInvalid, AccessConfigInvalid, ListenError or StorageFault, with a message for
  *   operators. Nothing is left running.
  */
-export async function startPlacementCenter(config: PlacementConfig): Promise<PlacementCenter> {
+export async function startPlacementCenter(
+  config: PlacementConfig | WithAddresses<PlacementConfig>,
+): Promise<PlacementCenter> {
   const checked = checkPlacementConfig(config);
   const {
     limits,
     space,
     etcd,
     advertiseEtcd,
-    name = defaultMemberName(checked.id),
+    name,
     etcdMetrics,
     autoCompaction,
     watchProgressIntervalMs: _,
@@ -118,7 +128,10 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
   maintainMemberRecords({
     ...embedded,
     clock: systemClock,
-    profileAt: (address) => ({ name, clientAddress: clientsAddressAt(address, addresses) ?? "" }),
+    profileAt: (address) => ({
+      name: name ?? defaultMemberName(embedded.node.id),
+      clientAddress: clientsAddressAt(address, addresses) ?? "",
+    }),
   });
   return {
     node: embedded.node,

@@ -12,7 +12,7 @@ import { temporaryFolder } from "../support/temporary-folder.js";
 import { runInProcess } from "./recorded-output.js";
 
 /** All values differ from their defaults and, except for booleans, from each other. */
-const TEXTS: Readonly<Record<SettingName, string>> = {
+const TEXTS: Readonly<Record<Exclude<SettingName, "addresses">, string>> = {
   id: "4",
   name: "four",
   clusterId: "prod",
@@ -110,12 +110,29 @@ async function startedWith(...args: readonly string[]) {
 }
 
 test("every setting is taken from its flag, and from the file that --check-config prints", async () => {
-  const flags = SETTING_NAMES.map((name) => `--${SETTINGS[name].key}=${TEXTS[name]}`);
+  const flags = SETTING_NAMES.flatMap((name) =>
+    name === "addresses" ? [] : `--${SETTINGS[name].key}=${TEXTS[name]}`,
+  );
   expect(await startedWith(...flags)).toEqual([[CONFIG, "warn", false]]);
   const { lines } = await runInProcess("start", "--check-config", ...flags);
   const file = join(temporaryFolder(), "node.toml");
   writeFileSync(file, lines.join("\n"));
   expect(await startedWith("--config", file, "--json")).toEqual([[CONFIG, "warn", true]]);
+});
+
+test("addresses takes the place of id, members and join, and advertise defaults to listen", async () => {
+  const flags = ["--cluster-id", "c", "--data", "d", "--addresses", "127.0.0.1:7001, 127.0.0.1:7002"];
+  const place = { addresses: ["127.0.0.1:7001", "127.0.0.1:7002"], advertise: "127.0.0.1:7001" };
+  const file = join(temporaryFolder(), "node.toml");
+  writeFileSync(file, (await runInProcess("start", "--check-config", ...flags)).lines.join("\n"));
+  expect(await startedWith("--config", file)).toMatchObject([[place, "info", false]]);
+  for (const other of ["--id=4", "--members=4=127.0.0.1:7001", "--join"]) {
+    const { status, notes } = await runInProcess("start", ...flags, other);
+    expect([status, notes]).toEqual([
+      ExitStatus.usage,
+      expect.stringContaining("cannot be used with addresses"),
+    ]);
+  }
 });
 
 test("a boolean flag turns on only its own option", async () => {

@@ -14,6 +14,7 @@ import {
   CallService,
   PlacementCenterService,
   RaftClientService,
+  RaftDiscoveryService,
   RaftHostService,
   StreamRaftMessagesResponseSchema,
 } from "../../src/gen/service_pb.js";
@@ -30,10 +31,15 @@ const GENERATED = new URL("../../src/gen/", import.meta.url);
 /** Callers get their token from this RPC. */
 const OPEN: readonly DescMethod[] = [Auth.method.authenticate];
 /**
- * Not callable here: the services for embedders' commands and for many groups, and the stream whose calls are authorized one by
+ * Not callable here: the services for embedders' commands, for many groups and for `addresses`, and the stream whose calls are authorized one by
  * one.
  */
-const NOT_SERVED: readonly DescService[] = [RaftClientService, RaftHostService, CallService];
+const NOT_SERVED: readonly DescService[] = [
+  RaftClientService,
+  RaftHostService,
+  RaftDiscoveryService,
+  CallService,
+];
 /** These RPCs do not identify the sending node. */
 const NAMELESS: readonly DescMethod[] = [
   PlacementCenterService.method.sendRaftConfChange,

@@ -18,8 +18,8 @@ export function startCommand(output: Output): Command {
       "Run one node until Ctrl-C or SIGTERM. SIGHUP reloads certificates and tokens; in a terminal, the node exits " +
         "when the terminal closes. Logs go to standard output: as readable lines in a terminal, and as JSON elsewhere " +
         "or with --json.\n" +
-        "To create a cluster, give each initial node the same --members. To join a running cluster, use --join here " +
-        "and `member add` there.\n" +
+        "With the same --addresses, nodes form a cluster, join it and replace a lost data folder by themselves. To manage the " +
+        "members yourself, give each node an --id, and either the same --members, or --join here and `member add` there.\n" +
         "Every setting can also be given in the TOML file of --config, as its flag without the dashes, or in the " +
         "environment: --tick-ms is PLACEMENT_TICK_MS. Flags override the environment, which overrides the file.",
     )

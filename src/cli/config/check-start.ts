@@ -2,7 +2,7 @@
 
 import { stat } from "node:fs/promises";
 import { isIPv4 } from "node:net";
-import { checkPlacementConfig, type PlacementConfig } from "../../store/config.js";
+import { type AnyPlacementConfig, checkPlacementConfig } from "../../store/config.js";
 import { messageOf } from "../../util/thrown.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import type { Output } from "../output.js";
@@ -11,7 +11,7 @@ import { describeStartFailure } from "../processes/start-failure.js";
 const LISTENERS = ["listen", "http", "etcd", "probes"] as const;
 
 /** @throws CommandError with the status that the node would exit with */
-export async function checkStart(config: PlacementConfig, output: Output): Promise<void> {
+export async function checkStart(config: AnyPlacementConfig, output: Output): Promise<void> {
   const { findPlacementProblems } = await import("../../store/server.js");
   for (const problem of await findPlacementProblems(config)) {
     // A missing or unreadable file may be available on another machine or to another user.
@@ -27,7 +27,7 @@ function isFileOutOfReach(problem: unknown): boolean {
   return cause instanceof Error && "code" in cause && (cause.code === "ENOENT" || cause.code === "EACCES");
 }
 
-function requireSeparatePorts(config: PlacementConfig): void {
+function requireSeparatePorts(config: AnyPlacementConfig): void {
   const checked = checkPlacementConfig(config);
   for (const [at, name] of LISTENERS.entries()) {
     for (const other of LISTENERS.slice(at + 1)) {

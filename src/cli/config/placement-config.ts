@@ -1,7 +1,7 @@
 // Turns the settings into a node's configuration, and checks the rules that involve several of them.
 
 import { PlacementConfigInvalid } from "../../client/endpoints.js";
-import { checkPlacementConfig, type PlacementConfig } from "../../store/config.js";
+import { type AnyPlacementConfig, checkPlacementConfig, type PlacementConfig } from "../../store/config.js";
 import { readAutoCompaction } from "./auto-compaction.js";
 import {
   type ConfiguredSettings,
@@ -19,9 +19,12 @@ export const CLIENT_FILES = [SETTINGS.tlsCert, SETTINGS.tlsKey, SETTINGS.tlsCa];
 const PEER_FILES = [SETTINGS.tlsPeerCert, SETTINGS.tlsPeerKey, SETTINGS.tlsPeerCa];
 
 /** @throws CommandError with exit status 2 if the settings are invalid */
-export function toPlacementConfig(given: ConfiguredSettings): PlacementConfig {
-  const config = readPlacementConfig(given);
-  requireOneBeginning(given);
+export function toPlacementConfig(given: ConfiguredSettings): AnyPlacementConfig {
+  const addresses = settingValue(given, SETTINGS.addresses);
+  if (addresses === undefined) requiredSetting(given, SETTINGS.id);
+  const settings = readPlacementConfig(given);
+  const config = addresses === undefined ? settings : withAddresses(given, settings, addresses);
+  if (addresses === undefined) requireOneBeginning(given);
   const afterEntries = requiredSetting(given, SETTINGS.compactAfterEntries);
   const keepEntries = requiredSetting(given, SETTINGS.compactKeepEntries);
   if (keepEntries >= afterEntries) {
@@ -36,6 +39,23 @@ export function toPlacementConfig(given: ConfiguredSettings): PlacementConfig {
     throw error;
   }
   return config;
+}
+
+function withAddresses(
+  given: ConfiguredSettings,
+  { id: _id, members: _members, ...config }: PlacementConfig,
+  addresses: readonly string[],
+): AnyPlacementConfig {
+  const replaced = [SETTINGS.id, SETTINGS.members, SETTINGS.join].find((setting: Setting<unknown>) =>
+    settingValue(given, setting),
+  );
+  if (replaced !== undefined) {
+    throw usage(
+      `${replaced.key} (${originOf(given, replaced.key)}) cannot be used with addresses (${originOf(given, SETTINGS.addresses.key)}): ` +
+        `remove ${replaced.key}. A data folder keeps its id and its members`,
+    );
+  }
+  return { ...config, addresses, advertise: config.advertise ?? requiredSetting(given, SETTINGS.listen) };
 }
 
 /** Requires exactly one of `members` and `join`: a node either bootstraps a cluster or joins one. */
@@ -56,7 +76,10 @@ function requireOneBeginning(given: ConfiguredSettings): void {
 }
 
 /** Adds the defaults that depend on other settings, as the node computes them. */
-export function withDerivedDefaults(given: ConfiguredSettings, config: PlacementConfig): ConfiguredSettings {
+export function withDerivedDefaults(
+  given: ConfiguredSettings,
+  config: AnyPlacementConfig,
+): ConfiguredSettings {
   const checked = checkPlacementConfig(config);
   const derived = ALL.filter(({ hasDerivedDefault }) => hasDerivedDefault).map(({ key, option = "" }) => {
     const value = option.split(".").reduce<object>((parent, name) => Reflect.get(parent, name), checked);

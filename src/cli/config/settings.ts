@@ -9,7 +9,14 @@ import { DEFAULT_SPACE_LIMITS } from "../../raft/storage/space-guard.js";
 import { CONSOLE_MODES } from "../../server/http/console-files.js";
 import { MEMBER_NAME, MEMBER_NAME_RULE, OPTION_RANGES } from "../../store/config.js";
 import { MAX_VALUE_BYTES } from "../../store/kv/kv-limits.js";
-import { parseClusterId, parseEtcdHostPort, parseHostPort, parseMembers, parseNodeId } from "../arguments.js";
+import {
+  parseAddressList,
+  parseClusterId,
+  parseEtcdHostPort,
+  parseHostPort,
+  parseMembers,
+  parseNodeId,
+} from "../arguments.js";
 import { COMPACTION_MODES, parseRetention } from "./auto-compaction.js";
 import { choice, integer, matching, parsed, REQUIRED, setting, toggle } from "./setting.js";
 
@@ -43,7 +50,7 @@ export const SETTINGS = {
   id: setting("id", parsed("number", parseNodeId), {
     option: "id",
     description: "the id of this node; no other node of the cluster may ever use it",
-    whenAbsent: REQUIRED,
+    whenAbsent: "none: then `addresses` is required",
   }),
   clusterId: setting("cluster-id", parsed("name", parseClusterId), {
     option: "clusterId",
@@ -94,10 +101,15 @@ export const SETTINGS = {
     description: "the address at which other nodes reach `listen`",
     whenAbsent: "as in `members`, else `listen`, with this machine's name for 0.0.0.0",
   }),
+  addresses: setting("addresses", parsed("host:port,...", parseAddressList), {
+    description:
+      "the addresses of all nodes, which then form or join their cluster by themselves; replaces `id`, `members` and `join`",
+    whenAbsent: "none",
+  }),
   members: setting("members", parsed("id=host:port,...", parseMembers), {
     option: "members",
     description: "the initial members of a new cluster; ignored once the data folder has data",
-    whenAbsent: "none: then `join` is required",
+    whenAbsent: "none: then `join` or `addresses` is required",
   }),
   join: setting("join", toggle(false), {
     description: "wait to be added to a running cluster, instead of `members`",

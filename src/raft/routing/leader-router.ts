@@ -23,6 +23,8 @@ export interface RoutedNode {
   readonly leaderAddress: string | undefined;
   /** Whether the node belongs to a cluster. Default true. */
   readonly isMember?: boolean | undefined;
+  /** Set while the node forms or joins a cluster by itself. */
+  readonly waitingFor?: string | undefined;
   /** The local state must not be read. Default false. */
   readonly isStateLost?: boolean | undefined;
   /** The local state has diverged, and must not be read. Default false. */
@@ -133,13 +135,14 @@ export class LeaderRouter {
 
   /** @throws ServiceError `notMember`, or RaftNodeError `readDropped`, unless this node has a state that may be read */
   requireMember(): void {
-    const { id, isMember = true, isStateLost = false } = this.#node;
+    const { id, isMember = true, isStateLost = false, waitingFor } = this.#node;
     if (isMember && isStateLost) throw stateLost("readDropped");
     if (this.#node.isQuarantined === true) throw quarantined("readDropped");
     if (isMember) return;
+    const cause = waitingFor ?? "it waits to be added (`member add`), or was removed";
     throw new ServiceError(
       "notMember",
-      `node ${id} is not a member of a cluster: it waits to be added (\`member add\`), or was removed; use another node`,
+      `node ${id} is not a member of a cluster: ${cause}; use another node`,
     );
   }
 
@@ -192,9 +195,12 @@ export class LeaderRouter {
     return node.readIndex({ signal, ending, deadlineMs: request.requireTime(), lease, maxStalenessMs });
   }
 
-  /** A node outside a cluster never gets a leader by waiting: an operator has to add it. */
+  /** A node outside a cluster gets a leader by waiting only if it joins by itself. Otherwise an operator has to add it. */
   #requireCluster(): void {
-    if (this.#node.leaderId === undefined) this.requireMember();
+    const { leaderId, isMember, waitingFor } = this.#node;
+    if (leaderId !== undefined) return;
+    if (isMember === false && waitingFor !== undefined) throw new RaftNodeError("noLeader", waitingFor);
+    this.requireMember();
   }
 }
 

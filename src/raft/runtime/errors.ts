@@ -16,7 +16,7 @@ export class NodeRemoved extends Error {
     super(
       `node ${id} was removed from its group by the membership change at index ${index} and must not start again: ` +
         "the group continues without it. To bring this machine back, add it to the group as a new node, with an id " +
-        "that was never used and an empty data folder",
+        "that was never used and an empty data folder. With `addresses`, the empty folder is enough",
     );
   }
 }

@@ -66,6 +66,7 @@ export class RaftNode implements AsyncDisposable {
   readonly #runtime: Runtime;
   #resolveStopped: () => void = () => {};
   #stopping: Promise<void> | undefined;
+  #waitingFor: string | undefined;
 
   private constructor(runtime: Runtime) {
     this.#runtime = runtime;
@@ -236,6 +237,31 @@ export class RaftNode implements AsyncDisposable {
   /** @internal Counts a command that was refused because of overload before it reached `propose`. */
   countRefusal(): void {
     this.#runtime.metrics.count("proposalsRefused");
+  }
+
+  /** @internal See `NodeStatus.waitingFor`. */
+  get waitingFor(): string | undefined {
+    return this.#waitingFor;
+  }
+
+  /** @internal Sets `waitingFor`. */
+  reportWaiting(reason: string | undefined): void {
+    this.#waitingFor = reason;
+  }
+
+  /** @internal Whether this is the member, or has heard from it recently. Only a leader hears from all members. */
+  isActive(id: NodeId): boolean {
+    return this.#runtime.peers.isActive(id);
+  }
+
+  /** @internal Whether this node has seen the removal of a member since it started. */
+  hasRemoved(id: NodeId): boolean {
+    return this.#runtime.peers.hasRemoved(id);
+  }
+
+  /** @internal Starts an election without waiting for the timeout. */
+  campaign(): void {
+    this.#runtime.campaign();
   }
 
   /**
@@ -511,6 +537,7 @@ export class RaftNode implements AsyncDisposable {
       snapshotIndex: snapshots.latest()?.metadata?.index ?? 0n,
       membership: peers.membership,
       member: isMember(peers.membership, id),
+      ...(this.#waitingFor !== undefined && { waitingFor: this.#waitingFor }),
       mismatchedPeers: this.mismatchedPeers,
       promotable: core.promotable,
       transferringTo: runtime.isLeader ? core.leadTransferee : undefined,

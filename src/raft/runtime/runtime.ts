@@ -7,9 +7,8 @@ import { RawNode } from "../core/raw-node.js";
 import type { Status } from "../core/status.js";
 import type { LogIndex, NodeId, StepOutcome, Term } from "../core/types.js";
 import { GroupQueue } from "../shared/group-queue.js";
-import { Comparison } from "./comparison/comparison.js";
-import { completeComparison } from "./comparison/options.js";
-import { Standing } from "./comparison/standing.js";
+import type { Comparison } from "./comparison/comparison.js";
+import { createComparison } from "./comparison/create-comparison.js";
 import { ElectionGrace } from "./election-grace.js";
 import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
@@ -136,7 +135,12 @@ export class Runtime implements NodeContext {
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
     const queue = options.liveness && (options.liveness.queue ?? new GroupQueue(clock, electionTimeoutMs));
-    this.comparison = this.#makeComparison(queue);
+    this.comparison = createComparison(this, {
+      node: this.#node,
+      applier: this.#applier,
+      send: (messages) => this.bootstrapGuard.send(messages),
+      queue,
+    });
     this.#ticker = this.#makeTicker();
     // Create the transport before subscribing to anything: if it throws, the caller owns the log again.
     this.#transport = options.transport(this.#makePeerInbox());
@@ -328,6 +332,11 @@ export class Runtime implements NodeContext {
     return true;
   }
 
+  campaign(): void {
+    this.#node.campaign();
+    this.wake();
+  }
+
   interruptSleep(): void {
     this.sleep?.interrupt();
   }
@@ -489,25 +498,6 @@ export class Runtime implements NodeContext {
           index: metadata?.index ?? 0n,
           term: metadata?.term ?? 0n,
         }),
-    });
-  }
-
-  #makeComparison(queue: GroupQueue | undefined): Comparison | undefined {
-    const { id, stateMachine, snapshots, divergenceStore: store } = this.options;
-    const { mode, intervalMs } = completeComparison(this.options.comparison);
-    if (mode === "off" || stateMachine.contents === undefined) return undefined;
-    const renewSnapshot = async (): Promise<unknown> => snapshots.latest() && this.snapshotting.take();
-    return new Comparison(this, {
-      id,
-      node: this.#node,
-      stateMachine,
-      applier: this.#applier,
-      peers: this.peers,
-      standing: new Standing(this, { id, quarantines: mode === "quarantine", store, renewSnapshot }),
-      send: (messages) => this.bootstrapGuard.send(messages),
-      intervalMs,
-      electionTimeoutMs: this.settings.electionTimeoutMs,
-      queue,
     });
   }
 

@@ -49,6 +49,8 @@ export interface NodeStatus {
   readonly membership: Membership;
   /** Whether this node is in `membership`. */
   readonly member: boolean;
+  /** What a node with `addresses` waits for, until it is a voter or while its cluster has lost its majority. */
+  readonly waitingFor?: string | undefined;
   /** Nodes that were bootstrapped with other members or another initial state. */
   readonly mismatchedPeers: readonly NodeId[];
   /** Whether this node has a vote and may campaign. */

@@ -8,7 +8,7 @@ import {
   TombstoneSchema,
 } from "../../gen/records/raft_pb.js";
 import { newHardState } from "../core/messages.js";
-import type { GroupId } from "../core/types.js";
+import type { GroupId, NodeId } from "../core/types.js";
 import type { SpaceState } from "../runtime/ports.js";
 import { GroupLog, type GroupLogOptions } from "./group-log.js";
 import { type LogChange, NO_LOG } from "./log/batch-plan.js";
@@ -63,6 +63,11 @@ export class GroupLogs {
    */
   static async open(options: GroupLogsOptions): Promise<GroupLogs> {
     return new GroupLogs(await LogFile.open(options));
+  }
+
+  /** The node that the file belongs to. */
+  get nodeId(): NodeId {
+    return this.#file.identity.nodeId;
   }
 
   /** The groups on disk that were not removed. Includes group 0 only if something was written for it. */

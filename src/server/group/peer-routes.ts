@@ -13,7 +13,11 @@ import { takeCommand } from "./command-forwarding.js";
 import type { StartedNode } from "./start-node.js";
 
 /** Returns the routes that carry the messages of all groups. @param onUnknownGroup if absent, peers cannot create groups here */
-export function peerRoutes(host: HostProcess, onUnknownGroup?: OpenUnknownGroup): Routes {
+export function peerRoutes(
+  host: HostProcess,
+  onUnknownGroup?: OpenUnknownGroup,
+  onMisaddressed?: SenderChecksOptions["onMisaddressed"],
+): Routes {
   const { clock, logger, network } = host;
   const { received, transport } = network;
   return hostRoutes({
@@ -23,6 +27,7 @@ export function peerRoutes(host: HostProcess, onUnknownGroup?: OpenUnknownGroup)
     received,
     groups: transport.groups,
     onUnknownGroup,
+    onMisaddressed,
     limits: host.options.transportLimits,
   });
 }
@@ -46,7 +51,10 @@ export function memberRoutes(host: HostProcess, group: GroupId, { node, inbox, c
 }
 
 /** @param isForGroup0 whether the calls concern group 0 alone. A process that has left it may still be a member of other groups. */
-function senderChecks({ options, network, clock }: HostProcess, isForGroup0: boolean): SenderChecksOptions {
+export function senderChecks(
+  { options, network, clock }: HostProcess,
+  isForGroup0: boolean,
+): SenderChecksOptions {
   const { id, clusterId, tls, insecurePeers } = options;
   const { identities, transport, duplicates } = network;
   return {

@@ -29,6 +29,11 @@ export function rehearsalFile(dataDir: string): string {
   return join(logFolder(dataDir), "rehearsal-of");
 }
 
+/** Holds the address at which an empty node has met its cluster, until the node is a voter. */
+export function joiningFile(dataDir: string): string {
+  return join(logFolder(dataDir), "joining");
+}
+
 /**
  * Refuses the folder of another product. A folder in which a node has already run is accepted, whatever else it holds.
  * @throws StorageFault `foreignData`

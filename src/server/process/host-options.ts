@@ -102,6 +102,8 @@ export type CheckedHostOptions = Omit<HostOptions, "id" | "listen" | "http" | "c
   /** How long a process may be silent before it counts as lost. Only set in a process with many groups. */
   readonly electionTimeoutMs?: number | undefined;
   readonly id: NodeId;
+  /** `id` is only for an empty folder. Any other folder keeps its own. */
+  readonly keepsStoredId?: boolean | undefined;
   /** Undefined if the application's server serves the node. `advertise` is set then. */
   readonly listen: HostAndPort | undefined;
   readonly http: HostAndPort | undefined;

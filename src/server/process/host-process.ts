@@ -104,7 +104,7 @@ export interface ProcessKind {
  * a TlsConfigInvalid or AccessConfigInvalid.
  */
 export async function findStartProblems(
-  options: CheckedHostOptions,
+  options: Omit<CheckedHostOptions, "id">,
   hasPeers: boolean,
 ): Promise<readonly unknown[]> {
   const common = { clock: systemClock, logger: SILENT };
@@ -137,10 +137,11 @@ export async function prepareProcess<T>(
     // Do this before touching the disk, because an address in use is the most common mistake.
     const listening = await reserveAddresses(options, cleanup);
     const incarnation = randomBytes(8).toString("hex");
-    const common: StartContext = { options: listening, clock: systemClock, logger, incarnation, cleanup };
-    const certificates = await loadCertificates(common);
-    const callers = await loadAccess(common, hasPeers);
-    const folder = await openFolder(common);
+    const given: StartContext = { options: listening, clock: systemClock, logger, incarnation, cleanup };
+    const certificates = await loadCertificates(given);
+    const callers = await loadAccess(given, hasPeers);
+    const folder = await openFolder(given);
+    const common: StartContext = { ...given, options: { ...listening, id: folder.logs.nodeId } };
     const connections = await openConnections(common, {
       ...folder,
       certificates,
@@ -221,14 +222,12 @@ async function openFolder({
 }: StartContext): Promise<
   Pick<HostProcess, "logs" | "snapshotSpace" | "diskProbe" | "fatal" | "fail" | "condemn">
 > {
-  const { dataDir, id, clusterId, log } = options;
+  const { dataDir, id, keepsStoredId, clusterId, log } = options;
   requireOwnFolder(dataDir);
   await makeFolderDurable(dataDir);
   // Lock the folder before cleaning anything up, because another process may be using it.
   const lock = await FolderLock.acquire(dataDir);
   cleanup.add(() => lock.release());
-  const loss = readDataLoss(dataDir);
-  if (loss !== undefined) throw new DataLossDetected(id, loss);
   let failure: Error | undefined;
   let fail: (error: Error) => void = () => {};
   const fatal = new Promise<Error>((resolve) => {
@@ -247,10 +246,13 @@ async function openFolder({
     dir: logFolder(dataDir),
     clusterId,
     nodeId: id,
+    keepsStoredId,
     logger,
     onFatal: fail,
   });
   cleanup.add(() => logs.close());
+  const loss = readDataLoss(dataDir);
+  if (loss !== undefined) throw new DataLossDetected(logs.nodeId, loss);
   const { reserveBytes, minFreeBytes = DEFAULT_SPACE_LIMITS.minFreeBytes } = log?.space ?? {};
   const snapshotSpace = new SnapshotSpace(dataDir, {
     keepFreeBytes: reserveBytes,
@@ -319,7 +321,7 @@ function watchProcess({
 }
 
 /** @throws TlsConfigInvalid if other machines could reach the process without TLS */
-function requireTls(options: CheckedHostOptions): void {
+function requireTls(options: Omit<CheckedHostOptions, "id">): void {
   if (options.tls === undefined && options.insecurePeers !== true) requireLoopback(addressesOf(options));
 }
 

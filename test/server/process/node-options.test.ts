@@ -3,6 +3,7 @@
 import { hostname } from "node:os";
 import { expect, test } from "vitest";
 import { invalid } from "../../../src/raft/runtime/errors.js";
+import { readAddressList } from "../../../src/server/process/address-list.js";
 import { addressesOf, advertisedAddress } from "../../../src/server/process/addresses.js";
 import {
   checkGroupOptions,
@@ -28,6 +29,8 @@ const CHECKS = {
   group: (change: object) => checkGroupOptions({ ...GROUP, ...change }),
   members: ({ given }: { readonly given?: unknown }) =>
     checkMembers(1n, readMembers(given, invalid), invalid),
+  addresses: (change: object) =>
+    readAddressList({ addresses: ["H:1", "h:2"], advertise: "h:1", ...change }, invalid),
 } as const;
 
 const MISTAKES: readonly (readonly [kind: keyof typeof CHECKS, change: object, message: string])[] = [
@@ -72,6 +75,18 @@ const MISTAKES: readonly (readonly [kind: keyof typeof CHECKS, change: object, m
   ],
   ["members", { given: "1=h:1" }, "members must be a list of { id, address }, or a Map from id to address"],
   ["members", { given: [null] }, "members must be a list"],
+  ["addresses", { addresses: "h:1,h:2" }, "addresses must list the host:port of every node"],
+  ["addresses", { addresses: [] }, 'every node, as in ["127.0.0.1:7001"]'],
+  ["addresses", { addresses: ["h:1", ""] }, 'addresses: "" has no port'],
+  ["addresses", { addresses: ["h:1", "H:01"] }, "addresses lists H:01 twice"],
+  ["addresses", { addresses: members(101).map(({ address }) => address) }, "addresses lists 101 nodes"],
+  [
+    "addresses",
+    { advertise: "h:3" },
+    'advertise must be the one of addresses (H:1, h:2) that leads to this node, got "h:3"',
+  ],
+  ["addresses", { advertise: undefined }, "that leads to this node, got undefined"],
+  ["addresses", { members: members(1) }, "addresses and members are alternatives"],
 ];
 
 test.each(MISTAKES.map(([kind, change, message]) => ({ kind, change, message })))("$message", (mistake) => {

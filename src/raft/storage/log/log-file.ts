@@ -26,6 +26,8 @@ export interface LogFileOptions {
   readonly clusterId: string;
   /** The node's id. A folder that belongs to another node is refused. */
   readonly nodeId: NodeId;
+  /** @internal Uses `nodeId` only for a new log. An existing one keeps its own. */
+  readonly keepsStoredId?: boolean | undefined;
   /** A write that takes longer than this stops the node. Time spent waiting for Node's thread pool does not count. Default 30,000. */
   readonly watchdogMs?: number | undefined;
   /** Default: no logging. */

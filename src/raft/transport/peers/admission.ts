@@ -104,13 +104,18 @@ export function identityOfRejecter(error: unknown): string | undefined {
 
 const WRONG_RECIPIENT_REASON: EnvelopeErrorCode = "wrongRecipient";
 
+/** Whether a request was meant for another node of this cluster id. */
+export function isMisaddressed(error: unknown): boolean {
+  return error instanceof ConnectError && reasonOf(error) === WRONG_RECIPIENT_REASON;
+}
+
 /**
  * Whether a rejection may come from someone else than the intended peer: another node, another cluster or another service. A peer
  * that refuses this node's credentials looks the same, and accepts nothing on that connection either.
  */
 export function isWrongParty(error: unknown, rejected: "envelope" | "group"): boolean {
   if (!(error instanceof ConnectError)) return false;
-  if (reasonOf(error) === WRONG_RECIPIENT_REASON) return true;
+  if (isMisaddressed(error)) return true;
   if (rejected === "group") return false;
   if (error.code === Code.InvalidArgument) return reasonOf(error) === undefined;
   return NOT_A_PEER.has(error.code) && !isRemovedError(error);
@@ -156,9 +161,13 @@ export function identifySender(headers: Headers, clusterId: string, self: NodeId
       [{ desc: ErrorDetailSchema, value: { reason: WRONG_RECIPIENT_REASON } }],
     );
   }
+  return { id, ...claimsOf(headers) };
+}
+
+/** Returns what a sender says about itself besides its id. */
+export function claimsOf(headers: Headers): Omit<Sender, "id"> {
   const address = headers.get(ADDRESS_HEADER) ?? "";
   return {
-    id,
     incarnation: headers.get(INCARNATION_HEADER) ?? "",
     address: isAddress(address) ? address : "",
     identityHeader: headers.get(IDENTITY_HEADER) ?? "",

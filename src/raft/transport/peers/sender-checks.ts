@@ -10,7 +10,9 @@ import {
   type ConnectionRules,
   checkCluster,
   checkConnection,
+  claimsOf,
   identifySender,
+  isMisaddressed,
   requireMember,
   type Sender,
 } from "./admission.js";
@@ -27,6 +29,8 @@ export interface SenderChecksOptions extends ConnectionRules {
     | undefined;
   /** Receives the address that an admitted sender advertises. */
   readonly learnAddress?: ((id: NodeId, address: string) => void) | undefined;
+  /** @internal Receives the sender of a request that is rejected because it is meant for another node id. */
+  readonly onMisaddressed?: ((sender: Omit<Sender, "id">) => void) | undefined;
   /** Receives the incarnation of an admitted sender. */
   readonly observeIncarnation?: ((id: NodeId, incarnation: string) => void) | undefined;
   /** Receives the connection of every admitted request. Fast failover needs the transport's function of this name here. */
@@ -49,6 +53,7 @@ export class SenderChecks {
       return identifySender(requestHeader, this.options.clusterId, this.options.id);
     } catch (error) {
       this.received.refuse(error);
+      if (isMisaddressed(error)) this.options.onMisaddressed?.(claimsOf(requestHeader));
       throw error;
     }
   }

@@ -11,6 +11,7 @@ import {
   PlacementCenterService,
   RaftAdminService,
   RaftClientService,
+  RaftDiscoveryService,
   RaftHostService,
   RaftMetricsService,
 } from "../../../gen/service_pb.js";
@@ -49,6 +50,7 @@ const BY_SERVICE: ServiceRoles = {
   [RaftAdminService.typeName]: ["admin"],
   [RaftHostService.typeName]: ["admin"],
   [PlacementCenterService.typeName]: ["peer"],
+  [RaftDiscoveryService.typeName]: ["peer"],
   [Health.typeName]: ALL_ROLES,
   [AccessService.typeName]: ALL_ROLES,
   "grpc.reflection.v1.ServerReflection": ALL_ROLES,

@@ -191,6 +191,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     mismatchedPeers: [...status.mismatchedPeers],
     slowWriteMs: status.slowWriteMs ?? 0,
     snapshotFailure: status.snapshotFailure,
+    waitingFor: status.waitingFor,
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",
     impairmentDetail: status.impairment?.detail,

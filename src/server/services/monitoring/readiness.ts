@@ -10,7 +10,7 @@ export interface ReadinessCheck {
   /**
    * The condition that was checked.
    * - `running`: the node has not failed, is not stopping, and is not impaired.
-   * - `member`: it belongs to the group. A removed node may still know a leader for a long time.
+   * - `member`: it belongs to the group, and has a vote if it has joined with `addresses`. A removed node may still know a leader for a long time.
    * - `leader`: it knows a leader.
    * - `applied`: it has caught up with all acknowledged writes since startup, and committed entries neither pile up nor wait long.
    * - `space`: its log has enough free space for at least deletions.
@@ -109,7 +109,17 @@ export class Readiness implements ReadinessReports {
   }
 
   #checkStatus(status: NodeStatus, hasCaughtUp: boolean): ReadinessCheck[] {
-    const { state, impairment, member, leaderId, commit, applied, applyLagMs = 0, space } = status;
+    const {
+      state,
+      impairment,
+      member,
+      waitingFor,
+      leaderId,
+      commit,
+      applied,
+      applyLagMs = 0,
+      space,
+    } = status;
     const { maxApplyLag = DEFAULT_MAX_APPLY_LAG } = this.options;
     const lag = commit - applied;
     const isLate = applyLagMs >= MAX_APPLY_LAG_MS;
@@ -124,8 +134,10 @@ export class Readiness implements ReadinessReports {
       },
       {
         name: "member",
-        ok: member,
-        detail: member ? "the node is a member of its cluster" : "it waits to be added, or was removed",
+        ok: member && waitingFor === undefined,
+        detail:
+          waitingFor ??
+          (member ? "the node is a member of its cluster" : "it waits to be added, or was removed"),
       },
       {
         name: "leader",

@@ -41,7 +41,11 @@ import { FirstGroupLoader } from "./first-group-loader.js";
 import { GroupLoader } from "./group-loader.js";
 import { type LoadedLog, SealedRecords } from "./loaded-log.js";
 
+/** The cluster that a file must belong to, and the node, if it is known. */
+export type ExpectedIdentity = Pick<LogIdentity, "clusterId"> & Partial<LogIdentity>;
+
 export interface LoadedFile {
+  readonly identity: LogIdentity;
   /** Each group's loaded log, or the fault that rejects it. Always includes group 0. */
   readonly groups: Map<GroupId, LoadedLog | StorageFault>;
   readonly removed: Map<GroupId, Tombstone>;
@@ -56,7 +60,7 @@ export interface LoadedFile {
  * @param identity the cluster and node that the file must belong to. Default: any
  * @throws StorageFault naming the invalid page or record
  */
-export async function loadLogFile(file: string, identity?: LogIdentity): Promise<LoadedFile> {
+export async function loadLogFile(file: string, identity?: ExpectedIdentity): Promise<LoadedFile> {
   const lmdb = LmdbFile.open(file);
   try {
     return await loadOpenLog(lmdb, identity);
@@ -66,7 +70,7 @@ export async function loadLogFile(file: string, identity?: LogIdentity): Promise
 }
 
 /** Like `loadLogFile`, but loads an open file as of the time it was opened; see `verifyOpenFile`. */
-export async function loadOpenLog(lmdb: LmdbFile, identity?: LogIdentity): Promise<LoadedFile> {
+export async function loadOpenLog(lmdb: LmdbFile, identity?: ExpectedIdentity): Promise<LoadedFile> {
   const loader = new FileLoader(lmdb.file, identity);
   await verifyOpenFile(
     lmdb,
@@ -94,7 +98,7 @@ class FileLoader {
 
   constructor(
     private readonly file: string,
-    private readonly identity: LogIdentity | undefined,
+    private readonly expected: ExpectedIdentity | undefined,
   ) {}
 
   /** The records of the file and of group 0 come first. */
@@ -168,7 +172,17 @@ class FileLoader {
       else if (loaded instanceof StorageFault) this.#shared.keep(groupId, group.found);
       else this.#shared.adopt(groupId, group.positions, group.sequence);
     }
-    return { groups, removed: this.#removed, shared: this.#shared, isShared: this.#isShared };
+    return {
+      identity: this.#identity,
+      groups,
+      removed: this.#removed,
+      shared: this.#shared,
+      isShared: this.#isShared,
+    };
+  }
+
+  get #identity(): LogIdentity {
+    return new SealedRecords(this.file, 0n, this.#records).read(RECORD_KEYS.identity, decodeIdentity);
   }
 
   /** Checks the file's version and identity before any entry is read. */
@@ -177,8 +191,8 @@ class FileLoader {
     const records = new SealedRecords(this.file, 0n, this.#records);
     const version = records.read(RECORD_KEYS.format, decodeIndex);
     requireVersion(this.file, version);
-    const found = records.read(RECORD_KEYS.identity, decodeIdentity);
-    if (this.identity !== undefined) requireIdentity(this.file, found, this.identity);
+    const found = this.#identity;
+    if (this.expected !== undefined) requireIdentity(this.file, found, this.expected);
     this.#isShared = version === BigInt(GROUPS_FORMAT_VERSION);
     this.#first = faultOr(() => new FirstGroupLoader(this.file, records));
   }
@@ -247,7 +261,7 @@ function requireVersion(file: string, version: bigint): void {
   });
 }
 
-function requireIdentity(file: string, found: LogIdentity, expected: LogIdentity): void {
+function requireIdentity(file: string, found: LogIdentity, expected: ExpectedIdentity): void {
   if (found.clusterId !== expected.clusterId) {
     throw new StorageFault("foreignCluster", {
       file,
@@ -256,7 +270,7 @@ function requireIdentity(file: string, found: LogIdentity, expected: LogIdentity
       remedy: OWN_FOLDER_REMEDY,
     });
   }
-  if (found.nodeId !== expected.nodeId) {
+  if (expected.nodeId !== undefined && found.nodeId !== expected.nodeId) {
     throw new StorageFault("foreignNode", {
       file,
       key: RECORD_KEYS.identity,

@@ -24,6 +24,7 @@ export interface LogFolder {
   readonly dir: string;
   readonly clusterId: string;
   readonly nodeId: NodeId;
+  readonly keepsStoredId?: boolean | undefined;
 }
 
 export interface OpenedLog {
@@ -54,13 +55,13 @@ export async function openLogFolder(folder: LogFolder): Promise<OpenedLog> {
 }
 
 async function openLocked(folder: LogFolder, lock: FolderLock): Promise<OpenedLog> {
-  const identity = { clusterId: folder.clusterId, nodeId: folder.nodeId };
+  const { clusterId, nodeId, keepsStoredId } = folder;
   const file = join(folder.dir, LOG_FILE);
   await removeCopies(folder.dir, NEW_LOG_PREFIX);
-  if (isMissing(file)) await createLog(folder.dir, identity);
-  const loaded = await loadLogFile(file, identity);
+  if (isMissing(file)) await createLog(folder.dir, { clusterId, nodeId });
+  const loaded = await loadLogFile(file, keepsStoredId === true ? { clusterId } : { clusterId, nodeId });
   const environment = LogEnvironment.open(file, loaded.isShared ? loaded.shared : undefined);
-  return { identity, environment, lock, loaded };
+  return { identity: loaded.identity, environment, lock, loaded };
 }
 
 /** Creates the log under a temporary name, so that a file with the final name is always complete. */

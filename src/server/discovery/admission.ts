@@ -1,0 +1,64 @@
+// The leader's side of joining: it adds an empty node as a learner, and removes the member whose folder that node has replaced.
+
+import type { NodeDescription } from "../../gen/service_pb.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { MAX_MEMBERS } from "../../raft/runtime/membership/initialize.js";
+import { isMember, type Membership, memberIds } from "../../raft/runtime/membership/membership.js";
+import { type MembershipStep, refused } from "../../raft/runtime/membership/membership-change.js";
+import type { Logger } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { CallOptions } from "../../raft/runtime/requests/calls.js";
+import { notLeader } from "../../raft/runtime/requests/request-errors.js";
+import { isSameAddress } from "../../util/same-address.js";
+import type { MemberAddress } from "../services/membership/reachability.js";
+
+export interface AdmissionOptions {
+  readonly node: Pick<
+    RaftNode,
+    "isLeader" | "leaderId" | "membership" | "isActive" | "hasRemoved" | "changeMembership"
+  >;
+  /** Rejects unless this very node responds at the address, and can read the cluster's log. */
+  readonly requireReachable: (member: MemberAddress, call: CallOptions) => Promise<void>;
+  readonly logger: Logger;
+}
+
+/**
+ * Does nothing if the caller is a member already. The runtime refuses a change while another one is pending.
+ * @throws RaftNodeError `notLeader`, `membershipRefused`, or any other error of `RaftNode.changeMembership`
+ */
+export async function admit(
+  { node, requireReachable, logger }: AdmissionOptions,
+  { id, address, addresses }: NodeDescription,
+  call: CallOptions,
+): Promise<void> {
+  if (!node.isLeader) throw notLeader(node.leaderId);
+  if (isMember(node.membership, id)) return;
+  if (node.hasRemoved(id)) throw refused("it was removed; to add it again, delete its data folder");
+  // A name may have led the caller to another cluster with the same id.
+  if (addresses.every((listed) => memberAt(node.membership, listed) === undefined))
+    throw refused("none of its addresses is that of a member; correct them, or the cluster id");
+  await requireReachable({ id, address }, call);
+  const predecessor = memberAt(node.membership, address);
+  const steps: MembershipStep[] = [{ type: "addLearner", id, address }];
+  if (predecessor !== undefined) {
+    if (node.isActive(predecessor))
+      throw refused(
+        `member ${predecessor} advertises the same address, and still responds; stop one of them`,
+      );
+    steps.push({ type: "remove", id: predecessor });
+  } else if (memberIds(node.membership).length >= MAX_MEMBERS) {
+    throw refused(`the cluster already has ${MAX_MEMBERS} members`);
+  }
+  await node.changeMembership(steps, call);
+  const fields = { peer: id.toString(), address };
+  if (predecessor === undefined) logger.info(fields, "added a new node as a learner");
+  else
+    logger.warn(
+      { ...fields, removed: predecessor.toString() },
+      "a member has lost its data folder: removed it, and added the empty node at its address as a learner",
+    );
+}
+
+function memberAt({ addresses }: Membership, address: string): NodeId | undefined {
+  return [...addresses].find(([, used]) => isSameAddress(used, address))?.[0];
+}

@@ -1,0 +1,131 @@
+// RaftDiscoveryService: its routes, and the client that calls them.
+
+import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
+import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
+import { type NodeDescription, RaftDiscoveryService } from "../../gen/service_pb.js";
+import { ConnectDialer, type ConnectDialerOptions } from "../../protocol/connect-dialer.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import { MAX_MEMBERS } from "../../raft/runtime/membership/initialize.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import { CLUSTER_HEADER, clusterHeader } from "../../raft/transport/headers.js";
+import type { Routes } from "../../rpc/calls/routing.js";
+import { callUnary } from "../../rpc/dialing/unary.js";
+import { isSameAddress } from "../../util/same-address.js";
+import type { LeaderCalls } from "../services/leader/leader-calls.js";
+import { requireAddress, requireId } from "../services/membership/membership-calls.js";
+import { type AdmissionOptions, admit } from "./admission.js";
+import type { Discovery } from "./discovery.js";
+import type { DiscoveryPeers } from "./ports.js";
+
+export interface DiscoveryRoutesOptions extends AdmissionOptions {
+  readonly node: AdmissionOptions["node"] & Pick<RaftNode, "promote">;
+  readonly discovery: Pick<Discovery, "meet" | "describe">;
+  readonly calls: Pick<LeaderCalls, "own">;
+  /** Throws unless the caller may act as a node of this cluster. */
+  readonly requirePeer: (context: HandlerContext) => void;
+}
+
+/** A healthy node responds within this time, and a change of the membership needs a few round trips more. */
+const DISCOVER_DEADLINE_MS = 2_000;
+const CHANGE_DEADLINE_MS = 5_000;
+/** The members of a healthy cluster make no calls, so their connections are closed. */
+const IDLE_MS = 10_000;
+
+export function discoveryRoutes(options: DiscoveryRoutesOptions): Routes {
+  const { node, discovery, calls, requirePeer } = options;
+  const serve = <T>(context: HandlerContext, handle: Parameters<typeof calls.own<T>>[1]): Promise<T> => {
+    requirePeer(context);
+    return calls.own(context, handle);
+  };
+  return (router) =>
+    router.service(RaftDiscoveryService, {
+      discover: ({ caller }, context) =>
+        serve(context, async () => {
+          discovery.meet(requireDescription(caller));
+          return { node: discovery.describe() };
+        }),
+      join: ({ caller }, context) =>
+        serve(context, (call) => admit(options, requireDescription(caller), call).then(() => ({}))),
+      promote: ({ nodeId }, context) =>
+        serve(context, (call) => node.promote(requireId(nodeId), call).then(() => ({}))),
+    });
+}
+
+/** @throws RaftNodeError `invalidArgument` */
+function requireDescription(node: NodeDescription | undefined): NodeDescription {
+  if (node === undefined) throw invalid("the description of the node is missing");
+  if (node.addresses.length > MAX_MEMBERS) throw invalid(`a node may list at most ${MAX_MEMBERS} addresses`);
+  requireId(node.id);
+  for (const address of [node.address, ...node.addresses]) requireAddress(address);
+  if (node.leaderAddress !== "") requireAddress(node.leaderAddress);
+  return node;
+}
+
+/** A connection is closed after any failure, because its name may have led to the wrong server, and may lead elsewhere by now. */
+export class DiscoveryClient implements DiscoveryPeers {
+  readonly #dialers = new Map<string, ConnectDialer>();
+  readonly #closing = new Set<Promise<void>>();
+  readonly #closed = new AbortController();
+
+  constructor(
+    private readonly clusterId: string,
+    private readonly dialing: ConnectDialerOptions,
+  ) {}
+
+  async discover(address: string, caller: NodeDescription): Promise<NodeDescription> {
+    const { discover } = RaftDiscoveryService.method;
+    const node = requireDescription(
+      (await this.#call(address, discover, { caller }, DISCOVER_DEADLINE_MS)).node,
+    );
+    if (!isSameAddress(node.address, address)) this.#disconnect(address);
+    return node;
+  }
+
+  async join(leaderAddress: string, caller: NodeDescription): Promise<void> {
+    await this.#call(leaderAddress, RaftDiscoveryService.method.join, { caller }, CHANGE_DEADLINE_MS);
+  }
+
+  async promote(leaderAddress: string, nodeId: NodeId): Promise<void> {
+    await this.#call(leaderAddress, RaftDiscoveryService.method.promote, { nodeId }, CHANGE_DEADLINE_MS);
+  }
+
+  /** Cancels the calls in flight. */
+  async close(): Promise<void> {
+    this.#closed.abort();
+    for (const address of this.#dialers.keys()) this.#disconnect(address);
+    await Promise.all(this.#closing);
+  }
+
+  async #call<I extends DescMessage, O extends DescMessage>(
+    address: string,
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    timeoutMs: number,
+  ): Promise<MessageShape<O>> {
+    const { signal } = this.#closed;
+    signal.throwIfAborted();
+    const dialer = this.#dialers.get(address) ?? new ConnectDialer({ ...this.dialing, idleMs: IDLE_MS });
+    this.#dialers.set(address, dialer);
+    const headers = { [CLUSTER_HEADER]: clusterHeader(this.clusterId) };
+    try {
+      return await callUnary(dialer.dial(address), method, request, { signal, timeoutMs, headers });
+    } catch (error) {
+      this.#disconnect(address);
+      throw new Error(describeFailure(ConnectError.from(error), timeoutMs), { cause: error });
+    }
+  }
+
+  #disconnect(address: string): void {
+    const closing = this.#dialers.get(address)?.close();
+    if (closing === undefined) return;
+    this.#dialers.delete(address);
+    this.#closing.add(closing);
+    void closing.then(() => this.#closing.delete(closing));
+  }
+}
+
+function describeFailure({ code, rawMessage }: ConnectError, timeoutMs: number): string {
+  if (code === Code.DeadlineExceeded) return `no response within ${timeoutMs} ms`;
+  return code === Code.Unimplemented ? "it does not run with `addresses`" : rawMessage;
+}

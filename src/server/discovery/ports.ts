@@ -1,0 +1,48 @@
+// What discovery needs from its node, its folder and the network. A simulation supplies its own.
+
+import type { NodeDescription } from "../../gen/service_pb.js";
+import type { NodeId } from "../../raft/core/types.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
+
+export type DiscoveringNode = Pick<
+  RaftNode,
+  | "id"
+  | "commit"
+  | "term"
+  | "electionTimeoutMs"
+  | "isLeader"
+  | "isMember"
+  | "leaderAddress"
+  | "membership"
+  | "initialize"
+  | "campaign"
+  | "readIndex"
+  | "isActive"
+  | "reportWaiting"
+>;
+
+/** The calls of RaftDiscoveryService. Each has a deadline, and rejects with a message for operators. */
+export interface DiscoveryPeers {
+  discover(address: string, caller: NodeDescription): Promise<NodeDescription>;
+  join(leaderAddress: string, caller: NodeDescription): Promise<void>;
+  promote(leaderAddress: string, id: NodeId): Promise<void>;
+}
+
+/**
+ * The durable record that an empty node has met its cluster. From then on the node never forms one, and it asks the leader to add
+ * and promote it. The record is cleared when the node is a voter, so a node that is demoted later stays a learner.
+ */
+export interface JoinRecord {
+  /** The address of the node that it has met. Undefined if there is no record. */
+  readonly address: string | undefined;
+  save(address: string): Promise<void>;
+  clear(): Promise<void>;
+}
+
+/** Why a node is no voter yet, or has no leader. */
+export interface Wait {
+  /** A sentence without a full stop. */
+  readonly reason: string;
+  /** The wait ends by itself, however long it takes. */
+  readonly isProgressing?: true;
+}

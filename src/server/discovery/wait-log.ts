@@ -1,0 +1,48 @@
+// Publishes what a node waits for, in its status and in its log. Only a long wait is a warning, because nodes start at different
+// times.
+
+import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import type { DiscoveringNode, Wait } from "./ports.js";
+
+const ELECTION_TIMEOUTS_BEFORE_WARNING = 5;
+const REPEAT_MS = 60_000;
+
+export class WaitLog {
+  #reason: string | undefined;
+  /** When the next warning is due. Undefined while the node makes progress. */
+  #warnAtMs: number | undefined;
+  #warnOfTwinAtMs = 0;
+
+  constructor(
+    private readonly node: Pick<DiscoveringNode, "electionTimeoutMs" | "reportWaiting">,
+    private readonly clock: Pick<Clock, "nowMs">,
+    private readonly logger: Logger,
+  ) {}
+
+  report(wait: Wait | undefined): void {
+    const { node, clock, logger } = this;
+    const reason = wait?.reason;
+    const isNew = reason !== this.#reason;
+    this.#reason = reason;
+    node.reportWaiting(reason);
+    if (reason === undefined || wait?.isProgressing) this.#warnAtMs = undefined;
+    if (reason === undefined) return;
+    if (isNew) logger.info({}, reason);
+    if (wait?.isProgressing) return;
+    const dueMs = clock.nowMs() + ELECTION_TIMEOUTS_BEFORE_WARNING * node.electionTimeoutMs;
+    this.#warnAtMs = Math.min(this.#warnAtMs ?? dueMs, isNew ? dueMs : Number.POSITIVE_INFINITY);
+    if (clock.nowMs() < this.#warnAtMs) return;
+    this.#warnAtMs = clock.nowMs() + REPEAT_MS;
+    logger.warn({ needsAction: true }, reason);
+  }
+
+  reportTwin(address: string): void {
+    if (this.clock.nowMs() < this.#warnOfTwinAtMs) return;
+    this.#warnOfTwinAtMs = this.clock.nowMs() + REPEAT_MS;
+    this.logger.warn(
+      { peer: address, needsAction: true },
+      "a node belongs to another cluster with the same cluster id, and each cluster may have writes that the other lacks: " +
+        "delete no data folder, and run `doctor` with the addresses of all nodes (docs/recovery.md, Two clusters with one id)",
+    );
+  }
+}
