@@ -1,0 +1,143 @@
+// Checks the rules of `addresses` against what has really happened, rather than against what the nodes report.
+
+import type { NodeId } from "../../../../src/raft/core/types.js";
+import { isMember, type Membership, memberIds } from "../../../../src/raft/runtime/membership/membership.js";
+import type { World } from "../../../../src/testing/cluster/world.js";
+import { Violated } from "../database/history.js";
+import { FLUSH_MS, type Folder, hasData, type Run } from "./pod.js";
+
+/** No call takes longer, so a node cannot act on an older response. */
+const MAX_AGE_MS = 7_000;
+
+interface Response {
+  readonly from: Run;
+  readonly hadData: boolean;
+  readonly atMs: number;
+}
+
+interface Cluster {
+  /** The newest membership that any node has applied. */
+  membership: Membership;
+  readonly writes: { readonly text: string; readonly atMs: number }[];
+}
+
+export class Judge {
+  violation: Violated | undefined;
+  /** The clusters by bootstrap id. */
+  readonly clusters = new Map<bigint | undefined, Cluster>();
+  readonly removed = new Set<NodeId>();
+  /** The members that an operator has asked to remove. */
+  readonly dismissed = new Set<NodeId>();
+  readonly counts = new Map<string, number>();
+  readonly #responses = new Map<Run, Map<string, Response>>();
+  readonly #calledAtMs = new Map<Run, number>();
+  readonly #calledFolders = new Set<Folder>();
+  /** The latest folder that a leader has reached under each advertised address. */
+  readonly #reached = new Map<string, { readonly id: NodeId; readonly atMs: number }>();
+
+  constructor(private readonly world: World) {}
+
+  count(what: string): void {
+    this.counts.set(`pods ${what}`, (this.counts.get(`pods ${what}`) ?? 0) + 1);
+  }
+
+  require(holds: boolean, invariant: string, what: string): void {
+    if (holds || this.violation !== undefined) return;
+    this.world.note("VIOLATED", `${invariant}: ${what}`);
+    this.violation = new Violated(invariant, what);
+  }
+
+  /** @param isStillCalled whether a leader that knows the address has been able to call it since the run started */
+  watch(run: Run, isStillCalled: () => boolean): void {
+    const { node } = run;
+    const initialize = node.initialize.bind(node);
+    node.initialize = (members) => {
+      this.#checkForming(run, isStillCalled());
+      return initialize(members);
+    };
+    node.on("membership", ({ membership }) => this.#checkChange(membership));
+  }
+
+  responded(from: Run, to: Run, address: string): void {
+    const responses = this.#responses.get(to) ?? new Map<string, Response>();
+    this.#responses.set(to, responses.set(address, { from, hadData: hasData(from), atMs: this.#nowMs }));
+  }
+
+  calledByCluster(run: Run): void {
+    if (this.#calledAtMs.has(run)) return;
+    this.#calledAtMs.set(run, this.#nowMs);
+    run.process.clock.after(2 * FLUSH_MS, () => this.#calledFolders.add(run.folder));
+  }
+
+  reached(leader: Run, found: Run): void {
+    if (leader !== found) this.#reached.set(found.pod.address, { id: found.node.id, atMs: this.#nowMs });
+  }
+
+  asksForVote(run: Run): void {
+    // Its read began one election timeout ago at most.
+    const missing = this.missingOn(run, this.#nowMs - run.node.electionTimeoutMs - 1);
+    this.require(
+      missing === undefined,
+      "a learner votes once it has caught up",
+      `${run.pod.address} lacks ${missing}`,
+    );
+  }
+
+  acknowledged({ node }: Run, text: string): void {
+    this.count("write");
+    this.clusters.get(node.membership.bootstrapId)?.writes.push({ text, atMs: this.#nowMs });
+  }
+
+  /** Returns a write that the run's cluster had acknowledged before that time, and that its state lacks. */
+  missingOn({ node, state }: Run, beforeMs: number): string | undefined {
+    const writes = this.clusters.get(node.membership.bootstrapId)?.writes ?? [];
+    return writes.find(({ text, atMs }) => atMs < beforeMs && !state.text.includes(text))?.text;
+  }
+
+  get #nowMs(): number {
+    return this.world.time.nowMs;
+  }
+
+  #checkForming(run: Run, isStillCalled: boolean): void {
+    const { pod, addresses, folder } = run;
+    this.count("formed");
+    const wasCalled = this.#calledAtMs.has(run) || this.#calledFolders.has(folder);
+    this.require(!wasCalled, "no node forms a cluster after one has called it", pod.address);
+    this.require(!isStillCalled, "a founder gives earlier peers time to call", pod.address);
+    for (const address of addresses.filter((listed) => listed !== pod.address)) {
+      const response = this.#responses.get(run)?.get(address);
+      const hasResponded =
+        response?.from.pod.address === address && this.#nowMs - response.atMs <= MAX_AGE_MS;
+      this.require(hasResponded, "silence is no response", `${pod.address} has not heard from ${address}`);
+      this.require(response?.hadData !== true, "no node forms a cluster beside data", `${address} has data`);
+      const isSame = response?.from.addresses.toSorted().join() === addresses.toSorted().join();
+      this.require(isSame, "founders have the same list", `${pod.address} and ${address} differ`);
+    }
+  }
+
+  #checkChange(after: Membership): void {
+    const cluster = this.clusters.get(after.bootstrapId) ?? { membership: after, writes: [] };
+    this.clusters.set(after.bootstrapId, cluster);
+    const before = cluster.membership;
+    if (after.index <= before.index) return;
+    cluster.membership = after;
+    for (const id of memberIds(after).filter((member) => !isMember(before, member))) {
+      this.count("added");
+      this.require(after.learners.includes(id), "a new node starts as a learner", `node ${id} votes at once`);
+      this.require(!this.removed.has(id), "a removed folder does not return", `node ${id} is back`);
+    }
+    const staying = [...after.voters, ...after.learners];
+    for (const id of [...before.voters, ...before.learners].filter((member) => !staying.includes(member))) {
+      this.removed.add(id);
+      if (this.dismissed.has(id)) continue;
+      this.count("replaced");
+      const address = before.addresses.get(id) ?? "";
+      const successor = this.#reached.get(address)?.id ?? id;
+      this.require(
+        successor !== id,
+        "only evidence removes a member",
+        `nobody has replaced ${id} at ${address}`,
+      );
+    }
+  }
+}

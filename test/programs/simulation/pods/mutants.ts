@@ -1,0 +1,89 @@
+// Each of these bugs breaks one rule of `addresses`. See ../mutants.ts for how they are applied.
+
+import type { Mutant } from "../mutants.js";
+import { PODS_THEME } from "./simulation.js";
+
+const BUGS: readonly Omit<Mutant, "theme">[] = [
+  {
+    name: "silence taken for an empty node",
+    why: "the nodes that lost their folders form a cluster while the others are down",
+    find: "sighting.node === undefined ? sighting.problem : objectionOf(sighting.node, own)",
+    replace: "sighting.node === undefined ? undefined : objectionOf(sighting.node, own)",
+  },
+  {
+    name: "lists not compared",
+    why: "a node with a stale list forms a cluster that the others do not expect",
+    find: "normalized(node.addresses).join() !== normalized(own.addresses).join()",
+    replace: "false",
+  },
+  {
+    name: "wrong pod taken for the listed one",
+    why: "one empty pod responds for a pod that has data",
+    find: "if (isSameAddress(node.address, address)) return { address, node };",
+    replace: "if (isSameAddress(address, address)) return { address, node };",
+  },
+  {
+    name: "call of a cluster ignored",
+    why: "a node whose list names only itself forms a second cluster",
+    find: "if (this.#hasMembership || this.#isForming) return;",
+    replace: "if (this.#hasMembership || this.#isForming || this.#options.addresses.length === 1) return;",
+  },
+  {
+    name: "call of a cluster forgotten at a restart",
+    why: "the node forms a second cluster while the first is down",
+    find: "if (record.address !== undefined) return this.#join(others, record.address);",
+    replace:
+      "if (record.address !== undefined && others.some((each) => each.node?.hasData)) return this.#join(others, record.address); this.#contact = undefined;",
+  },
+  {
+    name: "founder does not wait",
+    why: "a node whose list names only itself forms a cluster before the others can call",
+    find: "this.#rounds < ROUNDS_PER_ELECTION_TIMEOUT",
+    replace: "false",
+  },
+  {
+    name: "silent members not called",
+    why: "Raft's connections back off until the founder's wait is over",
+    find: "if (!this.#inFlight.has(id)) void this.#callMember(id, address);",
+    replace: "void [id, address];",
+  },
+  {
+    name: "new node votes at once",
+    why: "a node without the log counts towards the majority",
+    find: 'const steps: MembershipStep[] = [{ type: "addLearner", id, address }];',
+    replace: 'const steps: MembershipStep[] = [{ type: "addVoter", id, address }];',
+  },
+  {
+    name: "learner asks for its vote at once",
+    why: "a node that has not caught up counts towards the majority",
+    find: "if (!hasCaughtUp) return",
+    replace: "if (hasCaughtUp === undefined) return",
+  },
+  {
+    name: "promotion forgotten",
+    why: "a node stays a learner",
+    find: "if (!isVoter(node.membership, node.id)) return this.#askForVote(signal);",
+    replace: "if (!isVoter(node.membership, node.id) && this.#rounds > 0) return this.#askForVote(signal);",
+  },
+  {
+    name: "member removed on the word of its successor",
+    why: "the leader has not reached another folder at the address",
+    find: "await requireReachable({ id, address }, call);",
+    replace: "void [requireReachable, id, address, call];",
+  },
+  {
+    name: "silent member removed for a new node",
+    why: "a member that is only down loses its place",
+    find: "const predecessor = memberAt(node.membership, address);",
+    replace:
+      "const predecessor = memberAt(node.membership, address) ?? node.membership.voters.find((voter) => !node.isActive(voter));",
+  },
+  {
+    name: "removed learner asks again",
+    why: "a node undoes its removal",
+    find: "const wasAdded = node.term > 0n;",
+    replace: "const wasAdded = node.term < 0n;",
+  },
+];
+
+export const PODS_MUTANTS = BUGS.map((bug) => ({ ...bug, name: `pods: ${bug.name}`, theme: PODS_THEME }));
