@@ -31,9 +31,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "call of a cluster forgotten at a restart",
     why: "the node forms a second cluster while the first is down",
-    find: "if (record.address !== undefined) return this.#join(others, record.address);",
-    replace:
-      "if (record.address !== undefined && others.some((each) => each.node?.hasData)) return this.#join(others, record.address); this.#contact = undefined;",
+    find: "this.#contact = record.address;",
+    replace: "void record.clear();",
   },
   {
     name: "founder does not wait",
@@ -56,8 +55,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "learner asks for its vote at once",
     why: "a node that has not caught up counts towards the majority",
-    find: "if (!hasCaughtUp) return",
-    replace: "if (hasCaughtUp === undefined) return",
+    find: "node.readIndex({ signal, deadlineMs: node.electionTimeoutMs })",
+    replace: "Promise.resolve([node, signal])",
   },
   {
     name: "promotion forgotten",
@@ -69,14 +68,14 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
     name: "member removed on the word of its successor",
     why: "the leader has not reached another folder at the address",
     find: "await requireReachable({ id, address }, call);",
-    replace: "void [requireReachable, id, address, call];",
+    replace: "void [id, address, call];",
   },
   {
     name: "silent member removed for a new node",
     why: "a member that is only down loses its place",
     find: "const predecessor = memberAt(node.membership, address);",
     replace:
-      "const predecessor = memberAt(node.membership, address) ?? node.membership.voters.find((voter) => !node.isActive(voter));",
+      "const predecessor = memberAt(node.membership, address) ?? (node.membership.voters.filter(node.isActive.bind(node)).length < node.membership.voters.length ? node.membership.voters[0] : undefined);",
   },
   {
     name: "removed learner asks again",
