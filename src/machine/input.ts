@@ -6,24 +6,7 @@ import { RaftNodeError } from "../raft/runtime/errors.js";
 import { messageOf } from "../util/thrown.js";
 import { decodeValue, encodeValue } from "./plain-data.js";
 import { decodeMessageInput, encodeMessageInput } from "./protobuf-input.js";
-
-/** The part of the Standard Schema interface (https://standardschema.dev) that is used here. */
-export interface StandardSchema<Input = unknown, Output = Input> {
-  readonly "~standard": {
-    readonly version: 1;
-    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>;
-    readonly types?: { readonly input: Input; readonly output: Output } | undefined;
-  };
-}
-
-type Validation<Output> =
-  | { readonly value: Output; readonly issues?: undefined | null }
-  | { readonly issues: readonly Issue[] };
-
-interface Issue {
-  readonly message: string;
-  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
-}
+import { type Issue, type StandardSchema, type Validation, validatorOf } from "./standard-schema.js";
 
 /** A protobuf message schema, or a schema of a Standard Schema library such as zod or valibot. */
 export type InputSchema = DescMessage | StandardSchema;
@@ -119,9 +102,10 @@ function standardCodec(command: string, schema: StandardSchema): InputCodec {
     }
     return encodePlain(command, validation.value);
   };
+  const validate = validatorOf(schema);
   return {
     encode(input) {
-      const validation = schema["~standard"].validate(input);
+      const validation = validate(input);
       return "then" in validation ? validation.then(encodeValid) : encodeValid(validation);
     },
     decode: (payload) => decodeValue(payload.toString()),

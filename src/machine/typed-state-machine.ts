@@ -90,6 +90,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   /** Undefined if the machine replicates commands. */
   readonly database: Database | undefined;
   readonly evaluate: StateMachine["evaluate"];
+  readonly evaluatesWhenFull = true;
   /** An embedded node sets it. Without it, applying a command reads no clock. */
   commandMetrics: Pick<CommandMetrics, "measure" | "record"> | undefined;
   /** The failures of the `whileLeader` tasks of this replica. */

@@ -1,6 +1,7 @@
 import { create } from "@bufbuild/protobuf";
 import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
+import * as mini from "zod/mini";
 import { ConfStateSchema } from "../../src/gen/eraftpb_pb.js";
 import type { StrictCommands } from "../../src/machine/database/definition.js";
 import { encodeBeginning } from "../../src/machine/database/move-in.js";
@@ -17,7 +18,9 @@ import {
   type Machine,
   table,
 } from "../../src/machine/index.js";
+import type { StandardSchema } from "../../src/machine/standard-schema.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
+import type { SpaceState } from "../../src/raft/runtime/ports.js";
 import { TestCluster } from "../../src/testing/cluster/test-cluster.js";
 import { typedDriver } from "../../src/testing/cluster/typed-driver.js";
 import { testCluster } from "../../src/testing.js";
@@ -51,6 +54,10 @@ function bank(fee: number, onRun: () => void = () => {}) {
     },
     queries,
   });
+}
+
+function setSpace(log: object, state: SpaceState): void {
+  Object.assign(log, { space: { state } });
 }
 
 const followerOf = (id: bigint): bigint => (id % 3n) + 1n;
@@ -159,6 +166,84 @@ test("the leader's schema validates and transforms the input, on whichever node 
   expect(await upgraded.commands.echo("a")).toBe("old a");
   await cluster.run(leader.raft.transferLeadership(upgraded.id));
   expect(await Promise.all(["a", "b"].map((text) => leader.commands.echo(text)))).toEqual(["new a", "new b"]);
+});
+
+// Vitest fails the run at an unhandled rejection, which would end a real process.
+test.each<[string, StandardSchema<string, unknown>]>([
+  ["a transform", z.string().transform(async (text) => JSON.parse(text))],
+  ["a refinement", z.string().refine(async (text) => JSON.parse(text))],
+  ["a refinement of zod/mini", mini.string().check(mini.refine(async (text) => JSON.parse(text)))],
+])("%s that throws asynchronously fails only its call", async (_, input) => {
+  const commands = { save: { input, apply: () => "saved" } };
+  for (const machine of [defineDatabase({ tables, commands }), defineDurableMachine({ tables, commands })]) {
+    await using cluster = await testCluster({ machine, logger: SILENT });
+    const caller = cluster.node(followerOf((await cluster.leader()).id));
+    await expect(caller.commands.save("{ not JSON")).rejects.toThrow("JSON");
+    expect(await caller.commands.save("{}")).toBe("saved");
+  }
+});
+
+test("an asynchronous check that refuses an input reports its path and message", async () => {
+  const input = z.object({ name: z.string().refine(async () => false, "is taken") });
+  await using cluster = await testCluster({
+    machine: defineDatabase({ tables, commands: { save: { input, apply: () => {} } } }),
+  });
+  await expect(cluster.node(1).commands.save({ name: "ada" })).rejects.toThrow("name: is taken");
+});
+
+test("a full database accepts the commands that put no row, until its reserve is used up", async () => {
+  await using cluster = await testCluster({ machine: bank(0), size: 1 });
+  const { commands, queries, log } = await cluster.leader();
+  for (const name of ["a", "b", "c"]) await commands.deposit({ name, amount: 1 });
+  setSpace(log, "full");
+  const [refused, taken] = await Promise.allSettled([
+    commands.deposit({ name: "0", amount: 1 }),
+    commands.takeFirst(),
+  ]);
+  expect([refused, taken]).toMatchObject([
+    { reason: { code: "noSpace", outcome: "notApplied" } },
+    { value: "a" },
+  ]);
+  setSpace(log, "exhausted");
+  await expect(commands.takeFirst()).rejects.toMatchObject({ code: "noSpace" });
+  expect(await queries.all()).toEqual([
+    ["b", 1],
+    ["c", 1],
+  ]);
+});
+
+test("a full database runs a backfill that deletes, and one that puts waits for space", async () => {
+  type Tables = DatabaseTransaction<typeof tables>;
+  const machine = defineDatabase({
+    tables,
+    commands: {
+      deposit: { input: deposit, apply: ({ accounts }, { name, amount }) => accounts.put(name, amount) },
+    },
+    queries,
+    backfills: {
+      dropEmpty: {
+        table: "accounts",
+        apply: ({ accounts }: Tables, [name, sum]) => sum === 0 && accounts.delete(name),
+      },
+      double: {
+        table: "accounts",
+        apply: ({ accounts }: Tables, [name, sum]) => accounts.put(name, 2 * sum),
+      },
+    },
+  });
+  await using cluster = await testCluster({ machine, upgradeFrom: bank(0) });
+  for (const amount of [0, 1]) await cluster.node(1).commands.deposit({ name: `${amount}`, amount });
+  const node = await cluster.upgrade(1);
+  await cluster.upgrade(2);
+  await cluster.run((await cluster.leader()).raft.transferLeadership(1n));
+  setSpace(node.log, "full");
+  await cluster.upgrade(3);
+  await node.waitForBackfill("dropEmpty");
+  await cluster.tick(20);
+  expect(await node.queries.all()).toEqual([["1", 1]]);
+  setSpace(node.log, "ok");
+  await node.waitForBackfill("double");
+  expect(await node.queries.all()).toEqual([["1", 2]]);
 });
 
 test("concurrent calls keep their order although their schema is asynchronous", async () => {
