@@ -19,7 +19,7 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { ensureBuilt } from "./ensure-built.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "66ebd2e2713d99228b929f4abfb7978c0a403b22";
+const LAST_RELEASE = "8fc300078925c03d1bdc070dd19da2b92757b7f7";
 
 /** The tests of that commit that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
@@ -29,6 +29,7 @@ const EXAMPLE_TESTS = [
   "test/e2e/placement-example/service.e2e",
   "test/e2e/ready-loop.e2e",
   "test/e2e/testing-as-a-user.e2e",
+  "test/machine/database-recipes.test",
   "test/server/running/counter.cluster",
   "test/server/running/log-service.cluster",
   "test/store/recipes.cluster",

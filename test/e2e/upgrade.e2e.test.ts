@@ -131,6 +131,7 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
 
 const PAYING_NODE = join(PROJECT_ROOT, "test", "e2e", "paying-node.mjs");
 const hasTypedMachines = OLDER_CHECKOUT !== undefined && existsSync(join(OLDER_CHECKOUT, "dist", "machine"));
+const hasDatabases = existsSync(join(OLDER_CHECKOUT ?? "", "dist", "machine", "database"));
 
 const KINDS = [
   { kind: "in memory", isDurable: false },
@@ -259,17 +260,19 @@ test.skipIf(!hasTypedMachines).each(KINDS)(
     await Promise.all([1, 2, 3].map(crash));
     await Promise.all([1, 2, 3].map((id) => launch(id, PROJECT_ROOT, "database")));
 
-    await stop(3);
-    expect(await spawn(3, OLDER_CHECKOUT, "first", "old").finished).toMatchObject({
-      status: 1,
-      stderr: expect.stringContaining("upgrade raft-node on this node"),
-    });
-    await launch(3, PROJECT_ROOT, "database");
-
     const add = ["member", "add", "4", addresses[3] ?? ""];
-    const older = spawn(4, OLDER_CHECKOUT, "first", "old");
-    await expect.poll(async () => (await run(add, env)).stderr).toContain("runs an older version");
-    await older.stop("SIGKILL");
+    if (!hasDatabases) {
+      await stop(3);
+      expect(await spawn(3, OLDER_CHECKOUT, "first", "old").finished).toMatchObject({
+        status: 1,
+        stderr: expect.stringContaining("upgrade raft-node on this node"),
+      });
+      await launch(3, PROJECT_ROOT, "database");
+
+      const older = spawn(4, OLDER_CHECKOUT, "first", "old");
+      await expect.poll(async () => (await run(add, env)).stderr).toContain("runs an older version");
+      await older.stop("SIGKILL");
+    }
     await Promise.all([launch(4, PROJECT_ROOT, "database"), retryUntilOk(add, env)]);
     await expectPaidOnce(typedFormatWith("database"), DATABASE_VERSION);
   },
