@@ -94,6 +94,21 @@ test.each<[string, KnownCluster, string[]]>([
   expect(warn.mock.calls.map(([message]) => message)).toEqual(warnings);
 });
 
+test.each<[object, string[]]>([
+  [{ clusterID: "shop" }, ["a client has no option clusterID, and ignores it: did you mean clusterId?"]],
+  [{ cluster_id: "shop" }, [expect.stringContaining("did you mean clusterId?")]],
+  [{ TOKEN: "secret" }, [expect.stringContaining("did you mean token?")]],
+  [{ cluster: "shop", clusterId: "shop" }, []],
+  [{ id: 1, dataDir: "data", members: [], logger: {} }, []],
+])("a client warns once of an option that looks misspelt, and of no other (%j)", async (extra, warnings) => {
+  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+  onTestFinished(() => warn.mockRestore());
+  const options = { endpoints: "127.0.0.1:1", ...extra };
+  await new PlacementClient(options).close();
+  clusterTransport(options).close();
+  expect(warn.mock.calls.map(([message]) => message)).toEqual(warnings);
+});
+
 test.each<[string, (client: PlacementClient) => Promise<unknown>]>([
   ["write", (client) => client.set("key", "value")],
   ["watch", (client) => client.watch({ prefix: "" }).next()],

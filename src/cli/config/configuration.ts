@@ -3,6 +3,7 @@
 import { InvalidArgumentError } from "commander";
 import { parse, TomlError } from "smol-toml";
 import { readTextFileSync, TextInvalid } from "../../server/files/text-file.js";
+import { closestWord } from "../../util/suggestion.js";
 import { messageOf } from "../../util/thrown.js";
 import {
   DEADLINE_VARIABLE,
@@ -15,7 +16,6 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 import { etcdAdvice } from "./etcd-settings.js";
 import type { Setting } from "./setting.js";
 import { environmentName, SETTING_KEYS, SETTINGS } from "./settings.js";
-import { closestWord } from "./suggestion.js";
 
 /** The text of a setting and its origin. */
 export interface ConfiguredValue {

@@ -2,6 +2,7 @@
 
 import type { Interceptor } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
+import { TRANSPORT_OPTIONS, warnOfMisspeltOptions } from "../misspelt-options.js";
 import type { ClientDialer } from "../options.js";
 import { FailoverTransport } from "./failover-transport.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
@@ -13,6 +14,7 @@ export { resumeStream } from "./resume-stream.js";
 
 /** @throws TypeError for an invalid option */
 export function clusterTransport(options: ClusterTransportOptions): ClusterTransport {
+  warnOfMisspeltOptions(options, TRANSPORT_OPTIONS, console.warn);
   const { endpoints: given, token } = options;
   const endpoints = typeof given === "string" ? given.split(",").map((part) => part.trim()) : given;
   if (
