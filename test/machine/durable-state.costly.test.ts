@@ -372,6 +372,34 @@ test("a batch that ends in a fatal error is not stored", async () => {
   expect(await (await standalone(machine, { dir })).queries.names("s")).toEqual([]);
 });
 
+test.each([
+  [100, 3, true],
+  [300, 3, true],
+  [300, 1, false],
+  [1_900, 1, false],
+])(
+  "with rows of %i bytes, of which one in %i is kept, a compaction rewrites the file: %s",
+  async (length, step, shrinks) => {
+    const dir = temporaryFolder();
+    const { commands, queries, stateMachine } = await standalone(machine, { dir });
+    const keys = [...Array(Math.floor(2_000_000 / length)).keys()];
+    await commands.write({ changes: keys.map((key) => [key, "x".repeat(length)]) });
+    await stateMachine.compactFile();
+    const before = statSync(join(dir, FILE));
+    // Small transactions reuse their free pages, so that only the gaps between rows can cause the compaction.
+    for (let from = 0; from < keys.length; from += keys.length >> 3) {
+      const deleted = keys.slice(from, from + (keys.length >> 3)).filter((key) => key % step !== 0);
+      await commands.write({ changes: deleted.map((key) => [key, null]) });
+      (await stateMachine.snapshot()).release();
+    }
+    await stateMachine.compactFile();
+    const after = statSync(join(dir, FILE));
+    expect([after.ino !== before.ino, after.size < before.size / 2]).toEqual([shrinks, shrinks]);
+    expect(await queries.range()).toHaveLength(Math.ceil(keys.length / step));
+    await stateMachine.close();
+  },
+);
+
 test("a snapshot keeps its contents while commands, a compaction and a restore follow", async () => {
   const dir = temporaryFolder();
   const { commands, queries, stateMachine } = await standalone(machine, { dir });

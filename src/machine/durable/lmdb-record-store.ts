@@ -183,8 +183,10 @@ export class LmdbRecordStore implements RecordStore {
   }
 
   async isWorthRebuilding(): Promise<boolean> {
-    const { usedBytes, freeBytes } = this.#lmdb.usage();
-    if (!canReplaceOpenFiles() || freeBytes < Math.max(usedBytes, MIB)) return false;
+    const { fileBytes, usedBytes } = this.#lmdb.usage();
+    const copyBytes = Math.min(usedBytes, this.#lmdb.estimateCopyBytes());
+    if (!canReplaceOpenFiles() || fileBytes - copyBytes < Math.max(copyBytes, MIB)) return false;
+    // The estimate may be too low, and the copy must not fill the disk.
     return (await freeSpaceIn(dirname(this.#path))) > usedBytes + FREE_SPACE_MARGIN_BYTES;
   }
 

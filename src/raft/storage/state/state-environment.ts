@@ -2,6 +2,7 @@
 
 import { open, type RootDatabase, type Transaction } from "lmdb";
 import { bytesOf, type RowKey } from "../../../util/rows.js";
+import { estimateCopyBytes } from "../lmdb/copy-size.js";
 import { environmentOptions } from "../lmdb/environment-options.js";
 import { type FileUsage, fileUsage } from "../lmdb/file-usage.js";
 import { corrupt, LmdbFile } from "../lmdb/lmdb-file.js";
@@ -103,6 +104,13 @@ export class StateEnvironment {
 
   usage(tables: Iterable<StateTable> = []): FileUsage {
     return fileUsage(this.root, [this.root, ...tables], PAGE_BYTES);
+  }
+
+  /** Estimates the size of a compact copy of the root and these tables. Must not be called while a commit is in flight. */
+  estimateCopyBytes(tables: readonly string[] = []): number {
+    const file = this.#file.readAgain();
+    const trees = [file.meta.mainTree, ...tables.flatMap((name) => findDatabase(file, name) ?? [])];
+    return trees.reduce((bytes, tree) => bytes + estimateCopyBytes(file, tree), 0);
   }
 
   async whenUnpinned(): Promise<void> {

@@ -25,7 +25,7 @@ export interface KvFileCompactionParts {
 }
 
 export const COMPACTED_PREFIX = "compacted";
-/** A file with less free space than this is not compacted. Even the smallest files have some. */
+/** A file with fewer free pages than this is compacted only if its pages are half empty. Even the smallest files have some. */
 const MIN_FREE_PART = 0.2;
 const MIN_FREE_BYTES = 256 * 1024;
 /** The disk space that must remain after the copy, because the log keeps growing too. */
@@ -100,10 +100,8 @@ export class KvFileCompaction {
 
   async #run(): Promise<boolean> {
     const { store } = this.parts;
-    const { fileBytes, usedBytes, freeBytes } = store().usage();
-    const isWorthIt = freeBytes >= Math.max(fileBytes * MIN_FREE_PART, MIN_FREE_BYTES);
-    if (!canReplaceOpenFiles() || !isWorthIt) return false;
-    await this.#requireSpace(usedBytes);
+    if (!canReplaceOpenFiles() || !(await this.#isWorthIt())) return false;
+    await this.#requireSpace(store().usage().usedBytes);
     return copyAndSwap({
       file: store().path,
       prefix: COMPACTED_PREFIX,
@@ -114,6 +112,15 @@ export class KvFileCompaction {
         this.#old = undefined;
       },
     }).then(({ isReplaced }) => isReplaced);
+  }
+
+  async #isWorthIt(): Promise<boolean> {
+    const { betweenWrites, store } = this.parts;
+    const { fileBytes, freeBytes } = store().usage();
+    if (freeBytes >= Math.max(fileBytes * MIN_FREE_PART, MIN_FREE_BYTES)) return true;
+    const copyBytes = await betweenWrites(async () => store().estimateCopyBytes());
+    // An estimate needs a wide margin, or a full node would copy the same file every minute.
+    return fileBytes - copyBytes >= Math.max(copyBytes, MIN_FREE_BYTES);
   }
 
   async #requireSpace(usedBytes: number): Promise<void> {

@@ -174,6 +174,11 @@ export class KvStore implements TableFile {
     return this.#lmdb.usage(this.#tables.values());
   }
 
+  /** Estimates the size of a compact copy. Must not be called while a write is in flight. */
+  estimateCopyBytes(): number {
+    return this.#lmdb.estimateCopyBytes(TABLE_NAMES);
+  }
+
   /** Creates the tables that do not exist. They cannot be read before that is committed. */
   async #openTables(names: readonly TableName[]): Promise<void> {
     const opened = new Map<TableName, StateTable>();

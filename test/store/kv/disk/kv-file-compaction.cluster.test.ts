@@ -325,3 +325,21 @@ test.each(Object.entries(FAILURES))(
     expect(first?.machine.fileBytes).toBeLessThan(before[0] ?? 0);
   },
 );
+
+test("a file shrinks after scattered deletes, and is then left alone", async () => {
+  const { dir, machine, apply } = await openMachine();
+  const keys = Array.from({ length: 6_000 }, (_, at) => String(at).padStart(5, "0"));
+  await apply(...keys.map((key) => encodeSet(key, Buffer.alloc(300))));
+  await machine.flush();
+  const file = () => statSync(join(dir, "state.mdb"));
+  const full = file();
+  // Small transactions reuse their free pages.
+  while (keys.length > 0) {
+    await apply(...keys.splice(0, 150).flatMap((key, at) => (at % 3 === 0 ? [] : encodeDelete(key))));
+    await machine.flush();
+  }
+  await machine.compactFile();
+  const compacted = file();
+  await machine.compactFile();
+  expect([compacted.size < full.size / 2, file().ino]).toEqual([true, compacted.ino]);
+});
