@@ -91,7 +91,9 @@ export type Copied<T> = T extends Atom
           : T;
 
 /** Functions that read the state and do not change it. Each takes at most one further argument. */
-export type QueryDefinitions<State> = Readonly<Record<string, (state: State, input: never) => unknown>>;
+export type QueryDefinitions<State, Result = unknown> = Readonly<
+  Record<string, (state: State, input: never) => Result>
+>;
 
 /** The options that machines in memory and on disk have in common. */
 export interface MachineOptions<Writable, Readable, Schemas, Commands, Queries> {

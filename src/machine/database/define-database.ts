@@ -8,11 +8,13 @@ import type { Transaction } from "../durable/table.js";
 import { type IndexFields, indexesOf, type TableDefinition } from "../durable/table-definition.js";
 import { entriesOf, Machine, requireKnownOptions, requireSynchronous } from "../machine.js";
 import type {
+  AnyResult,
   Backfill,
   DatabaseCommand,
   DatabaseReadTransaction,
   DatabaseTransaction,
   DatabaseTypes,
+  NoPromise,
   RowChange,
   StrictCommands,
 } from "./definition.js";
@@ -27,6 +29,8 @@ export interface DatabaseOptions<
   Queries,
   Backfills extends string,
   Previous extends Machine,
+  AsyncQuery = never,
+  AsyncBackfill = never,
 > {
   /** The tables by name, each declared with `table<Key, Value>()`. A table that a release does not declare keeps its rows. */
   readonly tables: Tables;
@@ -36,9 +40,15 @@ export interface DatabaseOptions<
   } & Commands &
     NoInfer<StrictCommands<Commands>>;
   /** The queries by name, as in `{ topic: ({ topics }, name: string) => topics.get(name) }`. */
-  readonly queries?: Queries & QueryDefinitions<DatabaseReadTransaction<NoInfer<Tables>>>;
+  readonly queries?: Queries &
+    QueryDefinitions<DatabaseReadTransaction<NoInfer<Tables>>, AnyResult<AsyncQuery>> &
+    NoInfer<NoPromise<AsyncQuery, "a query">>;
   /** The backfills by name. Each runs once, in the order of declaration, when every member's release declares it. */
-  readonly backfills?: { readonly [_ in Backfills]: Backfill<NoInfer<Tables>> };
+  readonly backfills?: {
+    readonly [_ in Backfills]: Backfill<NoInfer<Tables>> & {
+      readonly apply: (tables: never, row: never, context: never) => AnyResult<AsyncBackfill>;
+    };
+  } & NoInfer<NoPromise<AsyncBackfill, "a backfill">>;
   /** How many changes each node retains, also across restarts, for `replica.changes()`. Default: 10,000 changes and 8 MiB. */
   readonly changeHistory?: Partial<ChangeHistoryLimits>;
   /** The deployed machine that becomes this database, unchanged. Its handlers run until all members have been upgraded. */
@@ -76,8 +86,19 @@ export function defineDatabase<
   Queries,
   Backfills extends string = never,
   Previous extends Machine = never,
+  AsyncQuery = never,
+  AsyncBackfill = never,
 >(
-  definition: DatabaseOptions<Tables, Schemas, Commands, Queries, Backfills, Previous>,
+  definition: DatabaseOptions<
+    Tables,
+    Schemas,
+    Commands,
+    Queries,
+    Backfills,
+    Previous,
+    AsyncQuery,
+    AsyncBackfill
+  >,
 ): Machine<
   DatabaseTypes<
     DatabaseReadTransaction<Tables> | NoInfer<Previous>["types"]["state"],

@@ -3,6 +3,7 @@
 import type { CommandContext, CommandDefinition, InferredTypes } from "../definition.js";
 import type { KeyOf, KeyPrefix, ReadonlyTable, Table, TableRangeOptions, ValueOf } from "../durable/table.js";
 import type { FieldOf, IndexValue } from "../durable/table-definition.js";
+import type { Mistake } from "../mistake.js";
 
 /** Selects a range of keys in a table of a database. */
 export interface DatabaseRangeOptions<Key, Value> extends TableRangeOptions<Key> {
@@ -91,16 +92,31 @@ export type StrictCommands<Commands> = {
       ? Synchronous<Commands[Name][Option]>
       : Option extends "input"
         ? unknown
-        : never;
+        : Mistake<"a command has only the options input and apply">;
   };
 };
+
+/**
+ * Accepts every result, and infers `Callback` only from a promise. A conditional type on the result would refuse the queries of
+ * a generic function, whose results are type parameters.
+ */
+export type AnyResult<Callback> =
+  | { then(callback: Callback): unknown }
+  | NonNullable<unknown>
+  | null
+  | undefined;
+
+/** Is a type error if `AnyResult` has met a promise. */
+export type NoPromise<Callback, Kind extends string> = [Callback] extends [never]
+  ? unknown
+  : Mistake<`${Kind} must not be async`>;
 
 type Synchronous<Handler> = Handler extends (...args: never) => infer Result
   ? unknown extends Result
     ? unknown
     : [Extract<Result, PromiseLike<unknown>>] extends [never]
       ? unknown
-      : "a handler must not be async"
+      : Mistake<"a handler must not be async">
   : unknown;
 
 /** A function that the leader calls once for each row of a table, in small batches between commands. */

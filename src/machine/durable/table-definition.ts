@@ -1,6 +1,7 @@
 // Declares a table and its indexes.
 
 import { shown } from "../../util/shown.js";
+import type { Mistake } from "../mistake.js";
 import type { KeyPart, TableKey } from "./table-keys.js";
 
 /** The types of a table's keys and values. */
@@ -27,6 +28,8 @@ export type IndexableField<Value> = unknown extends Value
     ? { [Name in keyof Value]-?: NonNullable<Value[Name]> extends IndexValue ? Name : never }[keyof Value]
     : never;
 
+type IndexAdvice = "an index needs a top-level field that holds a string, number, bigint, boolean or Date";
+
 /** The result of `table()`. */
 export interface TableBuilder<Key extends TableKey, Value, Indexes = unknown>
   extends TableDefinition<Key, Value> {
@@ -41,7 +44,10 @@ export interface TableBuilder<Key extends TableKey, Value, Indexes = unknown>
    */
   index<
     const Name extends string,
-    const Fields extends readonly [IndexableField<Value>, ...IndexableField<Value>[]],
+    const Fields extends readonly [
+      IndexableField<Value> | Mistake<IndexAdvice>,
+      ...(IndexableField<Value> | Mistake<IndexAdvice>)[],
+    ],
   >(name: Name, fields: Fields): TableBuilder<Key, Value, Indexes & { readonly [_ in Name]: Fields }>;
 }
 

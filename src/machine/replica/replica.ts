@@ -6,6 +6,7 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { CommandTypes, Copied, MachineTypes } from "../definition.js";
 import type { Rejection } from "../errors.js";
 import type { CompiledCommand, Machine } from "../machine.js";
+import type { Mistake } from "../mistake.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
 import { type CommandRoute, routeOf } from "./command-request.js";
@@ -44,11 +45,39 @@ export interface CommandFunction<Types extends CommandTypes> {
 }
 
 type QueryFunction<Query> = Query extends (state: never, ...input: infer Input) => infer Result
-  ? (...args: Arguments<Input extends [] ? undefined : Input[0], StateReadOptions>) => Promise<Copied<Result>>
+  ? (...args: Arguments<QueryInput<Input>, StateReadOptions>) => Promise<Copied<Result>>
   : never;
 
-/** The typed API of a machine on one node. Write its type as `Replica<typeof machine>`. */
-export interface Replica<M extends Machine = Machine> {
+/** A parameter without a type is inferred as `never`. */
+type QueryInput<Parameters extends unknown[]> = Parameters extends []
+  ? undefined
+  : [Parameters[0]] extends [never]
+    ? Mistake<"declare the type of the query's argument, as in (state, id: string) => ...">
+    : Parameters[0];
+
+/** What the replica of a database has in addition. */
+export interface DatabaseMethods<M extends Machine> {
+  /**
+   * Resolves when a backfill of a database has visited every row, and this node has applied that. It keeps waiting while the
+   * backfill is paused.
+   * @throws RaftNodeError `aborted`, or `nodeStopped` when this node stops
+   */
+  waitForBackfill(
+    name: M["types"] extends { readonly backfills: infer Name } ? Name : never,
+    options?: BackfillWaitOptions,
+  ): Promise<void>;
+}
+
+/** An interface cannot extend a conditional type, but it can extend a `Pick` of one, which keeps the method optional or required. */
+type RequiredOfDatabase<M extends Machine> = Pick<
+  M["types"] extends { readonly backfills: unknown }
+    ? DatabaseMethods<M>
+    : { readonly waitForBackfill?: DatabaseMethods<M>["waitForBackfill"] | undefined },
+  "waitForBackfill"
+>;
+
+/** The typed API of a machine on one node. Write its type as `Replica<typeof machine>`. A database also has `waitForBackfill`. */
+export interface Replica<M extends Machine = Machine> extends RequiredOfDatabase<M> {
   /** One function for each command of the machine, as in `await replica.commands.add(5, { idempotencyKey })`. */
   readonly commands: {
     readonly [Name in keyof M["types"]["commands"]]: CommandFunction<M["types"]["commands"][Name]>;
@@ -74,15 +103,6 @@ export interface Replica<M extends Machine = Machine> {
    * Let the command handler make the decision, or use `term` as a fencing token.
    */
   whileLeader(work: LeaderWork): LeaderTask;
-  /**
-   * Resolves when a backfill of a database has visited every row, and this node has applied that. It keeps waiting while the
-   * backfill is paused.
-   * @throws RaftNodeError `aborted`, or `nodeStopped` when this node stops
-   */
-  waitForBackfill(
-    name: M["types"] extends { readonly backfills: infer Name } ? Name : never,
-    options?: BackfillWaitOptions,
-  ): Promise<void>;
 }
 
 /** Creates the typed API for a running node. `embedRaftNode` and `testCluster` do that for you; with a bare `RaftNode`, call it yourself. */
@@ -99,12 +119,12 @@ export function routedReplica<Types extends MachineTypes>(
   stateMachine: TypedStateMachine<Types>,
   port: ReplicaServices,
   route: CommandRoute,
-): Replica<Machine<Types>>;
+): Replica<Machine<Types>> & DatabaseMethods<Machine<Types>>;
 export function routedReplica(
   stateMachine: TypedStateMachine,
   port: ReplicaServices,
   route: CommandRoute,
-): Replica {
+): Replica & DatabaseMethods<Machine> {
   const { machine, database } = stateMachine;
   const setup = new GroupSetup(stateMachine, port, route);
   const sender = new CommandSender(port, route, setup, stateMachine);

@@ -5,7 +5,7 @@ import type { ConnectRouter } from "@connectrpc/connect";
 import { requiringIndexes } from "../../machine/database/unfinished-index.js";
 import { NEWEST_COMMAND_FORMAT } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
-import { type Replica, routedReplica } from "../../machine/replica/replica.js";
+import { type DatabaseMethods, type Replica, routedReplica } from "../../machine/replica/replica.js";
 import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
 import { whenReadable } from "../../machine/replica/run-query.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
@@ -31,7 +31,10 @@ import { surveyBeginning } from "./new-database.js";
 /** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */
 export interface MachineGroup<M extends Machine = Machine>
   extends RaftGroup<TypedStateMachine<M["types"]>>,
-    Replica<M> {}
+    Replica<M> {
+  /** Resolves when a backfill of a database has visited every row, and this node has applied that. */
+  readonly waitForBackfill: DatabaseMethods<M>["waitForBackfill"];
+}
 
 /** The options of one Raft group that runs a typed machine. */
 export interface MachineGroupOptions<M extends Machine = Machine>

@@ -7,7 +7,7 @@ import type { Machine } from "../../machine/machine.js";
 import { readOnlyError } from "../../machine/memory/scope.js";
 import { encodeValue } from "../../machine/plain-data.js";
 import type { CommandOptions } from "../../machine/replica/command-sender.js";
-import { type Replica, routedReplica } from "../../machine/replica/replica.js";
+import { type DatabaseMethods, type Replica, routedReplica } from "../../machine/replica/replica.js";
 import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
 import { whenReadable } from "../../machine/replica/run-query.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
@@ -32,7 +32,7 @@ export class TestReplica<M extends Machine = Machine>
   readonly queries: Replica<M>["queries"];
   readonly changes: Replica<M>["changes"];
   readonly whileLeader: Replica<M>["whileLeader"];
-  readonly waitForBackfill: Replica<M>["waitForBackfill"];
+  readonly waitForBackfill: DatabaseMethods<M>["waitForBackfill"];
   readonly #process: NodeProcess;
 
   /** @param next the release whose commands and queries the test may call, even on a node that lacks them */
