@@ -85,3 +85,24 @@ test("no further expiries start while the earlier ones wait for their commands",
   await cluster.tick(8);
   expect([leader.raft.isLeader, calls]).toEqual([true, 64]);
 });
+
+test.each([1, 64, 100])("at most %i expiries run at a time if that is the limit", async (limit) => {
+  await using cluster = await testCluster({ machine, size: 1 });
+  const sessions = new Set(Array(2 * limit + 1).keys());
+  const held: (() => void)[] = [];
+  const options = {
+    timeoutMs: 1_000,
+    sessions: () => sessions,
+    key: Number,
+    expire: (session: number) =>
+      new Promise<void>((resolve) => held.push(resolve)).then(() => sessions.delete(session)),
+  };
+  const leader = await cluster.leader();
+  expect(() => trackHeartbeats(leader, { ...options, maxConcurrentExpiries: 0 })).toThrow("positive integer");
+  trackHeartbeats(leader, { ...options, maxConcurrentExpiries: limit });
+  for (const inFlight of [limit, limit, 1, 0]) {
+    await cluster.tick(15);
+    expect(held).toHaveLength(inFlight);
+    for (const release of held.splice(0)) release();
+  }
+});

@@ -1,8 +1,9 @@
 // Detects clients that have stopped sending heartbeats. Heartbeats stay in the leader's memory; only an expiry reaches the log.
 
 import type { Term } from "../../raft/core/types.js";
-import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { invalid } from "../../raft/runtime/errors.js";
 import { forEachConcurrently } from "../../util/for-each-concurrently.js";
+import { shown } from "../../util/shown.js";
 import type { Replica } from "./replica.js";
 import { commandsInFlight, type LeaderContext, type LeaderTask } from "./while-leader.js";
 
@@ -23,6 +24,8 @@ export interface HeartbeatOptions<Session> {
    * further ones while that many wait for commands of this replica.
    */
   expire(session: Session, options: { readonly signal: AbortSignal }): unknown;
+  /** The maximum number of `expire` calls in flight. Default: no limit, so slow calls do not delay the others. */
+  readonly maxConcurrentExpiries?: number | undefined;
 }
 
 /** The leader task that `trackHeartbeats` has started. */
@@ -43,10 +46,12 @@ export function trackHeartbeats<Session>(
   replica: Pick<Replica, "whileLeader">,
   options: HeartbeatOptions<Session>,
 ): HeartbeatTracker {
-  const { timeoutMs } = options;
+  const { timeoutMs, maxConcurrentExpiries: limit = Number.POSITIVE_INFINITY } = options;
   if (!Number.isFinite(timeoutMs) || timeoutMs <= 0) {
-    throw new RaftNodeError("invalidArgument", `timeoutMs must be greater than 0, but is ${timeoutMs}`);
+    throw invalid(`timeoutMs must be greater than 0, but is ${timeoutMs}`);
   }
+  if (!(Number.isInteger(limit) && limit > 0) && limit !== Number.POSITIVE_INFINITY)
+    throw invalid(`maxConcurrentExpiries must be a positive integer, but is ${shown(limit)}`);
   // Checks are counted instead of milliseconds, so that a leader that was paused does not expire every session at once.
   let silentChecks = new Map<SessionKey, number>();
   /** The counts of the check in progress, which leave out the sessions that are gone. */
@@ -72,7 +77,7 @@ export function trackHeartbeats<Session>(
 
   const expireAll = async (silent: readonly Session[], context: LeaderContext): Promise<void> => {
     const errors: unknown[] = [];
-    await forEachPaced(silent, context, async (session) => {
+    await forEachPaced(silent, limit, context, async (session) => {
       try {
         // A heartbeat may have arrived meanwhile.
         if (silenceOf(options.key(session)) > 0) await options.expire(session, { signal: context.signal });
@@ -101,9 +106,10 @@ export function trackHeartbeats<Session>(
   return { ...task, record };
 }
 
-/** Calls `run`, which must not reject, for each item, as fast as the replica completes the commands that it sends. */
+/** Calls `run`, which must not reject, for each item, as fast as the replica completes the commands that it sends, and at most `limit` at a time. */
 async function forEachPaced<T>(
   items: readonly T[],
+  limit: number,
   context: LeaderContext,
   run: (item: T) => Promise<void>,
 ): Promise<void> {
@@ -115,14 +121,20 @@ async function forEachPaced<T>(
     return inFlight - others < WINDOW;
   };
   const running = new Set<Promise<unknown>>();
+  const window = Math.min(WINDOW, limit);
+  /** The calls that have left the window, and still run. */
+  let outside = 0;
   try {
-    await forEachConcurrently(items.entries(), WINDOW, async ([at, item]) => {
+    await forEachConcurrently(items.entries(), window, async ([at, item]) => {
       // `run` itself may never wait.
-      if (at >= WINDOW) await context.sleep(0);
+      if (at >= window) await context.sleep(0);
       const call: Promise<unknown> = run(item).then(() => running.delete(call));
       running.add(call);
       do await Promise.race([call, context.sleep(SLOW_EXPIRY_MS)]);
-      while (running.has(call) && !hasRoom());
+      while (running.has(call) && !(hasRoom() && window + outside < limit));
+      if (!running.has(call)) return;
+      outside += 1;
+      void call.then(() => (outside -= 1));
     });
   } finally {
     await Promise.all(running);
