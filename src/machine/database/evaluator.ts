@@ -212,6 +212,6 @@ function validate({ schema }: CompiledCommand, payload: Buffer): Validation | Pr
 function requireFits({ length }: Uint8Array, maxBytes: number): void {
   if (length <= maxBytes) return;
   throw new RangeError(
-    `its input, result and rows have ${length} bytes, but an entry holds ${maxBytes}: split the work into several commands, or raise nodeLimits.maxProposalBytes`,
+    `its input, result and rows have ${length} bytes, but an entry holds ${maxBytes}: split the work into several commands, or raise the smaller of nodeLimits.maxProposalBytes and transportLimits.maxMessageBytes on every node`,
   );
 }
