@@ -2,7 +2,7 @@
 
 import type { LogIndex } from "../raft/core/types.js";
 import type { Logger } from "../raft/runtime/ports.js";
-import { messageOf } from "../util/thrown.js";
+import { messageWithPath, pathOfCulprit } from "./value-path.js";
 
 export const MAX_MESSAGE_LENGTH = 4_096;
 
@@ -16,14 +16,18 @@ export function reportFailure(
   // A message may repeat the input, and a logger makes several copies of it.
   const error =
     message.length > MAX_MESSAGE_LENGTH ? { message: message.slice(0, MAX_MESSAGE_LENGTH) } : thrown;
-  logger.error({ ...fields, error }, "a command handler threw; its changes were rolled back");
+  const path = pathOfCulprit(thrown);
+  logger.error(
+    { ...fields, error, ...(path !== undefined && { path }) },
+    "a command handler threw; its changes were rolled back",
+  );
   return message;
 }
 
 /** A handler can throw anything, even its input. */
-export function describeThrown(thrown: unknown): string {
+export function describeThrown(thrown: unknown, describe = messageWithPath): string {
   try {
-    return String(messageOf(thrown));
+    return String(describe(thrown));
   } catch {
     return "the handler threw a value that is not an Error";
   }

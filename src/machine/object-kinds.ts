@@ -1,6 +1,7 @@
 // The kinds of objects that plain data can contain, and one way to take each of them apart and put it together again.
 
 import { isDeepStrictEqual, types } from "node:util";
+import { blame } from "./value-path.js";
 
 export type Fields = Record<PropertyKey, unknown>;
 
@@ -28,7 +29,10 @@ export function kindOf(value: object): ObjectKind {
   if (Object.getPrototypeOf(prototype) === null) return "object";
   // Nobody awaits a promise that is refused, and an unhandled rejection would end the process of every node.
   if (types.isPromise(value)) value.catch(() => {});
-  throw notPlainData("next" in value && Symbol.iterator in value ? "an iterator" : instanceName(value));
+  throw notPlainData(
+    "next" in value && Symbol.iterator in value ? "an iterator" : instanceName(value),
+    value,
+  );
 }
 
 /** The prototypes that the global `Date` has had. Fake timers replace it by a subclass, whose instances outlive them in a state. */
@@ -38,8 +42,9 @@ function isGlobalDate(value: object): boolean {
   return types.isDate(value) && DATE_PROTOTYPES.add(Date.prototype).has(Object.getPrototypeOf(value));
 }
 
-export function notPlainData(description: string): TypeError {
-  return new TypeError(`${description} is not plain data: use only ${SUPPORTED}`);
+/** @param culprit the value that is described, or the object that has the described property */
+export function notPlainData(description: string, culprit: unknown): TypeError {
+  return blame(new TypeError(`${description} is not plain data: use only ${SUPPORTED}`), culprit);
 }
 
 function instanceName(value: object): string {
@@ -115,7 +120,7 @@ export function setField(object: object, key: string, value: unknown): void {
 
 /** @throws TypeError if the object has more to it than its kind and contents, which is all that is stored */
 export function requireExact(value: object, kind: ObjectKind): void {
-  if (!hasBuiltInPrototype(value, kind)) throw notPlainData(instanceName(value));
+  if (!hasBuiltInPrototype(value, kind)) throw notPlainData(instanceName(value), value);
   if (kind === "object" || kind === "array") {
     // For an object, the two calls together are much faster than `Reflect.ownKeys`.
     const keys =
@@ -124,8 +129,8 @@ export function requireExact(value: object, kind: ObjectKind): void {
         : [...Object.getOwnPropertyNames(value), ...Object.getOwnPropertySymbols(value)];
     if (Array.isArray(value)) {
       // The indexes come first, then `length`, then any other key.
-      if (keys.pop() !== "length") throw extraProperties();
-      if (keys.length !== value.length) throw arrayWithGaps();
+      if (keys.pop() !== "length") throw blame(extraProperties(), value);
+      if (keys.length !== value.length) throw blame(arrayWithGaps(), value);
     }
     for (const key of keys) requireDataField(value, key);
   } else if (
@@ -134,7 +139,7 @@ export function requireExact(value: object, kind: ObjectKind): void {
       ? !isDeepStrictEqual(value, (value as Uint8Array).subarray())
       : Reflect.ownKeys(value).some((key) => !isFakeDateMark(value, key))
   ) {
-    throw extraProperties();
+    throw blame(extraProperties(), value);
   }
 }
 
@@ -162,10 +167,10 @@ function hasBuiltInPrototype(value: object, kind: ObjectKind): boolean {
 }
 
 function requireDataField(value: object, key: string | symbol): void {
-  if (typeof key === "symbol") throw notPlainData("a symbol");
+  if (typeof key === "symbol") throw notPlainData("a symbol", value);
   const field = Object.getOwnPropertyDescriptor(value, key) ?? {};
-  if (!("value" in field)) throw notPlainData(`the getter or setter ${key}`);
-  if (field.enumerable !== true) throw notPlainData(`the non-enumerable property ${key}`);
+  if (!("value" in field)) throw notPlainData(`the getter or setter ${key}`, value);
+  if (field.enumerable !== true) throw notPlainData(`the non-enumerable property ${key}`, value);
 }
 
 export function arrayWithGaps(): TypeError {

@@ -17,6 +17,7 @@ import {
   shellOf,
 } from "./object-kinds.js";
 import { ValueDecoder } from "./value-decoder.js";
+import { locate, messageWithPath, pathOfCulprit } from "./value-path.js";
 
 export interface EncodeOptions {
   readonly maxDepth?: number;
@@ -28,10 +29,14 @@ export interface EncodeOptions {
   readonly acceptsDefaults?: boolean;
 }
 
-/** @throws TypeError if the value is not plain data, or exceeds a limit */
+/** @throws TypeError if the value is not plain data, or exceeds a limit. Report it with `messageWithPath`. */
 export function encodeValue(value: unknown, options: EncodeOptions = {}): string {
   if (value === undefined) return "";
-  return new Encoder(options).encode(value);
+  try {
+    return new Encoder(options).encode(value);
+  } catch (error) {
+    throw locate(error, [{ value }]);
+  }
 }
 
 /** @throws SyntaxError or TypeError if `encodeValue` did not produce the text */
@@ -47,12 +52,20 @@ export function decodeValue(text: string): unknown {
  * @throws TypeError if the value is not plain data
  */
 export function copyValue<T>(value: T, unwrap: (object: object) => object = (object) => object): T {
-  if (!isObject(value)) return value;
+  try {
+    return isObject(value) ? copyObject(value, unwrap) : value;
+  } catch (error) {
+    locate(error, [{ value }]);
+    throw pathOfCulprit(error) === undefined ? error : new TypeError(messageWithPath(error));
+  }
+}
+
+function copyObject<T>(value: T, unwrap: (object: object) => object): T {
   const copies = new Map<object, object>();
   /** The objects whose contents have not been copied yet. */
   const pending: { readonly source: object; readonly copy: object; readonly kind: ObjectKind }[] = [];
   const copyOf = (item: unknown): unknown => {
-    if (typeof item === "function" || typeof item === "symbol") throw notPlainData(`a ${typeof item}`);
+    if (typeof item === "function" || typeof item === "symbol") throw notPlainData(`a ${typeof item}`, item);
     if (!isObject(item)) return item;
     const source = unwrap(item);
     let copy = copies.get(source);
@@ -176,7 +189,7 @@ export function primitiveText(value: unknown): string {
     case "object":
       return "null";
     default:
-      throw notPlainData(`a ${typeof value}`);
+      throw notPlainData(`a ${typeof value}`, value);
   }
 }
 

@@ -395,7 +395,10 @@ test.each<[string, { previous?: Machine; version?: number; migrate?: (state: obj
   ["back into memory", { previous: inTables(), migrate() {} }],
   ["version must be an integer from 2", { previous: first, migrate() {}, version: 1 }],
   ["return nothing", { previous: first, migrate: () => ({}) }],
-  ["plain data", { previous: first, migrate: (state) => void Object.assign(state, { pattern: /x/ }) }],
+  [
+    "pattern: an instance of RegExp is not plain data",
+    { previous: first, migrate: (state) => void Object.assign(state, { pattern: /x/ }) },
+  ],
   [
     "within an hour",
     {

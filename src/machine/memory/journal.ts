@@ -20,6 +20,7 @@ import {
   requireExact,
   shellOf,
 } from "../object-kinds.js";
+import { locate, type Place } from "../value-path.js";
 import { Borrowed } from "./borrowed.js";
 import { originOf, proxyOf } from "./proxies.js";
 import { readOnlyError, type Scope, type Writer } from "./scope.js";
@@ -40,6 +41,8 @@ export class Journal implements Scope, Writer {
   /** The object in the state for each one that the handler holds without a proxy: those it added, and copies of bytes and dates. */
   #stored: Map<object, object> | undefined;
   #borrowed: Borrowed | undefined;
+  /** The handler's own objects, where it has stored them. */
+  #adopted: Place[] | undefined;
   readonly #undo: (() => void)[] = [];
   readonly #checks: (() => void)[] = [];
   readonly #postponed: (() => void)[] = [];
@@ -84,12 +87,18 @@ export class Journal implements Scope, Writer {
     return this;
   }
 
-  adopt(value: unknown): unknown {
-    if (hasFeature(this.format, "exactValues") && isObject(value) && !this.#isInState(value)) {
-      this.#borrowed ??= new Borrowed((object) => this.#isInState(object), this.budget);
-      this.#borrowed.add(value);
+  adopt(value: unknown, key?: unknown): unknown {
+    try {
+      if (hasFeature(this.format, "exactValues") && isObject(value) && !this.#isInState(value)) {
+        this.#borrowed ??= new Borrowed((object) => this.#isInState(object), this.budget);
+        this.#borrowed.add(value);
+        this.#adopted ??= [];
+        this.#adopted.push({ value, key });
+      }
+      return this.#admit(value);
+    } catch (error) {
+      throw locate(error, [{ value, key }]);
     }
-    return this.#admit(value);
   }
 
   record(undo?: () => void, slots = 0): void {
@@ -110,10 +119,14 @@ export class Journal implements Scope, Writer {
   commit(): void {
     this.budget.check();
     for (const check of this.#checks) check();
-    // The map grows while it is walked, until it contains the nested objects too.
-    for (const [held, stored] of this.#stored ?? []) {
-      if (hasFeature(this.format, "exactValues")) this.#copy(held, stored);
-      else this.#removeProxies(held);
+    try {
+      // The map grows while it is walked, until it contains the nested objects too.
+      for (const [held, stored] of this.#stored ?? []) {
+        if (hasFeature(this.format, "exactValues")) this.#copy(held, stored);
+        else this.#removeProxies(held);
+      }
+    } catch (error) {
+      throw locate(error, this.#adopted ?? []);
     }
     for (const change of this.#postponed) change();
     this.#isWritable = false;
@@ -167,7 +180,8 @@ export class Journal implements Scope, Writer {
   }
 
   #admit(value: unknown): unknown {
-    if (typeof value === "function" || typeof value === "symbol") throw notPlainData(`a ${typeof value}`);
+    if (typeof value === "function" || typeof value === "symbol")
+      throw notPlainData(`a ${typeof value}`, value);
     if (!isObject(value)) {
       const size = primitiveSize(value);
       this.budget.allocate(size);
@@ -204,7 +218,8 @@ export class Journal implements Scope, Writer {
     if (Array.isArray(held)) this.budget.allocate(held.length * Cost.slot);
     requireExact(held, kind);
     if (isLeaf(kind)) {
-      if (sizeOf(held, kind) !== sizeOf(stored, kind)) throw notPlainData("a Uint8Array that was resized");
+      if (sizeOf(held, kind) !== sizeOf(stored, kind))
+        throw notPlainData("a Uint8Array that was resized", held);
       this.onCommit(() => overwriteLeaf(stored, held));
       return;
     }

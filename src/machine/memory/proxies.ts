@@ -118,9 +118,9 @@ export class ObjectHandler extends Handler<Fields> {
 
   set(_: Fields, key: string | symbol, value: unknown): boolean {
     const writer = this.scope.writer(this.target);
-    if (typeof key === "symbol") throw notPlainData("a symbol");
+    if (typeof key === "symbol") throw notPlainData("a symbol", key);
     writer.adopt(key);
-    this.entries.set(key, writer.adopt(value), writer);
+    this.entries.set(key, writer.adopt(value, key), writer);
     return true;
   }
 
@@ -361,7 +361,7 @@ const MAP_METHODS = {
   set(this: ProxiedCollection, key: unknown, value: unknown): unknown {
     const { entries, scope, target } = this[HANDLER];
     const writer = scope.writer(target);
-    entries.set(writer.adopt(key), writer.adopt(value), writer);
+    entries.set(writer.adopt(key), writer.adopt(value, key), writer);
     return this;
   },
 };

@@ -18,8 +18,12 @@ export interface Scope {
 export interface Writer {
   /** A command of an earlier format must be applied with the faults that earlier versions had. */
   readonly format: number;
-  /** Returns what the state stores in place of a value from the handler. @throws TypeError if it is not plain data */
-  adopt(value: unknown): unknown;
+  /**
+   * Returns what the state stores in place of a value from the handler.
+   * @param key the key under which it is stored, for error messages
+   * @throws TypeError if it is not plain data
+   */
+  adopt(value: unknown, key?: unknown): unknown;
   /**
    * Announces a change, before it is made: the call stack can overflow at any point.
    * @param slots the number of array elements that the change adds or that `undo` keeps

@@ -45,7 +45,8 @@ class StateCopier {
 
   /** Returns the copy, which later steps fill. */
   begin(value: unknown, depth: number): unknown {
-    if (typeof value === "function" || typeof value === "symbol") throw notPlainData(`a ${typeof value}`);
+    if (typeof value === "function" || typeof value === "symbol")
+      throw notPlainData(`a ${typeof value}`, value);
     if (!isObject(value)) return value;
     const known = this.#copies.get(value);
     if (known !== undefined) {

@@ -3,6 +3,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { isLeaf, isObject, kindOf, type ObjectKind, requireExact } from "../object-kinds.js";
 import { encodeValue, primitiveText } from "../plain-data.js";
+import { locate } from "../value-path.js";
 import { ObjectMap } from "./object-tables.js";
 import type { PinnedValues } from "./pinned-values.js";
 
@@ -32,7 +33,14 @@ const ENDS = { array: "]", fields: "}", items: "]}", pairs: "]}" } as const;
 
 /** Yields pieces of at most twice `PIECE_CHARS`. @throws TypeError if the value is not plain data */
 export function* encodeState(root: unknown, pin: PinnedValues, options: StateEncoding): Generator<string> {
-  const encoder = new StateEncoder(pin, options);
+  try {
+    yield* piecesOf(root, new StateEncoder(pin, options));
+  } catch (error) {
+    throw locate(error, [{ value: root }]);
+  }
+}
+
+function* piecesOf(root: unknown, encoder: StateEncoder): Generator<string> {
   for (let text = encoder.extend(encoder.begin(root)); text !== ""; text = encoder.extend("")) {
     while (text.length > 2 * PIECE_CHARS) {
       // UTF-8 cannot store half of a surrogate pair.

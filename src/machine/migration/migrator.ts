@@ -12,7 +12,6 @@ import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Clock, CommandFormats, FormatProposer, Logger } from "../../raft/runtime/ports.js";
 import { emptyContext } from "../../util/async-context.js";
 import { Lane } from "../../util/lane.js";
-import { messageOf } from "../../util/thrown.js";
 import { runInSlices, type Work } from "../../util/work.js";
 import { describeInitial } from "../backend.js";
 import { encodeBeginning, MOVE_IN, makesDatabase, notYetDatabase } from "../database/move-in.js";
@@ -31,6 +30,7 @@ import { inBatches, RecordKind, type StateRecord } from "../records.js";
 import type { ReplicaState } from "../replica-state.js";
 import { needsPrevious, otherStorage, requireProgramFor } from "../required-program.js";
 import { StoredHistory } from "../stored-history.js";
+import { messageWithPath } from "../value-path.js";
 import { Draft } from "./draft.js";
 
 export type SliceClock = Pick<Clock, "nowMs" | "soon">;
@@ -316,7 +316,7 @@ function interrupted(): RaftNodeError {
 }
 
 function failureOf(version: number, cause: unknown, advice = ""): Error {
-  return new Error(`the migration to ${versionName(version)} failed: ${messageOf(cause)}${advice}`, {
+  return new Error(`the migration to ${versionName(version)} failed: ${messageWithPath(cause)}${advice}`, {
     cause,
   });
 }
