@@ -3,10 +3,13 @@
 
 import type { DescMessage, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
 import { RaftNodeError } from "../raft/runtime/errors.js";
+import { abridged } from "../util/shown.js";
 import { messageOf } from "../util/thrown.js";
+import { MAX_MESSAGE_LENGTH } from "./handler-failure.js";
 import { decodeValue, encodeValue } from "./plain-data.js";
 import { decodeMessageInput, encodeMessageInput } from "./protobuf-input.js";
 import { type Issue, type StandardSchema, type Validation, validatorOf } from "./standard-schema.js";
+import { messageWithPath } from "./value-path.js";
 
 /** A protobuf message schema, or a schema of a Standard Schema library such as zod or valibot. */
 export type InputSchema = DescMessage | StandardSchema;
@@ -36,6 +39,8 @@ export interface InputCodec {
 }
 
 const MAX_REPORTED_ISSUES = 5;
+/** A message or a path may quote the input, whatever its size. */
+const MAX_ISSUE_LENGTH = 800;
 /** A handler that recurses over deeper input could overflow the call stack. */
 const MAX_DEPTH = 100;
 
@@ -62,7 +67,7 @@ export function encodePlain(command: string, input: unknown): string {
   try {
     return encodeValue(input, { maxDepth: MAX_DEPTH, acceptsDefaults: true });
   } catch (error) {
-    throw invalidInput(command, messageOf(error), error);
+    throw invalidInput(command, messageWithPath(error), error);
   }
 }
 
@@ -115,12 +120,13 @@ function standardCodec(command: string, schema: StandardSchema): InputCodec {
 function describeIssues(issues: readonly Issue[]): string {
   const lines = issues.slice(0, MAX_REPORTED_ISSUES).map(({ message, path = [] }) => {
     const keys = path.map((segment) => String(typeof segment === "object" ? segment.key : segment));
-    return keys.length === 0 ? message : `${keys.join(".")}: ${message}`;
+    return abridged(keys.length === 0 ? message : `${keys.join(".")}: ${message}`, MAX_ISSUE_LENGTH);
   });
   if (issues.length > lines.length) lines.push(`and ${issues.length - lines.length} more`);
   return lines.join("; ");
 }
 
 function invalidInput(command: string, problem: string, cause?: unknown): RaftNodeError {
-  return new RaftNodeError("invalidArgument", `invalid input for command ${command}: ${problem}`, { cause });
+  const message = `invalid input for command ${command}: ${abridged(problem, MAX_MESSAGE_LENGTH)}`;
+  return new RaftNodeError("invalidArgument", message, { cause });
 }

@@ -17,6 +17,7 @@ import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
 import { emptyContext } from "../util/async-context.js";
 import { Lane } from "../util/lane.js";
 import { systemClock } from "../util/system-clock.js";
+import { messageOf } from "../util/thrown.js";
 import { runInSlices, type Work } from "../util/work.js";
 import { describeInitial, type StateBackend } from "./backend.js";
 import { Budget, MAX_RESULT_LENGTH } from "./budget.js";
@@ -27,7 +28,7 @@ import type { CommandContext, MachineTypes } from "./definition.js";
 import { decodeEntry, encodeSetup, type MigrationEntry, Outcome, type SetupEntry } from "./entry-format.js";
 import { Rejection, RuntimeLimitExceeded, WrongRelease } from "./errors.js";
 import { formatWith, hasFeature, isSupportedFormat, machineVersionName } from "./formats.js";
-import { MAX_MESSAGE_LENGTH, reportFailure } from "./handler-failure.js";
+import { describeThrown, MAX_MESSAGE_LENGTH, reportFailure } from "./handler-failure.js";
 import type { CommandMetrics } from "./inspection/command-metrics.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { CompiledCommand, Machine } from "./machine.js";
@@ -90,6 +91,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   /** Undefined if the machine replicates commands. */
   readonly database: Database | undefined;
   readonly evaluate: StateMachine["evaluate"];
+  readonly usesEvaluateHook = true;
   readonly evaluatesWhenFull = true;
   /** An embedded node sets it. Without it, applying a command reads no clock. */
   commandMetrics: Pick<CommandMetrics, "measure" | "record"> | undefined;
@@ -474,8 +476,10 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
         !hasFeature(this.#backend.ledger.format, "runtimeLimits"),
       );
     const message = reportFailure(this.#logger, { command: name, index }, reason);
-    const start = message.slice(0, MAX_MESSAGE_LENGTH);
-    return Outcome.failed + (hasFeature(this.#backend.ledger.format, "boundedOutcomes") ? start : message);
+    if (hasFeature(this.#backend.ledger.format, "boundedOutcomes"))
+      return Outcome.failed + message.slice(0, MAX_MESSAGE_LENGTH);
+    // The ledger of format 1 stores the message, so it must be the one that earlier versions stored.
+    return Outcome.failed + describeThrown(reason, messageOf);
   }
 
   #encodeResult(result: unknown): string {

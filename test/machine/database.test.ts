@@ -282,7 +282,11 @@ test.each<[string, (state: never, context: never) => unknown, string]>([
     "neither returned",
   ],
   ["a result that is not plain data", () => new URL("http://a/"), "plain data"],
-  ["too many writes", ({ rows }: Loose) => rows.put("big", "x".repeat(2 ** 21)), "an entry holds"],
+  [
+    "too many writes",
+    ({ rows }: Loose) => rows.put("big", "x".repeat(2 ** 21)),
+    "the smaller of nodeLimits.maxProposalBytes and transportLimits.maxMessageBytes",
+  ],
   ["an unknown option of range", ({ rows }: Loose) => rows.range({ prefx: "a" }), 'no option "prefx"'],
   ["a key that is too long", ({ rows }: Loose) => rows.put("k".repeat(2000), 1), "at most 1024 bytes"],
 ])("%s fails only its own call", async (_, mistake, message) => {

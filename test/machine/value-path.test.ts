@@ -1,0 +1,90 @@
+// Errors about a value name the property that has caused them.
+
+import { expect, test } from "vitest";
+import { z } from "zod";
+import { defineDatabase, defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import { testCluster } from "../../src/testing.js";
+import { messageOf } from "../../src/util/thrown.js";
+import { standalone } from "./support.js";
+
+function cyclic(): object {
+  const packet = { self: {}, callback() {} };
+  return Object.assign(packet, { self: packet });
+}
+
+test.each<[string, () => object]>([
+  ["packets[1].callback: a function", () => ({ packets: [{}, { callback() {} }] })],
+  ['links["a b"]: an instance of URL', () => ({ links: new Map([["a b", new URL("http://127.0.0.1/")]]) })],
+  ["marks[1]: a symbol", () => ({ marks: new Set([1, Symbol()]) })],
+  ["callback: a function", cyclic],
+])("%s is named in an input, a result, a state and a row", async (problem, create) => {
+  const inMemory = await standalone(
+    defineMachine({
+      initial: { kept: {} },
+      commands: {
+        take: { input: z.unknown(), apply() {} },
+        give: { apply: create },
+        keep: { apply: (state) => void Object.assign(state, { kept: create() }) },
+      },
+      queries: { give: create },
+    }),
+  );
+  const tables = { rows: table<number, object>() };
+  const durable = await standalone(
+    defineDurableMachine({ tables, commands: { put: { apply: ({ rows }) => rows.put(1, create()) } } }),
+  );
+  const machine = defineDatabase({
+    tables,
+    commands: {
+      take: { input: z.unknown(), apply() {} },
+      put: { apply: ({ rows }) => rows.put(1, create()) },
+    },
+  });
+  await using cluster = await testCluster({ machine, size: 1, logger: SILENT });
+  for (const call of [
+    () => inMemory.commands.take(create()),
+    () => inMemory.commands.give(),
+    () => inMemory.queries.give(),
+    () => durable.commands.put(),
+    () => cluster.node(1).commands.take(create()),
+    () => cluster.node(1).commands.put(),
+  ])
+    await expect(call()).rejects.toThrow(`${problem} is not plain data`);
+  await expect(inMemory.commands.keep()).rejects.toThrow(`kept.${problem} is not plain data`);
+});
+
+test("what reaches the state of a replicated machine lacks the path, as in earlier versions", async () => {
+  const machine = defineDurableMachine({
+    tables: { rows: table<number, object>() },
+    commands: {
+      put: { apply: ({ rows }) => rows.put(1, cyclic()) },
+      catching: {
+        apply({ rows }) {
+          try {
+            return rows.put(1, cyclic());
+          } catch (error) {
+            return messageOf(error);
+          }
+        },
+      },
+    },
+  });
+  expect(await (await standalone(machine)).commands.catching()).toMatch(/^a function is not plain data/);
+  // The ledger of format 1 stores the messages of failures.
+  const failure = await (await standalone(machine, { format: 1 })).commands.put().catch(messageOf);
+  expect(failure).toMatch(/(?<!callback): a function is not plain data/);
+});
+
+test.each<[string, unknown]>([
+  ["message", { ["k".repeat(2 ** 20)]: 1 }],
+  ["path", { counts: { ["k".repeat(2 ** 20)]: "one" } }],
+])("an error quotes only the ends of a long %s from the schema", async (_, value) => {
+  const input = z.unknown().pipe(z.strictObject({ counts: z.record(z.string(), z.number()).optional() }));
+  const { commands } = await standalone(
+    defineMachine({ initial: {}, commands: { take: { input, apply() {} } } }),
+  );
+  const message = await commands.take(value).then(String, messageOf);
+  expect(message).toContain("k…k");
+  expect(message.length).toBeLessThan(1_000);
+});
