@@ -228,6 +228,12 @@ export interface StateMachine {
     | undefined;
 
   /**
+   * Whether `evaluate` is that hook. Set it to false if the machine has a method of that name for a purpose of its own. Default: such
+   * a method is taken for the hook, and the node warns when it starts.
+   */
+  readonly usesEvaluateHook?: boolean | undefined;
+
+  /**
    * If true, a leader whose disk is full passes commands to `evaluate` instead of refusing them. That method must then refuse those
    * that add data: see `AppendPosition.mustNotGrow`. Default: false.
    */
