@@ -1,6 +1,5 @@
 // The retries of typed commands and setup entries. Applying one of them twice has no effect, so an unknown outcome is retried too.
 
-import { Admission } from "../../raft/routing/admission.js";
 import {
   type GroupWriteOptions,
   LocalRequest,
@@ -15,7 +14,6 @@ import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
 
 /** The way to the leader. A `LocalClient` is one. */
 export interface CommandRoute {
-  readonly admission: Admission;
   readonly retrier: Retrier;
   /** Makes one attempt. It may throw synchronously. */
   attempt(
@@ -29,7 +27,6 @@ export interface CommandRoute {
 export function routeOf(port: ReplicaPort): CommandRoute {
   const { node, clock } = port;
   return {
-    admission: new Admission(clock, port),
     retrier: new Retrier({ node, clock, maxWaiting: Number.POSITIVE_INFINITY, random: () => port.random() }),
     attempt: (command, request) =>
       port.write(command, { deadlineMs: request.requireTime(), signal: request.signal }),

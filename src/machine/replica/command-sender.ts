@@ -130,7 +130,7 @@ export class CommandSender {
     fingerprint?: string,
     pendingKey?: Promise<string>,
   ): Promise<unknown> {
-    const send = (): Promise<unknown> => {
+    return tryAsync(() => {
       const { machine } = this.versions;
       const ownKey = checkKey(options.idempotencyKey);
       const request = new NumberedCommand(this.port, options, this.#session, this.#sequence);
@@ -150,8 +150,7 @@ export class CommandSender {
       return request
         .waitFor(Promise.all([payload, earlier, pendingKey]), problem)
         .then((parts) => run(...parts));
-    };
-    return tryAsync(() => this.route.admission.run(options.deadlineMs, send));
+    });
   }
 
   #attempt(request: NumberedCommand, contents: Contents): Promise<unknown> {

@@ -8,8 +8,8 @@ import type { Clock, Logger } from "../runtime/ports.js";
 import type { RaftNode } from "../runtime/raft-node.js";
 import type { CallOptions } from "../runtime/requests/calls.js";
 import type { ProposeResult } from "../runtime/requests/proposals.js";
-import { Admission } from "./admission.js";
-import { codeOf, ServiceError } from "./errors.js";
+import { codeOf, ServiceError, ShuttingDown } from "./errors.js";
+import { ForwardQueue } from "./forward-queue.js";
 import type { Freshness, LeaderRouter, Write } from "./leader-router.js";
 import { type CallBudgetLimits, RoutedRequest } from "./request.js";
 import type { Retrier } from "./retrier.js";
@@ -53,7 +53,7 @@ export interface Proposal {
 
 export interface LocalClientOptions {
   readonly router: LeaderRouter;
-  readonly node: Pick<RaftNode, "propose"> & { countRefusal(): void };
+  readonly node: Pick<RaftNode, "propose" | "isLeader"> & { countRefusal(): void };
   readonly logger: Logger;
   /** Sends a proposal to another node. @throws LeaderError, `noLeader` if nothing was sent, or else `request.lost` */
   readonly forward: (address: string, proposal: Proposal, request: RoutedRequest) => Promise<ProposeResult>;
@@ -106,21 +106,21 @@ const NO_OPTIONS = {};
 
 export class LocalClient {
   readonly retrier: Retrier;
-  readonly admission: Admission;
+  readonly #forwarded: ForwardQueue;
 
   constructor(private readonly options: LocalClientOptions) {
-    const { retrier, clock, limits } = options.router;
+    const { retrier, clock } = options.router;
     this.retrier = retrier;
-    this.admission = new Admission(clock, limits, () => options.node.countRefusal());
+    this.#forwarded = new ForwardQueue(clock, () => options.node.countRefusal());
   }
 
   /** Proposes a command on the leader. It retries only while it is certain that the command was not applied. */
   write(command: Uint8Array, options: GroupWriteOptions = NO_OPTIONS): Promise<ProposeResult> {
-    const write = (): Promise<ProposeResult> => {
+    return tryAsync(() => {
       const request = new LocalWrite(this.options, options);
-      return this.options.router.write(request, this.#writeOf(command, request, options));
-    };
-    return tryAsync(() => this.admission.run(options.deadlineMs, write));
+      request.mayRetry = this.#mayForward(options);
+      return this.retrier.run(request, () => this.attempt(command, request, options));
+    });
   }
 
   /** Makes one attempt, for a caller that runs its own request in `retrier`. It may throw synchronously. */
@@ -129,7 +129,14 @@ export class LocalClient {
     request: RoutedRequest,
     options: GroupWriteOptions = NO_OPTIONS,
   ): Promise<ProposeResult> {
-    return this.options.router.attempt(request, this.#writeOf(command, request, options));
+    const { router, node } = this.options;
+    const write = this.#writeOf(command, request, options);
+    if (node.isLeader || !write.mayForward) return router.attempt(request, write);
+    // The leader may change while the command waits.
+    return this.#forwarded.run(request, () => {
+      if (this.retrier.isDrained) throw new ShuttingDown();
+      return router.attempt(request, write);
+    });
   }
 
   read<T>(reader: () => T | Promise<T>, options: StateReadOptions = NO_OPTIONS): Promise<T> {
@@ -144,12 +151,16 @@ export class LocalClient {
     });
   }
 
+  #mayForward({ alwaysForward }: GroupWriteOptions): boolean {
+    return this.options.router.forwards || alwaysForward === true;
+  }
+
   #writeOf(command: Uint8Array, request: RoutedRequest, options: GroupWriteOptions): Write<ProposeResult> {
-    const { router, node, forward } = this.options;
-    const { essential = false, alwaysForward } = options;
+    const { node, forward } = this.options;
+    const { essential = false } = options;
     const { signal, ending } = request;
     return {
-      mayForward: router.forwards || alwaysForward === true,
+      mayForward: this.#mayForward(options),
       here: () => node.propose(command, { essential, signal, ending, deadlineMs: request.requireTime() }),
       there: (address) => forward(address, { command, essential }, request),
     };

@@ -81,6 +81,9 @@ export class Retrier {
         }
       }
     } catch (error) {
+      // A caller that retries a refusal at once would otherwise never let the event loop turn.
+      if (error instanceof RaftNodeError && error.code === "inboxFull")
+        await new Promise<void>((resolve) => this.options.clock.soon(resolve));
       throw request.conclude(error);
     } finally {
       this.#inFlight -= 1;

@@ -406,7 +406,6 @@ export class Runtime implements NodeContext {
       appliedIndex: () => stateMachine.appliedIndex,
       committedIndex: () => this.#node.raft.log.committed,
       maxCommandBytes: () => this.#maxCommandBytes,
-      commandMs: () => this.#applier.commandMs,
       checkProposal: (command) => stateMachine.checkProposal?.(command),
       evaluate: stateMachine.evaluate && this.#grace.timed(stateMachine.evaluate.bind(stateMachine)),
       evaluatesWhenFull: stateMachine.evaluatesWhenFull,

@@ -3,7 +3,6 @@
 import { toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { ConfChangeTransition, ConfChangeV2Schema } from "../../../src/gen/eraftpb_pb.js";
-import type { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { change } from "../../support/conf-changes.js";
 import { codeOf, ELECTION_MS, Group, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
@@ -206,51 +205,11 @@ test("a CPU-bound state machine gets one command at a time, and a fast one many"
   await quick.group.stop();
 });
 
-test("a command that would be applied after its deadline is refused at once", async () => {
-  const { group, node, propose } = await computing(50);
-  await group.settled(Promise.all(propose(40)));
-  const waiting = propose(100);
-  expect(await codeOf(node.propose(bytesOf("late"), { deadlineMs: 4_000 }))).toBe("inboxFull");
-  waiting.push(...propose(1));
-  expect(await codeOf(node.propose(bytesOf("late for the default deadline")))).toBe("inboxFull");
-  const last = node.propose(bytesOf("in time"), { deadlineMs: 6_000 });
-  await group.settled(Promise.all([...waiting, last]));
-  await group.settled(node.propose(bytesOf("alone"), { deadlineMs: 100 }));
-  await group.stop();
-});
-
 test("a high cost per apply call does not cause a burst to be refused", async () => {
   const { group, propose } = await computing(0, 5);
   for (let nth = 0; nth < 20; nth += 1) await group.settled(Promise.all(propose(1)));
   const burst = Promise.all(propose(1_000, 1_000));
   await group.settled(burst);
   expect(await burst).toHaveLength(1_000);
-  await group.stop();
-});
-
-test("the cost estimate recovers after a slow period, even with smaller batches", async () => {
-  const { group, machine, propose } = await computing(0);
-  const apply = machine.apply.bind(machine);
-  let commandMs = 5;
-  machine.apply = async (commands, appliedIndex) => {
-    await new Promise<void>((resolve) => group.clock.after(commands.length * commandMs, resolve));
-    return apply(commands, appliedIndex);
-  };
-  const outcomes = async () => {
-    const burst = propose(1_000, 1_000).map((each) =>
-      each.then(
-        () => "applied",
-        ({ code }: RaftNodeError) => code,
-      ),
-    );
-    await group.settled(Promise.all(burst));
-    return new Set(await Promise.all(burst));
-  };
-  const ticks = (8_000 * commandMs) / TICK_MS;
-  await group.settled(Promise.all(propose(8_000)), 2 * ticks);
-  expect(await outcomes()).toContain("inboxFull");
-  commandMs = 0;
-  for (let nth = 0; nth < 10; nth += 1) await group.settled(Promise.all(propose(100)));
-  expect(await outcomes()).toEqual(new Set(["applied"]));
   await group.stop();
 });

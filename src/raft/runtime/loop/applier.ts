@@ -49,8 +49,6 @@ export interface ApplierParts {
   readonly guard?: ApplyGuard | undefined;
 }
 
-/** The number of recent `apply` calls whose minimum gives `commandMs`. */
-const RECENT_CALLS = 8;
 /** The batch size until the state machine's speed has been measured. */
 const FIRST_BATCH_ENTRIES = 16;
 /** The results of one call are in memory together, also on nodes where nobody waits for them. */
@@ -87,9 +85,6 @@ export class Applier {
   #snapshotIndex: LogIndex = 0n;
   /** The entries up to this index are left to a queued snapshot, because the guard holds one of them back. */
   #abandonedIndex: LogIndex = 0n;
-  /** The time per command in recent `apply` calls. */
-  readonly #recentCommandMs: number[] = [];
-  #commandMs = 0;
   #batchEntries: number;
   #operation: Operation | undefined;
   #applyStartedMs: number | undefined;
@@ -114,11 +109,6 @@ export class Applier {
     // Entries that arrive while the state machine is busy are merged into one batch.
     if (last?.kind === "entries") for (const entry of entries) last.entries.push(entry);
     else this.#take({ kind: "entries", entries: [...entries] });
-  }
-
-  /** The state machine's minimum time per command in recent calls, in milliseconds. */
-  get commandMs(): number {
-    return this.#commandMs;
   }
 
   /** When the `apply` call in flight started. */
@@ -327,7 +317,6 @@ export class Applier {
     const { stateMachine } = this.parts;
     const { clock } = this.context;
     if (upTo <= stateMachine.appliedIndex) return [];
-    const isFull = commands.length >= this.#batchEntries;
     const startedMs = clock.nowMs();
     this.#applyStartedMs = startedMs;
     this.#operation = { hangsAs: "applyHangs", progressMs: startedMs, isBulk: false };
@@ -337,7 +326,7 @@ export class Applier {
     if (commands.length > 0)
       this.#limitBatch((Array.isArray(applying) ? applying : commands).length, blockedMs);
     const ended = (results: Results): Results => {
-      this.#callEnded(startedMs, results.length, isFull);
+      this.#callEnded(startedMs);
       const expectedIndex = results.length === commands.length ? upTo : commands[results.length - 1]?.index;
       if (stateMachine.appliedIndex === expectedIndex) return results;
       throw new InvariantViolation(
@@ -356,7 +345,7 @@ export class Applier {
     return results;
   }
 
-  #callEnded(startedMs: number, commands: number, isFull: boolean): void {
+  #callEnded(startedMs: number): void {
     const { clock, metrics } = this.context;
     const nowMs = clock.nowMs();
     const durationMs = nowMs - startedMs;
@@ -365,8 +354,6 @@ export class Applier {
     this.parts.applyMonitor.ended(startedMs, nowMs);
     metrics.count("applyCalls");
     metrics.applyDuration.record(durationMs);
-    // A small batch mostly measures the overhead of a call, so it only gives an upper bound for the time per command.
-    if (isFull || durationMs < this.#commandMs * commands) this.#recordCommandMs(commands, durationMs);
   }
 
   /** Sizes batches to fit a slice, because the process is blocked while the state machine computes. */
@@ -377,13 +364,6 @@ export class Applier {
     } else if (2 * commands > this.#batchEntries) {
       this.#batchEntries = Math.min(2 * this.#batchEntries, this.parts.maxBatchEntries);
     }
-  }
-
-  #recordCommandMs(commands: number, durationMs: number): void {
-    this.#recentCommandMs.push(durationMs / commands);
-    if (this.#recentCommandMs.length <= RECENT_CALLS) return;
-    this.#recentCommandMs.shift();
-    this.#commandMs = Math.min(...this.#recentCommandMs);
   }
 
   async #applyConfChange(entry: Entry): Promise<void> {

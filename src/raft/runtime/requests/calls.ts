@@ -168,6 +168,11 @@ export class Calls {
   /** Rejects every pending call. */
   failAll(errorOf: CallErrorOf): void {
     this.failSome(errorOf);
+    this.stopTimer();
+  }
+
+  /** Cancels the timer, which would keep the process alive. No call may be pending. */
+  stopTimer(): void {
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
     this.#timerAtMs = Number.POSITIVE_INFINITY;

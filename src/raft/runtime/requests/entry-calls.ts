@@ -108,10 +108,6 @@ export class EntryCalls<C extends EntryWaiter> {
     if (!waiter.call.settled) this.#setAside.add(waiter);
   }
 
-  isSetAside(waiter: C): boolean {
-    return this.#setAside.has(waiter);
-  }
-
   /** Returns a call that was set aside to the front of the queue, behind those that were returned before it. */
   putBack(waiter: C): void {
     if (!this.#setAside.delete(waiter)) return;

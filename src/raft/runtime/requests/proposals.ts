@@ -11,6 +11,7 @@ import type { NodeContext } from "../node-context.js";
 import type { ProposalTrace, TraceProposal } from "../tracing.js";
 import { AppendWindow } from "./append-window.js";
 import type { Call, CallHooks, CallOptions, Calls } from "./calls.js";
+import { DeadlineMargin } from "./deadline-margin.js";
 import { EntryCalls } from "./entry-calls.js";
 import { type Evaluate, Evaluation } from "./evaluation.js";
 import { ProposalTraces } from "./proposal-traces.js";
@@ -24,12 +25,6 @@ const FULL_BATCH_WEIGHT = 64 * 1024;
 const ENTRY_WEIGHT = 512;
 /** A flush that has taken this long leaves the rest of the queue to the next cycle. */
 const MAX_FLUSH_MS = 10;
-/** Under overload, the front of the queue is always near its deadline. Without a margin, half of it would time out in the log. */
-const SHEDDING_MARGIN = 2;
-/** An overload is sustained once this many calls were too late, with new ones arriving in between. */
-const SUSTAINED_MISSES = 3;
-/** Deadlines that are passed on from clients vary a little. */
-const SIMILAR_DEADLINES = 1.25;
 
 /** The log index of an applied command, and the state machine's result for it. */
 export interface ProposeResult {
@@ -48,9 +43,6 @@ export interface ProposalsOptions {
   readonly maxPendingBytes: number;
   readonly maxCommandBytes: () => number;
   readonly batchBytes: number;
-  readonly defaultDeadlineMs: number;
-  /** The state machine's minimum time per command in recent calls. */
-  readonly commandMs: () => number;
   readonly appliedIndex: LogIndex;
   readonly traceProposal?: TraceProposal | undefined;
   /** Throws if the state machine refuses a command. */
@@ -65,6 +57,7 @@ class Proposal implements CallHooks {
   readonly call: Call<ProposeResult>;
   /** The position of the entry. Undefined while the proposal is queued, and so certainly not applied. */
   entryId: EntryId | undefined;
+  appendedMs = 0;
   trace: ProposalTrace | undefined;
   /** The data of the entry: the command, unless the state machine has evaluated it. */
   data: Uint8Array;
@@ -101,15 +94,7 @@ class Proposal implements CallHooks {
 export class Proposals {
   readonly #entries: EntryCalls<Proposal>;
   readonly #window: AppendWindow;
-  /** Whether the last flush has left proposals in the queue, and whether the overload is sustained. */
-  #backlog: "none" | "waiting" | "shedding" = "none";
-  /** How often calls were too late in this backlog. Those with no arrival in between count once. */
-  #misses = 0;
-  #hasArrivalSinceMiss = false;
-  /** Half a deadline after the last miss, or 0 if the leader has had spare capacity since. */
-  #overloadEndsMs = 0;
-  /** The longest deadline among those that were too late under sustained overload. */
-  #missedDeadlineMs = 0;
+  readonly #margin = new DeadlineMargin();
   #traces: ProposalTraces | undefined;
   #bytes = 0;
   #queuedWeight = 0;
@@ -143,16 +128,11 @@ export class Proposals {
     if (this.count >= maxPending || this.#bytes + data.length > maxPendingBytes) {
       throw this.#refusal(tooManyWaiting(this.count, "proposals"));
     }
-    this.#requireTime(callOptions);
-    // A leader that has run out of work is not overloaded, however recently it has refused a call.
-    if (this.#overloadEndsMs > 0 && this.#backlog === "none" && 2 * this.count < this.#window.size)
-      this.#overloadEndsMs = 0;
     const proposal = new Proposal(data, this, calls, callOptions);
     proposal.mustNotGrow = mustNotGrow;
     this.#bytes += data.length;
     this.#queuedWeight += ENTRY_WEIGHT + data.length;
     this.#entries.add(proposal);
-    this.#hasArrivalSinceMiss = true;
     this.#traces ??= traceProposal && new ProposalTraces(traceProposal);
     proposal.trace = this.#traces?.begin(data.length, proposal.call.promise);
     return proposal.call.promise;
@@ -164,6 +144,7 @@ export class Proposals {
    */
   flush(node: RawNode, isWindowed: boolean): void {
     this.#queuedWeight = 0;
+    this.#window.update(this.#margin.hasBacklog);
     if (this.#entries.queued > 0) {
       const { log } = node.raft;
       const startedMs = this.context.clock.nowMs();
@@ -176,16 +157,9 @@ export class Proposals {
         this.#propose(node, taken.slice(from, to));
         from = to;
       }
-      if (log.lastIndex() > lastIndex) this.#window.appended(log.lastIndex(), startedMs);
+      if (log.lastIndex() > lastIndex) this.#window.appended(log.lastIndex());
     }
-    if (this.#entries.queued === 0) this.#backlog = "none";
-    else if (this.#backlog === "none") {
-      this.#backlog = "waiting";
-      // Refusals can empty the queue for a moment, which does not end an overload.
-      if (this.context.clock.nowMs() < this.#overloadEndsMs) return;
-      this.#misses = 0;
-      this.#missedDeadlineMs = 0;
-    }
+    this.#margin.hasBacklog = this.#entries.queued > 0 || this.#window.isBehind;
   }
 
   /** The commit index has advanced. */
@@ -196,9 +170,8 @@ export class Proposals {
 
   /** The entries up to `index` are applied, which makes room in the window. */
   progressed(index: LogIndex): void {
-    const hasBacklog = this.#backlog !== "none";
-    this.#window.applied(index, hasBacklog);
-    if (hasBacklog) this.context.wake();
+    this.#window.applied(index);
+    if (this.#margin.hasBacklog && this.#entries.queued > 0) this.context.wake();
   }
 
   leaderChanged(): void {
@@ -231,25 +204,6 @@ export class Proposals {
     this.#entries.giveUp((index) => index > persisted, problem);
   }
 
-  /**
-   * Rejects a proposal that would certainly be applied after its deadline. Its caller then knows the outcome, and it delays no
-   * other call.
-   */
-  #requireTime(callOptions: ProposeOptions | undefined): void {
-    const deadlineMs = callOptions?.deadlineMs ?? this.options.defaultDeadlineMs;
-    // Only under overload does the window measure the node's full speed.
-    const entryMs = this.#backlog === "shedding" ? this.#window.entryMs : 0;
-    const waitMs = Math.round(this.count * Math.max(this.options.commandMs(), entryMs));
-    // An invalid deadline is rejected later, with a specific error.
-    if (!(deadlineMs > 0) || waitMs <= deadlineMs) return;
-    throw this.#refusal(
-      overloaded(
-        `the state machine needs about ${waitMs} ms for the ${this.count} queued proposals, and this one has a ` +
-          `deadline of ${Math.round(deadlineMs)} ms`,
-      ),
-    );
-  }
-
   /** Takes the proposals to append now from the queue, and refuses those that have waited too long to be applied in time. */
   #take(
     unapplied: number,
@@ -257,26 +211,19 @@ export class Proposals {
     startedMs: number,
     evaluation: Evaluation | undefined,
   ): readonly Proposal[] {
-    const size = isWindowed ? this.#window.size : Number.POSITIVE_INFINITY;
-    let ahead = unapplied;
+    const size = isWindowed ? this.#window.size(this.#margin.isOverloaded) : Number.POSITIVE_INFINITY;
     let hasBegun = false;
-    if (ahead >= size) return [];
-    const fillsWindow = ahead + this.#entries.queued > size;
     const taken: Proposal[] = [];
     this.#entries.removeWhile((proposal) => {
-      if (ahead >= size || evaluation?.isOpen === false) return false;
+      if (evaluation?.isOpen === false) return false;
       const nowMs = this.context.clock.nowMs();
       if (hasBegun && nowMs - startedMs >= MAX_FLUSH_MS) {
         this.context.wake();
         return false;
       }
-      if (
-        this.#backlog !== "none" &&
-        this.#isLate(proposal, this.#window.latencyMs(ahead, fillsWindow), nowMs)
-      )
-        this.#shed(proposal, nowMs);
-      else if (evaluation === undefined || this.#evaluate(proposal, evaluation))
-        ahead = unapplied + taken.push(proposal);
+      if (this.#isTooLate(proposal.call, nowMs)) this.#refuse(proposal.call, nowMs);
+      else if (unapplied + taken.length >= size) return false;
+      else if (evaluation === undefined || this.#evaluate(proposal, evaluation)) taken.push(proposal);
       hasBegun = true;
       return true;
     });
@@ -298,30 +245,16 @@ export class Proposals {
     return isBytes(result);
   }
 
-  #isLate({ call }: Proposal, latencyMs: number, nowMs: number): boolean {
-    const remainingMs = call.deadlineAtMs - nowMs;
-    if (call.deadlineAtMs - call.startedMs > SIMILAR_DEADLINES * this.#missedDeadlineMs)
-      return remainingMs < latencyMs;
-    // Calls like those that were late get half of their time for the queue. Remote callers need the rest for the way here and back.
-    return remainingMs < Math.max(SHEDDING_MARGIN * latencyMs, nowMs - call.startedMs);
+  #isTooLate({ startedMs, deadlineAtMs }: Call<ProposeResult>, nowMs: number): boolean {
+    // A remote caller needs about another round trip for the way here and back.
+    const remainingMs = deadlineAtMs - nowMs - this.#window.commitMs;
+    return this.#margin.refuses(remainingMs, deadlineAtMs - startedMs, this.#window.spanMs(true));
   }
 
-  #missed({ deadlineAtMs, startedMs }: Call<ProposeResult>): void {
-    if (this.#hasArrivalSinceMiss) this.#misses += 1;
-    this.#hasArrivalSinceMiss = false;
-    this.#overloadEndsMs = this.context.clock.nowMs() + (deadlineAtMs - startedMs) / 2;
-    if (this.#misses < SUSTAINED_MISSES) return;
-    this.#backlog = "shedding";
-    // A call that was only refused for being like those does not extend the rule to longer deadlines.
-    if (deadlineAtMs - startedMs > SIMILAR_DEADLINES * this.#missedDeadlineMs)
-      this.#missedDeadlineMs = deadlineAtMs - startedMs;
-  }
-
-  #shed({ call }: Proposal, nowMs: number): void {
+  #refuse(call: Call<ProposeResult>, nowMs: number): void {
     const waitedMs = Math.round(nowMs - call.startedMs);
     const problem = `the leader is overloaded: after ${waitedMs} ms in its queue, the command would miss its deadline`;
     call.reject(this.#refusal(overloaded(problem)));
-    this.#missed(call);
   }
 
   #refusal(error: RaftNodeError): RaftNodeError {
@@ -365,18 +298,18 @@ export class Proposals {
       return;
     }
     const { term } = last;
+    const nowMs = this.context.clock.nowMs();
     let index = last.index - BigInt(batch.length);
     for (const proposal of batch) {
       index += 1n;
+      proposal.appendedMs = nowMs;
       this.#entries.appended(proposal, { index, term });
       if (proposal.trace !== undefined) this.#traces?.appended(proposal.trace, { index, term });
     }
   }
 
   /** Called by the proposal itself. */
-  expired(proposal: Proposal): RaftNodeError | undefined {
-    const { call, entryId } = proposal;
-    if (this.#backlog !== "none" && !this.#entries.isSetAside(proposal)) this.#missed(call);
+  expired({ entryId }: Proposal): RaftNodeError | undefined {
     if (entryId === undefined || (this.context.isLeader && this.context.term === entryId.term))
       return undefined;
     return new RaftNodeError(
@@ -394,6 +327,9 @@ export class Proposals {
   ended(proposal: Proposal): void {
     this.#bytes -= proposal.command.length;
     this.#entries.ended(proposal);
+    if (proposal.entryId === undefined) return;
+    const nowMs = this.context.clock.nowMs();
+    this.#margin.ended(proposal.appendedMs, nowMs, nowMs >= proposal.call.deadlineAtMs);
   }
 }
 

@@ -16,8 +16,6 @@ export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex
   readonly settings: NodeSettings;
   /** The size of the largest command that can be sent to all members. */
   readonly maxCommandBytes: () => number;
-  /** The state machine's minimum time per command in recent calls. */
-  readonly commandMs: () => number;
   /** See `StateMachine.checkProposal`. */
   readonly checkProposal?: (command: Uint8Array) => void;
   /** See `StateMachine.evaluate`. */
@@ -34,15 +32,13 @@ export class Requests {
   readonly leaderWaits: LeaderWaits;
 
   constructor(context: NodeContext, options: RequestsOptions) {
-    const { id, settings, appliedIndex, committedIndex, maxCommandBytes, commandMs } = options;
+    const { id, settings, appliedIndex, committedIndex, maxCommandBytes } = options;
     const { limits, electionTimeoutMs, tickIntervalMs, leaseMs, randomInt } = settings;
     this.proposals = new Proposals(context, {
       maxPending: limits.maxPendingProposals,
       maxPendingBytes: limits.maxPendingProposalBytes,
       maxCommandBytes,
       batchBytes: limits.proposalBatchBytes,
-      defaultDeadlineMs: limits.defaultDeadlineMs,
-      commandMs,
       appliedIndex: appliedIndex(),
       check: options.checkProposal,
       evaluate: options.evaluate,

@@ -294,7 +294,7 @@ describe("command duration", () => {
       await clock.settle();
       return machine.batches;
     };
-    return { applier, apply };
+    return { apply };
   }
 
   test("limits a batch to 10 ms, and grows it again when commands are fast", async () => {
@@ -332,20 +332,5 @@ describe("command duration", () => {
     const { apply } = timed(1_000);
     for (let calls = 0; calls < 5; calls += 1) await apply(2, 0);
     expect(await apply(20, 0)).toEqual([16, 4]);
-  });
-
-  test("commandMs is the minimum of the last eight calls, and 0 at first", async () => {
-    const { applier, apply } = timed(1);
-    const known: number[] = [];
-    for (const [calls, commandMs] of [
-      [8, 4],
-      [1, 2],
-      [7, 6],
-      [1, 6],
-    ] as const) {
-      await apply(calls, commandMs);
-      known.push(applier.commandMs);
-    }
-    expect(known).toEqual([0, 2, 2, 6]);
   });
 });

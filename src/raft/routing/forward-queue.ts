@@ -1,0 +1,98 @@
+// Limits the commands that a node has in flight to the leader. The others wait here, in order, where their deadlines are known and a
+// failure is certain. In a full stream they would wait unseen, and time out with an unknown outcome.
+
+import { RingMap } from "../../util/ring-map.js";
+import { tryAsync } from "../../util/try-async.js";
+import type { Clock } from "../runtime/ports.js";
+import { type Call, Calls } from "../runtime/requests/calls.js";
+import { DeadlineMargin } from "../runtime/requests/deadline-margin.js";
+import { overloaded, tooManyWaiting } from "../runtime/requests/request-errors.js";
+import type { RoutedRequest } from "./request.js";
+
+/** Below the 1,024 calls that the leader serves at once on a shared stream. */
+const MAX_IN_FLIGHT = 1_000;
+const MAX_WAITING = 100_000;
+
+interface Waiter {
+  readonly request: RoutedRequest;
+  /** Resolves when the request may be sent. */
+  readonly call: Call<void>;
+}
+
+export class ForwardQueue {
+  readonly #calls: Calls;
+  readonly #margin = new DeadlineMargin();
+  /** The keys are consecutive from `#front` to `#back`, except for calls that have ended. */
+  readonly #waiting = new RingMap<Waiter>(MAX_WAITING);
+  #front = 0;
+  #back = 0;
+  #inFlight = 0;
+
+  constructor(
+    private readonly clock: Clock,
+    private readonly onRefusal: () => void,
+  ) {
+    this.#calls = new Calls(clock, Number.POSITIVE_INFINITY, { count() {} });
+  }
+
+  /** Calls `send` when it is the request's turn. It may throw synchronously. */
+  run<T>(request: RoutedRequest, send: () => Promise<T>): Promise<T> {
+    if (this.#inFlight === MAX_IN_FLIGHT) return this.#wait(request).then(() => this.#send(request, send));
+    this.#inFlight += 1;
+    return this.#send(request, send);
+  }
+
+  #wait(request: RoutedRequest): Promise<void> {
+    if (this.#waiting.size === MAX_WAITING) {
+      this.onRefusal();
+      throw tooManyWaiting(MAX_WAITING, "commands for the leader");
+    }
+    const { signal, ending } = request;
+    const key = this.#back;
+    const call = this.#calls.open<void>(
+      "wait",
+      { signal, ending, deadlineMs: request.requireTime() },
+      {
+        outcome: () => "the command was not sent to the leader yet and will not be",
+        isNotApplied: () => true,
+        ended: () => this.#waiting.delete(key),
+      },
+    );
+    this.#waiting.set(key, { request, call });
+    this.#back += 1;
+    this.#margin.hasBacklog = true;
+    return call.promise;
+  }
+
+  #send<T>(request: RoutedRequest, send: () => Promise<T>): Promise<T> {
+    const sentMs = this.clock.nowMs();
+    const response = tryAsync(send);
+    const ended = (): void => {
+      this.#margin.ended(sentMs, this.clock.nowMs(), request.remainingMs <= 0);
+      this.#inFlight -= 1;
+      this.#advance();
+    };
+    response.then(ended, ended);
+    return response;
+  }
+
+  /** Gives the free place to the first call that can still finish, and refuses those before it. */
+  #advance(): void {
+    if (this.#front === this.#back) return;
+    for (; this.#front < this.#back && this.#inFlight < MAX_IN_FLIGHT; this.#front += 1) {
+      const waiter = this.#waiting.get(this.#front);
+      if (waiter === undefined) continue;
+      const { request, call } = waiter;
+      if (this.#margin.refuses(request.remainingMs, request.deadlineMs)) {
+        this.onRefusal();
+        call.reject(overloaded("the leader is overloaded: the command has waited too long to be sent"));
+      } else {
+        this.#inFlight += 1;
+        call.resolve();
+      }
+    }
+    if (this.#front < this.#back) return;
+    this.#margin.hasBacklog = false;
+    this.#calls.stopTimer();
+  }
+}

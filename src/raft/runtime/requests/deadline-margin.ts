@@ -1,0 +1,41 @@
+// Decides whether the call at the front of a queue has too little time left to finish. Nothing is refused until a call that left the
+// queue has really missed its deadline, so a backlog that fits loses nothing. Refusals are not recorded, and cause no others.
+
+import { Latency } from "../../../util/latency.js";
+
+/** Under overload, a call must be able to finish with this share of its deadline to spare. */
+const SPARE_SHARE = 0.1;
+
+export class DeadlineMargin {
+  /** The time from leaving the queue to the end of a call. */
+  readonly #latency = new Latency();
+  #hasBacklog = false;
+  #isOverloaded = false;
+
+  /** Whether calls are waiting. The owner of the queue keeps it up to date. */
+  get hasBacklog(): boolean {
+    return this.#hasBacklog;
+  }
+
+  set hasBacklog(hasBacklog: boolean) {
+    this.#hasBacklog = hasBacklog;
+    this.#isOverloaded &&= hasBacklog;
+  }
+
+  /** Whether a call has missed its deadline in the current backlog. */
+  get isOverloaded(): boolean {
+    return this.#isOverloaded;
+  }
+
+  /** @param maxLatencyMs how long a call can take from now on, if the last ones had a longer way */
+  refuses(remainingMs: number, deadlineMs: number, maxLatencyMs = Number.POSITIVE_INFINITY): boolean {
+    const neededMs = Math.min(this.#latency.ms, maxLatencyMs) + SPARE_SHARE * deadlineMs;
+    return this.#isOverloaded && remainingMs < neededMs;
+  }
+
+  /** Records the end of a call that left the queue at `sentMs`. */
+  ended(sentMs: number, nowMs: number, hasMissed: boolean): void {
+    this.#latency.record(sentMs, nowMs);
+    this.#isOverloaded ||= hasMissed && this.#hasBacklog;
+  }
+}
