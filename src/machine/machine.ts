@@ -1,9 +1,11 @@
 // A checked machine definition. It holds no state, so any number of nodes and groups can share it.
 
+import type { DescMessage } from "@bufbuild/protobuf";
 import { plainOptions } from "../raft/core/plain-options.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
 import type { StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";
+import { requestCodec } from "./database/request-input.js";
 import type { DatabaseSchema } from "./database/schema.js";
 import { decodeWrites } from "./database/writes-entry.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
@@ -21,6 +23,8 @@ export interface CompiledCommand {
   readonly input: InputCodec;
   /** Validates the input. It is the same as `input`, except in a database, where the leader uses it. */
   readonly schema: InputCodec;
+  /** It is set if the schema is that of a protobuf message. */
+  readonly message?: DescMessage | undefined;
   readonly apply: (state: unknown, input: unknown, context: CommandContext) => unknown;
 }
 
@@ -206,11 +210,13 @@ function compile(
     );
   }
   const schema = inputCodec(name, input);
+  const message = input === undefined || "~standard" in input ? undefined : input;
   return {
     name,
     since: integerIn(since, earliest, MAX_VERSION, `${path}.since`),
-    input: isOfDatabase ? unvalidatedCodec(name) : schema,
+    input: isOfDatabase ? requestCodec(name, message) : schema,
     schema,
+    message,
     apply,
   };
 }

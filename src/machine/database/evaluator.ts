@@ -17,6 +17,7 @@ import { decodeValue, encodeValue } from "../plain-data.js";
 import { openDatabaseTables } from "./database-table.js";
 import { addsData, DatabaseFull } from "./full-disk.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
+import { parseRequest } from "./request-input.js";
 import { runHandler } from "./run-handler.js";
 import type { DatabaseSchema } from "./schema.js";
 import type { SlowHandlers } from "./slow-handlers.js";
@@ -193,14 +194,14 @@ export class Evaluator {
 }
 
 /** It neither throws nor rejects. */
-function validate({ schema }: CompiledCommand, payload: Buffer): Validation | Promise<Validation> {
+function validate(command: CompiledCommand, payload: Buffer): Validation | Promise<Validation> {
   const valid = (encoded: Payload): Validation => {
     if (typeof encoded === "string") return { input: decodeValue(encoded), text: encoded };
-    const input = schema.decode(Buffer.from(encoded));
-    return { input, text: encodeValue(input) };
+    const input = command.schema.decode(Buffer.from(encoded));
+    return { input, text: encodeValue(input, { acceptsDefaults: true }) };
   };
   try {
-    const encoded = schema.encode(decodeValue(payload.toString()));
+    const encoded = parseRequest(command, payload);
     return encoded instanceof Promise
       ? encoded.then(valid).catch((error: unknown) => ({ error }))
       : valid(encoded);

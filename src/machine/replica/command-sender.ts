@@ -9,6 +9,7 @@ import type { WriteOutcome } from "../../raft/runtime/outcomes.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import { currentContext } from "../../util/async-context.js";
 import { tryAsync } from "../../util/try-async.js";
+import { withoutBinary } from "../database/request-input.js";
 import {
   type CommandId,
   encodeCommand,
@@ -175,7 +176,14 @@ export class CommandSender {
     );
     const entry = encodeCommand(id, setup.nowMs(), contents.key, name, payload);
     versions.database?.setCaller(entry, currentContext());
-    return this.route.attempt(entry, request).then((applied) => this.#resultOf(request, name, applied));
+    return this.route.attempt(entry, request).then(
+      (applied) => this.#resultOf(request, name, applied),
+      (error: unknown) => {
+        const shorter = request.failureOf(error)?.reason === "tooLarge" ? withoutBinary(payload) : undefined;
+        if (shorter === undefined) throw error;
+        return this.#propose(request, { ...contents, payload: shorter });
+      },
+    );
   }
 
   /** @throws RaftNodeError `proposalDropped` if the entry had no effect, and the command has to be sent again */

@@ -1,0 +1,93 @@
+// The input of a command on its way to the leader, which validates it and may run another release. docs/file-formats.md describes
+// the text.
+
+import { create, type DescField, type DescMessage } from "@bufbuild/protobuf";
+import { encodePlain, type InputCodec, type Payload, unvalidatedCodec } from "../input.js";
+import { withOwnDefaults } from "../message-defaults.js";
+import { type Fields, isObject, kindOf } from "../object-kinds.js";
+import { decodeValue } from "../plain-data.js";
+import { encodeMessageInput } from "../protobuf-input.js";
+
+/** Protobuf identifies fields by number, so a message also travels in binary. Version 0.4.0 ignores that, and reads the names. */
+const BINARY_START = '{"$":"object","protobuf":"';
+/** The ledger takes a request for a retry if its text is the output that a schema has produced before. No output ends like this. */
+const END = " ";
+
+export function requestCodec(command: string, message: DescMessage | undefined): InputCodec {
+  return {
+    ...unvalidatedCodec(command),
+    encode(input) {
+      const text = (message && messageText(command, message, input)) ?? encodePlain(command, input);
+      return (text === "" ? '{"$":"undefined"}' : text) + END;
+    },
+  };
+}
+
+/** Returns undefined if this release's schema refuses the input. The leader's may still accept it. */
+function messageText(command: string, schema: DescMessage, input: unknown): string | undefined {
+  try {
+    if (!hasFields(input)) return undefined;
+    const binary = Buffer.from(encodeMessageInput(schema, Object(rebuilt(schema, input, toMessage))));
+    const fields = Object.entries(Object(rebuilt(schema, input, (_, fields) => fields)));
+    return `${BINARY_START}${binary.toString("base64")}","v":${encodePlain(command, fields.flat())}}`;
+  } catch {
+    return undefined;
+  }
+}
+
+/** Returns a shorter request that has only the names of its fields, or undefined if it has no binary form. */
+export function withoutBinary(request: Payload): string | undefined {
+  if (typeof request !== "string" || !request.startsWith(BINARY_START)) return undefined;
+  return `{"$":"object"${request.slice(request.indexOf('"', BINARY_START.length) + 1)}`;
+}
+
+/** Returns what the schema of this release makes of a request. @throws RaftNodeError `invalidArgument` */
+export function parseRequest(
+  { schema, message }: { readonly schema: InputCodec; readonly message?: DescMessage | undefined },
+  request: Buffer,
+): Payload | Promise<Payload> {
+  const text = request.toString();
+  if (message === undefined) return schema.encode(decodeValue(text));
+  if (!text.startsWith(BINARY_START)) return schema.encode(rebuilt(message, decodeValue(text), toMessage));
+  return Buffer.from(text.slice(BINARY_START.length, text.indexOf('"', BINARY_START.length)), "base64");
+}
+
+type Build = (schema: DescMessage, fields: Fields) => unknown;
+
+function toMessage(schema: DescMessage, fields: Fields): unknown {
+  return Object.assign(create(schema, fields), fields["$unknown"] ? { $unknown: fields["$unknown"] } : {});
+}
+
+/**
+ * Builds each message anew from the fields that are set. protobuf-es takes an object with a `$typeName` for complete, although it
+ * may come from a release that lacks a field.
+ */
+function rebuilt(schema: DescMessage | undefined, value: unknown, build: Build): unknown {
+  if (schema === undefined || !hasFields(value)) return value;
+  const { $typeName: _, ...fields }: Fields = { ...value };
+  for (const field of schema.fields) {
+    if (field.message === undefined || isJsonObject(field)) continue;
+    const name = field.oneof?.localName ?? field.localName;
+    const content = fields[name];
+    if (!isObject(content)) continue;
+    const each = (item: unknown): unknown => rebuilt(field.message, item, build);
+    if (field.oneof !== undefined) {
+      const { case: chosen, value: item }: Fields = { ...content };
+      if (chosen === field.localName) fields[name] = { case: chosen, value: each(item) };
+    } else if (field.fieldKind === "message") fields[name] = each(content);
+    else if (Array.isArray(content)) fields[name] = content.map(each);
+    else if (kindOf(content) === "object")
+      fields[name] = Object.fromEntries(Object.entries(content).map(([key, item]) => [key, each(item)]));
+  }
+  return build(schema, fields);
+}
+
+/** @throws TypeError if the value is neither a message nor plain data */
+function hasFields(value: unknown): value is object {
+  return isObject(value) && kindOf(withOwnDefaults(value)) === "object";
+}
+
+/** protobuf-es represents such a field as JSON, not as a message. */
+function isJsonObject({ message, parent }: DescField): boolean {
+  return message?.typeName === "google.protobuf.Struct" && parent.typeName !== "google.protobuf.Value";
+}
