@@ -7,10 +7,11 @@ import { z } from "zod";
 import { retry } from "../../examples/retry.js";
 import { encodeCommand } from "../../src/machine/entry-format.js";
 import { fingerprintOfInput } from "../../src/machine/fingerprint.js";
-import { defineMachine } from "../../src/machine/index.js";
+import { defineDatabase, defineMachine, type Machine } from "../../src/machine/index.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../src/raft/runtime/outcomes.js";
 import { commandOptions } from "../../src/server/command-options.js";
+import { testCluster } from "../../src/testing.js";
 import { propertyRuns } from "../support/property.js";
 import { copyState, standalone } from "./support.js";
 
@@ -70,6 +71,42 @@ test("a retry matches a key for which an earlier version has hashed the parsed i
     ),
   );
   expect(await commands.pay({ b: 2, a: 1 }, KEY)).toBe(1);
+});
+
+const toCents = z.number().transform((amount) => 100 * amount);
+
+describe.each(["database", "machine"])("in a %s", (kind) => {
+  const start = (input: z.ZodType) => {
+    const commands = { pay: { input, apply: (_: unknown, item: unknown) => item } };
+    const machine: Machine =
+      kind === "database"
+        ? defineDatabase({ tables: {}, commands })
+        : defineMachine({ initial: () => ({}), commands });
+    return testCluster({ machine, size: 1 });
+  };
+
+  test.each<[z.ZodType, unknown, unknown]>([
+    [toCents, 1, 100],
+    [toCents, 100, 1],
+    [z.object({ amount: toCents }), { amount: 1 }, { amount: 100 }],
+    [z.object({ amount: toCents }), { amount: 100 }, { amount: 1 }],
+    [z.unknown().transform((value) => (value === undefined ? 1 : undefined)), 1, undefined],
+  ])(
+    "a key is refused for an input that only equals the other's parsed form (case %#)",
+    async (schema, first, second) => {
+      await using cluster = await start(schema);
+      const { pay = expect.fail() } = cluster.node(1).commands;
+      const result = await pay(first, KEY);
+      await expect(pay(second, KEY)).rejects.toMatchObject({ code: "invalidArgument" });
+      expect(await pay(first, KEY)).toEqual(result);
+    },
+  );
+
+  test("a retry may spell out a default", async () => {
+    await using cluster = await start(euros.extend({ fee: z.number().default(2) }));
+    const { pay = expect.fail() } = cluster.node(1).commands;
+    expect(await pay({ euros: 1 }, KEY)).toEqual(await pay({ euros: 1, fee: 2 }, KEY));
+  });
 });
 
 test("a failure says that nothing was applied only if the ledger lacks the key", async () => {

@@ -5,7 +5,7 @@ import { plainOptions } from "../../raft/core/plain-options.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { fingerprintOfBytes, fingerprintOfInput } from "../fingerprint.js";
 import { hasFeature } from "../formats.js";
-import type { Payload } from "../input.js";
+import { encodePlain, type Payload } from "../input.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
 import { copyValue } from "../plain-data.js";
@@ -106,13 +106,30 @@ export class KeyedCommands {
   /** Earlier versions of the library have recorded only the hashes of what their schema produced. */
   async #isRetryOf(first: KeyedOutcome, { command: { name }, input, fingerprint }: Passed): Promise<boolean> {
     const known = first.fingerprint.split(",");
-    if (fingerprint !== undefined && known.includes(fingerprint)) return true;
-    const hashes: (string | undefined)[] = [];
-    for (const [{ commands }, payload] of await payloadsOf(this.stateMachine.machine, name, input)) {
-      const command = commands.get(name);
-      hashes.push(fingerprintOfBytes(name, payload), command && fingerprintOfParsed(command, payload));
+    const [ofParsed, ofPassed] = [known[0], known.at(-1)];
+    if (fingerprint === ofPassed) return true;
+    for (const [definition, payload] of await payloadsOf(this.stateMachine.machine, name, input)) {
+      const command = definition.commands.get(name);
+      if (command === undefined) continue;
+      // The payload of a database has not been parsed yet.
+      if (!definition.isDatabase && fingerprintOfBytes(name, payload) === ofParsed) return true;
+      const value = definition.isDatabase ? input : command.input.decode(Buffer.from(payload));
+      const isMatch = definition.isDatabase
+        ? fingerprintOfBytes(name, encodePlain(name, input)) === ofParsed
+        : fingerprintOfParsed(command, payload) === ofPassed;
+      // One call's input equals what the schema has made of the other's. That is a coincidence if the schema would change it again.
+      if (isMatch && (await isUnchangedBy(command, value))) return true;
     }
-    return known.some((hash) => hashes.includes(hash));
+    return false;
+  }
+}
+
+async function isUnchangedBy({ name, schema }: CompiledCommand, value: unknown): Promise<boolean> {
+  try {
+    const parsed = schema.decode(Buffer.from(await schema.encode(value)));
+    return fingerprintOfInput(name, parsed) === fingerprintOfInput(name, value);
+  } catch {
+    return false;
   }
 }
 
