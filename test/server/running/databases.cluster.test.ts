@@ -296,6 +296,15 @@ test("a folder of format 5 keeps its index, and its backfill continues where it 
   expect(seen).toEqual([true, true, true, undefined]);
 });
 
+test("status and doctor name an unfinished backfill that the release does not declare", async () => {
+  const nodes = await nodesOf(1);
+  await nodes.embed(1, withoutIndex, { dataDir: releasedFolder(5, "paused-backfill") });
+  await expect
+    .poll(() => nodes.output("doctor"))
+    .toMatch(/^warning .*see: waiting, 1 row visited; node 1 has not declared it/m);
+  expect(await nodes.output("status")).toMatch(/^backfill see +waiting/m);
+});
+
 test("a follower that forwards no commands still gets its index, and keeps it when it is recovered alone", async () => {
   const nodes = await nodesOf(3);
   const options = { members: nodes.members, forwarding: "refuse" };
