@@ -1,5 +1,5 @@
-// The change feeds of one replica. Feeds wait for their share of the event loop, and that must not cost them a change: the history
-// grows for them, and then commands wait. Commands never wait for a consumer that is not asking for a change.
+// The change feeds of one replica. Feeds wait for their share of the event loop, so the history grows for them, and then commands
+// wait. They wait only for a consumer that asks for a change, and only while no call is in danger of failing.
 
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
@@ -18,12 +18,14 @@ export interface OpenFeed {
 
 /** Commands wait for a feed that asks and is behind by this multiple of the history's limits. */
 const MAX_ASKING_LAG = 4;
-/** The history keeps this multiple of its limits for a delayed feed, so that its consumer can still pause. */
+/** The history keeps this multiple of its limits for a delayed feed, so that it survives a pause or urgent commands. */
 const MAX_DELAYED_LAG = 8;
 
 export class OpenFeeds {
   /** How often commands have waited. */
   waits = 0;
+  /** Whether the node has calls that cannot wait any longer. */
+  isUrgent = (): boolean => false;
   readonly #feeds = new Set<OpenFeed>();
 
   /** @param state has a new history after a migration */
@@ -43,6 +45,10 @@ export class OpenFeeds {
     const { history, clock } = this.state;
     const asking = this.#oldest("isAsking");
     if (asking === undefined || !history.exceedsLimits(MAX_ASKING_LAG, asking)) return undefined;
+    if (this.isUrgent()) {
+      history.trim(MAX_DELAYED_LAG, undefined);
+      return undefined;
+    }
     this.waits += 1;
     this.publish();
     return Lane.of(clock, "feeds").next();

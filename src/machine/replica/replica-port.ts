@@ -21,7 +21,10 @@ export interface ReplicaPort {
     RaftNode,
     "isLeader" | "term" | "commit" | "failure" | "fatal" | "stopped" | "readIndex" | "on"
   > &
-    Partial<Pick<RaftNode, "isQuarantined">>;
+    Partial<Pick<RaftNode, "isQuarantined">> & {
+      /** @internal */
+      readonly hasUrgentCalls?: boolean;
+    };
   readonly clock: Clock;
   readonly logger: Logger;
   readonly defaultDeadlineMs: number;

@@ -126,6 +126,7 @@ export function routedReplica(
   route: CommandRoute,
 ): Replica & DatabaseMethods<Machine> {
   const { machine, database } = stateMachine;
+  stateMachine.feeds.isUrgent = () => port.node.hasUrgentCalls === true;
   const setup = new GroupSetup(stateMachine, port, route);
   const sender = new CommandSender(port, route, setup, stateMachine);
   const keyed = new KeyedCommands(sender, stateMachine, port);

@@ -17,6 +17,8 @@ export interface NodeContext {
   readonly space: SpaceState;
   /** Schedules a cycle after the pending events have been handled. */
   wake(): void;
+  /** Runs a cycle now. It must not be called from within one. */
+  runCycle(): void;
   /** Fails the node. It acknowledges nothing afterwards and only waits to be stopped. */
   fail(cause: unknown): void;
 }

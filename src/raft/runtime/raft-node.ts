@@ -234,6 +234,12 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.metrics.view();
   }
 
+  /** @internal Whether a command or read has used half of its deadline, or their queue is half full. */
+  get hasUrgentCalls(): boolean {
+    const { calls, requests } = this.#runtime;
+    return requests.proposals.isHalfFull || requests.reads.isHalfFull || calls.hasUsedHalfOfDeadline;
+  }
+
   /** @internal Counts a command that was refused because of overload before it reached `propose`. */
   countRefusal(): void {
     this.#runtime.metrics.count("proposalsRefused");

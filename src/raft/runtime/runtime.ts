@@ -574,6 +574,10 @@ export class Runtime implements NodeContext {
 
   readonly #cycle = (): void => {
     this.#scheduled = false;
+    this.runCycle();
+  };
+
+  runCycle(): void {
     if (this.#ended) return;
     try {
       // A sleeping node has no ticks. Slow work wakes it, but a quarantine and a recovery do not.
@@ -586,7 +590,7 @@ export class Runtime implements NodeContext {
     } catch (error) {
       this.fail(error);
     }
-  };
+  }
 
   #checkHealth(): void {
     const isBehind = this.#health.check();

@@ -41,6 +41,7 @@ interface TrackedRequest {
   /** Increases with every call. */
   readonly id: number;
   readonly kind: CallKind;
+  readonly startedMs: number;
   readonly deadlineAtMs: number;
   /** See `CallHooks`. */
   readonly isNotApplied: boolean;
@@ -126,6 +127,14 @@ export class Calls {
 
   get isEmpty(): boolean {
     return this.#open.size === 0;
+  }
+
+  /** Whether that is true of any call that may wait for `apply`. */
+  get hasUsedHalfOfDeadline(): boolean {
+    const nowMs = this.clock.nowMs();
+    for (const { kind, startedMs, deadlineAtMs } of this.#open.values())
+      if (kind !== "wait" && nowMs - startedMs >= deadlineAtMs - nowMs) return true;
+    return false;
   }
 
   /** @throws RaftNodeError `aborted` or `invalidArgument` if the call cannot start. */

@@ -3,6 +3,7 @@
 
 import type { Entry } from "../../../gen/eraftpb_pb.js";
 import { isBytes } from "../../../util/bytes.js";
+import { Lane } from "../../../util/lane.js";
 import type { EntryId } from "../../core/log/raft-log.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex } from "../../core/types.js";
@@ -23,8 +24,6 @@ const BUSY_PROPOSALS = 8;
 /** A batch of this weight costs little more than its entries. Each of them weighs its size plus `ENTRY_WEIGHT`. */
 const FULL_BATCH_WEIGHT = 64 * 1024;
 const ENTRY_WEIGHT = 512;
-/** A flush that has taken this long leaves the rest of the queue to the next cycle. */
-const MAX_FLUSH_MS = 10;
 
 /** The log index of an applied command, and the state machine's result for it. */
 export interface ProposeResult {
@@ -95,6 +94,9 @@ export class Proposals {
   readonly #entries: EntryCalls<Proposal>;
   readonly #window: AppendWindow;
   readonly #margin = new DeadlineMargin();
+  /** The groups of a process share the time for evaluating. */
+  readonly #lane: Lane;
+  #isInLane = false;
   #traces: ProposalTraces | undefined;
   #bytes = 0;
   #queuedWeight = 0;
@@ -105,11 +107,16 @@ export class Proposals {
   ) {
     this.#entries = new EntryCalls(context, "the command");
     this.#window = new AppendWindow(context.clock, options.appliedIndex);
+    this.#lane = Lane.of(context.clock, "commands");
   }
 
   /** The number of pending proposals, queued or in the log. */
   get count(): number {
     return this.#entries.count;
+  }
+
+  get isHalfFull(): boolean {
+    return 2 * this.count >= this.options.maxPending || 2 * this.#bytes >= this.options.maxPendingBytes;
   }
 
   /** Whether the queued proposals would be cheaper in a larger batch. */
@@ -147,11 +154,12 @@ export class Proposals {
     this.#window.update(this.#margin.hasBacklog);
     if (this.#entries.queued > 0) {
       const { log } = node.raft;
-      const startedMs = this.context.clock.nowMs();
       const lastIndex = log.lastIndex();
       const { evaluate, maxCommandBytes } = this.options;
       const evaluation = evaluate && Evaluation.begin(node, evaluate, maxCommandBytes());
-      const taken = this.#take(Number(lastIndex - log.applied), isWindowed, startedMs, evaluation);
+      const take = (): readonly Proposal[] =>
+        this.#take(Number(lastIndex - log.applied), isWindowed, evaluation);
+      const taken = evaluation === undefined ? take() : this.#lane.runNow(take);
       for (let from = 0; from < taken.length; ) {
         const to = endOfBatch(taken, from, this.options.batchBytes);
         this.#propose(node, taken.slice(from, to));
@@ -205,30 +213,36 @@ export class Proposals {
   }
 
   /** Takes the proposals to append now from the queue, and refuses those that have waited too long to be applied in time. */
-  #take(
-    unapplied: number,
-    isWindowed: boolean,
-    startedMs: number,
-    evaluation: Evaluation | undefined,
-  ): readonly Proposal[] {
+  #take(unapplied: number, isWindowed: boolean, evaluation: Evaluation | undefined): readonly Proposal[] {
     const size = isWindowed ? this.#window.size(this.#margin.isOverloaded) : Number.POSITIVE_INFINITY;
-    let hasBegun = false;
+    // The core refuses what is left in the queue when a transfer begins, so those get a slice in any case.
+    let hasTime = evaluation === undefined || !isWindowed || this.#lane.hasTime;
+    const isSliceOver = this.#lane.slice();
     const taken: Proposal[] = [];
     this.#entries.removeWhile((proposal) => {
       if (evaluation?.isOpen === false) return false;
-      const nowMs = this.context.clock.nowMs();
-      if (hasBegun && nowMs - startedMs >= MAX_FLUSH_MS) {
-        this.context.wake();
+      if (!hasTime) {
+        this.#waitInLane();
         return false;
       }
+      const nowMs = this.context.clock.nowMs();
       if (this.#isTooLate(proposal.call, nowMs)) this.#refuse(proposal.call, nowMs);
       else if (unapplied + taken.length >= size) return false;
       else if (evaluation === undefined || this.#evaluate(proposal, evaluation)) taken.push(proposal);
-      hasBegun = true;
+      hasTime = !isSliceOver();
       return true;
     });
     // The state machine may have cancelled a call, whose caller then knows that it is not applied.
     return evaluation === undefined ? taken : taken.filter(({ call }) => !call.settled);
+  }
+
+  #waitInLane(): void {
+    if (this.#isInLane) return;
+    this.#isInLane = true;
+    void this.#lane.runLater(() => {
+      this.#isInLane = false;
+      this.context.runCycle();
+    });
   }
 
   /** Returns whether the proposal is to be appended now. */

@@ -85,6 +85,10 @@ export class Reads {
     return this.#count;
   }
 
+  get isHalfFull(): boolean {
+    return 2 * this.#count >= this.options.maxPending;
+  }
+
   submit(callOptions: ReadIndexOptions | undefined): Promise<LogIndex> {
     const { maxPending } = this.options;
     const indexWithoutRound = callOptions === undefined ? undefined : this.#indexWithoutRound(callOptions);

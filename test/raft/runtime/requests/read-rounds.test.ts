@@ -24,6 +24,7 @@ function readsOf(id = 1n) {
     leaderId: id,
     space: "ok" as const,
     wake: vi.fn(),
+    runCycle: () => {},
     fail: () => {},
   };
   const state = { applied: 5n };
