@@ -2,6 +2,7 @@
 // times.
 
 import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import { TWIN_WARNING } from "../process/peers/twin-warning.js";
 import type { DiscoveringNode, Wait } from "./ports.js";
 
 const ELECTION_TIMEOUTS_BEFORE_WARNING = 5;
@@ -39,10 +40,6 @@ export class WaitLog {
   reportTwin(address: string): void {
     if (this.clock.nowMs() < this.#warnOfTwinAtMs) return;
     this.#warnOfTwinAtMs = this.clock.nowMs() + REPEAT_MS;
-    this.logger.warn(
-      { peer: address, needsAction: true },
-      "a node belongs to another cluster with the same cluster id, and each cluster may have writes that the other lacks: " +
-        "delete no data folder, and run `doctor` with the addresses of all nodes (docs/recovery.md, Two clusters with one id)",
-    );
+    this.logger.warn({ peer: address, needsAction: true }, TWIN_WARNING);
   }
 }

@@ -4,6 +4,10 @@
 import { areDifferentClusters, hasSeenElection, type Report } from "../../../protocol/folder-records.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 
+export const TWIN_WARNING =
+  "two clusters have this cluster id, and each may have writes that the other lacks: a peer belongs to the other one. Keep " +
+  "all data folders, and run `placement-center doctor` with the endpoints of both (docs/recovery.md, Two clusters with one id)";
+
 const INTERVAL_MS = 60_000;
 
 export class TwinWarning {
@@ -18,10 +22,6 @@ export class TwinWarning {
     const { clock, logger } = this.options;
     if (clock.nowMs() - this.#warnedMs < INTERVAL_MS) return;
     this.#warnedMs = clock.nowMs();
-    logger.warn(
-      { peer: peer.from.toString(), needsAction: true },
-      "two clusters have this cluster id, and each may have writes that the other lacks: a peer belongs to the other one. Keep " +
-        "all data folders, and run `placement-center doctor` with the endpoints of both (docs/recovery.md, Two clusters with one id)",
-    );
+    logger.warn({ peer: peer.from.toString(), needsAction: true }, TWIN_WARNING);
   }
 }
