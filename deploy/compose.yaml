@@ -8,9 +8,8 @@ name: placement-center
 
 x-node: &node
   image: placement-center:0.4.0
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
+  # Only the first service builds the image, because concurrent builds of one tag can fail.
+  pull_policy: never
   restart: unless-stopped
   # Each node has a volume for /tmp, where backups that are piped in or compressed are unpacked.
   read_only: true
@@ -31,21 +30,24 @@ x-node: &node
 
 x-environment: &environment
   PLACEMENT_CLUSTER_ID: compose
-  PLACEMENT_MEMBERS: "1=node-1:7001,2=node-2:7001,3=node-3:7001"
+  PLACEMENT_ADDRESSES: &addresses "node-1:7001,node-2:7001,node-3:7001"
   PLACEMENT_LISTEN: "0.0.0.0:7001"
   PLACEMENT_HTTP: "0.0.0.0:8001"
   PLACEMENT_DATA: /var/lib/placement-center/data
   PLACEMENT_INSECURE_PEERS: "true"
-  PLACEMENT_ENDPOINTS: "node-1:7001,node-2:7001,node-3:7001"
+  PLACEMENT_ENDPOINTS: *addresses
   HEALTHCHECK_URL: "http://127.0.0.1:8001/readyz"
 
 services:
   node-1:
     <<: *node
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
     hostname: node-1
     environment:
       <<: *environment
-      PLACEMENT_ID: "1"
+      PLACEMENT_ADVERTISE: "node-1:7001"
     volumes: ["node-1:/var/lib/placement-center", "/tmp"]
 
   node-2:
@@ -53,7 +55,7 @@ services:
     hostname: node-2
     environment:
       <<: *environment
-      PLACEMENT_ID: "2"
+      PLACEMENT_ADVERTISE: "node-2:7001"
     volumes: ["node-2:/var/lib/placement-center", "/tmp"]
 
   node-3:
@@ -61,7 +63,7 @@ services:
     hostname: node-3
     environment:
       <<: *environment
-      PLACEMENT_ID: "3"
+      PLACEMENT_ADVERTISE: "node-3:7001"
     volumes: ["node-3:/var/lib/placement-center", "/tmp"]
 
 networks:

@@ -1,9 +1,10 @@
 // A replicated web service in which every seat is booked once, on any node. After `npm install fastify zod`, start each node:
-//   MEMBERS=1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003 ID=1 PORT=8001 DATA=data/1 node seats.mjs
-//   curl -X PUT -H 'content-type: application/json' -d '{"name":"Ada"}' http://127.0.0.1:8001/seats/12
+//   ADDRESSES=127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003 ADVERTISE=127.0.0.1:7001 PORT=3001 DATA=data/1 node seats.mjs
+//   curl -X PUT -H 'content-type: application/json' -d '{"name":"Ada"}' http://127.0.0.1:3001/seats/12
+// deploy/seats/ has a Dockerfile, a Compose file and a StatefulSet for it.
 
 import Fastify from "fastify";
-import { defineDatabase, embedRaftNode, parsePeers, RaftNodeError, table } from "raft-node";
+import { defineDatabase, embedRaftNode, RaftNodeError, table } from "raft-node";
 import { z } from "zod";
 
 const machine = defineDatabase({
@@ -22,14 +23,22 @@ const machine = defineDatabase({
   queries: { holders: ({ holders }) => Object.fromEntries(holders.range()) },
 });
 
-const { ID, MEMBERS = "", PORT, DATA = "data" } = process.env;
+const { CLUSTER_ID = "seats", DATA = "data", HOST = "127.0.0.1", PORT = "3000" } = process.env;
+const { ADDRESSES = "", ADVERTISE = "", LISTEN, PROBES, TLS_DIR, INSECURE_PEERS } = process.env;
 const app = Fastify({ logger: true });
 
 const replica = await embedRaftNode({
-  id: Number(ID),
-  clusterId: "seats",
+  clusterId: CLUSTER_ID,
   dataDir: DATA,
-  members: parsePeers(MEMBERS, "MEMBERS"),
+  addresses: ADDRESSES.split(","),
+  advertise: ADVERTISE,
+  listen: LISTEN,
+  probes: PROBES, // serves /livez and /readyz
+  // Peers on other machines need either certificates or a network that you trust.
+  tls: TLS_DIR
+    ? { certFile: `${TLS_DIR}/tls.crt`, keyFile: `${TLS_DIR}/tls.key`, caFile: `${TLS_DIR}/ca.crt` }
+    : undefined,
+  insecurePeers: INSECURE_PEERS === "true",
   machine,
   logger: app.log,
 });
@@ -66,4 +75,4 @@ replica.node.fatal.then((error) => {
   process.exit(1);
 });
 
-await app.listen({ host: "127.0.0.1", port: Number(PORT) });
+await app.listen({ host: HOST, port: Number(PORT) });

@@ -1,6 +1,5 @@
 // Checks deploy/ against the code: the command itself parses the settings and variables, metrics are looked up in a scrape of a
-// real node, and ports and grace periods are compared across files. Nothing is built or applied, since that requires Docker and
-// Kubernetes.
+// real node, and ports and grace periods are compared across files. test/e2e/templates runs the containers' commands.
 
 import { once } from "node:events";
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -19,6 +18,8 @@ import { TestProcess } from "./support/test-process.js";
 
 const PEER_PORT = "7001";
 const HTTP_PORT = "8001";
+/** The seats service's own port, and those at which Compose publishes it. */
+const SEATS_PORTS = /^300[0-3]$/;
 const USER = "10001";
 /** The longest shutdown: 30 s for the node and 2 s for its listeners. */
 const MIN_GRACE_SECONDS = 32;
@@ -89,6 +90,8 @@ describe("deployment files", () => {
     const graces = [
       only(compose, /stop_grace_period: (\d+)s/g),
       only(kubernetes, /terminationGracePeriodSeconds: (\d+)/g),
+      only(readText("deploy/seats/compose.yaml"), /stop_grace_period: (\d+)s/g),
+      only(readText("deploy/seats/statefulset.yaml"), /terminationGracePeriodSeconds: (\d+)/g),
       only(unit, /^TimeoutStopSec=(\d+)$/gm),
     ];
     expect(new Set(graces).size).toBe(1);
@@ -170,44 +173,11 @@ describe("Docker image", () => {
 });
 
 describe("settings", () => {
-  test.each([1, 2, 3])("node %i in compose.yaml has valid settings", async (id) => {
-    const environment = { ...variablesOf(blockOf(compose, "x-environment")), PLACEMENT_ID: `${id}` };
-    expect(blockOf(compose, `  node-${id}`)).toContain(`PLACEMENT_ID: "${id}"`);
-    expect(blockOf(compose, `  node-${id}`)).toContain(`hostname: node-${id}\n`);
-    const settings = await effective(environment);
-    expect(settings["members"]).toContain(`${id}=node-${id}:${PEER_PORT}`);
-    expect(settings["insecure-peers"]).toBe("true");
-    expectUsualPorts(settings);
-  });
-
-  test.each([0, 1, 2])("pod %i has valid settings", async (pod) => {
-    const text = blockOf(kubernetes, `  placement-center-${pod}.toml`);
-    const settings = await effective({}, fileWith(text.replace(/^ {4}/gm, "")));
-    expect(settings["id"]).toBe(`${pod + 1}`);
-    const [service, namespace] = [only(kubernetes, /serviceName: (\S+)/g), "placement"];
-    const address = `placement-center-${pod}.${service}.${namespace}.svc:${PEER_PORT}`;
-    expect(settings["advertise"]).toBe(address);
-    expect(settings["members"]).toContain(`${pod + 1}=${address}`);
-    expectMounted(settings);
-    expectUsualPorts(settings);
-  });
-
-  test("commands in a pod use the cluster's endpoints and CA", async () => {
-    const settings = await effective(
-      {},
-      fileWith(blockOf(kubernetes, "  placement-center-0.toml").replace(/^ {4}/gm, "")),
-    );
-    const setTo = (name: string) =>
-      only(kubernetes, new RegExp(`- name: ${name}\n\\s+value: "?([^"\n]+)`, "g"));
-    expect(setTo("PLACEMENT_ENDPOINTS")).toBe(settings["members"]?.replaceAll(/\d+=/g, ""));
-    expect(setTo("PLACEMENT_TLS_CA")).toBe(settings["tls-ca"]);
-  });
-
   test("the systemd node has valid settings", async () => {
     const settings = await effective({}, fileWith(readText("deploy/systemd/node.toml")));
-    expect(settings["members"]).toContain(`1=${settings["advertise"]}`);
+    expect(settings["addresses"]?.split(",")).toContain(settings["advertise"]);
     // An operator who follows these files puts the dialled names into the certificates.
-    const names = settings["members"]?.replaceAll(/\d+=|:\d+/g, "");
+    const names = settings["addresses"]?.replaceAll(/:\d+/g, "");
     expect(settings["tls-peer-names"]).toBe(names);
     expect(settings["data"]).toMatch(new RegExp(`^/var/lib/${only(unit, /^StateDirectory=(\S+)$/gm)}/`));
     expectUsualPorts(settings);
@@ -227,8 +197,6 @@ describe("settings", () => {
     });
     expectUsualPorts(settings);
     expect(settings["data"]).toContain(only(dockerfile, /^VOLUME (\S+)$/gm));
-    // Variables override the file, so a pod that mounts a file clears each of them.
-    for (const [name] of set) expect(kubernetes).toContain(`- name: ${name}\n              value: ""\n`);
   });
 });
 
@@ -244,7 +212,7 @@ describe("ports and probes", () => {
     const wrong = files.flatMap((path) =>
       [...readText(path).matchAll(/[a-z0-9]:(\d{4,5})(?=[/",\s`]|$)/g)]
         .filter(([, port = ""]) => port !== PEER_PORT && port !== HTTP_PORT)
-        .filter(([, port]) => port !== USER)
+        .filter(([, port = ""]) => port !== USER && !SEATS_PORTS.test(port))
         .map(([found]) => `${path}: ${found}`),
     );
     expect(wrong).toEqual([]);
@@ -383,18 +351,6 @@ function expectUsualPorts(settings: Readonly<Record<string, string | null>>): vo
   expect(settings["http"]).toBe(`0.0.0.0:${HTTP_PORT}`);
 }
 
-/** Asserts that every file in a pod's settings is mounted from a secret that the README creates. */
-function expectMounted(settings: Readonly<Record<string, string | null>>): void {
-  for (const key of ["tls-cert", "tls-key", "tls-ca", "tokens"]) {
-    const [, path = "", file = ""] = /^(.+)\/([^/]+)$/.exec(settings[key] ?? "") ?? [];
-    const mount = new RegExp(`- name: (\\S+)\n\\s+mountPath: ${path}\n`).exec(kubernetes)?.[1];
-    const secret = new RegExp(`- name: ${mount}\n\\s+secret:\n\\s+secretName: (\\S+)`).exec(kubernetes)?.[1];
-    expect(secret, key).toBeDefined();
-    const creation = new RegExp(`secret generic ${secret}[^\n]*(\\\\\n[^\n]*)?--from-file=${file}`);
-    expect(readText("deploy/README.md")).toMatch(creation);
-  }
-}
-
 function fileWith(text: string): string {
   const file = join(mkdtempSync(join(folder, "settings-")), "node.toml");
   writeFileSync(file, text);
@@ -407,22 +363,6 @@ async function healthcheck(url: string): Promise<unknown> {
   const { status } = await new TestProcess(process.execPath, [script], { env: { HEALTHCHECK_URL: url } })
     .finished;
   return status;
-}
-
-/** Returns the lines nested under a key. */
-function blockOf(yaml: string, key: string): string {
-  const lines = yaml.split("\n");
-  const start = lines.findIndex((line) => line.startsWith(`${key}:`));
-  expect(start, `there is no ${key}`).toBeGreaterThanOrEqual(0);
-  const indent = key.length - key.trimStart().length;
-  const after = lines.slice(start + 1);
-  const end = after.findIndex((line) => line !== "" && line.length - line.trimStart().length <= indent);
-  return after.slice(0, end < 0 ? after.length : end).join("\n");
-}
-
-function variablesOf(block: string): Record<string, string> {
-  const pairs = [...block.matchAll(/^\s+(PLACEMENT_\w+): "?([^"\n]*)"?$/gm)];
-  return Object.fromEntries(pairs.map(([, name = "", value = ""]) => [name, value]));
 }
 
 /** Returns the capture of the only match, and asserts that there is exactly one. */

@@ -1,58 +1,7 @@
-# Runs three nodes with TLS and one configuration file each. README.md describes what to prepare and to edit.
+# Runs three nodes with TLS and tokens. README.md describes what to prepare and to edit.
 #   kubectl create namespace placement
 #   kubectl --namespace placement apply --filename deploy/kubernetes/statefulset.yaml
 
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: placement-center
-  namespace: placement
-  labels:
-    app.kubernetes.io/name: placement-center
-data:
-  placement-center-0.toml: |
-    id = 1
-    cluster-id = "prod"
-    data = "/var/lib/placement-center/data"
-    listen = "0.0.0.0:7001"
-    http = "0.0.0.0:8001"
-    advertise = "placement-center-0.placement-center-peers.placement.svc:7001"
-    members = "1=placement-center-0.placement-center-peers.placement.svc:7001,2=placement-center-1.placement-center-peers.placement.svc:7001,3=placement-center-2.placement-center-peers.placement.svc:7001"
-    tls-cert = "/etc/placement-center/tls/tls.crt"
-    tls-key = "/etc/placement-center/tls/tls.key"
-    tls-ca = "/etc/placement-center/tls/ca.crt"
-    tls-peer-names = "placement-center-node"
-    tls-optional-client-certs = true
-    tokens = "/etc/placement-center/tokens/tokens.toml"
-  placement-center-1.toml: |
-    id = 2
-    cluster-id = "prod"
-    data = "/var/lib/placement-center/data"
-    listen = "0.0.0.0:7001"
-    http = "0.0.0.0:8001"
-    advertise = "placement-center-1.placement-center-peers.placement.svc:7001"
-    members = "1=placement-center-0.placement-center-peers.placement.svc:7001,2=placement-center-1.placement-center-peers.placement.svc:7001,3=placement-center-2.placement-center-peers.placement.svc:7001"
-    tls-cert = "/etc/placement-center/tls/tls.crt"
-    tls-key = "/etc/placement-center/tls/tls.key"
-    tls-ca = "/etc/placement-center/tls/ca.crt"
-    tls-peer-names = "placement-center-node"
-    tls-optional-client-certs = true
-    tokens = "/etc/placement-center/tokens/tokens.toml"
-  placement-center-2.toml: |
-    id = 3
-    cluster-id = "prod"
-    data = "/var/lib/placement-center/data"
-    listen = "0.0.0.0:7001"
-    http = "0.0.0.0:8001"
-    advertise = "placement-center-2.placement-center-peers.placement.svc:7001"
-    members = "1=placement-center-0.placement-center-peers.placement.svc:7001,2=placement-center-1.placement-center-peers.placement.svc:7001,3=placement-center-2.placement-center-peers.placement.svc:7001"
-    tls-cert = "/etc/placement-center/tls/tls.crt"
-    tls-key = "/etc/placement-center/tls/tls.key"
-    tls-ca = "/etc/placement-center/tls/ca.crt"
-    tls-peer-names = "placement-center-node"
-    tls-optional-client-certs = true
-    tokens = "/etc/placement-center/tokens/tokens.toml"
----
 # Gives every pod a DNS name. Nodes must find each other before any of them can be ready.
 apiVersion: v1
 kind: Service
@@ -95,8 +44,9 @@ metadata:
     app.kubernetes.io/name: placement-center
 spec:
   serviceName: placement-center-peers
+  # PLACEMENT_ADDRESSES below has one address for each replica.
   replicas: 3
-  # No node is ready until a majority runs, so an ordered start would never finish.
+  # A new cluster forms only when all of its nodes run, so an ordered start would never finish.
   podManagementPolicy: Parallel
   # With Parallel, a rolling update ignores the disruption budget, and may delete a pod while another is down. Evict the pods
   # instead, as README.md shows.
@@ -143,22 +93,26 @@ spec:
       containers:
         - name: placement-center
           image: placement-center:0.4.0
-          args: ["start", "--config", "/etc/placement-center/config/$(POD_NAME).toml"]
+          # The image sets the data folder and the ports.
+          args:
+            - start
+            - --cluster-id=prod
+            - --advertise=$(POD_NAME).placement-center-peers.placement.svc:7001
+            - --tls-cert=/etc/placement-center/tls/tls.crt
+            - --tls-key=/etc/placement-center/tls/tls.key
+            - --tls-peer-names=placement-center-node
+            - --tls-optional-client-certs
+            - --tokens=/etc/placement-center/tokens/tokens.toml
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # Clears the image's defaults, so that the configuration file applies.
-            - name: PLACEMENT_DATA
-              value: ""
-            - name: PLACEMENT_LISTEN
-              value: ""
-            - name: PLACEMENT_HTTP
-              value: ""
-            # Commands that run in the pod use these variables.
-            - name: PLACEMENT_ENDPOINTS
+            - name: PLACEMENT_ADDRESSES
               value: "placement-center-0.placement-center-peers.placement.svc:7001,placement-center-1.placement-center-peers.placement.svc:7001,placement-center-2.placement-center-peers.placement.svc:7001"
+            # Commands that run in the pod use the next two variables, and the node also uses the CA.
+            - name: PLACEMENT_ENDPOINTS
+              value: $(PLACEMENT_ADDRESSES)
             - name: PLACEMENT_TLS_CA
               value: /etc/placement-center/tls/ca.crt
           ports:
@@ -211,9 +165,6 @@ spec:
             # Backups that are piped in or compressed are unpacked here.
             - name: tmp
               mountPath: /tmp
-            - name: config
-              mountPath: /etc/placement-center/config
-              readOnly: true
             - name: tls
               mountPath: /etc/placement-center/tls
               readOnly: true
@@ -223,9 +174,6 @@ spec:
       volumes:
         - name: tmp
           emptyDir: {}
-        - name: config
-          configMap:
-            name: placement-center
         - name: tls
           secret:
             secretName: placement-center-tls

@@ -19,10 +19,15 @@ interface Reply {
 async function service() {
   const folder = temporaryFolder();
   const ports = await freePorts(6);
-  const members = [1, 2, 3].map((id) => `${id}=127.0.0.1:${ports[id - 1]}`).join(",");
+  const addresses = ports.slice(0, 3).map((port) => `127.0.0.1:${port}`);
   const running = new Map<number, TestProcess>();
   const start = async (id: number) => {
-    const env = { ID: `${id}`, MEMBERS: members, PORT: `${ports[id + 2]}`, DATA: join(folder, `${id}`) };
+    const env = {
+      ADDRESSES: addresses.join(),
+      ADVERTISE: addresses[id - 1],
+      PORT: `${ports[id + 2]}`,
+      DATA: join(folder, `${id}`),
+    };
     const node = new TestProcess(process.execPath, ["examples/seats.mjs"], { cwd: PROJECT_ROOT, env });
     onTestFinished(() => node.kill());
     running.set(id, node);
@@ -79,7 +84,8 @@ test("the seats example keeps its data through the loss of the leader and of quo
   expect(await request(2, "/seats")).toMatchObject({ status: 200, body: { "1": "Ada" } });
   expect((await request(2, "/seats/2", "")).status).toBe(400);
 
-  const leader = Number((await request(1, "/status")).body["leaderId"]);
+  const statuses = await Promise.all([1, 2, 3].map(async (id) => (await request(id, "/status")).body));
+  const leader = statuses.findIndex((status) => status["id"] === statuses[0]?.["leaderId"]) + 1;
   const [one = 0, two = 0] = [1, 2, 3].filter((id) => id !== leader);
   expect(await stop(leader)).toBe(0);
   await expect.poll(async () => (await request(one, "/seats/2", "Grace")).status).toBe(200);

@@ -19,6 +19,8 @@ export interface Terms {
   readonly isForServersOnly: boolean;
   /** An additional URI among the subject alternative names. */
   readonly uri: string;
+  /** An additional DNS name among the subject alternative names. */
+  readonly dnsName: string;
   /** Gives the certificate an RSA key of this length instead of an EC key. */
   readonly rsaBits: number;
 }
@@ -58,6 +60,7 @@ function authorityOf(
         ...(typeof subject === "string" ? [der(0x82, Buffer.from(subject))] : []),
         der(0x82, Buffer.from("localhost")),
         der(0x87, Buffer.from([127, 0, 0, 1])),
+        ...(terms.dnsName === undefined ? [] : [der(0x82, Buffer.from(terms.dnsName))]),
         ...(terms.uri === undefined ? [] : [der(0x86, Buffer.from(terms.uri))]),
       );
       return {
