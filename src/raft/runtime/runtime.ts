@@ -11,6 +11,7 @@ import type { Comparison } from "./comparison/comparison.js";
 import { createComparison } from "./comparison/create-comparison.js";
 import { ElectionGrace } from "./election-grace.js";
 import { RaftNodeError } from "./errors.js";
+import { evaluateHookOf, warnOfUndeclaredHook } from "./evaluate-hook.js";
 import { EventHub } from "./events.js";
 import { ApplyLag } from "./health/apply-lag.js";
 import { Health } from "./health/health.js";
@@ -400,6 +401,8 @@ export class Runtime implements NodeContext {
 
   #makeRequests(): Requests {
     const { id, stateMachine } = this.options;
+    warnOfUndeclaredHook(stateMachine, this.logger);
+    const evaluate = evaluateHookOf(stateMachine);
     return new Requests(this, {
       id,
       settings: this.settings,
@@ -407,7 +410,7 @@ export class Runtime implements NodeContext {
       committedIndex: () => this.#node.raft.log.committed,
       maxCommandBytes: () => this.#maxCommandBytes,
       checkProposal: (command) => stateMachine.checkProposal?.(command),
-      evaluate: stateMachine.evaluate && this.#grace.timed(stateMachine.evaluate.bind(stateMachine)),
+      evaluate: evaluate && this.#grace.timed(evaluate),
       evaluatesWhenFull: stateMachine.evaluatesWhenFull,
     });
   }

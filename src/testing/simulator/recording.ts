@@ -1,6 +1,7 @@
 // Records the committed commands of a run, and what every node made of them.
 
 import type { LogIndex, NodeId } from "../../raft/core/types.js";
+import { evaluateHookOf } from "../../raft/runtime/evaluate-hook.js";
 import type { Command } from "../../raft/runtime/ports.js";
 import { intercept } from "../cluster/intercept.js";
 import type { MachineDriver, OpenMachine, Releases } from "../cluster/machine-driver.js";
@@ -79,7 +80,7 @@ export class Recording<Subject> {
       if (!views.has(view)) views.set(view, { id, origin, reads });
     };
     await recordState(opening);
-    const evaluate = machine.evaluate?.bind(machine);
+    const evaluate = evaluateHookOf(machine);
     const stateMachine = intercept(machine, {
       // The handlers of a database may read the clocks and Math.random, and the seed must still repeat the run.
       evaluate: evaluate && ((...args) => this.#ambient(id).run(() => evaluate(...args))),
