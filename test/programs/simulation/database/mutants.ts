@@ -121,8 +121,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "input not validated by the leader",
     why: "a handler gets input that its release does not expect",
-    find: "schema.encode(decodeValue(payload.toString()))",
-    replace: "payload.toString()",
+    find: "const encoded = parseRequest(command, payload);",
+    replace: "const encoded = payload.toString();",
   },
   {
     name: "old record of a row stays in an index",
