@@ -70,7 +70,7 @@ async function seats(): Promise<Service> {
 
 async function untilReady(containers: readonly LocalContainer[]): Promise<void> {
   for (const container of containers)
-    await expect.poll(() => container.isReady(), { interval: 250 }).toBe(true);
+    await expect.poll(() => container.isReady(), { interval: 1_000 }).toBe(true);
 }
 
 test.each([
