@@ -4,6 +4,7 @@ import { describe, expect, test } from "vitest";
 import { ApplyLag } from "../../../../src/raft/runtime/health/apply-lag.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { ELECTION_MS, type Group, type Station, TICK_MS } from "../../../support/node-harness.js";
+import { TestLiveness } from "../../../support/node-liveness.js";
 import { holdMachine, resultOf, settledGroup } from "../support.js";
 
 /** A state machine that is held for this long is slow, but does not hang. */
@@ -98,6 +99,19 @@ test.each(["leader", "follower"] as const)(
     await group.stop();
   },
 );
+
+test("a follower also lags behind a write that its group has served asleep", async () => {
+  const { group, leader, follower } = await settledGroup({ ...OPTIONS, liveness: new TestLiveness() });
+  await group.clock.advance(5 * ELECTION_MS);
+  expect(leader.node.status().asleep).toBe(true);
+  const release = holdMachine(follower);
+  await write(group, leader);
+  await group.clock.advance(2 * ELECTION_MS);
+  expect(follower.node.status().applyLagMs).toBeDefined();
+  expect(leader.node.acceptsLeadership(follower.id)).toBe(false);
+  release();
+  await group.stop();
+});
 
 test.each([
   { behindTicks: 3, lags: false },
