@@ -126,9 +126,25 @@ export function parseMember(text: string): readonly [bigint, string] {
   return member;
 }
 
-/** Parses `4=host:port`, or just `4` for a member whose address is already known. */
-export function parseMemberWord(text: string): readonly [bigint, string] {
-  return text.includes("=") ? parseMember(text) : [parseNodeId(text), ""];
+/** The id of an existing node, or its `host:port`. */
+export type NodeName = bigint | string;
+
+export function parseNodeName(text: string): NodeName {
+  return text.includes(":") ? parseHostPort(text) : parseNodeId(text);
+}
+
+/** Like `parseMembers`, but a node may also be named by its former address, as in `old:7001=new:7001`. */
+export function parseMovedMembers(text: string): readonly (readonly [NodeName, string])[] {
+  if (!/:\d+=/.test(text)) return [...parseMembers(text)];
+  return text.split(",").map((pair) => {
+    const [name = "", ...address] = pair.trim().split("=");
+    return [parseNodeName(name), parseHostPort(address.join("="))];
+  });
+}
+
+/** Parses `4=host:port`, or just the id or the address of a current member. */
+export function parseMemberWord(text: string): readonly [NodeName, string] {
+  return text.includes("=") ? parseMember(text) : [parseNodeName(text), ""];
 }
 
 export function parseNodeId(text: string): bigint {

@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { writeSync } from "node:fs";
 import { Socket } from "node:net";
 import { setImmediate as nextTurn } from "node:timers/promises";
+import { type NodeAddresses, withAddresses } from "../raft/remedies/nodes-named.js";
 import { type Colour, paintFor } from "./colours.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 import { printableLine, printableText } from "./printable.js";
@@ -24,6 +25,23 @@ export interface Output {
    * @throws CommandError if a write failed
    */
   drained?(): Promise<void>;
+  /** From now on, text that mentions one of these nodes by a random id also shows its address. Not for JSON. */
+  showAddresses?(addresses: NodeAddresses): void;
+}
+
+/** Returns an output that implements `showAddresses`. */
+export function withNodeAddresses(output: Output): Output {
+  let known: NodeAddresses = new Map();
+  const shown = (text: string): string => (known.size === 0 ? text : withAddresses(text, known));
+  return {
+    line: (text, colour) => output.line(shown(text), colour),
+    bytes: (value) => output.bytes(value),
+    note: (text) => output.note(shown(text)),
+    ...(output.drained && { drained: output.drained.bind(output) }),
+    showAddresses: (addresses) => {
+      known = new Map([...known, ...addresses]);
+    },
+  };
 }
 
 /** Thrown when the reader has closed the output, as with `| head`. A command that only prints can then stop. */

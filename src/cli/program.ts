@@ -32,11 +32,12 @@ import { txnCommand } from "./commands/txn.js";
 import { watchCommand } from "./commands/watch.js";
 import { unknownVariables } from "./config/configuration.js";
 import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "./exit-status.js";
-import { type Output, OutputClosed, toJsonLine } from "./output.js";
+import { type Output, OutputClosed, toJsonLine, withNodeAddresses } from "./output.js";
 import { programName, withProgramName } from "./program-name.js";
 
 /** Runs a command line and returns the exit status. `args` excludes the interpreter and the script. Never throws. */
-export async function runProgram(args: readonly string[], output: Output): Promise<number> {
+export async function runProgram(args: readonly string[], destination: Output): Promise<number> {
+  const output = withNodeAddresses(destination);
   let status: number = ExitStatus.ok;
   const program = createProgram(output, (ended) => {
     status = ended;

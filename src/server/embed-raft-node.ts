@@ -5,6 +5,8 @@ import { plainOptions } from "../raft/core/plain-options.js";
 import { invalid } from "../raft/runtime/errors.js";
 import { isMember, type Membership, wasRemoved } from "../raft/runtime/membership/membership.js";
 import type { Logger, StateMachine } from "../raft/runtime/ports.js";
+import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
+import { AddressLogger } from "./discovery/address-logger.js";
 import { type HostDiscovery, prepareDiscovery } from "./discovery/host-discovery.js";
 import { EMBED_OPTION_NAMES, type EmbedMachineOptions, type EmbedOptions } from "./embed-options.js";
 import type { EmbeddedNode, RaftGroup, RunningProcess } from "./embedded-node.js";
@@ -60,13 +62,16 @@ export async function embedRaftNode<M extends StateMachine>(
   const { id, members, gateway } = options;
   const advertise = options.advertise ?? members.find((member) => member.id === id)?.address;
   const kind = { hasPeers: (list?.addresses ?? members).length !== 1, manyGroups: false };
-  return prepareProcess({ ...options, advertise, keepsStoredId: list !== undefined }, kind, async (host) => {
+  const addressLog = list && new AddressLogger(options.logger ?? DEFAULT_LOGGER);
+  const ofList = list && { addressList: list, logger: addressLog };
+  return prepareProcess({ ...options, advertise, ...ofList }, kind, async (host) => {
     const { access, logger, version } = host;
     if (list === undefined && members.length === 0 && "addresses" in given) warnOfIgnoredAddresses(logger);
     const discover = list && (await prepareDiscovery(host, list.addresses));
     let discovery: HostDiscovery | undefined;
     // The application's `onOpen` may send commands, which must wait for the cluster.
     const onOpen = (opened: RaftGroup<M>): void => {
+      addressLog?.follow(opened.node);
       discovery = discover?.(opened);
       options.onOpen?.(opened);
     };

@@ -15,6 +15,7 @@ import {
   checkSuspensions,
   presenceOfMembers,
 } from "./check-identity.js";
+import { checkForming, checkSuccessor, checkWaiting, isListed, usesAddresses } from "./check-joining.js";
 import { fullNodeFinding } from "./check-space.js";
 import { tasksOfGroup } from "./database-tasks.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
@@ -42,6 +43,8 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
   const mixed = checkClusterIds(allResponses);
   if (mixed !== undefined) return [mixed];
   const members = newestMembers(responses);
+  if (members.length === 0 && usesAddresses(responses))
+    return checkForming([...responses, ...results.filter((each) => !hasResponded(each))]);
   // Writes depend only on voters, so `doctor --wait-ms` does not wait for other members.
   const voters = new Set(members.filter(({ learner }) => !learner).map(({ id }) => id));
   const presence = presenceOfMembers(results, members);
@@ -56,6 +59,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkReachability(results, responses, members, hasMajority),
     ...checkAddresses(members, presence, hasMajority || leadersAmong(responses).length > 0),
     ...checkMembership(responses, members),
+    ...checkWaiting(responses, hasMajority),
     ...checkQuorum(members, presence),
     ...checkLeader(responses, voters),
     ...checkImpairments(responses),
@@ -105,17 +109,29 @@ function checkReachability(
   const silent = results.filter((each) => !hasResponded(each));
   const missing = members
     .filter(({ id }) => !responded.has(id))
-    .map(({ id, address }) => {
+    .map((member) => {
+      const { id, address } = member;
       const why = silent.find(({ endpoint }) => endpoint === address);
       const says =
         why !== undefined && "why" in why ? `no response: ${why.why}` : `no response at ${address}`;
-      return problem("reachable", `node ${id}`, says, remedy("startNode", id, hasMajority));
+      const advice =
+        hasMajority && usesAddresses(responses)
+          ? remedy("startListed", id)
+          : remedy("startNode", id, hasMajority);
+      return (
+        checkSuccessor(member, responses, hasMajority) ?? problem("reachable", `node ${id}`, says, advice)
+      );
     });
   const addresses = new Set(members.map(({ address }) => address));
   const others = silent
     .filter(({ endpoint }) => !addresses.has(endpoint))
     .map(({ endpoint }) =>
-      warning("reachable", endpoint, "no response, and no member has this address", remedy("nameEndpoints")),
+      warning(
+        "reachable",
+        endpoint,
+        "no response, and no member has this address",
+        remedy(isListed(endpoint, responses) ? "startUnjoined" : "nameEndpoints"),
+      ),
     );
   const all =
     missing.length === 0 ? [ok("reachable", CLUSTER, allRespond(members.length, "member"))] : missing;
@@ -125,7 +141,7 @@ function checkReachability(
 function checkMembership(responses: readonly NodeResponse[], members: readonly Member[]): Finding[] {
   const ids = new Set(members.map(({ id }) => id));
   return responses
-    .filter(({ metrics }) => !ids.has(metrics.id))
+    .filter(({ metrics }) => !ids.has(metrics.id) && metrics.waitingFor === undefined)
     .map((response) =>
       warning(
         "members",
@@ -138,6 +154,7 @@ function checkMembership(responses: readonly NodeResponse[], members: readonly M
 
 function remedyForOutsider({ metrics, endpoint }: NodeResponse, members: readonly Member[]): Remedy {
   if (metrics.membership?.members.length) return remedy("removed", metrics.id);
+  if (metrics.addressList !== undefined) return remedy("awaitJoining");
   const owner = members.find(({ address }) => isSameAddress(address, endpoint));
   return owner === undefined
     ? remedy("join", metrics.id, endpoint)
@@ -159,6 +176,7 @@ function checkQuorum(members: readonly Member[], presence: Presence): Finding[] 
   if (up < needed) return [problem("quorum", CLUSTER, says, remedyForMajority(presence))];
   const findings: Finding[] = [];
   const spare = up - needed;
+  const addVoter = remedy(presence.usesAddresses ? "listMoreNodes" : "addVoter");
   findings.push(
     spare > 0
       ? ok("quorum", CLUSTER, `${says}; ${spare} more may fail`)
@@ -166,13 +184,13 @@ function checkQuorum(members: readonly Member[], presence: Presence): Finding[] 
           "quorum",
           CLUSTER,
           `${voters.length === 1 ? "there is only one voter" : says}: the next failure stops all writes`,
-          silent.length > 0 ? remedy("startVoters", silent) : remedy("addVoter"),
+          silent.length > 0 ? remedy("startVoters", silent) : addVoter,
         ),
   );
   if (voters.length > 1 && voters.length % 2 === 0) {
     const survives = voters.length - needed;
     const says = `${voters.length} voters survive as many failures as ${voters.length - 1} would: ${survives}`;
-    findings.push(warning("members", CLUSTER, says, remedy("addVoter")));
+    findings.push(warning("members", CLUSTER, says, addVoter));
   }
   if (voters.length > MANY_VOTERS) {
     const says = `every write waits for ${needed} of ${voters.length} voters`;
@@ -234,14 +252,14 @@ function checkProgress(
   const commit = responses.reduce((most, { metrics }) => maxOf(most, metrics.commit), 0n);
   const findings: Finding[] = [];
   for (const response of responses) {
-    const { id, applied, pendingProposals } = response.metrics;
+    const { id, applied, pendingProposals, waitingFor } = response.metrics;
     const lag = commit - applied;
     const learner = members.find((member) => member.id === id)?.learner === true;
     const name = `${learner ? "learner" : "node"} ${id}`;
     if (lags(applied, commit, learner || voters.has(id) ? earlierCommit : 0n)) {
       const says = `it has applied ${applied} of ${commit} entries`;
       findings.push((voters.has(id) ? passing : warning)("lag", name, says, remedy("lagging")));
-    } else if (learner) {
+    } else if (learner && waitingFor === undefined) {
       findings.push(
         warning(
           "lag",

@@ -3,6 +3,7 @@
 import type { Member } from "../../gen/service_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
+import { usesAddresses } from "./check-joining.js";
 import { byCluster, includeTwins, remedyForClusters } from "./clusters.js";
 import { type Finding, problem } from "./finding.js";
 import { groupBy } from "./group-by.js";
@@ -137,7 +138,8 @@ export function presenceOfMembers(results: readonly NodeResult[], members: reado
   }
   const ids = members.map(({ id }) => id);
   const running = ids.filter((id) => responses.some(({ metrics }) => metrics.id === id));
-  return { moved, running, silent: ids.filter((id) => !running.includes(id)) };
+  const absent = ids.filter((id) => !running.includes(id));
+  return { moved, running, silent: absent, usesAddresses: usesAddresses(responses) };
 }
 
 /**

@@ -10,14 +10,15 @@ import {
 } from "../../protocol/folder-records.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 
-export type IdentifiedNode = Pick<MetricsResponse, "id" | "clusterId" | "identity" | "membership">;
+export type IdentifiedNode = Pick<MetricsResponse, "id" | "clusterId" | "identity" | "membership"> &
+  Partial<Pick<MetricsResponse, "bootstrapId" | "addressList">>;
 
 interface NodeReport {
   readonly metrics?: IdentifiedNode | undefined;
 }
 
 export function inDifferentClusters(one: IdentifiedNode, other: IdentifiedNode): boolean {
-  if (one.clusterId !== other.clusterId) return true;
+  if (one.clusterId !== other.clusterId || wereFormedApart(one, other)) return true;
   const [own, others] = [foldersOf(one), foldersOf(other)];
   if (areDifferentClusters(own, others)) return true;
   // Clusters whose nodes have different ids contradict each other about no folder.
@@ -51,6 +52,12 @@ export function includeTwins(reports: readonly NodeReport[]): boolean {
 /** The advice for nodes of several clusters. If they share an id, a folder may be the only copy of this cluster's writes. */
 export function remedyForClusters(reports: readonly NodeReport[]): Remedy {
   return remedy(includeTwins(reports) ? "twinClusters" : "oneCluster");
+}
+
+/** With `addresses`, each formation has new node ids. Nodes with `members` may share ids, and `checkBootstrap` reports them. */
+function wereFormedApart(one: IdentifiedNode, other: IdentifiedNode): boolean {
+  if (one.addressList === undefined && other.addressList === undefined) return false;
+  return Boolean(one.bootstrapId && other.bootstrapId) && one.bootstrapId !== other.bootstrapId;
 }
 
 /** Whether both nodes have a single group, and no member in common. With many groups, one membership does not list all nodes. */

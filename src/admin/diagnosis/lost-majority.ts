@@ -9,6 +9,8 @@ export interface Presence {
   readonly running: readonly bigint[];
   /** The new addresses of running nodes that their peers look for elsewhere. */
   readonly moved: ReadonlyMap<bigint, string>;
+  /** True if the nodes run with `addresses`. */
+  readonly usesAddresses?: boolean;
 }
 
 /** Whether a majority of the voters runs where the others expect it. Without one, no membership can be changed. */
@@ -16,9 +18,14 @@ export function isMajorityInPlace(voters: readonly bigint[], { running, moved }:
   return voters.filter((id) => running.includes(id) && !moved.has(id)).length > voters.length / 2;
 }
 
-export function remedyForMajority({ silent, running, moved }: Presence): Remedy {
+export function remedyForMajority({ silent, running, moved, usesAddresses }: Presence): Remedy {
   const members = [...moved].map(([id, address]) => `${id}=${address}`).join();
   return silent.length === 0
     ? remedy("allMoved", sortedIds(running), members)
-    : remedy("lostQuorum", sortedIds(silent), sortedIds(running), members);
+    : remedy(
+        usesAddresses ? "lostListedQuorum" : "lostQuorum",
+        sortedIds(silent),
+        sortedIds(running),
+        members,
+      );
 }

@@ -1,7 +1,9 @@
 // `placement-center doctor`: explains the problems of a cluster or a data folder, and how to fix them.
 
 import { Command, Option } from "commander";
+import { addressesOf } from "../../admin/diagnosis/check-joining.js";
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
+import { hasResponded } from "../../admin/diagnosis/node-result.js";
 import { authorizationHeader } from "../../client/client-dialer.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { systemClock } from "../../util/system-clock.js";
@@ -61,7 +63,7 @@ export function doctorCommand(output: Output, end: (status: ExitStatus) => void)
     const progress = progressOn();
     let isWaiting = false;
     const check = () =>
-      runChecks(folder, options, (what) => {
+      runChecks(folder, options, output, (what) => {
         if (!isWaiting) progress.show(what);
       });
     const onWait = ({ subject, says }: Finding) => {
@@ -84,10 +86,13 @@ export function doctorCommand(output: Output, end: (status: ExitStatus) => void)
 async function runChecks(
   folder: string | undefined,
   options: DoctorOptions,
+  output: Output,
   progress: (what: string) => void,
 ) {
   if (folder !== undefined) {
+    const { showAddressesInFolder } = await import("../folder-addresses.js");
     const { checkFolder: examineFolder } = await import("../doctor/check-folder.js");
+    await showAddressesInFolder(folder, options, output);
     return examineFolder(folder, progress);
   }
   progress(`asking ${options.endpoints.join(", ")}`);
@@ -99,10 +104,10 @@ async function runChecks(
     certificate === undefined
       ? []
       : [problem("certificate", "this client", certificate, remedy("renewCertificate"))];
-  return [...(await checkNodes(options)), ...(await counted).flat(), ...own];
+  return [...(await checkNodes(options, output)), ...(await counted).flat(), ...own];
 }
 
-async function checkNodes(options: ClientOptions): Promise<Finding[]> {
+async function checkNodes(options: ClientOptions, output: Output): Promise<Finding[]> {
   const { group } = options;
   const { lookTwiceIfBehind } = await import("../doctor/second-look.js");
   const { responses, earlierCommits } = await lookTwiceIfBehind(() => queryCluster(options), systemClock);
@@ -110,6 +115,8 @@ async function checkNodes(options: ClientOptions): Promise<Finding[]> {
     "../doctor/compare-states.js"
   );
   if (!("groups" in responses)) {
+    if (options.json !== true)
+      output.showAddresses?.(addressesOf(responses.filter(hasResponded).map(({ metrics }) => metrics)));
     const { checkCluster } = await import("../../admin/diagnosis/check-cluster.js");
     const check = (): Finding[] => checkCluster(responses, earlierCommits.get(0n));
     return checkWithComparison(check, replicasOfNodes(responses, group), options);

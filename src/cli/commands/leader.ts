@@ -6,7 +6,8 @@ import {
   type ClientOptions,
   groupOption,
   LONG_DEADLINE_MS,
-  parseNodeId,
+  type NodeName,
+  parseNodeName,
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
@@ -14,7 +15,10 @@ import { type BalancedNode, balanceLeaders } from "../groups/balance-leaders.js"
 import { dryRunOption, refuseDryRun } from "../groups/host-operation.js";
 import { allGroupsOption, announce, scopeOf, within } from "../groups/scope.js";
 import { type TransferOptions, transferLeaders } from "../groups/transfer-leaders.js";
+import { resolveNode } from "../node-names.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
+
+type TransferArguments = Omit<TransferOptions, "from"> & { readonly from?: NodeName };
 
 export function leaderCommand(output: Output, end: (status: ExitStatus) => void): Command {
   const command = new Command("leader").summary("transfer leadership, spread leaders over the nodes");
@@ -23,16 +27,23 @@ export function leaderCommand(output: Output, end: (status: ExitStatus) => void)
     .description(
       "Transfer leadership to another voter, and wait until it leads. With many groups and no --group, this applies to every group in which the new leader votes. If there is a group 0, it applies to that group alone, unless --all-groups or --from is given.",
     )
-    .argument("[id]", "the new leader (default: the current leader chooses)", parseNodeId)
+    .argument(
+      "[id]",
+      "the id or host:port of the new leader (default: the current leader chooses)",
+      parseNodeName,
+    )
     .addOption(groupOption("the group to transfer, on nodes with several groups"))
     .addOption(
       new Option("--from <id>", "with many groups: transfer only the groups that this node leads")
-        .argParser(parseNodeId)
+        .argParser(parseNodeName)
         .conflicts("group"),
     )
     .addOption(allGroupsOption())
     .addOption(dryRunOption())
-    .action(async (id: bigint | undefined, options: TransferOptions) => {
+    .action(async (name: NodeName | undefined, { from, ...given }: TransferArguments) => {
+      const id = name === undefined ? undefined : await resolveNode(name, given);
+      const options: TransferOptions =
+        from === undefined ? given : { ...given, from: await resolveNode(from, given) };
       const scope = await scopeOf(options, options.from === undefined ? "group0" : "all");
       if (scope.kind !== "all") refuseDryRun(options);
       if (scope.kind !== "all" && options.from !== undefined)

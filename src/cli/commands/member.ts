@@ -7,11 +7,13 @@ import { MAX_REPLICAS } from "../../server/host/groups/place-group.js";
 import {
   addClientOptions,
   groupOption,
+  type NodeName,
   parseCount,
   parseHostPort,
   parseMember,
   parseMemberWord,
   parseNodeId,
+  parseNodeName,
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
 import { changeMembers, changeProcesses, printMembers, scopeOfNewcomer } from "../groups/change-members.js";
@@ -20,6 +22,7 @@ import { queryOneGroup } from "../groups/query-host.js";
 import { allGroupsOption, announce, type ScopeOptions, scopeOf, within } from "../groups/scope.js";
 import { processList } from "../groups/show-host.js";
 import { replaceMember } from "../member-replace.js";
+import { resolveNode } from "../node-names.js";
 import type { Output } from "../output.js";
 import { progressOn } from "../progress.js";
 
@@ -36,8 +39,10 @@ interface ShrinkOptions extends ForceOptions {
   readonly shrink?: boolean;
 }
 
+type MemberWord = readonly [NodeName, string];
+
 interface SetOptions extends ShrinkOptions {
-  readonly learners?: readonly (readonly [bigint, string])[];
+  readonly learners?: readonly MemberWord[];
 }
 
 /** A longer wait is explained in a note, because only a terminal shows progress. */
@@ -109,10 +114,11 @@ function addPromote(command: Command, output: Output): void {
     .description(
       "Promote a learner that has caught up to voter. With many groups, this applies to group 0 if there is one, and otherwise to all.",
     )
-    .argument("<id>", "the id of the learner", parseNodeId)
+    .argument("<id>", "the id or host:port of the learner", parseNodeName)
     .option("--force", "promote it even if it lags")
     .addOption(allGroupsOption())
-    .action(async (id: bigint, options: ForceOptions) => {
+    .action(async (name: NodeName, options: ForceOptions) => {
+      const id = await resolveNode(name, options);
       const { force = false } = options;
       await changeMembers(await scopeOf(options, "group0"), options, output, {
         operation: { type: "promote", id },
@@ -129,12 +135,13 @@ function addRemove(command: Command, output: Output): void {
     )
     .addOption(waitOption())
     .addOption(shrinkOption())
-    .argument("<id>", "the id of the node", parseNodeId)
+    .argument("<id>", "the id or host:port of the node", parseNodeName)
     .option(
       "--force",
       "remove it from one group (default 0), even if the remaining reachable voters are not a majority",
     )
-    .action(async (id: bigint, options: ShrinkOptions) => {
+    .action(async (name: NodeName, options: ShrinkOptions) => {
+      const id = await resolveNode(name, options);
       const { force = false, shrink } = options;
       await changeMembers(await scopeOf(options, force ? "group0" : "process"), options, output, {
         operation: { type: "remove", id, shrink },
@@ -149,10 +156,11 @@ function addUpdate(command: Command, output: Output): void {
     .description(
       "Change the address of a node, in all its groups unless --group names one. Move the node first with its data, and start it there.",
     )
-    .argument("<id>", "the id of the node", parseNodeId)
+    .argument("<id>", "the id or host:port of the node", parseNodeName)
     .argument("<host:port>", "the address at which other nodes reach it (its --advertise)", parseHostPort)
     .option("--force", "change it even if no node responds at that address")
-    .action(async (id: bigint, address: string, options: ForceOptions) => {
+    .action(async (name: NodeName, address: string, options: ForceOptions) => {
+      const id = await resolveNode(name, options);
       const { force = false } = options;
       await changeMembers(await scopeOf(options, "process"), options, output, {
         operation: { type: "update", id, address, force },
@@ -171,17 +179,18 @@ function addCommandsForAll(command: Command, output: Output): void {
     .addOption(waitOption())
     .addOption(shrinkOption())
     .addOption(allGroupsOption())
-    .argument("<id=host:port...>", "the voters; an id without an address keeps the current one")
+    .argument("<id=host:port...>", "the voters; an id or a host:port alone names a current member")
     .option(
       "--learners <id=host:port,...>",
-      "the learners; an id without an address keeps the current one",
+      "the learners; an id or a host:port alone names a current member",
       // Accumulate repeated flags. Otherwise the learners of the first flag would be removed from the cluster.
       (text: string, before: SetOptions["learners"]) => [...(before ?? []), ...parseMemberWords(text)],
     )
     .option("--force", "change it even if new voters lag, or too few voters respond")
     .action(async (words: readonly string[], options: SetOptions) => {
-      const voters = words.flatMap((word) => parseMemberWords(word));
-      const { force = false, learners = [], shrink } = options;
+      const voters = await resolveMembers(words.flatMap(parseMemberWords), options);
+      const learners = await resolveMembers(options.learners ?? [], options);
+      const { force = false, shrink } = options;
       const listed = voters.map(([id, address]) => ({ id, address: address || undefined }));
       const members = [...toMembers(voters, false), ...toMembers(learners, true)];
       await changeMembers(await scopeOf(options, "group0"), options, output, {
@@ -214,14 +223,15 @@ function addReplace(command: Command, output: Output): void {
     .description(
       "Replace a node by a new node: adds the new one as a learner, promotes it, then removes the old one, in all its groups unless --group names one. If this is interrupted, repeat it. Start the new node with --join first.",
     )
-    .argument("<id>", "the node to replace; it may be down", parseNodeId)
+    .argument("<id>", "the id or host:port of the node to replace; it may be down", parseNodeName)
     .requiredOption(
       "--with <id=host:port>",
       "the new node, with an id that was never used in this cluster",
       parseMember,
     )
     .addOption(waitOption())
-    .action(async (oldId: bigint, options: ReplaceOptions) => {
+    .action(async (name: NodeName, options: ReplaceOptions) => {
+      const oldId = await resolveNode(name, options);
       const progress = progressOn();
       const { waitMs, group } = options;
       const [newId, address] = options.with;
@@ -252,9 +262,10 @@ function addRebuild(command: Command, output: Output): void {
     .description(
       "Rebuild the damaged replicas of a node with many groups in place: removes it from each of these groups, and adds it again. With --group, also a replica that was deleted.",
     )
-    .argument("<id>", "the node; it must be running", parseNodeId)
+    .argument("<id>", "the id or host:port of the node; it must be running", parseNodeName)
     .addOption(waitOption())
-    .action(async (id: bigint, options: OperationOptions) => {
+    .action(async (name: NodeName, options: OperationOptions) => {
+      const id = await resolveNode(name, options);
       const { group } = options;
       if (group !== undefined) await queryOneGroup(options, group);
       await changeProcesses({ type: "rebuild", id, group }, options, output);
@@ -266,9 +277,9 @@ function addPlacement(command: Command, output: Output): void {
     .description(
       "Move all replicas off a node with many groups, and delete its data. It stays known, and receives no replicas until `member add` names it again.",
     )
-    .argument("<id>", "the node to empty", parseNodeId)
-    .action((id: bigint, options: OperationOptions) =>
-      changeProcesses({ type: "drain", id }, options, output),
+    .argument("<id>", "the id or host:port of the node to empty", parseNodeName)
+    .action(async (name: NodeName, options: OperationOptions) =>
+      changeProcesses({ type: "drain", id: await resolveNode(name, options) }, options, output),
     );
   const rebalance = addOperationOptions(command.command("rebalance"))
     .description(
@@ -298,8 +309,17 @@ function shrinkOption(): Option {
 }
 
 /** Parses a list such as `1,4=host:port`. */
-function parseMemberWords(text: string): (readonly [bigint, string])[] {
+function parseMemberWords(text: string): MemberWord[] {
   return text.split(",").map(parseMemberWord);
+}
+
+function resolveMembers(
+  words: readonly MemberWord[],
+  options: OperationOptions,
+): Promise<(readonly [bigint, string])[]> {
+  return Promise.all(
+    words.map(async ([name, address]) => [await resolveNode(name, options), address] as const),
+  );
 }
 
 function toMembers(list: readonly (readonly [bigint, string])[], learner: boolean): ClusterMember[] {

@@ -12,25 +12,27 @@ import { messageOf } from "../../util/thrown.js";
 import {
   groupOption,
   jsonOption,
+  type NodeName,
   parseClusterId,
   parseHostPort,
-  parseMembers,
-  parseNodeId,
+  parseMovedMembers,
+  parseNodeName,
 } from "../arguments.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
+import { idAt } from "../node-names.js";
 import { type Output, toJsonLine } from "../output.js";
 import { progressOn } from "../progress.js";
 
 interface RecoverOptions {
   readonly group?: bigint;
-  readonly lost?: readonly bigint[];
+  readonly lost?: readonly NodeName[];
   readonly survivors?: readonly string[];
   readonly report?: boolean;
   readonly dryRun?: boolean;
   readonly force?: boolean;
   readonly confirm?: string;
   readonly address?: string;
-  readonly members?: ReadonlyMap<bigint, string>;
+  readonly members?: readonly (readonly [NodeName, string])[];
   readonly newClusterId?: string;
   readonly json?: boolean;
 }
@@ -53,8 +55,8 @@ export function recoverCommand(output: Output): Command {
     )
     .option(
       "--lost <id,...>",
-      "the nodes that are permanently lost (default: all others, if all groups have the same voters)",
-      (text: string) => text.split(",").map((id) => parseNodeId(id)),
+      "the ids or host:port of the nodes that are permanently lost (default: all others, if all groups have the same voters)",
+      (text: string) => text.split(",").map(parseNodeName),
     )
     .addOption(
       new Option("--report", "print the report of this node for --survivors, and change nothing").conflicts([
@@ -73,9 +75,9 @@ export function recoverCommand(output: Output): Command {
     .addOption(
       new Option(
         "--members <id=host:port,...>",
-        "all nodes at new addresses, or two survivors of one group: the same list for each",
+        "all nodes at new addresses, or two survivors of one group: the same list for each. The former host:port may stand for an id",
       )
-        .argParser(parseMembers)
+        .argParser(parseMovedMembers)
         .conflicts("address"),
     )
     .option(
@@ -96,8 +98,17 @@ async function recover(folder: string, options: RecoverOptions, output: Output):
     output.line(await reportSurvivor(folder).finally(() => progress.clear()));
     return;
   }
+  const { addressesInFolder, showAddressesInFolder } = await import("../folder-addresses.js");
+  await showAddressesInFolder(folder, options, output);
+  const names = [...(options.lost ?? []), ...(options.members ?? []).map(([name]) => name)];
+  const addresses = names.some((name) => typeof name === "string")
+    ? await addressesInFolder(folder)
+    : new Map();
+  const idOf = (name: NodeName): bigint => (typeof name === "bigint" ? name : idAt(name, addresses));
   const plan = await recoverNode(folder, {
     ...options,
+    lost: options.lost?.map(idOf),
+    members: options.members?.map(([name, address]) => ({ id: idOf(name), address })),
     survivors: options.survivors && (await Promise.all(options.survivors.map(readReport))),
     confirm: (planned) => {
       progress.clear();

@@ -251,7 +251,7 @@ function restoredJson(
 }
 
 function restoredLines(restored: Restored, options: RestoreOptions): readonly string[] {
-  const { data, id, clusterId, group, restoredBefore = 0 } = options;
+  const { data, id, clusterId, members, group, restoredBefore = 0 } = options;
   const lines = [...restored].map(
     ([groupId, backup]) =>
       `${data}: node ${id} of cluster ${clusterId}, ${group === undefined ? "" : `group ${groupId}, `}${summary(backup)}`,
@@ -259,7 +259,9 @@ function restoredLines(restored: Restored, options: RestoreOptions): readonly st
   lines.push(...[...restored.values()].flatMap((backup) => etcdRestoreAdvice(backup, options)));
   if (options.dryRun === true) return [...lines, "dry run: nothing was written"];
   lines.push(
-    "next: restore the other nodes from the same file, then start all of them, as the user that owns these folders",
+    members.size === 1
+      ? "next: start it, as the user that owns this folder; other nodes with `addresses`, this cluster id and empty folders then join it"
+      : "next: restore the other nodes from the same file, then start all of them, as the user that owns these folders",
   );
   if (![...restored.values()].some(({ store }) => store !== undefined)) return lines;
   return [

@@ -6,9 +6,11 @@ import {
   type ClientOptions,
   groupOption,
   LONG_DEADLINE_MS,
-  parseNodeId,
+  type NodeName,
+  parseNodeName,
 } from "../arguments.js";
 import type { ExitStatus } from "../exit-status.js";
+import { resolveNode } from "../node-names.js";
 import type { Output } from "../output.js";
 
 export function stateCommand(output: Output, end: (status: ExitStatus) => void): Command {
@@ -29,11 +31,11 @@ export function stateCommand(output: Output, end: (status: ExitStatus) => void):
       "Replace the state of a replica that differs from the majority with a snapshot from the leader. The replica keeps " +
         "its id and its vote. Its old state is gone afterwards.",
     )
-    .argument("<id>", "the member", parseNodeId)
+    .argument("<id>", "the id or host:port of the member", parseNodeName)
     .addOption(new Option("--force", "take the leader's state even if no majority agrees with it"))
-    .action(async (id: bigint, options: ClientOptions & { readonly force?: boolean }) => {
+    .action(async (name: NodeName, options: ClientOptions & { readonly force?: boolean }) => {
       const { rebuildState } = await import("../doctor/repair-state.js");
-      end(await rebuildState(id, options, output));
+      end(await rebuildState(await resolveNode(name, options), options, output));
     });
   for (const each of [diff, rebuild])
     addClientOptions(

@@ -72,7 +72,7 @@ export function statusCommand(output: Output): Command {
       if (json === true) for (const response of responses) output.line(nodeJson(response));
       throw noResponse(failures, options);
     }
-    if (scope.kind === "group") announce(scope, options, output);
+    if (scope.kind !== "unknown") announce(scope, options, output);
     if (isWatch === true) return watch(responses, options, output);
     for (const line of json ? responses.map(nodeJson) : nodeTable(responses)) output.line(line);
   });

@@ -195,7 +195,7 @@ async function checkLog(folder: string, progress: (entries: number) => void): Pr
       found.push(ok("members", folder, says));
     } else if (membership !== undefined && voters.length === 0) {
       const says = "it belongs to no cluster yet: it waits to be added";
-      found.push(warning("members", folder, says, remedy("join", identity?.nodeId)));
+      found.push(warning("members", folder, says, remedy("join", identity?.nodeId, undefined, true)));
     } else if (identity !== undefined && membership !== undefined) {
       found.push(ok("members", folder, `voters ${voters.join(", ")}, as of index ${membership.index}`));
     }

@@ -26,7 +26,7 @@ export function nodeTable(responses: readonly NodeResponse[]): string[] {
   const heading = ["endpoint", "id", "role", ...NUMBERS.slice(1), ...versions];
   const table = formatTable(heading, rows, new Set(NUMBERS));
   const problems = responses.flatMap((response) =>
-    "problem" in response ? [response.problem] : impairmentOf(response.metrics),
+    "problem" in response ? [response.problem] : remarksOn(response.metrics),
   );
   return [
     ...table,
@@ -50,8 +50,11 @@ export function versionCells(metrics: MetricsResponse): string[] {
     : [version, `${versionLabel(machineVersion)}`, `${versionLabel(enabledMachineVersion)}${note}`];
 }
 
-function impairmentOf({ id, impairment }: MetricsResponse): string[] {
-  return impairment === "" ? [] : [`node ${id} cannot serve: ${impairment}`];
+function remarksOn({ id, impairment, waitingFor }: MetricsResponse): string[] {
+  return [
+    ...(impairment === "" ? [] : [`node ${id} cannot serve: ${impairment}`]),
+    ...(waitingFor === undefined ? [] : [`node ${id}: ${waitingFor}`]),
+  ];
 }
 
 function cellsOf(response: NodeResponse): string[] {
@@ -87,10 +90,12 @@ export function nodeLine(response: NodeResponse, width: number): string {
 
 export function nodeJson(response: NodeResponse): string {
   if ("problem" in response) return toJsonLine(response);
-  const { $typeName, $unknown, role, membership, peers, ...numbers } = response.metrics;
+  const { $typeName, $unknown, role, membership, peers, addressList, ...numbers } = response.metrics;
   return toJsonLine({
     endpoint: response.endpoint,
     ...numbers,
+    addresses: addressList?.addresses,
+    advertise: addressList?.advertise,
     database: databaseJson(response.metrics),
     role: roleName(role),
     members: membership?.members.map(({ id, address, learner }) => ({ id, address, learner })) ?? [],

@@ -7,6 +7,7 @@ import { RaftMetricsService } from "../../gen/service_pb.js";
 import { groupDialer } from "../../protocol/group-dialer.js";
 import type { GroupId } from "../../raft/core/types.js";
 import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
+import { canonicalAddress } from "../../util/same-address.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 
@@ -44,7 +45,7 @@ function isLate(result: NodeResult): boolean {
   return !hasResponded(result) && result.reason === "deadlineExceeded";
 }
 
-/** Returns the addresses of members that have not been queried yet. */
+/** Returns the addresses of members that have not been queried yet, and of listed nodes, which may be about to join. */
 function unqueriedMembers(results: readonly NodeResult[], includeResponders: boolean): string[] {
   const responded = results.filter(hasResponded);
   const ids = new Set(responded.map(({ metrics }) => metrics.id));
@@ -55,7 +56,16 @@ function unqueriedMembers(results: readonly NodeResult[], includeResponders: boo
       if ((includeResponders || !ids.has(id)) && !known.has(address) && address !== "") others.add(address);
     }
   }
-  return [...others];
+  const covered = [
+    ...known,
+    ...others,
+    ...responded.flatMap(({ metrics }) => metrics.addressList?.advertise ?? []),
+    ...responded.flatMap(({ metrics }) => metrics.membership?.members.map(({ address }) => address) ?? []),
+  ].map(canonicalAddress);
+  const listed = responded.flatMap(
+    ({ metrics }) => metrics.addressList?.addresses.map(canonicalAddress) ?? [],
+  );
+  return [...others, ...new Set(listed.filter((address) => !covered.includes(address)))];
 }
 
 async function queryNode(dialer: PeerDialer, endpoint: string, timeoutMs: number): Promise<NodeResult> {

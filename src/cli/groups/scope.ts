@@ -1,6 +1,7 @@
 // Decides which groups a command applies to. All commands ask here, once, and a missing response never selects a default.
 
 import { Option } from "commander";
+import { addressesOf } from "../../admin/diagnosis/check-joining.js";
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { remedyForClusters, spanClusters } from "../../admin/diagnosis/clusters.js";
 import { isRunning } from "../../admin/diagnosis/group-view.js";
@@ -140,7 +141,8 @@ function silentNodes({ processes }: HostSurvey): NodeId[] {
 }
 
 /**
- * Prints the scope as the first line of text, unless the cluster has a single group.
+ * Prints the scope as the first line of text, unless the cluster has a single group. Its nodes may have random ids, so the text
+ * that follows shows their addresses instead.
  * @param hint how the command's flags select other groups than group 0
  */
 export function announce(
@@ -149,8 +151,10 @@ export function announce(
   output: Output,
   hint = "--group or --all-groups selects others",
 ): void {
-  if (json === true || scope.kind === "only") return;
-  if (scope.kind === "all") output.line("scope: all groups");
+  if (json === true) return;
+  if (scope.kind === "only")
+    output.showAddresses?.(addressesOf(scope.nodes?.flatMap(({ metrics }) => metrics ?? []) ?? []));
+  else if (scope.kind === "all") output.line("scope: all groups");
   else if (scope.host === undefined) output.line(`scope: group ${scope.id}`);
   else output.line(`scope: group 0 alone; ${hint}`);
 }

@@ -67,7 +67,7 @@ export function nextStep({ nodeId, clusterId, newClusterId, group, lost, survivo
   const regrow =
     group === undefined
       ? "add new nodes, and give the groups their replicas back (docs/recovery.md)"
-      : "add new nodes with new ids and empty folders (docs/operations.md)";
+      : "add new nodes with new ids and empty folders (docs/operations.md); with `addresses`, just start them with empty folders and the same cluster id";
   return [
     ...(others.length === 0 ? [] : [`run this with the same options on ${others.join(" and ")}`]),
     ...(isRenamed ? [`set cluster-id to ${newClusterId}`] : []),

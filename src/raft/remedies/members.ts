@@ -76,8 +76,11 @@ export const MEMBER_REMEDIES = {
   join: {
     when: "a node waits to be added",
     see: "operations.md#add-a-node",
-    options: (id: Id = "ID", address = "HOST:PORT") => [
-      option`add it, with the endpoints of the cluster: ${run("member", "add", id, address)}`,
+    options: (id: Id = "ID", address = "HOST:PORT", mayUseAddresses = false) => [
+      ...(mayUseAddresses
+        ? [option`if it has \`addresses\`, let it run: it finds its cluster by itself`]
+        : []),
+      option`${mayUseAddresses ? "otherwise " : ""}add it, with the endpoints of the cluster: ${run("member", "add", id, address)}`,
     ],
   },
   addProcess: {
@@ -92,7 +95,7 @@ export const MEMBER_REMEDIES = {
     see: "operations.md#remove-a-node",
     options: (id: Id = "ID") => [
       option`if it has other groups, keep it running`,
-      option`otherwise ${stop([id], "stop it")}: its machine can only return as a new node, with an id that was never used and an empty data folder`,
+      option`otherwise ${stop([id], "stop it")}: its machine can only return as a new node, with an empty data folder and, unless it runs with \`addresses\`, an id that was never used`,
     ],
   },
   leftGroup0: {

@@ -1,6 +1,7 @@
 // The table of remedies that errors, `doctor`, the console and the manual share. Every remedy is safe to follow literally: none
 // loses an acknowledged write without saying so.
 
+import { ADDRESS_REMEDIES } from "./addresses.js";
 import { DATA_REMEDIES } from "./data.js";
 import { DIVERGENCE_REMEDIES } from "./divergence.js";
 import { MEMBER_REMEDIES } from "./members.js";
@@ -10,6 +11,7 @@ import type { RemedyOption } from "./steps.js";
 
 export const REMEDIES = {
   ...MEMBER_REMEDIES,
+  ...ADDRESS_REMEDIES,
   ...OPERATION_REMEDIES,
   ...DATA_REMEDIES,
   ...DIVERGENCE_REMEDIES,

@@ -14,7 +14,7 @@ export type Step =
       /** The nodes on whose machines it runs, once each. Absent if it can run anywhere. */
       readonly nodes?: readonly string[];
     }
-  | { readonly action: "start" | "stop"; readonly nodes: readonly string[] }
+  | { readonly action: "start" | "startEmpty" | "stop"; readonly nodes: readonly string[] }
   | { readonly action: "startNew" | "wait" | "retry" };
 
 /** One way to solve a problem. It has no steps if only a person can follow it. */
@@ -72,6 +72,11 @@ export function runOn(nodes: readonly Id[], ...args: readonly Id[]): Phrase {
 /** Starts nodes with the folders that they last ran with. */
 export function start(nodes: readonly Id[], text = `start ${nodesNamed(nodes)}`): Phrase {
   return { text, step: { action: "start", nodes: nodes.map(String) } };
+}
+
+/** Starts nodes that have `addresses` with their usual settings, after their folders were moved away. */
+export function startEmpty(nodes: readonly Id[], text: string): Phrase {
+  return { text, step: { action: "startEmpty", nodes: nodes.map(String) } };
 }
 
 export function stop(nodes: readonly Id[], text = `stop ${nodesNamed(nodes)}`): Phrase {

@@ -73,6 +73,7 @@ export function mountServices<M extends StateMachine>(
       stateOrigin: () => stateMachine.origin,
       clientsAddressAt: (address) => clientsAddressAt(address, host.options),
       identity: () => host.identity.describe(),
+      addressList: host.options.addressList,
       duplicateNodes: () => network.duplicates.members,
       usage: () => usageOf(metrics()),
       load: () => {

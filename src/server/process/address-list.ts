@@ -23,6 +23,8 @@ export interface AddressListOptions {
 /** The options `Options` with `addresses` in place of `id` and `members`. */
 export type WithAddresses<Options> = Omit<Options, keyof AddressListOptions> & AddressListOptions;
 
+export type AddressList = Pick<AddressListOptions, "addresses" | "advertise">;
+
 /** Nine digits are easy to read, and two folders get the same id once in 900 million times. Their peers then reject the newer. */
 const NEW_IDS = { from: 100_000_000, below: 1_000_000_000 };
 
@@ -42,7 +44,7 @@ export function usesAddresses<Options extends { readonly id?: unknown }>(
 export function readAddressList(
   { addresses, advertise, members }: Partial<Record<"addresses" | "advertise" | "members", unknown>>,
   createError: CreateError,
-): Pick<AddressListOptions, "addresses" | "advertise"> {
+): AddressList {
   if (members !== undefined)
     throw createError("addresses and members are alternatives: pass only one of them");
   if (!Array.isArray(addresses) || addresses.length === 0 || !addresses.every(isText)) {

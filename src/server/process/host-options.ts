@@ -10,6 +10,7 @@ import type { ConsoleMode } from "../http/console-files.js";
 import type { AccessOptions } from "../security/access.js";
 import type { TlsOptions } from "../security/tls.js";
 import type { LogLevelControl } from "../services/admin-service.js";
+import type { AddressList } from "./address-list.js";
 import type { AddressOption, IdOption } from "./node-options.js";
 
 /** The process-wide options that `embedRaftNode` and `startRaftHost` share. */
@@ -102,8 +103,8 @@ export type CheckedHostOptions = Omit<HostOptions, "id" | "listen" | "http" | "c
   /** How long a process may be silent before it counts as lost. Only set in a process with many groups. */
   readonly electionTimeoutMs?: number | undefined;
   readonly id: NodeId;
-  /** `id` is only for an empty folder. Any other folder keeps its own. */
-  readonly keepsStoredId?: boolean | undefined;
+  /** If it is set, `id` is only for an empty folder. Any other folder keeps its own. */
+  readonly addressList?: AddressList | undefined;
   /** Undefined if the application's server serves the node. `advertise` is set then. */
   readonly listen: HostAndPort | undefined;
   readonly http: HostAndPort | undefined;

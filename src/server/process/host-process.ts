@@ -222,7 +222,7 @@ async function openFolder({
 }: StartContext): Promise<
   Pick<HostProcess, "logs" | "snapshotSpace" | "diskProbe" | "fatal" | "fail" | "condemn">
 > {
-  const { dataDir, id, keepsStoredId, clusterId, log } = options;
+  const { dataDir, id, addressList, clusterId, log } = options;
   requireOwnFolder(dataDir);
   await makeFolderDurable(dataDir);
   // Lock the folder before cleaning anything up, because another process may be using it.
@@ -246,7 +246,7 @@ async function openFolder({
     dir: logFolder(dataDir),
     clusterId,
     nodeId: id,
-    keepsStoredId,
+    keepsStoredId: addressList !== undefined,
     logger,
     onFatal: fail,
   });

@@ -33,9 +33,13 @@ export async function clusterReport(
   const options = queryOptions(context, deadlineMs, signal);
   const ids = [...new Set([...memberIds(membership), self])].sort((a, b) => (a < b ? -1 : 1));
   const nodes = ids.map((id): Promise<NodeReport> | NodeReport => {
-    const address = membership.addresses.get(id) ?? "";
-    if (id === self) return create(NodeReportSchema, { id, address, metrics });
-    return nodeReport(id, address, dialer, options);
+    const address = membership.addresses.get(id);
+    if (id !== self) return nodeReport(id, address ?? "", dialer, options);
+    return create(NodeReportSchema, {
+      id,
+      address: address ?? metrics.addressList?.advertise ?? "",
+      metrics,
+    });
   });
   return create(ClusterResponseSchema, { id: self, nodes: await Promise.all(nodes) });
 }
@@ -53,7 +57,9 @@ async function nodeReport(
   if ("problem" in result) return create(NodeReportSchema, { id, address, ...result });
   const { response: metrics } = result;
   if (metrics.id !== id) {
-    return create(NodeReportSchema, { id, address, problem: `node ${metrics.id} responds at ${address}` });
+    const wait = metrics.waitingFor === undefined ? "" : `, and reports: ${metrics.waitingFor}`;
+    const problem = `node ${metrics.id} responds at ${address}${wait}`;
+    return create(NodeReportSchema, { id, address, problem });
   }
   const ahead = clockAheadMs(metrics.nowMs, queriedAtMs);
   return create(NodeReportSchema, { id, address, metrics, clockAheadMs: ahead });

@@ -20,6 +20,7 @@ import type { Clock } from "../../../raft/runtime/ports.js";
 import type { NodeRole, NodeStatus } from "../../../raft/runtime/status.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { delay } from "../../../util/delay.js";
+import type { AddressList } from "../../process/address-list.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { membershipMessage } from "../membership/membership-message.js";
 import { agreementMessage, type ComparedNode, compareStatesCall } from "../state-comparison.js";
@@ -57,6 +58,8 @@ export interface MetricsRoutesOptions {
   readonly stateOrigin?: (() => bigint | undefined) | undefined;
   /** Returns what tells this node's cluster from others. By default nothing is reported. */
   readonly identity?: (() => NodeIdentity) | undefined;
+  /** The settings of a node that runs with `addresses`. @internal */
+  readonly addressList?: AddressList | undefined;
   /** An id that this process chose at startup. */
   readonly incarnation?: string | undefined;
   /** Returns the address of the client-only listener for clients that reach the node at `address`. Default: no such listener. */
@@ -156,7 +159,7 @@ function requireInterval(intervalMs: number): number {
 
 function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResponse {
   const { version, commandFormat = 0, incarnation = "" } = options;
-  const { stateOrigin, duplicateNodes, clientsAddressAt } = options;
+  const { stateOrigin, duplicateNodes, clientsAddressAt, addressList } = options;
   return create(MetricsResponseSchema, {
     id: status.id,
     clusterId: status.clusterId,
@@ -192,6 +195,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     slowWriteMs: status.slowWriteMs ?? 0,
     snapshotFailure: status.snapshotFailure,
     waitingFor: status.waitingFor,
+    addressList: addressList && { ...addressList, addresses: [...addressList.addresses] },
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",
     impairmentDetail: status.impairment?.detail,

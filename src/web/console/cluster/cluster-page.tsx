@@ -1,10 +1,11 @@
 // The Cluster page: health checks, the list of nodes, and the load.
 
 import { checkCluster } from "../../../admin/diagnosis/check-cluster.js";
+import { addressesOf } from "../../../admin/diagnosis/check-joining.js";
 import { tasksOfGroup } from "../../../admin/diagnosis/database-tasks.js";
 import { AsOf } from "../parts/as-of.js";
 import { DatabaseTasks } from "../parts/database-tasks.js";
-import { Findings } from "./findings.js";
+import { Findings, withNodeAddresses } from "./findings.js";
 import { LoadGraphs } from "./load-graphs.js";
 import { NodeTable } from "./node-table.js";
 import { type ClusterState, leaderOf, nodeResultsOf, responsesOf } from "./reports.js";
@@ -28,7 +29,12 @@ export function ClusterPage({ cluster }: { readonly cluster: ClusterState }) {
           findings below say why.
         </p>
       )}
-      <Findings findings={checkCluster(nodeResultsOf(response))} />
+      <Findings
+        findings={withNodeAddresses(
+          checkCluster(nodeResultsOf(response)),
+          addressesOf(responsesOf(response)),
+        )}
+      />
       <NodeTable response={response} />
       <DatabaseTasks list={tasksOfGroup(responsesOf(response))} />
       <LoadGraphs response={response} />

@@ -2,9 +2,20 @@
 
 import type { ComponentChild } from "preact";
 import type { Finding, Severity } from "../../../admin/diagnosis/finding.js";
+import { type NodeAddresses, withAddresses } from "../../../raft/remedies/nodes-named.js";
 import { sentence } from "../calls.js";
 
 const TITLES: Readonly<Record<Severity, string>> = { problem: "Problem", warning: "Warning", ok: "OK" };
+
+/** Adds the addresses of nodes that have random ids. */
+export function withNodeAddresses(findings: readonly Finding[], addresses: NodeAddresses): Finding[] {
+  return findings.map(({ subject, says, advice, ...rest }) => ({
+    ...rest,
+    subject: withAddresses(subject, addresses),
+    says: withAddresses(says, addresses),
+    ...(advice !== undefined && { advice: withAddresses(advice, addresses) }),
+  }));
+}
 
 export function Findings({ findings }: { readonly findings: readonly Finding[] }) {
   const wrong = (["problem", "warning"] as const).flatMap((severity) =>

@@ -5,6 +5,7 @@ import type { Member } from "../../../gen/service_pb.js";
 import { admin } from "../calls.js";
 import { type ActionContext, Dialog } from "../parts/dialog.js";
 import { focusOnMount } from "../parts/focus.js";
+import { withMembers } from "../parts/format.js";
 import { replaceMember } from "./replace-member.js";
 
 export interface MemberDialogProps {
@@ -13,14 +14,15 @@ export interface MemberDialogProps {
   readonly onClose: () => void;
 }
 
-export function PromoteDialog({ member: { id }, onDone, onClose }: MemberDialogProps) {
+export function PromoteDialog({ member, onDone, onClose }: MemberDialogProps) {
+  const { id } = member;
   const promote = async ({ force, signal }: ActionContext) => {
     await admin.promoteLearner({ nodeId: id, force }, { signal });
     onDone(`Node ${id} is now a voter.`);
   };
   return (
     <Dialog
-      title={`Promote node ${id} to voter?`}
+      title={withMembers(`Promote node ${id} to voter?`, [member])}
       action="Promote"
       forcing="Promote it even if it lags"
       onConfirm={promote}
@@ -124,7 +126,12 @@ export function ReplaceDialog({ member, onDone, onClose }: MemberDialogProps) {
     onDone(`Node ${id} has replaced node ${member.id}: stop the old node, and never start it again.`);
   };
   return (
-    <Dialog title={`Replace node ${member.id}`} action="Replace" onConfirm={replace} onClose={onClose}>
+    <Dialog
+      title={withMembers(`Replace node ${member.id}`, [member])}
+      action="Replace"
+      onConfirm={replace}
+      onClose={onClose}
+    >
       <p>
         The new node is added as a learner and promoted, and then node {`${member.id}`} is removed, whether it
         is running or not. Start the new node first, with <code>--join</code>, an ID that was never used in

@@ -5,7 +5,7 @@ import type { Member } from "../../../gen/service_pb.js";
 import { admin } from "../calls.js";
 import { type ActionContext, Dialog } from "../parts/dialog.js";
 import { download } from "../parts/download.js";
-import { bytes, count } from "../parts/format.js";
+import { bytes, count, withMembers } from "../parts/format.js";
 import { takeBackup } from "./backup.js";
 
 const LONG_MS = 600_000;
@@ -29,8 +29,8 @@ export function TransferDialog({ members, leaderId, onDone, onClose }: TransferD
   return (
     <Dialog title="Transfer leadership" action="Transfer" onConfirm={transfer} onClose={onClose}>
       <p>
-        Node {`${leaderId}`} is the leader. Another voter takes over as soon as it has the whole log; until
-        then, writes wait briefly.
+        {withMembers(`Node ${leaderId}`, members)} is the leader. Another voter takes over as soon as it has
+        the whole log; until then, writes wait briefly.
       </p>
       <label>
         To{" "}

@@ -4,6 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { Member } from "../../../gen/service_pb.js";
 import { type ClusterState, leaderOf, membersOf } from "../cluster/reports.js";
+import { withMembers } from "../parts/format.js";
 import { LogLevel } from "./log-level.js";
 import { AddDialog, PromoteDialog, RemoveDialog, ReplaceDialog } from "./member-dialogs.js";
 import { BackupDialog, CompactDialog, TransferDialog } from "./node-dialogs.js";
@@ -31,7 +32,8 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
     setDone(undefined);
     setDialog(next);
   };
-  const common = { onDone: setDone, onClose: () => setDialog(undefined) };
+  const shown = (text: string): string => withMembers(text, members);
+  const common = { onDone: (text: string) => setDone(shown(text)), onClose: () => setDialog(undefined) };
   return (
     <div class="stack">
       <p ref={notice} class={done === undefined ? "visually-hidden" : "notice good done"} role="status">
@@ -62,7 +64,7 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
         <h2>Cluster</h2>
         <Task
           name="Leadership"
-          says={leaderId === undefined ? "There is no leader." : `Node ${leaderId} leads.`}
+          says={leaderId === undefined ? "There is no leader." : shown(`Node ${leaderId} leads.`)}
         >
           <button
             type="button"
@@ -80,7 +82,7 @@ export function OperatePage({ cluster: { response, problem } }: { readonly clust
       </section>
       <section class="panel section">
         <h2>
-          Node {`${response.id}`}
+          {shown(`Node ${response.id}`)}
           <span class="hint"> this page</span>
         </h2>
         <Task name="Log" says="Remove entries that the state has on disk, to free space.">

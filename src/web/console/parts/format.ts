@@ -1,5 +1,8 @@
 // Formats numbers, sizes and durations for display.
 
+import type { Member } from "../../../gen/service_pb.js";
+import { withAddresses } from "../../../raft/remedies/nodes-named.js";
+
 const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const SHORT = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
@@ -32,4 +35,9 @@ export function duration(ms: number): string {
   const { unit, ms: length } = SPANS.find((span) => ms >= span.ms) ?? { unit: "s", ms: 1_000 };
   const whole = Math.floor(Math.max(ms, 0) / length);
   return `${whole} ${unit === "day" && whole !== 1 ? "days" : unit}`;
+}
+
+/** Adds the addresses of those members that the text mentions by a random id. */
+export function withMembers(text: string, members: readonly Member[]): string {
+  return withAddresses(text, new Map(members.map(({ id, address }) => [id, address])));
 }

@@ -1,0 +1,83 @@
+// The remedies for nodes with `addresses`. They join and replace members by themselves, so nobody chooses an id or adds a member.
+
+import { nodesNamed } from "./nodes-named.js";
+import {
+  CHECK_AGAIN,
+  type Id,
+  option,
+  type RemedyEntry,
+  type RemedyOption,
+  run,
+  runOn,
+  start,
+  startEmpty,
+  stop,
+} from "./steps.js";
+
+/** For advice that is given without knowing the node's settings. */
+export function rejoining(id: Id): RemedyOption {
+  return option`if it runs with \`addresses\`, ${startEmpty([id], "move the folder away and start the node again")}, and it joins as a new member`;
+}
+
+export const ADDRESS_REMEDIES = {
+  awaitForming: {
+    when: "nodes with `addresses` belong to no cluster yet",
+    see: "addresses.md#while-a-node-waits",
+    options: () => [
+      option`start every listed node with the same addresses and cluster id, and ${CHECK_AGAIN}`,
+      option`if this persists, remove the cause that the nodes report`,
+    ],
+  },
+  awaitJoining: {
+    when: "a node with `addresses` is not a voter yet",
+    see: "addresses.md#while-a-node-waits",
+    options: () => [
+      option`it becomes a voter by itself: ${CHECK_AGAIN}`,
+      option`if this persists, remove the cause that it reports`,
+    ],
+  },
+  awaitReplacement: {
+    when: "an empty node with `addresses` runs at the address of a member",
+    see: "addresses.md",
+    options: () => [option`the leader replaces the member by that node: ${CHECK_AGAIN}`],
+  },
+  restoreMajority: {
+    when: "a node with `addresses` waits for a majority",
+    see: "recovery.md#nodes-with-addresses",
+    options: () => [
+      option`nodes cannot join or be replaced without a majority: follow the advice on the quorum`,
+    ],
+  },
+  startListed: {
+    when: "a node with `addresses` does not respond",
+    see: "addresses.md",
+    options: (id: Id = "ID") => [
+      option`read the end of its log, and ${start([id])}`,
+      option`if its folder is lost, damaged or an old copy, ${startEmpty([id], "move it away and start the node again")}, and it joins as a new member`,
+      option`or continue without it: run ${run("member", "remove", id)}, and take its address off the list`,
+    ],
+  },
+  startUnjoined: {
+    when: "nothing responds at a listed address that no member has",
+    see: "addresses.md",
+    options: () => [
+      option`if a node belongs there, start it with an empty folder, and it joins by itself`,
+      option`otherwise take the address off the list at the next restart`,
+    ],
+  },
+  listMoreNodes: {
+    when: "a cluster with `addresses` has too few voters, or an even number",
+    see: "addresses.md",
+    options: () => [
+      option`three or five voters are best: start more nodes with empty folders and a list of all addresses, and they join by themselves`,
+    ],
+  },
+  lostListedQuorum: {
+    when: "a majority of the voters with `addresses` does not respond, or has lost its folders",
+    see: "recovery.md#nodes-with-addresses",
+    options: (lost: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"], moved = "") => [
+      option`nothing can be written until more voters run: ${start(lost)} with the former data folders`,
+      option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop([...survivors, ...lost], "stop all nodes")}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from ${nodesNamed(survivors)}, run ${runOn(survivors, "recover", "FOLDER", "--lost", lost.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each survivor, ${start(survivors, "start the survivors with the new cluster id")}, and ${startEmpty(lost, "start the other nodes with that id too, after you have moved their folders away")}`,
+    ],
+  },
+} satisfies Record<string, RemedyEntry>;
