@@ -125,14 +125,13 @@ function checkReachability(
   const addresses = new Set(members.map(({ address }) => address));
   const others = silent
     .filter(({ endpoint }) => !addresses.has(endpoint))
-    .map(({ endpoint }) =>
-      warning(
-        "reachable",
-        endpoint,
-        "no response, and no member has this address",
-        remedy(isListed(endpoint, responses) ? "startUnjoined" : "nameEndpoints"),
-      ),
-    );
+    .map(({ endpoint }) => {
+      const says = "no response, and no member has this address";
+      // A listed node may still be starting.
+      return isListed(endpoint, responses)
+        ? passing("reachable", endpoint, says, remedy("startUnjoined"))
+        : warning("reachable", endpoint, says, remedy("nameEndpoints"));
+    });
   const all =
     missing.length === 0 ? [ok("reachable", CLUSTER, allRespond(members.length, "member"))] : missing;
   return [...all, ...others];

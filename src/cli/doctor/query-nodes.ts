@@ -1,6 +1,7 @@
 // Queries the metrics of all nodes of a cluster: those in --endpoints, and the other members that they know.
 
 import { createClient } from "@connectrpc/connect";
+import { addressesOf } from "../../admin/diagnosis/check-joining.js";
 import { hasResponded, type NodeResult } from "../../admin/diagnosis/node-result.js";
 import { failureOf } from "../../client/error.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
@@ -37,7 +38,9 @@ export function queryNodes(
     if (patientMs > 0 && !results.some(hasResponded) && results.some(isLate)) {
       results = await query(options.endpoints, patientMs);
     }
-    return [...results, ...(await query(unqueriedMembers(results, everyAddress)))];
+    results = [...results, ...(await query(unqueriedMembers(results, everyAddress)))];
+    // A list may still name a node that was removed, so silence there is no finding.
+    return [...results, ...(await query(unqueriedNewcomers(results))).filter(hasResponded)];
   });
 }
 
@@ -45,7 +48,7 @@ function isLate(result: NodeResult): boolean {
   return !hasResponded(result) && result.reason === "deadlineExceeded";
 }
 
-/** Returns the addresses of members that have not been queried yet, and of listed nodes, which may be about to join. */
+/** Returns the addresses of members that have not been queried yet. */
 function unqueriedMembers(results: readonly NodeResult[], includeResponders: boolean): string[] {
   const responded = results.filter(hasResponded);
   const ids = new Set(responded.map(({ metrics }) => metrics.id));
@@ -56,16 +59,17 @@ function unqueriedMembers(results: readonly NodeResult[], includeResponders: boo
       if ((includeResponders || !ids.has(id)) && !known.has(address) && address !== "") others.add(address);
     }
   }
-  const covered = [
-    ...known,
-    ...others,
-    ...responded.flatMap(({ metrics }) => metrics.addressList?.advertise ?? []),
-    ...responded.flatMap(({ metrics }) => metrics.membership?.members.map(({ address }) => address) ?? []),
-  ].map(canonicalAddress);
-  const listed = responded.flatMap(
-    ({ metrics }) => metrics.addressList?.addresses.map(canonicalAddress) ?? [],
+  return [...others];
+}
+
+/** Returns the listed addresses that no member has, and that have not been queried yet. A node there may be about to join. */
+function unqueriedNewcomers(results: readonly NodeResult[]): string[] {
+  const nodes = results.filter(hasResponded).map(({ metrics }) => metrics);
+  const known = [...results.map(({ endpoint }) => endpoint), ...addressesOf(nodes).values()].map(
+    canonicalAddress,
   );
-  return [...others, ...new Set(listed.filter((address) => !covered.includes(address)))];
+  const listed = nodes.flatMap(({ addressList }) => addressList?.addresses.map(canonicalAddress) ?? []);
+  return [...new Set(listed)].filter((address) => !known.includes(address));
 }
 
 async function queryNode(dialer: PeerDialer, endpoint: string, timeoutMs: number): Promise<NodeResult> {

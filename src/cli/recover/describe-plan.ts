@@ -60,19 +60,30 @@ export function unrecoverableLines({ unrecoverable }: RecoveryPlan): readonly st
   return [`${named(unrecoverable)}: only damaged replicas survive; restore a backup (docs/backups.md)`];
 }
 
-export function nextStep({ nodeId, clusterId, newClusterId, group, lost, survivors }: RecoveryPlan): string {
+export function nextStep({
+  nodeId,
+  clusterId,
+  newClusterId,
+  group,
+  lost,
+  survivors,
+  changes,
+}: RecoveryPlan): string {
   const others = survivors.filter((id) => id !== nodeId).map((id) => `node ${id}`);
   const isRenamed = newClusterId !== clusterId;
   const start = isRenamed ? "start it" : "start it as before";
   const regrow =
     group === undefined
       ? "add new nodes, and give the groups their replicas back (docs/recovery.md)"
-      : "add new nodes with new ids and empty folders (docs/operations.md); with `addresses`, just start them with empty folders and the same cluster id";
+      : "add new nodes with new ids and empty folders (docs/operations.md)";
+  const withAddresses = changes.every((change) => change.group === 0n)
+    ? "; with `addresses`, just start the other nodes with empty folders and the same cluster id"
+    : "";
   return [
     ...(others.length === 0 ? [] : [`run this with the same options on ${others.join(" and ")}`]),
     ...(isRenamed ? [`set cluster-id to ${newClusterId}`] : []),
     others.length === 0 ? start : "start all of them",
-    ...(lost.length === 0 ? [] : [regrow]),
+    ...(lost.length === 0 ? [] : [`${regrow}${withAddresses}`]),
   ].join(", then ");
 }
 

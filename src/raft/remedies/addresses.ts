@@ -62,7 +62,7 @@ export const ADDRESS_REMEDIES = {
     see: "addresses.md",
     options: () => [
       option`if a node belongs there, start it with an empty folder, and it joins by itself`,
-      option`otherwise take the address off the list at the next restart`,
+      option`otherwise omit it from --endpoints, and take it off the list at the next restart`,
     ],
   },
   listMoreNodes: {

@@ -4,8 +4,14 @@ import { type NodeAddresses, withAddresses } from "../../raft/remedies/nodes-nam
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 
-/** The fields that hold the id of a node. `peer` gets a field `peerAddress`, and so on. */
-const NODE_FIELDS = ["peer", "leader", "leaderId", "from", "to"];
+/** For each field that holds the ids of nodes, the field that gets their addresses. */
+const ADDRESS_FIELDS: ReadonlyMap<string, string> = new Map([
+  ["peer", "peerAddress"],
+  ["leaderId", "leaderAddress"],
+  ["from", "fromAddress"],
+  ["to", "toAddress"],
+  ["voters", "voterAddresses"],
+]);
 
 export class AddressLogger implements Logger {
   #node: Pick<RaftNode, "membership"> | undefined;
@@ -39,13 +45,14 @@ export class AddressLogger implements Logger {
   }
 }
 
-function addressFields(fields: object, addresses: NodeAddresses): Record<string, string> {
-  const added: Record<string, string> = {};
-  for (const [id, address] of addresses) {
-    if (Object.values(fields).includes(address)) continue;
-    for (const name of NODE_FIELDS)
-      if ([id, `${id}`].includes(Reflect.get(fields, name)))
-        added[name.replace(/(Id)?$/, "Address")] = address;
-  }
-  return added;
+function addressFields(fields: object, addresses: NodeAddresses): object {
+  const addressOf = (value: unknown): string | undefined =>
+    [...addresses].find(([id]) => value === id || value === `${id}`)?.[1];
+  const added = Object.entries(fields).flatMap(([name, value]) => {
+    const field = ADDRESS_FIELDS.get(name);
+    if (field === undefined) return [];
+    const address = Array.isArray(value) ? value.map(addressOf) : addressOf(value);
+    return address === undefined || Object.values(fields).includes(address) ? [] : [[field, address]];
+  });
+  return Object.fromEntries(added);
 }
