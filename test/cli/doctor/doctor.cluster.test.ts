@@ -11,6 +11,7 @@ import type { Finding } from "../../../src/admin/diagnosis/finding.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import {
+  AddressListSchema,
   type MetricsResponse,
   MetricsResponseSchema,
   NodeIdentitySchema,
@@ -81,6 +82,74 @@ function complaints(asked: readonly NodeResult[]): string[] {
     return [`${passes ? "passing" : severity} ${check} ${subject}: ${says}`];
   });
 }
+
+describe("nodes with addresses", () => {
+  const listed = (id: bigint, address: string, facts: Facts = {}): NodeResult => {
+    const addressList = create(AddressListSchema, { addresses: ["h:1", "h:2", "h:3"], advertise: address });
+    return at(address, response(id, { addressList, ...facts }));
+  };
+  const empty = {
+    membership: { members: [] },
+    leaderId: 0n,
+    term: 0n,
+    commit: 0n,
+    applied: 0n,
+    waitingFor: "it waits",
+  };
+  const alone = { membership: { members: members([1n]), index: 9n } };
+  const learning = { membership: { members: members([1n], [2n]), index: 9n } };
+  const [first, second] = [listed(1n, "h:1"), listed(2n, "h:2")];
+  test.each<[string, readonly NodeResult[], readonly string[]]>([
+    [
+      "a cluster waits to form",
+      [listed(7n, "h:1", empty), silent(2n)],
+      ["problem node 7 awaitForming", "problem h:2 awaitForming"],
+    ],
+    [
+      "a member is down",
+      [first, second, silent(3n)],
+      ["problem node 3 startListed", "warning cluster startVoters"],
+    ],
+    [
+      "an empty node replaces a member",
+      [first, second, listed(7n, "h:3", empty)],
+      ["problem node 3 awaitReplacement", "passing node 7 awaitJoining", "warning cluster startVoters"],
+    ],
+    [
+      "one node is a learner, and another is starting",
+      [listed(1n, "h:1", learning), listed(2n, "h:2", { ...learning, waitingFor: "it waits" }), silent(3n)],
+      ["passing h:3 startUnjoined", "passing node 2 awaitJoining", "warning cluster listMoreNodes"],
+    ],
+    [
+      "a majority has lost its folders",
+      [listed(1n, "h:1", { role: Role.PRE_CANDIDATE, leaderId: 0n }), listed(7n, "h:2", empty), silent(3n)],
+      [
+        "problem node 2 restoreMajority",
+        "problem node 3 startNode",
+        "passing node 7 restoreMajority",
+        "problem cluster lostListedQuorum",
+        "problem cluster awaitElection",
+      ],
+    ],
+    [
+      "two clusters were formed with one id",
+      [listed(1n, "h:1", { ...alone, bootstrapId: 5n }), listed(2n, "h:2", { bootstrapId: 6n })],
+      ["problem cluster twinClusters"],
+    ],
+  ])("the advice needs no new id or added member if %s", (_, results, expected) => {
+    const findings = checkCluster(results).filter(({ severity }) => severity !== "ok");
+    expect(
+      findings.map(
+        ({ passes, severity, subject, remedy }) =>
+          `${passes ? "passing" : severity} ${subject} ${remedy?.name}`,
+      ),
+    ).toEqual(expected);
+    for (const { check, says, advice } of findings) {
+      expect(advice).not.toMatch(/member (add|init|promote|replace)|--join|new id/);
+      if (check === "joining") expect(says).toBe("it waits");
+    }
+  });
+});
 
 describe("cluster findings", () => {
   const five = { membership: { members: members([1n, 2n, 3n, 4n, 5n]), index: 9n } };

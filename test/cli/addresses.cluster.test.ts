@@ -1,0 +1,124 @@
+// The command with real nodes that have `addresses`: it shows and accepts their addresses, and its advice repairs their cluster.
+
+import { rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { withAddresses } from "../../src/raft/remedies/nodes-named.js";
+import { SILENT } from "../../src/raft/runtime/options.js";
+import { type PlacementCenter, startPlacementCenter } from "../../src/store/server.js";
+import { TICK_MS } from "../server/services/nodes.js";
+import { freePorts } from "../support/ports.js";
+import { closeAfterTest } from "../support/teardown.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { type Ran, runInProcess } from "./recorded-output.js";
+
+class Nodes {
+  readonly logged: object[] = [];
+  readonly #root = temporaryFolder();
+  readonly #running: PlacementCenter[] = [];
+
+  constructor(readonly addresses: readonly string[]) {
+    closeAfterTest({ close: () => this.stop() });
+  }
+
+  static async withData(): Promise<Nodes> {
+    const nodes = new Nodes((await freePorts(3)).map((port) => `127.0.0.1:${port}`));
+    await nodes.start("first");
+    await nodes.untilHealthy();
+    expect(await nodes.run("put", "key", "kept", "--deadline-ms", "60000")).toMatchObject({ status: 0 });
+    await nodes.untilHealthy();
+    return nodes;
+  }
+
+  path(name: string): string {
+    return join(this.#root, name.replace(":", "-"));
+  }
+
+  async start(clusterId: string): Promise<void> {
+    const { addresses } = this;
+    const logger = { ...SILENT, info: (fields: object) => void this.logged.push(fields) };
+    for (const advertise of addresses) {
+      const place = { addresses, advertise, listen: advertise, dataDir: this.path(advertise) };
+      this.#running.push(
+        await startPlacementCenter({ ...place, clusterId, logger, tickIntervalMs: TICK_MS }),
+      );
+    }
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all(this.#running.splice(0).map((center) => center.stop()));
+  }
+
+  wipe(addresses: readonly string[]): void {
+    for (const address of addresses) rmSync(this.path(address), { recursive: true });
+  }
+
+  run(...args: readonly string[]): Promise<Ran> {
+    return runInProcess(...args, "--endpoints", this.addresses.join());
+  }
+
+  async untilHealthy(): Promise<void> {
+    const { status, lines } = await this.run("doctor", "--wait-ms", "60000");
+    expect([status, lines.join("\n")]).toEqual([0, expect.stringContaining("3 of 3 voters respond")]);
+  }
+}
+
+test.each([
+  ["node 111111111 leads; node 111111111", "node 111111111 (a:1) leads; node 111111111"],
+  ["voters 111111111, 333333333 and 222222222", "voters 111111111 (a:1), 333333333 and 222222222 (b:1)"],
+  ["node 111111111 at a:1", undefined],
+  ["run `member remove 111111111`", undefined],
+  ["index 111111111, node 1111111110, node 1", undefined],
+])("text gets an address only where it names a node by a random id: %s", (text, expected) => {
+  const addresses = new Map([
+    [111111111n, "a:1"],
+    [222222222n, "b:1"],
+    [1n, "c:1"],
+  ]);
+  expect(withAddresses(text, addresses)).toBe(expected ?? text);
+});
+
+test("commands accept and show the address of a node, and JSON keeps its id", async () => {
+  const nodes = await Nodes.withData();
+  const [first = "", , last = ""] = nodes.addresses;
+  const transfer =
+    (...flags: string[]) =>
+    async () =>
+      (await nodes.run("leader", "transfer", first, ...flags)).lines.join();
+  await expect.poll(transfer()).toMatch(new RegExp(`^node \\d{9} \\(${first}\\) leads$`));
+  await expect.poll(transfer("--json")).toMatch(/^\{"leaderId":"\d{9}"\}$/);
+  expect(nodes.logged).toContainEqual(expect.objectContaining({ leaderAddress: first }));
+  await expect
+    .poll(async () => (await nodes.run("member", "remove", last)).notes)
+    .not.toMatch(/respond|pending/);
+  await expect
+    .poll(() => nodes.run("member", "promote", last))
+    .toMatchObject({
+      status: 1,
+      notes: expect.stringContaining(`no member has the address ${last}`),
+    });
+});
+
+test("after two of three folders are lost, doctor's advice leads to three voters with the data", async () => {
+  const nodes = await Nodes.withData();
+  const [survivor = "", ...lost] = nodes.addresses;
+  // The survivor must have the write.
+  await expect.poll(async () => (await nodes.run("leader", "transfer", survivor)).status).toBe(0);
+  await nodes.stop();
+  nodes.wipe(lost);
+  await nodes.start("first");
+  const advice = (await nodes.run("doctor")).lines.join("\n");
+  expect(advice).toContain("its data folder is lost or not mounted");
+  expect(advice).toMatch(
+    /recover FOLDER --lost \d{9},\d{9} --new-cluster-id NEW-CLUSTER-ID --survivors REPORTS/,
+  );
+  await nodes.stop();
+  const [folder, report] = [nodes.path(survivor), nodes.path("report")];
+  writeFileSync(report, (await runInProcess("recover", folder, "--report")).lines.join());
+  const flags = ["--lost", lost.join(), "--new-cluster-id", "second", "--confirm", "first"];
+  expect(await runInProcess("recover", folder, ...flags, "--survivors", report)).toMatchObject({ status: 0 });
+  nodes.wipe(lost);
+  await nodes.start("second");
+  await nodes.untilHealthy();
+  expect((await nodes.run("get", "key", "--deadline-ms", "60000")).lines).toEqual(["kept"]);
+});
