@@ -1,6 +1,6 @@
 // Reads the addresses of the members from a data folder, for commands that work without a running node.
 
-import type { NodeAddresses } from "../raft/remedies/nodes-named.js";
+import type { NodeAddresses } from "../protocol/node-addresses.js";
 import { LogInspector } from "../raft/storage/tools/inspect-log.js";
 import type { Output } from "./output.js";
 

@@ -1,10 +1,9 @@
 // Finds the ids of the nodes that a command names by their addresses.
 
-import { remedyForClusters, spanClusters } from "../admin/diagnosis/clusters.js";
+import { byCluster } from "../admin/diagnosis/clusters.js";
 import { hasResponded } from "../admin/diagnosis/node-result.js";
+import type { NodeAddresses } from "../protocol/node-addresses.js";
 import type { NodeId } from "../raft/core/types.js";
-import type { NodeAddresses } from "../raft/remedies/nodes-named.js";
-import { adviceOf } from "../raft/remedies/remedy.js";
 import { isSameAddress } from "../util/same-address.js";
 import type { ClientOptions, NodeName } from "./arguments.js";
 import { noResponse } from "./doctor/no-response.js";
@@ -42,12 +41,9 @@ async function addressesInCluster(options: ClientOptions): Promise<NodeAddresses
       results.flatMap((result) => (hasResponded(result) ? [] : result)),
       options,
     );
-  if (spanClusters(responses)) {
-    const fix = remedyForClusters(responses);
-    const problem = `the members' addresses lead to several clusters: ${adviceOf(fix)}`;
-    throw new CommandError(ExitStatus.failed, problem, "otherCluster", fix);
-  }
-  const [newest] = responses
+  // The endpoints come first. A member's address may lead to another cluster.
+  const [own = []] = byCluster(responses, ({ metrics }) => metrics);
+  const [newest] = own
     .flatMap(({ metrics }) => metrics.membership ?? [])
     .sort((one, other) => Number(other.index - one.index));
   return new Map(newest?.members.map(({ id, address }) => [id, address]));

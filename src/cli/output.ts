@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { writeSync } from "node:fs";
 import { Socket } from "node:net";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { type NodeAddresses, withAddresses } from "../raft/remedies/nodes-named.js";
+import { type NodeAddresses, withAddresses } from "../protocol/node-addresses.js";
 import { type Colour, paintFor } from "./colours.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 import { printableLine, printableText } from "./printable.js";

@@ -2,13 +2,12 @@
 
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, test } from "vitest";
-import { withAddresses } from "../../src/raft/remedies/nodes-named.js";
+import { expect, onTestFinished, test } from "vitest";
+import { withAddresses } from "../../src/protocol/node-addresses.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { type PlacementCenter, startPlacementCenter } from "../../src/store/server.js";
 import { TICK_MS } from "../server/services/nodes.js";
 import { freePorts } from "../support/ports.js";
-import { closeAfterTest } from "../support/teardown.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { type Ran, runInProcess } from "./recorded-output.js";
 
@@ -18,7 +17,7 @@ class Nodes {
   readonly #running: PlacementCenter[] = [];
 
   constructor(readonly addresses: readonly string[]) {
-    closeAfterTest({ close: () => this.stop() });
+    onTestFinished(() => this.stop());
   }
 
   static async withData(): Promise<Nodes> {
@@ -88,15 +87,12 @@ test("commands accept and show the address of a node, and JSON keeps its id", as
   await expect.poll(transfer()).toMatch(new RegExp(`^node \\d{9} \\(${first}\\) leads$`));
   await expect.poll(transfer("--json")).toMatch(/^\{"leaderId":"\d{9}"\}$/);
   expect(nodes.logged).toContainEqual(expect.objectContaining({ leaderAddress: first }));
-  await expect
-    .poll(async () => (await nodes.run("member", "remove", last)).notes)
-    .not.toMatch(/respond|pending/);
-  await expect
-    .poll(() => nodes.run("member", "promote", last))
-    .toMatchObject({
-      status: 1,
-      notes: expect.stringContaining(`no member has the address ${last}`),
-    });
+  const members = async () => (await nodes.run("member", "set", nodes.addresses.join())).lines.join();
+  await expect.poll(members).toMatch(new RegExp(`\\d{9}  ${last} +voter`));
+  expect(await nodes.run("member", "remove", "127.0.0.1:1")).toMatchObject({
+    status: 1,
+    notes: expect.stringContaining("no member has the address 127.0.0.1:1"),
+  });
 });
 
 test("after two of three folders are lost, doctor's advice leads to three voters with the data", async () => {

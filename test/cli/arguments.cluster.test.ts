@@ -71,11 +71,12 @@ describe("addresses", () => {
   });
 });
 
-test("a member argument takes one member, or a bare id if the address is known", () => {
+test("a member argument takes one member, or the id or address of a current one", () => {
   expect(parseMember("4=a:1")).toEqual([4n, "a:1"]);
   expect(() => parseMember("4=a:1,5=b:1")).toThrow("one id=host:port");
   expect(parseMemberWord("4")).toEqual([4n, ""]);
-  expect(() => parseMemberWord("a:1")).toThrow(/node id/);
+  expect(parseMemberWord("a:01")).toEqual(["a:1", ""]);
+  expect(() => parseMemberWord("a")).toThrow(/node id/);
 });
 
 test("a cluster id has 1 to 64 characters, none of which needs quoting", () => {

@@ -252,6 +252,7 @@ function checkProgress(
   const findings: Finding[] = [];
   for (const response of responses) {
     const { id, applied, pendingProposals, waitingFor } = response.metrics;
+    if (waitingFor !== undefined && applied === 0n) continue;
     const lag = commit - applied;
     const learner = members.find((member) => member.id === id)?.learner === true;
     const name = `${learner ? "learner" : "node"} ${id}`;

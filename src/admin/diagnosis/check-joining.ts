@@ -1,7 +1,6 @@
 // Diagnoses nodes with `addresses`, which form and join their cluster by themselves, and say what they wait for.
 
-import type { Member, MetricsResponse } from "../../gen/service_pb.js";
-import type { NodeAddresses } from "../../raft/remedies/nodes-named.js";
+import type { Member } from "../../gen/service_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { type Finding, passing, problem } from "./finding.js";
@@ -15,20 +14,6 @@ export function isListed(endpoint: string, responses: readonly NodeResponse[]): 
   return responses.some(({ metrics }) =>
     metrics.addressList?.addresses.some((address) => isSameAddress(address, endpoint)),
   );
-}
-
-/** Returns the addresses of these nodes, and of the members that they know. The newest membership takes precedence. */
-export function addressesOf(
-  nodes: readonly Pick<MetricsResponse, "id" | "membership" | "addressList">[],
-): NodeAddresses {
-  const members = nodes
-    .flatMap(({ membership }) => membership ?? [])
-    .sort((one, other) => Number(one.index - other.index))
-    .flatMap((membership) => membership.members);
-  const own = nodes.flatMap(({ id, addressList }) =>
-    addressList ? { id, address: addressList.advertise } : [],
-  );
-  return new Map([...own, ...members].map(({ id, address }) => [id, address]));
 }
 
 /** Describes nodes of which none has a membership. Other checks have nothing to say about them. */

@@ -1,10 +1,10 @@
 // `placement-center doctor`: explains the problems of a cluster or a data folder, and how to fix them.
 
 import { Command, Option } from "commander";
-import { addressesOf } from "../../admin/diagnosis/check-joining.js";
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
 import { hasResponded } from "../../admin/diagnosis/node-result.js";
 import { authorizationHeader } from "../../client/client-dialer.js";
+import { addressesOf } from "../../protocol/node-addresses.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { systemClock } from "../../util/system-clock.js";
 import {

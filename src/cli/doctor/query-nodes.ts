@@ -1,11 +1,11 @@
 // Queries the metrics of all nodes of a cluster: those in --endpoints, and the other members that they know.
 
 import { createClient } from "@connectrpc/connect";
-import { addressesOf } from "../../admin/diagnosis/check-joining.js";
 import { hasResponded, type NodeResult } from "../../admin/diagnosis/node-result.js";
 import { failureOf } from "../../client/error.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import { groupDialer } from "../../protocol/group-dialer.js";
+import { addressesOf } from "../../protocol/node-addresses.js";
 import type { GroupId } from "../../raft/core/types.js";
 import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
 import { canonicalAddress } from "../../util/same-address.js";

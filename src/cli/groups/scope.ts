@@ -1,13 +1,13 @@
 // Decides which groups a command applies to. All commands ask here, once, and a missing response never selects a default.
 
 import { Option } from "commander";
-import { addressesOf } from "../../admin/diagnosis/check-joining.js";
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { remedyForClusters, spanClusters } from "../../admin/diagnosis/clusters.js";
 import { isRunning } from "../../admin/diagnosis/group-view.js";
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
 import { type NoHost, replicaCount } from "../../admin/hosts/survey.js";
 import { PlacementError } from "../../client/error.js";
+import { addressesOf } from "../../protocol/node-addresses.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { delay } from "../../util/delay.js";

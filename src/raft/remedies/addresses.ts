@@ -14,10 +14,8 @@ import {
   stop,
 } from "./steps.js";
 
-/** For advice that is given without knowing the node's settings. */
-export function rejoining(id: Id): RemedyOption {
-  return option`if it runs with \`addresses\`, ${startEmpty([id], "move the folder away and start the node again")}, and it joins as a new member`;
-}
+/** For advice that is given without knowing the node's settings. It has no steps, because only a person knows whether it applies. */
+export const REJOINING: RemedyOption = option`if it runs with \`addresses\`, move the folder away and start the node again, and it joins as a new member`;
 
 export const ADDRESS_REMEDIES = {
   awaitForming: {

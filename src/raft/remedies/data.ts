@@ -1,6 +1,6 @@
 // The remedies for data that is damaged, lost or in the wrong place.
 
-import { rejoining } from "./addresses.js";
+import { REJOINING } from "./addresses.js";
 import { replacing } from "./members.js";
 import { CHECK_AGAIN, type Id, option, RETRY, type RemedyEntry, run, runOn, start, stop } from "./steps.js";
 
@@ -10,7 +10,7 @@ export const DATA_REMEDIES = {
     see: "operations.md#replace-a-node",
     options: (id: Id = "ID") => [
       option`if the node still runs other groups, run ${run("member", "rebuild", id)}`,
-      rejoining(id),
+      REJOINING,
       replacing("otherwise move the folder away, and never start the node from an older copy: ", id),
     ],
   },
@@ -19,7 +19,7 @@ export const DATA_REMEDIES = {
     see: "operations.md#replace-a-node",
     options: (id: Id = "ID") => [
       option`if the right folder still exists, start the node with that`,
-      rejoining(id),
+      REJOINING,
       replacing("otherwise never start it with this one again: ", id),
     ],
   },
@@ -30,7 +30,7 @@ export const DATA_REMEDIES = {
       option`if the node has lost its folder and the right one still exists, start the node with that`,
       option`if the node is new and that peer is out of date or belongs to another cluster, let the node run: its leader ends the suspension`,
       option`if its cluster has never had a leader, correct the addresses of the other cluster, and start the node with an empty folder`,
-      rejoining(id),
+      REJOINING,
       replacing("otherwise replace it: ", id),
     ],
   },

@@ -1,6 +1,6 @@
 // Adds addresses to the log lines of a node with `addresses`, because the random ids of its peers mean little to people.
 
-import { type NodeAddresses, withAddresses } from "../../raft/remedies/nodes-named.js";
+import { type NodeAddresses, withAddresses } from "../../protocol/node-addresses.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 

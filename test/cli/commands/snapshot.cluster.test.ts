@@ -85,7 +85,7 @@ test("each step from save to restore reports the backup's contents and its progr
     shown: checked,
     lines: [
       `${node}: node 7 of cluster new, 2 keys as of revision 3`,
-      expect.stringMatching(/^next: restore the other nodes/),
+      expect.stringMatching(/^next: start it/),
       expect.stringContaining("pass --restored-before 1,"),
     ],
   });

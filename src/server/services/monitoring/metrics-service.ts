@@ -20,7 +20,6 @@ import type { Clock } from "../../../raft/runtime/ports.js";
 import type { NodeRole, NodeStatus } from "../../../raft/runtime/status.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { delay } from "../../../util/delay.js";
-import type { AddressList } from "../../process/address-list.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { membershipMessage } from "../membership/membership-message.js";
 import { agreementMessage, type ComparedNode, compareStatesCall } from "../state-comparison.js";
@@ -58,8 +57,8 @@ export interface MetricsRoutesOptions {
   readonly stateOrigin?: (() => bigint | undefined) | undefined;
   /** Returns what tells this node's cluster from others. By default nothing is reported. */
   readonly identity?: (() => NodeIdentity) | undefined;
-  /** The settings of a node that runs with `addresses`. @internal */
-  readonly addressList?: AddressList | undefined;
+  /** @internal The settings of a node that runs with `addresses`. */
+  readonly addressList?: { readonly addresses: readonly string[]; readonly advertise: string } | undefined;
   /** An id that this process chose at startup. */
   readonly incarnation?: string | undefined;
   /** Returns the address of the client-only listener for clients that reach the node at `address`. Default: no such listener. */

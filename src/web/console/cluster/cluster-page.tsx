@@ -1,8 +1,8 @@
 // The Cluster page: health checks, the list of nodes, and the load.
 
 import { checkCluster } from "../../../admin/diagnosis/check-cluster.js";
-import { addressesOf } from "../../../admin/diagnosis/check-joining.js";
 import { tasksOfGroup } from "../../../admin/diagnosis/database-tasks.js";
+import { addressesOf } from "../../../protocol/node-addresses.js";
 import { AsOf } from "../parts/as-of.js";
 import { DatabaseTasks } from "../parts/database-tasks.js";
 import { Findings, withNodeAddresses } from "./findings.js";

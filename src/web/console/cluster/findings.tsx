@@ -2,7 +2,7 @@
 
 import type { ComponentChild } from "preact";
 import type { Finding, Severity } from "../../../admin/diagnosis/finding.js";
-import { type NodeAddresses, withAddresses } from "../../../raft/remedies/nodes-named.js";
+import { type NodeAddresses, withAddresses } from "../../../protocol/node-addresses.js";
 import { sentence } from "../calls.js";
 
 const TITLES: Readonly<Record<Severity, string>> = { problem: "Problem", warning: "Warning", ok: "OK" };

@@ -1,7 +1,7 @@
 // Formats numbers, sizes and durations for display.
 
 import type { Member } from "../../../gen/service_pb.js";
-import { withAddresses } from "../../../raft/remedies/nodes-named.js";
+import { withAddresses } from "../../../protocol/node-addresses.js";
 
 const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const SHORT = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
