@@ -197,8 +197,8 @@ export interface StateMachine {
    *
    * Synchronous work blocks the whole process, including heartbeats, and after an election timeout of silence the others elect a
    * new leader. A command should take a millisecond or less, and never more than a tick. Move longer work to a worker thread that
-   * `apply` awaits. If commands are slow, the node passes smaller batches so that other work can run in between, and rejects
-   * proposals that would be applied after their deadline (`inboxFull`).
+   * `apply` awaits. If commands are slow, the node passes smaller batches so that other work can run in between, and under
+   * overload it refuses proposals that have too little time left (`inboxFull`).
    *
    * @param maxResultBytes A state machine whose results can be large may return early once they add up to this size. It returns
    *   the results so far, with its `appliedIndex` at the last of those commands, and gets the other commands in the next call.

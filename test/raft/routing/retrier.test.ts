@@ -6,7 +6,9 @@ import { LocalRequest } from "../../../src/raft/routing/local-client.js";
 import { DEFAULT_CALL_BUDGET } from "../../../src/raft/routing/request.js";
 import { Retrier } from "../../../src/raft/routing/retrier.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
+import { overloaded } from "../../../src/raft/runtime/requests/request-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { drainMicrotasks } from "../../../src/testing/time/microtasks.js";
 import { FakeNode } from "../../server/services/fakes.js";
 
 test("a request that waits for another says once that no leader accepted it", async () => {
@@ -66,4 +68,17 @@ test("a forwarded write that is cancelled has the outcome unknown", async () => 
   });
   caller.abort();
   await expect(write).rejects.toMatchObject({ code: "aborted", outcome: "unknown" });
+});
+
+test("a refusal comes in a later turn, so that a caller that retries at once cannot block the event loop", async () => {
+  const clock = new ManualClock();
+  const retrier = new Retrier({ node: new FakeNode(), clock });
+  const errors: unknown[] = [];
+  retrier
+    .run(new LocalRequest(clock, DEFAULT_CALL_BUDGET, {}), () => Promise.reject(overloaded("full")))
+    .catch((error: unknown) => errors.push(error));
+  await drainMicrotasks();
+  expect(errors).toEqual([]);
+  await clock.settle();
+  expect(errors).toMatchObject([{ code: "inboxFull" }]);
 });

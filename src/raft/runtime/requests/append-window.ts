@@ -4,12 +4,11 @@
 import { Latency } from "../../../util/latency.js";
 import type { LogIndex } from "../../core/types.js";
 import type { Clock } from "../ports.js";
+import type { DeadlineMargin } from "./deadline-margin.js";
 
 /** The state machine is behind once it has not caught up for this long. The window then holds this much work for it. */
 const BEHIND_MS = 120;
-/** The window also covers this many batches and commits: one in progress, and a next one of twice its size. */
-const ROUNDS = 3;
-/** Until a call has missed its deadline, the window holds this many times as much, so that `apply` never lacks work. */
+/** Until a call has missed its deadline, the window is this many times as wide, so that `apply` never lacks work. */
 const WIDE_FACTOR = 4;
 
 export class AppendWindow {
@@ -17,6 +16,7 @@ export class AppendWindow {
   #applied: LogIndex;
   /** The entry whose commit is being timed. */
   #probe: { readonly index: LogIndex; readonly appendedMs: number } | undefined;
+  /** The time from appending an entry to committing it. */
   readonly #commit = new Latency();
   #batchStartedMs = 0;
   /** The time of the quickest batch in this backlog. A batch of any size may take that long. */
@@ -25,9 +25,10 @@ export class AppendWindow {
   #fixedMs = 0;
   /** The end of the first batch that left committed entries waiting. One slow command is no backlog. */
   #waitingSinceMs = Number.POSITIVE_INFINITY;
-  /** The entries that were applied in about the last `BEHIND_MS` of work, and the time of that work. */
-  #recent = { entries: 0, ms: 0 };
+  /** Moving sums of the applied entries, and of the time that they took. */
+  readonly #recent = { entries: 0, ms: 0 };
   #isInForce = false;
+  #isOverloaded = false;
 
   constructor(
     private readonly clock: Pick<Clock, "nowMs">,
@@ -37,31 +38,26 @@ export class AppendWindow {
     this.#applied = applied;
   }
 
-  /** The time from appending an entry to committing it. */
-  get commitMs(): number {
-    return this.#commit.ms;
-  }
-
   get isBehind(): boolean {
     return this.clock.nowMs() - this.#waitingSinceMs >= BEHIND_MS;
   }
 
-  /** Returns the time of the work that the window holds. Entries on their way to a majority come in addition to those that wait. */
-  spanMs(isOverloaded: boolean): number {
-    const waitingMs = isOverloaded
-      ? BEHIND_MS + ROUNDS * this.#fixedMs
-      : WIDE_FACTOR * (BEHIND_MS + ROUNDS * Math.max(this.#quickestMs, this.#fixedMs));
-    return waitingMs + ROUNDS * this.commitMs;
+  /** The number of entries that may be unapplied. */
+  get size(): number {
+    if (!this.#isInForce) return Number.POSITIVE_INFINITY;
+    return 1 + Math.ceil((this.#spanMs * this.#recent.entries) / this.#recent.ms);
   }
 
-  /** Returns the number of entries that may be unapplied. */
-  size(isOverloaded: boolean): number {
-    if (!this.#isInForce) return Number.POSITIVE_INFINITY;
-    return 1 + Math.ceil((this.spanMs(isOverloaded) * this.#recent.entries) / this.#recent.ms);
+  /** The time of the work that the window holds. */
+  get #spanMs(): number {
+    const batchMs = this.#isOverloaded ? this.#fixedMs : Math.max(this.#quickestMs, this.#fixedMs);
+    // One batch is in progress, and the next may be twice as large. Other entries are on their way to a majority.
+    return (this.#isOverloaded ? 1 : WIDE_FACTOR) * (BEHIND_MS + 3 * batchMs) + 2 * this.#commit.ms;
   }
 
   /** Puts the window in force while the state machine is behind, and from then on until no backlog is left. */
-  update(hasBacklog: boolean): void {
+  update({ hasBacklog, isOverloaded }: Pick<DeadlineMargin, "hasBacklog" | "isOverloaded">): void {
+    this.#isOverloaded = isOverloaded;
     this.#isInForce = this.isBehind || (this.#isInForce && hasBacklog);
   }
 
@@ -85,7 +81,9 @@ export class AppendWindow {
     const recent = this.#recent;
     // Commands from before a backlog say nothing about those in it.
     const continues = this.#isInForce || this.#waitingSinceMs <= nowMs;
-    const weight = continues ? Math.min(1, BEHIND_MS / recent.ms) : 0;
+    // A narrow window follows a longer average, because a quick moment would overfill it.
+    const averagedMs = this.#isOverloaded ? WIDE_FACTOR * this.#spanMs : BEHIND_MS;
+    const weight = continues ? Math.min(1, averagedMs / recent.ms) : 0;
     const entries = Number(index - this.#applied);
     const batchMs = nowMs - this.#batchStartedMs;
     recent.entries = weight * recent.entries + entries;

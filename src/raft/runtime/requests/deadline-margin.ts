@@ -5,6 +5,8 @@ import { Latency } from "../../../util/latency.js";
 
 /** Under overload, a call must be able to finish with this share of its deadline to spare. */
 const SPARE_SHARE = 0.1;
+/** A call may always wait for this share of its deadline. Otherwise refusals could empty the queue, which ends an overload. */
+const MIN_WAIT_SHARE = 0.25;
 
 export class DeadlineMargin {
   /** The time from leaving the queue to the end of a call. */
@@ -27,10 +29,10 @@ export class DeadlineMargin {
     return this.#isOverloaded;
   }
 
-  /** @param maxLatencyMs how long a call can take from now on, if the last ones had a longer way */
-  refuses(remainingMs: number, deadlineMs: number, maxLatencyMs = Number.POSITIVE_INFINITY): boolean {
-    const neededMs = Math.min(this.#latency.ms, maxLatencyMs) + SPARE_SHARE * deadlineMs;
-    return this.#isOverloaded && remainingMs < neededMs;
+  refuses(remainingMs: number, deadlineMs: number): boolean {
+    if (!this.#isOverloaded || deadlineMs - remainingMs < MIN_WAIT_SHARE * deadlineMs) return false;
+    // The latency counts twice because it varies, and because the response may have to reach a remote caller.
+    return remainingMs < 2 * this.#latency.ms + SPARE_SHARE * deadlineMs;
   }
 
   /** Records the end of a call that left the queue at `sentMs`. */

@@ -151,7 +151,7 @@ export class Proposals {
    */
   flush(node: RawNode, isWindowed: boolean): void {
     this.#queuedWeight = 0;
-    this.#window.update(this.#margin.hasBacklog);
+    this.#window.update(this.#margin);
     if (this.#entries.queued > 0) {
       const { log } = node.raft;
       const lastIndex = log.lastIndex();
@@ -214,7 +214,7 @@ export class Proposals {
 
   /** Takes the proposals to append now from the queue, and refuses those that have waited too long to be applied in time. */
   #take(unapplied: number, isWindowed: boolean, evaluation: Evaluation | undefined): readonly Proposal[] {
-    const size = isWindowed ? this.#window.size(this.#margin.isOverloaded) : Number.POSITIVE_INFINITY;
+    const size = isWindowed ? this.#window.size : Number.POSITIVE_INFINITY;
     // The core refuses what is left in the queue when a transfer begins, so those get a slice in any case.
     let hasTime = evaluation === undefined || !isWindowed || this.#lane.hasTime;
     const isSliceOver = this.#lane.slice();
@@ -226,7 +226,9 @@ export class Proposals {
         return false;
       }
       const nowMs = this.context.clock.nowMs();
-      if (this.#isTooLate(proposal.call, nowMs)) this.#refuse(proposal.call, nowMs);
+      const { call } = proposal;
+      if (this.#margin.refuses(call.deadlineAtMs - nowMs, call.deadlineAtMs - call.startedMs))
+        this.#refuse(call, nowMs);
       else if (unapplied + taken.length >= size) return false;
       else if (evaluation === undefined || this.#evaluate(proposal, evaluation)) taken.push(proposal);
       hasTime = !isSliceOver();
@@ -257,12 +259,6 @@ export class Proposals {
     } else if (result instanceof RaftNodeError) proposal.call.reject(result);
     else proposal.data = result;
     return isBytes(result);
-  }
-
-  #isTooLate({ startedMs, deadlineAtMs }: Call<ProposeResult>, nowMs: number): boolean {
-    // A remote caller needs about another round trip for the way here and back.
-    const remainingMs = deadlineAtMs - nowMs - this.#window.commitMs;
-    return this.#margin.refuses(remainingMs, deadlineAtMs - startedMs, this.#window.spanMs(true));
   }
 
   #refuse(call: Call<ProposeResult>, nowMs: number): void {
