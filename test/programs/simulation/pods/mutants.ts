@@ -75,7 +75,7 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
     why: "a member that is only down loses its place",
     find: "const predecessor = memberAt(node.membership, address);",
     replace:
-      "const predecessor = memberAt(node.membership, address) ?? (node.membership.voters.filter(node.isActive.bind(node)).length < node.membership.voters.length ? node.membership.voters[0] : undefined);",
+      "const predecessor = memberAt(node.membership, address) ?? node.membership.voters.find((address) => !node.isActive(address));",
   },
   {
     name: "removed learner asks again",

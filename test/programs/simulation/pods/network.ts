@@ -29,6 +29,12 @@ export class PodNetwork extends MemoryNetwork {
     super(time);
   }
 
+  override heal(): void {
+    super.heal();
+    this.wrongNames.clear();
+    this.cutOff = new Set();
+  }
+
   /** Returns the process that a call to the address reaches now. */
   reach(from: Run, address: string): Run | undefined {
     const pod = this.wrongNames.get(address) ?? this.pods.find((each) => each.address === address);
