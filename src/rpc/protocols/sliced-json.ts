@@ -1,6 +1,5 @@
 // Encodes a large message as JSON over several turns of the event loop. A list of 100,000 entries would block it for a second.
 
-import { setImmediate as nextTurn } from "node:timers/promises";
 import { type DescField, type JsonWriteOptions, toJson, toJsonString } from "@bufbuild/protobuf";
 import {
   isReflectList,
@@ -9,6 +8,8 @@ import {
   type ReflectMessage,
   reflect,
 } from "@bufbuild/protobuf/reflect";
+import { Lane } from "../../util/lane.js";
+import { systemClock } from "../../util/system-clock.js";
 import { ByteChain, type Encoded } from "../wire/byte-chain.js";
 
 type Options = Partial<JsonWriteOptions>;
@@ -39,7 +40,7 @@ async function encodeInTurns(texts: Iterable<string>): Promise<Encoded> {
   const pieces: Buffer[] = [];
   for (const text of texts) {
     pieces.push(Buffer.from(text));
-    await nextTurn();
+    await Lane.of(systemClock, "responses").next();
   }
   return new ByteChain(pieces);
 }
