@@ -58,7 +58,7 @@ describe("help", () => {
     expect(status).toBe(ExitStatus.ok);
     expect(text).toContain("--data <folder> the data folder, which only this node may use --listen");
     expect(text).toContain("for peers and clients (default: 127.0.0.1:7001)");
-    expect(text).toContain("(default: none: then join is required) --join [true|false]");
+    expect(text).toContain("(default: none: then join or addresses is required) --join [true|false]");
     expect(text).toContain("instead of members --tls-cert <file>");
   });
 
