@@ -30,35 +30,34 @@ interface ZodSchema extends StandardSchema {
   readonly _zod: {
     run(payload: ZodPayload, context: { readonly async: true }): ZodPayload | Promise<ZodPayload>;
   };
-  safeParseAsync(
-    value: unknown,
-  ): Promise<{ readonly data?: unknown; readonly error?: { readonly issues: readonly Issue[] } }>;
+  clone(): ZodSchema;
 }
 
 export function validatorOf(schema: StandardSchema): Validate {
   return isZodSchema(schema) ? zodValidator(schema) : (value) => schema["~standard"].validate(value);
 }
 
+/** A program may have replaced the standard method, which must then be called. A clone has zod's own. */
 function isZodSchema(schema: StandardSchema): schema is ZodSchema {
-  const internals: unknown = Reflect.get(schema, "_zod");
-  return typeof Reflect.get(Object(internals), "run") === "function" && "safeParseAsync" in schema;
+  const clone: unknown = Reflect.get(schema, "clone");
+  const run: unknown = Reflect.get(Object(Reflect.get(schema, "_zod")), "run");
+  if (typeof clone !== "function" || typeof run !== "function") return false;
+  const fresh: StandardSchema = clone.call(schema);
+  return String(fresh["~standard"].validate) === String(schema["~standard"].validate);
 }
 
 /**
  * zod's standard method first tries a synchronous run, and drops the promise of an asynchronous check. If that check throws, the
- * rejection is unhandled and ends the process. `safeParseAsync` alone would make every schema asynchronous, so that commands could
- * overtake each other. This calls the function on which both are built. Only they give issues their messages, so an invalid
- * input is parsed again.
+ * rejection is unhandled and ends the process. `safeParseAsync` would make every schema asynchronous, so that commands could
+ * overtake each other. This calls the function on which both are built.
  */
 function zodValidator(schema: ZodSchema): Validate {
+  // Only the public methods give issues their messages. A second parse could have another result, so this clone parses nothing.
+  const reporter = schema.clone();
+  reporter._zod.run = ({ value }) => value as ZodPayload;
+  const report = reporter["~standard"].validate;
   return (value) => {
     const parsed = schema._zod.run({ value, issues: [] }, { async: true });
-    if (!(parsed instanceof Promise))
-      return parsed.issues.length === 0 ? { value: parsed.value } : schema["~standard"].validate(value);
-    return parsed.then(async (result): Promise<Validation<unknown>> => {
-      if (result.issues.length === 0) return { value: result.value };
-      const { data, error } = await schema.safeParseAsync(value);
-      return error === undefined ? { value: data } : { issues: error.issues };
-    });
+    return parsed instanceof Promise ? parsed.then(report) : report(parsed);
   };
 }

@@ -191,6 +191,30 @@ test("an asynchronous check that refuses an input reports its path and message",
   await expect(cluster.node(1).commands.save({ name: "ada" })).rejects.toThrow("name: is taken");
 });
 
+const reserved: StandardSchema["~standard"] = {
+  version: 1,
+  validate: () => ({ issues: [{ message: "is reserved" }] }),
+};
+const inCents = (value: { amount: number }) => Object.assign(value, { amount: 100 * value.amount });
+
+test.each<[string, StandardSchema, string]>([
+  ["a replaced standard method", Object.assign(z.any(), { "~standard": reserved }), "is reserved"],
+  [
+    "a wrapper's standard method",
+    Object.create(z.any(), { "~standard": { value: reserved } }),
+    "is reserved",
+  ],
+  [
+    "a step that changes its input",
+    z.preprocess(inCents, z.object({ amount: z.number().min(500, "is too small") })),
+    "amount: is too small",
+  ],
+])("a zod schema with %s refuses an invalid input", async (_, input, message) => {
+  const machine = defineDatabase({ tables, commands: { save: { input, apply: () => {} } } });
+  await using cluster = await testCluster({ machine, size: 1 });
+  await expect(cluster.node(1).commands.save({ amount: 1 })).rejects.toThrow(message);
+});
+
 test("a full database accepts the commands that put no row, until its reserve is used up", async () => {
   await using cluster = await testCluster({ machine: bank(0), size: 1 });
   const { commands, queries, log } = await cluster.leader();
