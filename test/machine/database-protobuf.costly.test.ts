@@ -15,6 +15,7 @@ import {
   FileDescriptorProtoSchema,
   FieldDescriptorProto_Label as Label,
   FieldDescriptorProto_Type as Type,
+  UninterpretedOption_NamePartSchema,
 } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
@@ -111,6 +112,15 @@ test("a leader whose schema is not protobuf gets the fields by name", async () =
   await using cluster = await testCluster({ upgradeFrom, machine: echoing(Old) });
   const caller = await cluster.upgrade(((await cluster.leader()).id % 3n) + 1n);
   expect(await caller.commands["echo"]?.(leaf)).toEqual(leaf);
+});
+
+test("a message that lacks a required field is refused", async () => {
+  const input = UninterpretedOption_NamePartSchema;
+  const machine = defineDatabase({ tables: {}, commands: { save: { input, apply: () => {} } } });
+  await using cluster = await testCluster({ machine, size: 1 });
+  await expect(cluster.node(1).commands.save(create(input, { namePart: "a" }))).rejects.toThrow(
+    "required field not set",
+  );
 });
 
 describe.each([{ syntax: "proto2" }, { syntax: "editions", edition: Edition.EDITION_2023 }])(

@@ -8,8 +8,9 @@ import { type Fields, isObject, kindOf } from "../object-kinds.js";
 import { decodeValue } from "../plain-data.js";
 import { encodeMessageInput } from "../protobuf-input.js";
 
+const OBJECT_START = '{"$":"object"';
 /** Protobuf identifies fields by number, so a message also travels in binary. Version 0.4.0 ignores that, and reads the names. */
-const BINARY_START = '{"$":"object","protobuf":"';
+const BINARY_START = `${OBJECT_START},"protobuf":"`;
 /** The ledger takes a request for a retry if its text is the output that a schema has produced before. No output ends like this. */
 const END = " ";
 
@@ -23,22 +24,31 @@ export function requestCodec(command: string, message: DescMessage | undefined):
   };
 }
 
-/** Returns undefined if this release's schema refuses the input. The leader's may still accept it. */
+/** Returns undefined if the input is neither a message nor plain data. */
 function messageText(command: string, schema: DescMessage, input: unknown): string | undefined {
   try {
     if (!hasFields(input)) return undefined;
-    const binary = Buffer.from(encodeMessageInput(schema, Object(rebuilt(schema, input, toMessage))));
     const fields = Object.entries(Object(rebuilt(schema, input, (_, fields) => fields)));
-    return `${BINARY_START}${binary.toString("base64")}","v":${encodePlain(command, fields.flat())}}`;
+    return `${startOf(schema, input)},"v":${encodePlain(command, fields.flat())}}`;
   } catch {
     return undefined;
+  }
+}
+
+/** It has no binary form if this release's schema refuses the input. The leader's may still accept it. */
+function startOf(schema: DescMessage, input: object): string {
+  try {
+    const binary = Buffer.from(encodeMessageInput(schema, Object(rebuilt(schema, input, toMessage))));
+    return `${BINARY_START}${binary.toString("base64")}"`;
+  } catch {
+    return OBJECT_START;
   }
 }
 
 /** Returns a shorter request that has only the names of its fields, or undefined if it has no binary form. */
 export function withoutBinary(request: Payload): string | undefined {
   if (typeof request !== "string" || !request.startsWith(BINARY_START)) return undefined;
-  return `{"$":"object"${request.slice(request.indexOf('"', BINARY_START.length) + 1)}`;
+  return OBJECT_START + request.slice(request.indexOf('"', BINARY_START.length) + 1);
 }
 
 /** Returns what the schema of this release makes of a request. @throws RaftNodeError `invalidArgument` */
