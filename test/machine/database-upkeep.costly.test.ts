@@ -153,6 +153,23 @@ test.each([
   expect(warnings).toEqual(expected);
 });
 
+test.each([
+  ["is unchanged", 2],
+  ["has moved", 9],
+])("a page follows a row that has travelled as JSON and %s, with a warning", async (_, dueMs) => {
+  const { warnings, logger } = recorder();
+  await using cluster = await testCluster({ machine: withIndex, size: 1, logger });
+  const { commands, queries, machine } = await cluster.leader();
+  const rowOf = (key: number, ms = key): [number, Job] => [key, Object({ queue: "a", due: new Date(ms) })];
+  await commands.write([rowOf(1), rowOf(2, dueMs), rowOf(3), [4, Object({ queue: "b", due: "later" })]]);
+  await queries.keysIn("a");
+  const after: [number, Job] = JSON.parse(JSON.stringify(rowOf(2)));
+  const index = machine.state.jobs.index("byQueue");
+  expect([...index.range({ after, limit: 1 })]).toEqual([rowOf(3)]);
+  expect([...index.range({ after, reverse: true })]).toEqual([rowOf(1)]);
+  expect(warnings).toEqual([expect.stringContaining("convert it back to a Date")]);
+});
+
 type Jobs = DatabaseTransaction<typeof indexed>["jobs"];
 
 const postpone = (jobs: Jobs, rows: Iterable<[number, Job]>): void => {

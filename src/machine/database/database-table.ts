@@ -129,20 +129,24 @@ class IndexedTable extends RecordTable {
       throw new TypeError(
         `after must be a [key, value] row whose value has the fields ${index.fields.join(", ")}`,
       );
-    // Strings sort behind all dates, so rows would be skipped. But the row may also have been converted since it was read.
     const [given, stored] = [Object(value), Object(this.get(key))];
-    const field = index.fields.find(
-      (name) =>
-        typeof given[name] === "string" &&
-        types.isDate(stored[name]) &&
-        stored[name].toJSON() === given[name],
+    const field = index.fields.find((name) => types.isDate(stored[name]) && isDateInJson(given[name]));
+    if (field === undefined) return position;
+    this.#warnOnce(
+      { table: this.name },
+      `the field ${field} of after is a string, but a Date in table ${this.name}. If the row has travelled as JSON, pages can be wrong: convert it back to a Date`,
     );
-    if (field !== undefined)
-      this.#warnOnce(
-        { table: this.name },
-        `the field ${field} of after is a string, but a Date in table ${this.name}. If the row has travelled as JSON, the page is wrong: convert it back to a Date`,
-      );
-    return position;
+    // Strings sort behind all dates. While the index has both, the row may also have been converted since it was read.
+    const earlier = index.fields.slice(0, index.fields.indexOf(field)).map((name) => given[name]);
+    if (this.#hasStringAfter(index, earlier)) return position;
+    return this.#positionInIndex(index, [key, { ...given, [field]: new Date(given[field]) }]);
+  }
+
+  /** Whether a row of the index begins with these values, and has a string in the next field. */
+  #hasStringAfter(index: StoredIndex, values: readonly unknown[]): boolean {
+    const start = encodeIndexBound(index.fields, values) + encodePrefixBound("");
+    const [row] = rowsInIndex(this.#records, index, { start, end: start + AFTER_PREFIX }, undefined);
+    return row !== undefined;
   }
 
   /** A tuple key looks like a row, and would start every page at the beginning. */
@@ -180,6 +184,10 @@ function encodeIndexBound(fields: readonly string[], values: unknown): string {
   throw new TypeError(
     `a bound in this index must be an array with the first values of [${fields.join(", ")}], but is ${shown(values)}`,
   );
+}
+
+function isDateInJson(value: unknown): boolean {
+  return typeof value === "string" && new Date(value).toJSON() === value;
 }
 
 function notARow(after: unknown): TypeError {
