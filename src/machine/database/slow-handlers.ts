@@ -51,6 +51,7 @@ export class SlowHandlers {
         [handler.kind]: handler.name,
         ...(handler.describeRow && { row: handler.describeRow() }),
         durationMs,
+        needsAction: true,
       },
       `${name} has blocked the leader for ${durationMs} ms, which delays all calls and can cause an election: split its work into smaller steps`,
     );

@@ -173,7 +173,9 @@ describe.each([
     await next.replicas[0]?.waitForBackfill("see");
     expect(await nodes.output("doctor")).toMatch(warningOf("backfill see"));
     for (const fields of [{ command: "tidy" }, { backfill: "see", row: "a" }])
-      expect(logged).toContainEqual(expect.objectContaining({ ...fields, durationMs: expect.any(Number) }));
+      expect(logged).toContainEqual(
+        expect.objectContaining({ ...fields, durationMs: expect.any(Number), needsAction: true }),
+      );
   });
 
   test("doctor says that the earlier definitions can go only when every member has said so", async () => {
