@@ -243,7 +243,7 @@ export function requireSynchronous(
   // An async handler would continue to change the state after its command has ended.
   if (handler.constructor.name === "AsyncFunction")
     throw new TypeError(
-      `${path} must not be async: do asynchronous work first, and pass its result as input`,
+      `${path} must not be async: do asynchronous work first, and pass its result to a command`,
     );
 }
 

@@ -35,6 +35,7 @@ import type { CompiledCommand, Machine } from "./machine.js";
 import { sharingOwnDefaults } from "./message-defaults.js";
 import { Migrator, type SliceClock } from "./migration/migrator.js";
 import { copyValue, encodeValue } from "./plain-data.js";
+import { encodeRejection } from "./rejection-outcome.js";
 import { OpenFeeds } from "./replica/open-feeds.js";
 import { TaskHealth } from "./replica/task-health.js";
 import { ReplicaState } from "./replica-state.js";
@@ -462,7 +463,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.#backend.rollback();
     if (reason instanceof Rejection) {
       try {
-        return Outcome.rejected + this.#encodeResult([reason.code, reason.message, reason.details]);
+        return Outcome.rejected + encodeRejection(reason, (parts) => this.#encodeResult(parts));
       } catch (error) {
         return this.#abort(name, index, error);
       }

@@ -18,13 +18,14 @@ test.each<[string, () => object]>([
   ['links["a b"]: an instance of URL', () => ({ links: new Map([["a b", new URL("http://127.0.0.1/")]]) })],
   ["marks[1]: a symbol", () => ({ marks: new Set([1, Symbol()]) })],
   ["callback: a function", cyclic],
-])("%s is named in an input, a result, a state and a row", async (problem, create) => {
+])("%s is named in an input, a result, a rejection, a state and a row", async (problem, create) => {
   const inMemory = await standalone(
     defineMachine({
       initial: { kept: {} },
       commands: {
         take: { input: z.unknown(), apply() {} },
         give: { apply: create },
+        refuse: { apply: (_, __, { reject }) => reject("no", "no", create()) },
         keep: { apply: (state) => void Object.assign(state, { kept: create() }) },
       },
       queries: { give: create },
@@ -39,6 +40,7 @@ test.each<[string, () => object]>([
     commands: {
       take: { input: z.unknown(), apply() {} },
       put: { apply: ({ rows }) => rows.put(1, create()) },
+      refuse: { apply: (_, __, { reject }) => reject("no", "no", create()) },
     },
   });
   await using cluster = await testCluster({ machine, size: 1, logger: SILENT });
@@ -52,6 +54,8 @@ test.each<[string, () => object]>([
   ])
     await expect(call()).rejects.toThrow(`${problem} is not plain data`);
   await expect(inMemory.commands.keep()).rejects.toThrow(`kept.${problem} is not plain data`);
+  for (const { commands } of [inMemory, cluster.node(1)])
+    await expect(commands.refuse()).rejects.toThrow(`details.${problem} is not plain data`);
 });
 
 test("what reaches the state of a replicated machine lacks the path, as in earlier versions", async () => {

@@ -7,6 +7,7 @@ import { Outcome } from "../entry-format.js";
 import { Rejection } from "../errors.js";
 import { DATABASE_VERSION } from "../formats.js";
 import { encodeValue } from "../plain-data.js";
+import { encodeRejection } from "../rejection-outcome.js";
 
 /** Returns the outcome of a result or a rejection. @throws what the handler throws, or a TypeError that names its mistake */
 export function runHandler(
@@ -30,8 +31,7 @@ export function runHandler(
     if (!(thrown instanceof Rejection)) throw thrown;
     result = thrown;
   }
-  if (result instanceof Rejection)
-    return Outcome.rejected + encodeResult([result.code, result.message, result.details]);
+  if (result instanceof Rejection) return Outcome.rejected + encodeRejection(result, encodeResult);
   requireNoPromise(result);
   if (created !== undefined)
     throw new TypeError(`the handler called reject("${created.code}"), but neither returned nor threw it`);
@@ -42,7 +42,9 @@ export function requireNoPromise(result: unknown): void {
   if (!types.isPromise(result)) return;
   // Its next use of a table throws, and an unhandled rejection would end the process.
   result.catch(() => {});
-  throw new TypeError("apply returned a promise: do asynchronous work first, and pass its result as input");
+  throw new TypeError(
+    "apply returned a promise: do asynchronous work first, and pass its result to a command",
+  );
 }
 
 function encodeResult(result: unknown): string {
