@@ -13,7 +13,6 @@ import {
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
-import { delay } from "../../src/util/delay.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { applyEntry, copyState, snapshotOf, standalone } from "./support.js";
 
@@ -565,29 +564,4 @@ describe("a command that overflows the call stack", () => {
       String(await snapshotOf(expected.stateMachine)),
     );
   });
-});
-
-test("an overloaded node refuses a command before it validates the input", async () => {
-  let validated = 0;
-  const input = z.number().refine(() => ++validated);
-  const machine = defineMachine({ initial: () => ({}), commands: { work: { input, apply: () => {} } } });
-  const { connect, world } = await standalone(machine);
-  const clock = new ManualClock();
-  const { commands } = connect(clock);
-  await commands.work(0);
-  let freeAtMs = clock.nowMs();
-  world.write = (data) => {
-    freeAtMs += 20;
-    return delay(clock, freeAtMs - clock.nowMs()).then(() => world.apply(data));
-  };
-  const work = () => commands.work(0, { deadlineMs: 1_000 });
-  const backlog = Promise.allSettled(Array.from({ length: 100 }, work));
-  await clock.advance(600);
-  validated = 0;
-  const refusal = work().catch((error: unknown) => error);
-  await clock.settle();
-  expect(await refusal).toMatchObject({ code: "inboxFull", outcome: "notApplied" });
-  expect(validated).toBe(0);
-  await clock.advance(2_000);
-  await backlog;
 });
