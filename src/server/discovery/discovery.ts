@@ -47,7 +47,8 @@ export class Discovery {
     this.#contact = record.address;
     this.#waitLog = new WaitLog(node, clock, logger);
     this.#missingMembers = new MissingMembers(node, (address) => this.#visit(address));
-    if (!this.#hasMembership) this.#waitLog.report(STARTING);
+    if (!this.#hasMembership || (node.isMember && record.address !== undefined))
+      this.#waitLog.report(STARTING);
   }
 
   /** Call it once the node can be reached. Resolves when the signal has aborted and the last round has ended. */
