@@ -12,7 +12,6 @@ import {
 } from "../../src/machine/index.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
-import { ManualClock } from "../../src/testing/manual-clock.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { applyEntry, copyState, snapshotOf, standalone } from "./support.js";
 
