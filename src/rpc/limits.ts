@@ -21,7 +21,10 @@ export interface RpcLimits {
    * Default 50.
    */
   readonly backoffMinMs: number;
-  /** The longest wait between connection attempts. Default 1,000. */
+  /**
+   * The longest wait between connection attempts. Default 1,000. Unless it is set, a node with one group also dials its members
+   * four times in each election timeout.
+   */
   readonly backoffMaxMs: number;
   /** The HTTP/2 flow-control window of a stream. Default 4 MiB. */
   readonly streamWindowBytes: number;

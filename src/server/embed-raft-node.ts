@@ -17,10 +17,12 @@ import { HostedGroups } from "./host/groups/hosted-groups.js";
 import { consoleFiles } from "./http/console-files.js";
 import { operatorHandler, pagesOf } from "./http/operator-http.js";
 import { newNodeId, readAddressList, usesAddresses, type WithAddresses } from "./process/address-list.js";
-import { prepareProcess, reloads } from "./process/host-process.js";
+import { type HostProcess, prepareProcess, reloads } from "./process/host-process.js";
 import { openListeners } from "./process/listeners.js";
 import { checkNodeOptions, type MemberList } from "./process/node-options.js";
 import { statusPage } from "./services/monitoring/operator-pages.js";
+
+const CALLS_PER_ELECTION_TIMEOUT = 4;
 
 /** A running node with a typed machine. Write its type as `EmbeddedReplica<typeof machine>`. */
 export interface EmbeddedReplica<M extends Machine = Machine> extends MachineGroup<M>, RunningProcess {}
@@ -103,10 +105,25 @@ export async function embedRaftNode<M extends StateMachine>(
       files: (path) => gateway?.files?.(path) ?? consoleFile?.(path),
     });
     if (options.listen !== undefined) host.network.transport.announce();
+    keepCallingMembers(host, group.node.electionTimeoutMs);
     discovery?.start();
     const close = () => groups.close();
     return { ...group, ...listeners, ...reloads(host), close, [Symbol.asyncDispose]: close };
   });
+}
+
+/**
+ * A member that has lost its folder may start a second cluster after one election timeout, unless it is called. Raft's own messages
+ * are too rare for that: they wait for the backoff, and a node without a leader sends them only when it campaigns.
+ */
+function keepCallingMembers(
+  { options, clock, network, cleanup }: HostProcess,
+  electionTimeoutMs: number,
+): void {
+  const { backoffMaxMs = 0 } = options.transportLimits ?? {};
+  const periodMs = Math.max(electionTimeoutMs / CALLS_PER_ELECTION_TIMEOUT, backoffMaxMs);
+  const cancel = clock.every(periodMs, () => network.transport.reconnect());
+  cleanup.add(async () => cancel());
 }
 
 function warnOfIgnoredAddresses(logger: Logger): void {

@@ -79,6 +79,8 @@ export interface HostTransport {
   observeConnection(id: NodeId, connection: InboundConnection): void;
   /** Sends an empty envelope to every member, which ends their backoff. Call it when this node has begun to listen. */
   announce(): void;
+  /** Dials every member that is not connected, even during a backoff, and sends an empty envelope to those that it reaches. */
+  reconnect(): void;
   /** Closes all groups: sends what is queued, within `closeGraceMs`, then disconnects. */
   close(): Promise<void>;
 }
@@ -259,6 +261,20 @@ class SharedTransport implements HostTransport, GroupServices {
   announce(): void {
     for (const id of this.#addresses.members) {
       if (id !== this.#options.id) this.#peerOf(id)?.sender.sendHeartbeat();
+    }
+  }
+
+  reconnect(): void {
+    if (this.#closed) return;
+    for (const id of this.#addresses.members) {
+      const peer = id === this.#options.id ? undefined : this.#peerOf(id);
+      if (peer === undefined || ["connecting", "ready"].includes(peer.session.state)) continue;
+      peer.session.endBackoff();
+      // No message is lost if this fails, so it is neither logged nor counted.
+      peer.session.maxStreams().then(
+        () => this.#peers.get(id)?.sender.sendHeartbeat(),
+        () => {},
+      );
     }
   }
 

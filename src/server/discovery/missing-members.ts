@@ -1,5 +1,5 @@
-// Calls the addresses of the members that are silent. An empty node there must hear of the cluster before it forms its own, and
-// Raft's connections may be backing off for that long.
+// Calls the addresses of the members that are silent, so that an empty node there hears of the cluster, and this node hears of
+// the lost folder.
 
 import type { NodeId } from "../../raft/core/types.js";
 import type { Sighting } from "./forming.js";

@@ -103,6 +103,24 @@ test("the first node of a grown cluster does not start a second one after it has
   await expect(startWritable(first, options)).rejects.toBeInstanceOf(DataLossDetected);
 });
 
+test("a node that has no Raft message to send still calls a member that has lost its folder", async () => {
+  const [first = expect.fail("there are addresses"), second = expect.fail("there are two")] =
+    await addressesFor(2);
+  const [founder, learner] = await Promise.all([
+    startWritable(first, { members: [first] }),
+    startWritable(second, {}),
+  ]);
+  await founder.write("a", PATIENT);
+  await founder.node.addLearner(second.id, second.address, PATIENT);
+  await learner.node.leaderKnown(PATIENT);
+  await learner.node.readIndex(PATIENT);
+  await founder.close();
+  await expect.poll(() => learner.node.leaderId).toBeUndefined();
+
+  const emptied = await startWritable(first, { members: [first], raft: NO_ELECTIONS });
+  expect((await emptied.node.fatal).message).toContain("node 2 knows node 1 with another data folder");
+});
+
 test("two emptied nodes believe the third, which rejects them but cannot call them", async () => {
   const { addresses, nodes } = await startGroup(3);
   await nodes[0]?.write("a", PATIENT);
