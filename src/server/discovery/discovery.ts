@@ -156,11 +156,9 @@ export class Discovery {
     const leader = others.map((other) => other.node?.leaderAddress).find(Boolean);
     // Only a member gets a term. If it asked again, it would undo its removal.
     const wasAdded = node.term > 0n;
-    if (wasAdded && node.leaderAddress !== undefined)
-      return {
-        reason: `this node waits for the state of its leader at ${node.leaderAddress}`,
-        isProgressing: true,
-      };
+    // The leader's address arrives only with that state.
+    if (wasAdded && node.leaderId !== undefined)
+      return { reason: "this node was added, and waits for the state of its leader", isProgressing: true };
     if (leader === undefined) {
       const hasResponded = others.some((other) => other.node?.hasData === true);
       const problem = hasResponded

@@ -12,6 +12,7 @@ export type DiscoveringNode = Pick<
   | "electionTimeoutMs"
   | "isLeader"
   | "isMember"
+  | "leaderId"
   | "leaderAddress"
   | "membership"
   | "initialize"

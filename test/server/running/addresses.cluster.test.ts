@@ -1,5 +1,6 @@
 // Nodes that have `addresses` instead of an id, on real disks and HTTP/2. The simulation of pods covers races and random faults.
 
+import { randomUUID } from "node:crypto";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, createClient } from "@connectrpc/connect";
@@ -137,6 +138,17 @@ test("a cluster grows from one node, whose stale list then forms no second clust
   expect(first.replica.node.id).not.toBe(id);
 });
 
+test("a node that receives a slow snapshot says so, and is not advised to delete its folder", async () => {
+  const [first, second] = await threePods({ transportLimits: { maxSnapshotBytesPerSecond: 1 } });
+  await startCluster([first]);
+  // The first KiB is sent at once.
+  await Promise.all(Array.from({ length: 300 }, () => first.replica.commands.add(randomUUID(), PATIENT)));
+  await first.replica.node.takeSnapshot();
+  await second.start([first, second]);
+  await expect.poll(() => second.waitingFor).toContain("waits for the state of its leader");
+  expect(second.replica.node.isMember).toBe(false);
+});
+
 test("without a majority, emptied nodes change nothing, and all nodes say what to do", async () => {
   const pods = await threePods();
   const [survivor, ...lost] = pods;
@@ -227,7 +239,7 @@ test("two clusters with one id warn of each other", async () => {
   await startCluster([first]);
   await second.start([first, second]);
   for (const pod of [first, second])
-    await expect.poll(() => pod.warnings.join()).toContain("delete no data folder");
+    await expect.poll(() => pod.warnings.join()).toContain("two clusters have this cluster id");
 });
 
 test("joining takes the credentials of a peer, and those of a client or an operator are not enough", async () => {
