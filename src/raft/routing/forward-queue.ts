@@ -12,6 +12,8 @@ import type { RoutedRequest } from "./request.js";
 /** Below the 1,024 calls that the leader serves at once on a shared stream. */
 const MAX_IN_FLIGHT = 1_000;
 const MAX_WAITING = 100_000;
+/** More than on the leader, so that most calls are refused here, where that costs no round trip. */
+const SPARE_SHARE = 0.25;
 
 interface Waiter {
   readonly request: RoutedRequest;
@@ -21,7 +23,7 @@ interface Waiter {
 
 export class ForwardQueue {
   readonly #calls: Calls;
-  readonly #margin = new DeadlineMargin();
+  readonly #margin = new DeadlineMargin(SPARE_SHARE);
   /** The keys are consecutive from `#front` to `#back`, except for calls that have ended. */
   readonly #waiting = new RingMap<Waiter>(MAX_WAITING);
   #front = 0;

@@ -3,8 +3,6 @@
 
 import { Latency } from "../../../util/latency.js";
 
-/** Under overload, a call must be able to finish with this share of its deadline to spare. */
-const SPARE_SHARE = 0.1;
 /** A call may always wait for this share of its deadline. Otherwise refusals could empty the queue, which ends an overload. */
 const MIN_WAIT_SHARE = 0.25;
 
@@ -13,6 +11,9 @@ export class DeadlineMargin {
   readonly #latency = new Latency();
   #hasBacklog = false;
   #isOverloaded = false;
+
+  /** @param spareShare under overload, a call must be able to finish with this share of its deadline to spare */
+  constructor(private readonly spareShare = 0.1) {}
 
   /** Whether calls are waiting. The owner of the queue keeps it up to date. */
   get hasBacklog(): boolean {
@@ -32,7 +33,7 @@ export class DeadlineMargin {
   refuses(remainingMs: number, deadlineMs: number): boolean {
     if (!this.#isOverloaded || deadlineMs - remainingMs < MIN_WAIT_SHARE * deadlineMs) return false;
     // The latency counts twice because it varies, and because the response may have to reach a remote caller.
-    return remainingMs < 2 * this.#latency.ms + SPARE_SHARE * deadlineMs;
+    return remainingMs < 2 * this.#latency.ms + this.spareShare * deadlineMs;
   }
 
   /** Records the end of a call that left the queue at `sentMs`. */
