@@ -41,6 +41,13 @@ export const DATA_REMEDIES = {
       option`only a node with an id that was never used may start with an empty folder`,
     ],
   },
+  otherClusterId: {
+    when: "a node's cluster id is not that of its folder",
+    options: () => [
+      option`correct the cluster id, or give the node the folder that it last ran with`,
+      option`if the folder's cluster id was a mistake, or a recovery has replaced it, move the folder away: the node can then join with \`addresses\`, or with an id that was never used`,
+    ],
+  },
   foreignState: {
     when: "a state file belongs to another cluster or group",
     see: "storage.md#faults",

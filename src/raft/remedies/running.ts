@@ -11,7 +11,7 @@ export const RUNNING_REMEDIES = {
     when: "the endpoints belong to different clusters",
     options: () => [
       option`list the nodes of one cluster only`,
-      option`a node that was started with a wrong --cluster-id can only join as a new node, with a new id and an empty folder`,
+      option`a node that was started with a wrong --cluster-id can only join as a new node, with an empty folder and, unless it runs with \`addresses\`, a new id`,
     ],
   },
   reachLeader: {

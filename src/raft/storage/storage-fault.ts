@@ -73,6 +73,8 @@ export const REBUILD_REMEDY = adviceOf(DAMAGED_FOLDER);
 /** The advice for a folder that belongs to someone else. */
 export const OWN_FOLDER_REMEDY = adviceOf(remedy("ownFolder"));
 
+export const OTHER_CLUSTER_REMEDY = adviceOf(remedy("otherClusterId"));
+
 /** An error in a node's files or disk. The node must not continue to use them. */
 export class StorageFault extends Error {
   override readonly name = "StorageFault";

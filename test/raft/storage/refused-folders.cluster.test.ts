@@ -130,7 +130,7 @@ const CASES: readonly Case[] = [
     what: "the folder of another cluster",
     by: { clusterId: "another" },
     code: "foreignCluster",
-    messagePart: 'belongs to cluster "test-cluster", this node to cluster "another"',
+    messagePart: 'belongs to cluster "test-cluster", this node to cluster "another"; correct the cluster id',
   },
   {
     what: "the folder of another node",

@@ -11,6 +11,7 @@ import { verifyOpenFile } from "../../lmdb/lmdb-verify.js";
 import {
   damagedRecord,
   inconsistentRecord,
+  OTHER_CLUSTER_REMEDY,
   OWN_FOLDER_REMEDY,
   quotedKey,
   StorageFault,
@@ -267,7 +268,7 @@ function requireIdentity(file: string, found: LogIdentity, expected: ExpectedIde
       file,
       key: RECORD_KEYS.identity,
       problem: `the folder belongs to cluster "${found.clusterId}", this node to cluster "${expected.clusterId}"`,
-      remedy: OWN_FOLDER_REMEDY,
+      remedy: OTHER_CLUSTER_REMEDY,
     });
   }
   if (expected.nodeId !== undefined && found.nodeId !== expected.nodeId) {
