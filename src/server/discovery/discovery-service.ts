@@ -127,5 +127,7 @@ export class DiscoveryClient implements DiscoveryPeers {
 
 function describeFailure({ code, rawMessage }: ConnectError, timeoutMs: number): string {
   if (code === Code.DeadlineExceeded) return `no response within ${timeoutMs} ms`;
-  return code === Code.Unimplemented ? "it does not run with `addresses`" : rawMessage;
+  if (code === Code.Unimplemented) return "it does not run with `addresses`";
+  // The text becomes part of the caller's own status, where "this node" would mean the caller.
+  return rawMessage.replace(/^this node\b/, "that node");
 }

@@ -161,9 +161,7 @@ export class Discovery {
       return { reason: "this node was added, and waits for the state of its leader", isProgressing: true };
     if (leader === undefined) {
       const hasResponded = others.some((other) => other.node?.hasData === true);
-      const problem = hasResponded
-        ? `it has no leader: ${WITHOUT_MAJORITY}`
-        : "no node with its data responds: start them. If all its data is lost, restore a backup, or stop all nodes and delete their folders to begin anew";
+      const problem = hasResponded ? `it has no leader: ${WITHOUT_MAJORITY}` : describeSilence(others);
       return { reason: `this node waits to join the cluster that it has met at ${contact}, but ${problem}` };
     }
     if (wasAdded)
@@ -215,4 +213,12 @@ export class Discovery {
       return { address, problem: messageOf(error) };
     }
   }
+}
+
+/** The nodes with data may run well and only refuse this node, so the advice must not suggest that the data is lost. */
+function describeSilence(others: readonly Sighting[]): string {
+  const causes = others.map(
+    (other) => `${other.address} (${other.node === undefined ? other.problem : "it has no data"})`,
+  );
+  return `no node with its data responds: ${causes.join(", ")}; start those nodes, or remove that cause (docs/troubleshooting.md)`;
 }

@@ -231,6 +231,24 @@ test("a cluster that began with members keeps its ids, and admits nodes once its
   expect([first, second].map(({ replica }) => replica.node.id)).toEqual([1n, 2n]);
 });
 
+test("an emptied node says that the running members lack addresses, and advises no deletion", async () => {
+  const pods = await threePods();
+  const [first, second] = pods;
+  await Promise.all(pods.map((pod) => pod.startWithMembers(pods)));
+  await first.replica.commands.add("a", PATIENT);
+  await second.wipe();
+  await second.start(pods);
+  await expect.poll(() => second.waitingFor).toMatch(/has met at .*it does not run with `addresses`/);
+  expect(second.waitingFor).not.toContain("delete");
+});
+
+test("a node that waits to form attributes another cluster id to the node that has it", async () => {
+  const [first, second] = await threePods();
+  await first.start([first, second]);
+  await second.start([first, second], { clusterId: "typo" });
+  await expect.poll(() => first.waitingFor).toContain('that node belongs to cluster "typo"');
+});
+
 test("two clusters with one id warn of each other", async () => {
   const [first, second] = await threePods();
   await startCluster([first, second]);
