@@ -15,7 +15,14 @@ import {
   checkSuspensions,
   presenceOfMembers,
 } from "./check-identity.js";
-import { checkForming, checkSuccessor, checkWaiting, isListed, usesAddresses } from "./check-joining.js";
+import {
+  checkForming,
+  checkOccupant,
+  checkSuccessor,
+  checkWaiting,
+  isListed,
+  usesAddresses,
+} from "./check-joining.js";
 import { fullNodeFinding } from "./check-space.js";
 import { tasksOfGroup } from "./database-tasks.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
@@ -107,6 +114,7 @@ function checkReachability(
 ): Finding[] {
   const responded = new Set(responses.map(({ metrics }) => metrics.id));
   const silent = results.filter((each) => !hasResponded(each));
+  const isReplaceable = hasMajority && usesAddresses(responses);
   const missing = members
     .filter(({ id }) => !responded.has(id))
     .map((member) => {
@@ -114,12 +122,11 @@ function checkReachability(
       const why = silent.find(({ endpoint }) => endpoint === address);
       const says =
         why !== undefined && "why" in why ? `no response: ${why.why}` : `no response at ${address}`;
-      const advice =
-        hasMajority && usesAddresses(responses)
-          ? remedy("startListed", id)
-          : remedy("startNode", id, hasMajority);
+      const advice = isReplaceable ? remedy("startListed", id) : remedy("startNode", id, hasMajority);
       return (
-        checkSuccessor(member, responses, hasMajority) ?? problem("reachable", `node ${id}`, says, advice)
+        checkSuccessor(member, responses, hasMajority) ??
+        (isReplaceable ? checkOccupant(member, results.filter(hasResponded), members) : undefined) ??
+        problem("reachable", `node ${id}`, says, advice)
       );
     });
   const addresses = new Set(members.map(({ address }) => address));

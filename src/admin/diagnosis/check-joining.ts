@@ -58,3 +58,21 @@ export function checkSuccessor(
     remedy(hasMajority ? "awaitReplacement" : "restoreMajority"),
   );
 }
+
+/**
+ * Returns a problem if the address of a member that does not respond leads to another member, as `localhost` and `127.0.0.1` do.
+ * The usual advice, to empty the folder at that address, would lose a second member.
+ */
+export function checkOccupant(
+  { id, address }: Member,
+  responses: readonly NodeResponse[],
+  members: readonly Member[],
+): Finding | undefined {
+  const occupant = responses.find(
+    ({ endpoint, metrics }) =>
+      isSameAddress(endpoint, address) && members.some(({ id }) => id === metrics.id),
+  );
+  if (occupant === undefined) return undefined;
+  const says = `no response: its address leads to another member, node ${occupant.metrics.id}`;
+  return problem("reachable", `node ${id}`, says, remedy("sharedAddress", id));
+}

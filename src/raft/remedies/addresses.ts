@@ -37,7 +37,10 @@ export const ADDRESS_REMEDIES = {
   awaitReplacement: {
     when: "an empty node with `addresses` runs at the address of a member",
     see: "addresses.md",
-    options: () => [option`the leader replaces the member by that node: ${CHECK_AGAIN}`],
+    options: () => [
+      option`the leader replaces the member by that node: ${CHECK_AGAIN}`,
+      option`if this persists, remove the cause that the empty node reports`,
+    ],
   },
   restoreMajority: {
     when: "a node with `addresses` waits for a majority",
@@ -53,6 +56,14 @@ export const ADDRESS_REMEDIES = {
       option`read the end of its log, and ${start([id])}`,
       option`if its folder is lost, damaged or an old copy, ${startEmpty([id], "move it away and start the node again")}, and it joins as a new member`,
       option`or continue without it: run ${run("member", "remove", id)}, and take its address off the list`,
+    ],
+  },
+  sharedAddress: {
+    when: "the address of a member with `addresses` leads to another member",
+    see: "addresses.md#limits",
+    options: (id: Id = "ID") => [
+      option`keep the folder of the node that runs there. If it has taken this member's place, run ${run("member", "remove", id)}, and write its address in the same way in every list`,
+      option`otherwise make the address lead to this member again, and start it`,
     ],
   },
   startUnjoined: {

@@ -111,6 +111,11 @@ describe("nodes with addresses", () => {
       ["problem node 3 startListed", "warning cluster startVoters"],
     ],
     [
+      "the address of a member leads to another member",
+      [first, second, at("h:3", second)],
+      ["problem node 3 sharedAddress", "warning cluster startVoters"],
+    ],
+    [
       "an empty node replaces a member",
       [first, second, listed(7n, "h:3", empty)],
       ["problem node 3 awaitReplacement", "passing node 7 awaitJoining", "warning cluster startVoters"],
