@@ -112,7 +112,8 @@ test("a node that has no Raft message to send still calls a member that has lost
   ]);
   await founder.write("a", PATIENT);
   await founder.node.addLearner(second.id, second.address, PATIENT);
-  await learner.node.leaderKnown(PATIENT);
+  // The learner records the founder's folder with the first request after it has applied the membership.
+  await expect.poll(() => learner.node.isMember).toBe(true);
   await learner.node.readIndex(PATIENT);
   await founder.close();
   await expect.poll(() => learner.node.leaderId).toBeUndefined();
