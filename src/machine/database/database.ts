@@ -5,13 +5,14 @@ import type { LogIndex } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { AppendPosition, Cancel, Command } from "../../raft/runtime/ports.js";
 import { noSpace } from "../../raft/runtime/requests/request-errors.js";
-import { type AsyncContext, emptyContext } from "../../util/async-context.js";
+import { emptyContext } from "../../util/async-context.js";
 import { DurableBackend } from "../durable/durable-backend.js";
 import { decodeEntry, type MachineEntry, Outcome } from "../entry-format.js";
 import { DATABASE_VERSION, formatWith, isSupportedFormat } from "../formats.js";
 import { RecordKind } from "../records.js";
 import type { ReplicaState } from "../replica-state.js";
 import { requireSupportedFormat } from "../required-program.js";
+import { callerOf } from "./caller-context.js";
 import { type Catalog, CatalogReader, EMPTY_CATALOG } from "./catalog.js";
 import { Evaluator, type EvaluatorParts } from "./evaluator.js";
 import { MoveInGate } from "./move-in.js";
@@ -27,8 +28,6 @@ export class Database {
   catalog: Catalog = EMPTY_CATALOG;
   /** Only a node that leads needs one. */
   #evaluator: Evaluator | undefined;
-  /** The contexts of the calls that were made on this node, by their requests. */
-  readonly #callers = new WeakMap<Uint8Array, AsyncContext>();
   readonly #moveInGate: MoveInGate;
   readonly #listeners = new Set<() => void>();
   #onMoveIn: ((index: LogIndex) => void) | undefined;
@@ -95,11 +94,6 @@ export class Database {
     );
   }
 
-  /** Lets the schema and the handler of a request run in the context of its caller, if this node evaluates it. */
-  setCaller(request: Uint8Array, context: AsyncContext): void {
-    this.#callers.set(request, context);
-  }
-
   /** See `StateMachine.evaluate`. */
   evaluate(data: Uint8Array, position: AppendPosition): Uint8Array | Promise<void> {
     if (startsAsWrites(data)) throw invalid("only the leader can create an entry with writes");
@@ -115,7 +109,7 @@ export class Database {
       backend: this.#backend,
       slowHandlers: this.slowHandlers,
     });
-    const caller = isUpkeep(request.name) ? undefined : this.#callers.get(data);
+    const caller = isUpkeep(request.name) ? undefined : callerOf(data);
     const evaluator = this.#evaluator;
     return (caller ?? emptyContext()).runInAsyncScope(() => evaluator.evaluate(request, data, position));
   }

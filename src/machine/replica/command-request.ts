@@ -15,6 +15,8 @@ import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
 /** The way to the leader. A `LocalClient` is one. */
 export interface CommandRoute {
   readonly retrier: Retrier;
+  /** See `LocalClient.inTurn`. */
+  inTurn<T>(request: RoutedRequest, send: () => Promise<T>): Promise<T>;
   /** Makes one attempt. It may throw synchronously. */
   attempt(
     command: Uint8Array,
@@ -28,6 +30,7 @@ export function routeOf(port: ReplicaPort): CommandRoute {
   const { node, clock } = port;
   return {
     retrier: new Retrier({ node, clock, maxWaiting: Number.POSITIVE_INFINITY, random: () => port.random() }),
+    inTurn: (_, send) => send(),
     attempt: (command, request) =>
       port.write(command, { deadlineMs: request.requireTime(), signal: request.signal }),
   };

@@ -7,8 +7,8 @@ import type { StateCallOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../raft/runtime/outcomes.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
-import { currentContext } from "../../util/async-context.js";
 import { tryAsync } from "../../util/try-async.js";
+import { setCaller } from "../database/caller-context.js";
 import { withoutBinary } from "../database/request-input.js";
 import {
   type CommandId,
@@ -157,8 +157,9 @@ export class CommandSender {
   #attempt(request: NumberedCommand, contents: Contents): Promise<unknown> {
     // The preparation of a new group may enable the command.
     if (!this.setup.mayBeginAsDatabase) this.#requireEnabled(contents.command);
-    const preparation = this.setup.prepare(request);
-    return preparation?.then(() => this.#propose(request, contents)) ?? this.#propose(request, contents);
+    // A command that is refused while it waits for its turn takes no number, and is never encoded.
+    const send = (): Promise<unknown> => this.route.inTurn(request, () => this.#propose(request, contents));
+    return this.setup.prepare(request)?.then(send) ?? send();
   }
 
   #propose(request: NumberedCommand, contents: Contents): Promise<unknown> {
@@ -175,15 +176,19 @@ export class CommandSender {
       hasFeature(format, "parsedBy") ? definition.since : undefined,
     );
     const entry = encodeCommand(id, setup.nowMs(), contents.key, name, payload);
-    versions.database?.setCaller(entry, currentContext());
-    return this.route.attempt(entry, request).then(
-      (applied) => this.#resultOf(request, name, applied),
-      (error: unknown) => {
-        const shorter = request.failureOf(error)?.reason === "tooLarge" ? withoutBinary(payload) : undefined;
-        if (shorter === undefined) throw error;
-        return this.#propose(request, { ...contents, payload: shorter });
-      },
-    );
+    if (versions.database !== undefined && port.node.isLeader) setCaller(entry);
+    const shorter = withoutBinary(payload);
+    const retryShorter = (error: unknown): Promise<unknown> => {
+      if (shorter === undefined || request.failureOf(error)?.reason !== "tooLarge") throw error;
+      return this.#propose(request, { ...contents, payload: shorter });
+    };
+    // Rethrowing would add much to the cost of a refusal.
+    return this.route
+      .attempt(entry, request)
+      .then(
+        (applied) => this.#resultOf(request, name, applied),
+        shorter === undefined ? undefined : retryShorter,
+      );
   }
 
   /** @throws RaftNodeError `proposalDropped` if the entry had no effect, and the command has to be sent again */

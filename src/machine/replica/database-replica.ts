@@ -83,6 +83,7 @@ export function startUpkeep(
   database.afterMoveIn((upTo) => discardPreviousLog({ node, stateMachine, clock, logger, stopped }, upTo));
   const forwarding: CommandRoute = {
     ...route,
+    inTurn: (_, send) => send(),
     attempt: (command, request) => route.attempt(command, request, { alwaysForward: true }),
   };
   const sender = new CommandSender(port, forwarding, setup, stateMachine);

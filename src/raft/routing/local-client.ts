@@ -119,7 +119,9 @@ export class LocalClient {
     return tryAsync(() => {
       const request = new LocalWrite(this.options, options);
       request.mayRetry = this.#mayForward(options);
-      return this.retrier.run(request, () => this.attempt(command, request, options));
+      return this.retrier.run(request, () =>
+        this.inTurn(request, () => this.attempt(command, request, options)),
+      );
     });
   }
 
@@ -129,13 +131,15 @@ export class LocalClient {
     request: RoutedRequest,
     options: GroupWriteOptions = NO_OPTIONS,
   ): Promise<ProposeResult> {
-    const { router, node } = this.options;
-    const write = this.#writeOf(command, request, options);
-    if (node.isLeader || !write.mayForward) return router.attempt(request, write);
-    // The leader may change while the command waits.
+    return this.options.router.attempt(request, this.#writeOf(command, request, options));
+  }
+
+  /** Calls `send`, which makes one attempt, as soon as this node may have another command in flight. It may throw synchronously. */
+  inTurn<T>(request: RoutedRequest, send: () => Promise<T>): Promise<T> {
+    if (this.options.node.isLeader) return send();
     return this.#forwarded.run(request, () => {
       if (this.retrier.isDrained) throw new ShuttingDown();
-      return router.attempt(request, write);
+      return send();
     });
   }
 

@@ -51,7 +51,9 @@ export class Retrier {
   run<T>(request: RoutedRequest, attempt: () => T | Promise<T>): Promise<T> {
     if (this.#isDraining) return Promise.reject(request.conclude(new ShuttingDown()));
     this.#inFlight += 1;
-    return tryAsync(attempt).then(this.#succeed, (error: unknown) => this.#retry(request, attempt, error));
+    return tryAsync(attempt).then(this.#succeed, (error: unknown) =>
+      isRefusal(error) ? this.#refuse(request, error) : this.#retry(request, attempt, error),
+    );
   }
 
   /** Refuses new requests, and resolves when those in flight have ended or `graceMs` has passed. */
@@ -70,6 +72,12 @@ export class Retrier {
     return result;
   };
 
+  /** It rejects in a later turn. A caller that retries a refusal at once would otherwise never let the event loop turn. */
+  #refuse(request: RoutedRequest, refusal: RaftNodeError): Promise<never> {
+    this.#inFlight -= 1;
+    return new Promise((_, reject) => this.options.clock.soon(() => reject(request.conclude(refusal))));
+  }
+
   async #retry<T>(request: RoutedRequest, attempt: () => T | Promise<T>, first: unknown): Promise<T> {
     try {
       for (let error = first; ; ) {
@@ -81,9 +89,6 @@ export class Retrier {
         }
       }
     } catch (error) {
-      // A caller that retries a refusal at once would otherwise never let the event loop turn.
-      if (error instanceof RaftNodeError && error.code === "inboxFull")
-        await new Promise<void>((resolve) => this.options.clock.soon(resolve));
       throw request.conclude(error);
     } finally {
       this.#inFlight -= 1;
@@ -129,6 +134,10 @@ export class Retrier {
       ];
     });
   }
+}
+
+function isRefusal(error: unknown): error is RaftNodeError {
+  return error instanceof RaftNodeError && error.code === "inboxFull";
 }
 
 /** A leader that refuses for a while, as during a migration, is not reported as missing. */
