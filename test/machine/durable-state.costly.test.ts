@@ -6,6 +6,7 @@ import { z } from "zod";
 import { BufferedRecords } from "../../src/machine/durable/buffered-records.js";
 import { LmdbRecordStore } from "../../src/machine/durable/lmdb-record-store.js";
 import { MemoryRecordStore } from "../../src/machine/durable/memory-record-store.js";
+import { type FilePin, PinnedView } from "../../src/machine/durable/pinned-view.js";
 import type { KeyPart } from "../../src/machine/durable/table-keys.js";
 import {
   defineDurableMachine,
@@ -14,6 +15,7 @@ import {
   type TableRangeOptions,
   table,
 } from "../../src/machine/index.js";
+import type { StateRecord } from "../../src/machine/records.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { Logger } from "../../src/raft/runtime/ports.js";
 import { propertyRuns } from "../support/property.js";
@@ -322,6 +324,30 @@ test("a pin stays correct when the earlier values exceed their memory", async ()
   expect([...records].map(([key, value]) => [key, value.length])).toEqual(
     large.map(([key]) => [key, 9_000_000]),
   );
+});
+
+test("a pin skips a bounded number of adjacent new keys", () => {
+  let file: StateRecord[] = [["t", "pinned"]];
+  let reads = 0;
+  const pin = (): FilePin => {
+    const pinned = file;
+    function* read(start: string): Generator<StateRecord> {
+      for (const record of pinned.filter(([key]) => key >= start)) {
+        reads += 1;
+        yield record;
+      }
+    }
+    return { read, release() {} };
+  };
+  const view = new PinnedView({ get: () => undefined, pin }, "");
+  for (let from = 100_000; from < 300_000; from += 10_000) {
+    const added = Array.from({ length: 10_000 }, (_, at): StateRecord => [`x${from + at}`, ""]);
+    for (const [key] of added) view.willChange(key);
+    file = file.concat(added);
+    view.written();
+  }
+  expect([...view.records]).toEqual([["t", "pinned"]]);
+  expect(reads).toBeLessThan(100_000);
 });
 
 test("an invalid key fails only its command, and a query cannot write", async () => {

@@ -8,6 +8,8 @@ import { BufferedRecords, type RecordSource } from "./buffered-records.js";
 
 /** With this much memory in earlier values, the pin stays where it is, and the file grows instead. */
 const MAX_EARLIER_BYTES = 32 * 1024 * 1024;
+/** It also stays after this many new keys. The reader skips adjacent ones in one step, which blocks the event loop. */
+const MAX_NEW_KEYS = 50_000;
 const PAGE_WEIGHT = 16 * 1024;
 
 export interface ViewedFile {
@@ -29,6 +31,7 @@ export class PinnedView {
     get: (key) => this.file.get(key),
     scan: ({ start }) => this.#readPage(start),
   });
+  readonly #newKeys = new Set<string>();
   #pin: FilePin;
   /** Continues at the key `start` of the current pin. */
   #cursor: { readonly start: string; readonly records: Iterator<StateRecord, void> } | undefined;
@@ -43,7 +46,10 @@ export class PinnedView {
 
   /** Must be called for each key of a write, before the write begins. */
   willChange(key: string): void {
-    if (key >= this.position && !this.#isFull) this.#earlier.set(key, this.#earlier.get(key));
+    if (key < this.position || this.#isFull) return;
+    const value = this.#earlier.get(key);
+    if (value === undefined) this.#newKeys.add(key);
+    this.#earlier.set(key, value);
   }
 
   /** Must be called when that write is complete. */
@@ -60,7 +66,7 @@ export class PinnedView {
   }
 
   get #isFull(): boolean {
-    return this.#earlier.pendingBytes >= MAX_EARLIER_BYTES;
+    return this.#earlier.pendingBytes >= MAX_EARLIER_BYTES || this.#newKeys.size >= MAX_NEW_KEYS;
   }
 
   *#read(): Generator<StateRecord> {
