@@ -10,7 +10,7 @@ import type { CallOptions } from "../runtime/requests/calls.js";
 import type { ProposeResult } from "../runtime/requests/proposals.js";
 import { codeOf, ServiceError, ShuttingDown } from "./errors.js";
 import { ForwardQueue } from "./forward-queue.js";
-import type { Freshness, LeaderRouter, Write } from "./leader-router.js";
+import type { Freshness, LeaderRouter } from "./leader-router.js";
 import { type CallBudgetLimits, RoutedRequest } from "./request.js";
 import type { Retrier } from "./retrier.js";
 
@@ -131,7 +131,14 @@ export class LocalClient {
     request: RoutedRequest,
     options: GroupWriteOptions = NO_OPTIONS,
   ): Promise<ProposeResult> {
-    return this.options.router.attempt(request, this.#writeOf(command, request, options));
+    const { router, node, forward } = this.options;
+    const { essential = false } = options;
+    const { signal, ending } = request;
+    return router.attempt(request, {
+      mayForward: this.#mayForward(options),
+      here: () => node.propose(command, { essential, signal, ending, deadlineMs: request.requireTime() }),
+      there: (address) => forward(address, { command, essential }, request),
+    });
   }
 
   /** Calls `send`, which makes one attempt, as soon as this node may have another command in flight. It may throw synchronously. */
@@ -157,17 +164,6 @@ export class LocalClient {
 
   #mayForward({ alwaysForward }: GroupWriteOptions): boolean {
     return this.options.router.forwards || alwaysForward === true;
-  }
-
-  #writeOf(command: Uint8Array, request: RoutedRequest, options: GroupWriteOptions): Write<ProposeResult> {
-    const { node, forward } = this.options;
-    const { essential = false } = options;
-    const { signal, ending } = request;
-    return {
-      mayForward: this.#mayForward(options),
-      here: () => node.propose(command, { essential, signal, ending, deadlineMs: request.requireTime() }),
-      there: (address) => forward(address, { command, essential }, request),
-    };
   }
 }
 
