@@ -131,6 +131,14 @@ test("the probe detects a disk that rejects writes, and its recovery", async () 
   expect(clock.timerCount).toBe(0);
 });
 
+test("a blocked event loop does not fail the probe of the disk", async () => {
+  const clock = new ManualClock();
+  const outcome = new DiskProbe(temporaryFolder(), clock, () => false).probe();
+  await clock.stall(10_000);
+  await expect(outcome).resolves.toBeUndefined();
+  expect(clock.timerCount).toBe(0);
+});
+
 test.skipIf(process.platform === "win32")(
   "a hung disk is probed once and fails until it responds",
   async () => {

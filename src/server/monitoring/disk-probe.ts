@@ -3,12 +3,14 @@
 
 import { open } from "node:fs/promises";
 import { join } from "node:path";
-import type { Clock } from "../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../raft/runtime/ports.js";
 import { isPoolBusy } from "../../raft/storage/lmdb/written-file.js";
 
 const FILE_NAME = "disk-probe";
 const CACHE_MS = 5_000;
 const DEADLINE_MS = 2_000;
+/** The deadline passes in steps, so that a blocked event loop uses up only one of them, and is not taken for a slow disk. */
+const STEP_MS = 200;
 
 export class DiskProbe {
   #last: { readonly atMs: number; readonly outcome: Promise<void> } | undefined;
@@ -37,11 +39,18 @@ export class DiskProbe {
 
   #withDeadline(writing: Promise<void>): Promise<void> {
     const late = new Promise<never>((_, reject) => {
-      const cancel = this.clock.after(DEADLINE_MS, () => {
+      let cancel: Cancel | undefined;
+      const wait = (remainingMs: number): void => {
+        if (remainingMs > 0) {
+          cancel = this.clock.after(STEP_MS, () => wait(remainingMs - STEP_MS));
+          return;
+        }
         const cause = this.isWaitingForThread() ? "Node's thread pool is busy" : "check its disk";
         reject(new Error(`a write to ${this.dir} has not finished within ${DEADLINE_MS} ms: ${cause}`));
-      });
-      writing.then(cancel, cancel);
+      };
+      wait(DEADLINE_MS);
+      const stop = (): void => cancel?.();
+      writing.then(stop, stop);
     });
     const outcome = Promise.race([writing, late]);
     // Avoids an unhandled rejection if no caller is waiting any more.
