@@ -1,8 +1,9 @@
-// Limits the commands that a node has in flight to the leader. The others wait here, in order, where their deadlines are known and a
+// Limits the commands that a process has in flight to one leader. The others wait here, in order, where their deadlines are known and a
 // failure is certain. In a full stream they would wait unseen, and time out with an unknown outcome.
 
 import { RingMap } from "../../util/ring-map.js";
 import { tryAsync } from "../../util/try-async.js";
+import type { NodeId } from "../core/types.js";
 import type { Clock } from "../runtime/ports.js";
 import { type Call, Calls } from "../runtime/requests/calls.js";
 import { DeadlineMargin } from "../runtime/requests/deadline-margin.js";
@@ -15,10 +16,32 @@ const MAX_WAITING = 100_000;
 /** More than on the leader, so that most calls are refused here, where that costs no round trip. */
 const SPARE_SHARE = 0.25;
 
+/** The group that a command belongs to. */
+export interface Sender {
+  countRefusal(): void;
+}
+
 interface Waiter {
   readonly request: RoutedRequest;
+  readonly sender: Sender;
   /** Resolves when the request may be sent. */
   readonly call: Call<void>;
+}
+
+/** The groups of a process share one stream to each peer, so they also share one queue for it. */
+export class ForwardQueues {
+  readonly #queues = new Map<NodeId | undefined, ForwardQueue>();
+
+  constructor(private readonly clock: Clock) {}
+
+  to(leaderId: NodeId | undefined): ForwardQueue {
+    let queue = this.#queues.get(leaderId);
+    if (queue === undefined) {
+      queue = new ForwardQueue(this.clock);
+      this.#queues.set(leaderId, queue);
+    }
+    return queue;
+  }
 }
 
 export class ForwardQueue {
@@ -30,23 +53,21 @@ export class ForwardQueue {
   #back = 0;
   #inFlight = 0;
 
-  constructor(
-    private readonly clock: Clock,
-    private readonly onRefusal: () => void,
-  ) {
+  constructor(private readonly clock: Clock) {
     this.#calls = new Calls(clock, Number.POSITIVE_INFINITY, { count() {} });
   }
 
   /** Calls `send` when it is the request's turn. It may throw synchronously. */
-  run<T>(request: RoutedRequest, send: () => Promise<T>): Promise<T> {
-    if (this.#inFlight === MAX_IN_FLIGHT) return this.#wait(request).then(() => this.#send(request, send));
+  run<T>(request: RoutedRequest, sender: Sender, send: () => Promise<T>): Promise<T> {
+    if (this.#inFlight === MAX_IN_FLIGHT)
+      return this.#wait(request, sender).then(() => this.#send(request, send));
     this.#inFlight += 1;
     return this.#send(request, send);
   }
 
-  #wait(request: RoutedRequest): Promise<void> {
+  #wait(request: RoutedRequest, sender: Sender): Promise<void> {
     if (this.#waiting.size === MAX_WAITING) {
-      this.onRefusal();
+      sender.countRefusal();
       throw tooManyWaiting(MAX_WAITING, "commands for the leader");
     }
     const { signal, ending } = request;
@@ -60,7 +81,7 @@ export class ForwardQueue {
         ended: () => this.#waiting.delete(key),
       },
     );
-    this.#waiting.set(key, { request, call });
+    this.#waiting.set(key, { request, sender, call });
     this.#back += 1;
     this.#margin.hasBacklog = true;
     return call.promise;
@@ -84,9 +105,9 @@ export class ForwardQueue {
     for (; this.#front < this.#back && this.#inFlight < MAX_IN_FLIGHT; this.#front += 1) {
       const waiter = this.#waiting.get(this.#front);
       if (waiter === undefined) continue;
-      const { request, call } = waiter;
+      const { request, sender, call } = waiter;
       if (this.#margin.refuses(request.remainingMs, request.deadlineMs)) {
-        this.onRefusal();
+        sender.countRefusal();
         call.reject(overloaded("the leader is overloaded: the command has waited too long to be sent"));
       } else {
         this.#inFlight += 1;

@@ -9,7 +9,7 @@ import type { RaftNode } from "../runtime/raft-node.js";
 import type { CallOptions } from "../runtime/requests/calls.js";
 import type { ProposeResult } from "../runtime/requests/proposals.js";
 import { codeOf, ServiceError, ShuttingDown } from "./errors.js";
-import { ForwardQueue } from "./forward-queue.js";
+import { ForwardQueues, type Sender } from "./forward-queue.js";
 import type { Freshness, LeaderRouter } from "./leader-router.js";
 import { type CallBudgetLimits, RoutedRequest } from "./request.js";
 import type { Retrier } from "./retrier.js";
@@ -53,7 +53,9 @@ export interface Proposal {
 
 export interface LocalClientOptions {
   readonly router: LeaderRouter;
-  readonly node: Pick<RaftNode, "propose" | "isLeader"> & { countRefusal(): void };
+  readonly node: Pick<RaftNode, "propose" | "isLeader" | "leaderId"> & Sender;
+  /** The queues of the process, if it has other groups. */
+  readonly queues?: ForwardQueues;
   readonly logger: Logger;
   /** Sends a proposal to another node. @throws LeaderError, `noLeader` if nothing was sent, or else `request.lost` */
   readonly forward: (address: string, proposal: Proposal, request: RoutedRequest) => Promise<ProposeResult>;
@@ -106,12 +108,12 @@ const NO_OPTIONS = {};
 
 export class LocalClient {
   readonly retrier: Retrier;
-  readonly #forwarded: ForwardQueue;
+  readonly #queues: ForwardQueues;
 
   constructor(private readonly options: LocalClientOptions) {
     const { retrier, clock } = options.router;
     this.retrier = retrier;
-    this.#forwarded = new ForwardQueue(clock, () => options.node.countRefusal());
+    this.#queues = options.queues ?? new ForwardQueues(clock);
   }
 
   /** Proposes a command on the leader. It retries only while it is certain that the command was not applied. */
@@ -143,8 +145,9 @@ export class LocalClient {
 
   /** Calls `send`, which makes one attempt, as soon as this node may have another command in flight. It may throw synchronously. */
   inTurn<T>(request: RoutedRequest, send: () => Promise<T>): Promise<T> {
-    if (this.options.node.isLeader) return send();
-    return this.#forwarded.run(request, () => {
+    const { node } = this.options;
+    if (node.isLeader) return send();
+    return this.#queues.to(node.leaderId).run(request, node, () => {
       if (this.retrier.isDrained) throw new ShuttingDown();
       return send();
     });

@@ -125,6 +125,7 @@ export async function startNode<M extends StateMachine>(
     client: new LocalClient({
       router: calls.router,
       node,
+      queues: host.forwardQueues,
       logger,
       forward: commandForwarder(node, dialer, tracing),
     }),

@@ -4,6 +4,7 @@
 import { randomBytes } from "node:crypto";
 import { ConnectDialer } from "../../protocol/connect-dialer.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
+import { ForwardQueues } from "../../raft/routing/forward-queue.js";
 import { DataLossDetected } from "../../raft/runtime/errors.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import type { Clock, Logger } from "../../raft/runtime/ports.js";
@@ -56,6 +57,7 @@ export interface HostProcess {
   /** Undefined if OpenTelemetry is not installed. */
   readonly tracing: Tracing | undefined;
   readonly groupTotals: GroupTotals;
+  readonly forwardQueues: ForwardQueues;
   readonly machines: MachineMonitor;
   readonly routeMetrics: RouteMetrics;
   /** Identifies this run of the process. */
@@ -160,6 +162,7 @@ export async function prepareProcess<T>(
       callMemory: createMemoryBudget({ limits: options.transportLimits, logger }),
       peerReports: new PeerReports(connections.dialer, connections.network.transport.liveness, common.clock),
       groupTotals: new GroupTotals(),
+      forwardQueues: new ForwardQueues(common.clock),
       machines: new MachineMonitor(logger),
       routeMetrics: new RouteMetrics(),
       splits: splitRecordsIn(options.dataDir, logger),

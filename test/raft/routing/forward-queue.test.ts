@@ -10,9 +10,10 @@ import { ManualClock } from "../../../src/testing/manual-clock.js";
 function fullQueue() {
   const clock = new ManualClock();
   const counts = { refused: 0 };
-  const queue = new ForwardQueue(clock, () => counts.refused++);
+  const queue = new ForwardQueue(clock);
+  const sender = { countRefusal: () => void counts.refused++ };
   const run = <T>(options: StateCallOptions, send: () => Promise<T>): Promise<T> =>
-    queue.run(new LocalRequest(clock, DEFAULT_CALL_BUDGET, options), send);
+    queue.run(new LocalRequest(clock, DEFAULT_CALL_BUDGET, options), sender, send);
   const responses: (() => void)[] = [];
   const filling = new AbortController();
   for (let sent = 0; sent === responses.length; sent += 1) {

@@ -355,6 +355,38 @@ test("idle groups with indexes sleep, and a group that moves keeps its index and
   await expect.poll(() => spare.metrics().groups.asleep).toBe(2);
 });
 
+test("a command that cannot be sent is certainly not applied, whichever group has filled the stream", async () => {
+  let release = (): void => {};
+  const released = new Promise<void>((resolve) => (release = resolve));
+  const held = z.null().refine(() => released.then(() => true));
+  const machine = defineDatabase({
+    tables: {},
+    commands: { pass: { apply() {} }, hold: { input: held, apply() {} } },
+  });
+  const nodes = await nodesOf(2);
+  const hosts = await Promise.all([1, 2].map((id) => nodes.host(id, machine)));
+  const followerOf = async (id: number) => {
+    const groups = await Promise.all(hosts.map((host) => host.createGroup({ id, members: nodes.members })));
+    const [follower = expect.fail(), leader = expect.fail()] = groups;
+    // As a learner, node 1 cannot become the leader by chance.
+    const demote = async (): Promise<readonly bigint[]> => {
+      if (follower.node.isLeader) await follower.node.transferLeadership(2n);
+      if (leader.node.membership.voters.length > 1)
+        await leader.node.changeMembership([{ type: "demote", id: 1n }]);
+      return leader.node.membership.voters;
+    };
+    await expect.poll(demote).toEqual([2n]);
+    await follower.commands.pass();
+    return follower;
+  };
+  const [busy, other] = await Promise.all([followerOf(1), followerOf(2)]);
+  const backlog = Promise.all(Array.from({ length: 1_100 }, () => busy.commands.hold(null)));
+  const failure = await other.commands.hold(null, { deadlineMs: 300 }).catch((error: unknown) => error);
+  release();
+  await backlog;
+  expect(failure).toMatchObject({ code: "deadlineExceeded", outcome: "notApplied" });
+});
+
 describe("a group that is created while a release deletes previous", () => {
   const deposit = { name: "ada", amount: 1 };
 
