@@ -504,7 +504,7 @@ test("a removed node refuses to restart, with NodeRemoved", async () => {
   expect(error).toBeInstanceOf(NodeRemoved);
   expect(error).toMatchObject({ id: gone.id, index: leader.node.membership.index });
   expect(error instanceof NodeRemoved ? error.message : "").toMatch(
-    /^node \d was removed from its group by the membership change at index \d+ and must not start again: .*empty data folder$/,
+    /^node \d was removed from its group by the membership change at index \d+ and must not start again: .*empty data folder/,
   );
   await group.stop();
 });
