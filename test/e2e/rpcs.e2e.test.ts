@@ -253,11 +253,18 @@ const SERVED_BY_EMBEDDERS = [
   "PlacementCenterService.SendRaftCommand",
 ];
 
+/** Only nodes with `addresses` serve these RPCs. The processes in ./templates call them to replace a lost volume. */
+const SERVED_WITH_ADDRESSES = [
+  "RaftDiscoveryService.Discover",
+  "RaftDiscoveryService.Join",
+  "RaftDiscoveryService.Promote",
+];
+
 test("every RPC is listed in the table", () => {
   const known = [...file_service.services, Health].flatMap((service) =>
     service.methods.map((method) => `${service.name}.${method.name}`),
   );
-  const listed = [...Object.keys(CALLS), ...SERVED_BY_EMBEDDERS];
+  const listed = [...Object.keys(CALLS), ...SERVED_BY_EMBEDDERS, ...SERVED_WITH_ADDRESSES];
   // A later version of the health service may have more methods.
   expect(listed.toSorted()).toEqual(known.filter((name) => name !== "Health.List").toSorted());
 });
