@@ -46,4 +46,10 @@ export class BlockedTextStateMachine extends TextStateMachine {
     if (appliedIndex > BOOTSTRAP_INDEX) await this.#held;
     return super.apply(commands, appliedIndex);
   }
+
+  /** A snapshot can leave nothing to apply. */
+  override async restore(appliedIndex: bigint, body: AsyncIterable<Uint8Array>): Promise<void> {
+    if (appliedIndex > BOOTSTRAP_INDEX) await this.#held;
+    return super.restore(appliedIndex, body);
+  }
 }

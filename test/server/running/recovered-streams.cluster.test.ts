@@ -37,6 +37,8 @@ async function interruptedStreams() {
     startStore(survivor, { dataDir, members }),
     startStore(lost, { dataDir: temporaryFolder(), members }),
   ]);
+  // The nodes must know each other's folders first. A client that knows only the lost one cannot recognise the recovered cluster.
+  for (const { node } of nodes) await expect.poll(() => node.readIndex(PATIENT)).toBeDefined();
   const endpoints = [...members.values()];
   const client = new PlacementClient({ endpoints, ...PATIENT });
   const transport = clusterTransport({ endpoints, ...PATIENT });
