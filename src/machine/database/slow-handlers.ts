@@ -14,7 +14,7 @@ interface Handler {
 }
 
 export interface SlowHandler {
-  /** As in `command cleanUp` or `backfill addOwner`. */
+  /** The name includes the kind, as in `command cleanUp` or `backfill addOwner`. */
   readonly name: string;
   readonly durationMs: number;
 }

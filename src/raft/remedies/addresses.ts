@@ -14,7 +14,7 @@ import {
   stop,
 } from "./steps.js";
 
-/** For advice that is given without knowing the node's settings. It has no steps, because only a person knows whether it applies. */
+/** This advice has no steps, because only a person knows whether the node runs with `addresses`. */
 export const REJOINING: RemedyOption = option`if it runs with \`addresses\`, move the folder away and start the node again, and it joins as a new member`;
 
 export const ADDRESS_REMEDIES = {

@@ -4,7 +4,7 @@ import { type NodeAddresses, withAddresses } from "../../protocol/node-addresses
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 
-/** For each field that holds the ids of nodes, the field that gets their addresses. */
+/** Maps each field that holds the ids of nodes to the field that gets their addresses. */
 const ADDRESS_FIELDS: ReadonlyMap<string, string> = new Map([
   ["peer", "peerAddress"],
   ["leaderId", "leaderAddress"],
