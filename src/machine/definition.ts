@@ -2,7 +2,7 @@
 
 import type { LogIndex } from "../raft/core/types.js";
 import type { Rejection } from "./errors.js";
-import type { InputOf, InputSchema, ParsedInputOf } from "./input.js";
+import type { InputOf, InputSchema, ParsedInputOf } from "./input/input.js";
 
 /** The third argument of a command handler. Its values are the same on every node. */
 export interface CommandContext {

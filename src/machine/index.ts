@@ -1,6 +1,8 @@
 // The public API of typed state machines.
 
 export { CommandRejected } from "../protocol/command-rejected.js";
+export { defineDurableMachine, defineMachine } from "./command-machines/define-machine.js";
+export type { MemoryStateOptions } from "./command-machines/memory/memory-backend.js";
 export { type DatabaseOptions, defineDatabase } from "./database/define-database.js";
 export type {
   Backfill,
@@ -15,7 +17,6 @@ export type {
   RowChange,
   TableIndex,
 } from "./database/definition.js";
-export { defineDurableMachine, defineMachine } from "./define-machine.js";
 export type {
   ChangeHistoryLimits,
   CommandContext,
@@ -25,20 +26,10 @@ export type {
   QueryDefinitions,
   ReadonlyState,
 } from "./definition.js";
-export type {
-  KeyPrefix,
-  ReadonlyTable,
-  ReadTransaction,
-  Table,
-  TableRangeOptions,
-  Transaction,
-} from "./durable/table.js";
-export { type TableBuilder, type TableDefinition, table } from "./durable/table-definition.js";
 export { ChangesCompacted, CommandFailed, type Rejection } from "./errors.js";
-export type { InputSchema } from "./input.js";
+export type { Change, ChangesOptions } from "./feed/change-feed.js";
+export type { InputSchema } from "./input/input.js";
 export type { Machine } from "./machine.js";
-export type { MemoryStateOptions } from "./memory/memory-backend.js";
-export type { Change, ChangesOptions } from "./replica/change-feed.js";
 export type { CommandOptions } from "./replica/command-sender.js";
 export type { BackfillWaitOptions } from "./replica/database-replica.js";
 export {
@@ -50,4 +41,13 @@ export {
 export { type CommandFunction, createReplica, type Replica } from "./replica/replica.js";
 export type { MemberReport, ReplicaPort } from "./replica/replica-port.js";
 export type { LeaderContext, LeaderTask, LeaderWork } from "./replica/while-leader.js";
+export type {
+  KeyPrefix,
+  ReadonlyTable,
+  ReadTransaction,
+  Table,
+  TableRangeOptions,
+  Transaction,
+} from "./tables/table.js";
+export { type TableBuilder, type TableDefinition, table } from "./tables/table-definition.js";
 export { type OpenMachineOptions, openMachine, type TypedStateMachine } from "./typed-state-machine.js";

@@ -3,18 +3,18 @@
 import type { DescMessage } from "@bufbuild/protobuf";
 import { plainOptions } from "../raft/core/plain-options.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
-import type { StateBackend } from "./backend.js";
-import { ChangeHistory } from "./change-history.js";
 import { requestCodec } from "./database/request-input.js";
 import type { DatabaseSchema } from "./database/schema.js";
 import { decodeWrites } from "./database/writes-entry.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
-import { DurableBackend } from "./durable/durable-backend.js";
-import type { RecordStore } from "./durable/record-store.js";
-import { openTables } from "./durable/table.js";
-import { decodeEntry, MAX_NAME_BYTES, MAX_VERSION } from "./entry-format.js";
+import { ChangeHistory } from "./feed/change-history.js";
 import { DATABASE_VERSION } from "./formats.js";
-import { type InputCodec, inputCodec, isInputSchema, unvalidatedCodec } from "./input.js";
+import { type InputCodec, inputCodec, isInputSchema, unvalidatedCodec } from "./input/input.js";
+import { decodeEntry, MAX_NAME_BYTES, MAX_VERSION } from "./ledger/entry-format.js";
+import type { StateBackend } from "./state/backend.js";
+import { DurableBackend } from "./state/durable-backend.js";
+import type { RecordStore } from "./state/record-store.js";
+import { openTables } from "./tables/table.js";
 
 export interface CompiledCommand {
   readonly name: string;

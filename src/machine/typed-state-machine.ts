@@ -19,29 +19,35 @@ import { Lane } from "../util/lane.js";
 import { systemClock } from "../util/system-clock.js";
 import { messageOf } from "../util/thrown.js";
 import { runInSlices, type Work } from "../util/work.js";
-import { describeInitial, type StateBackend } from "./backend.js";
-import { Budget, MAX_RESULT_LENGTH } from "./budget.js";
-import type { ChangeHistory } from "./change-history.js";
+import { Migrator, type SliceClock } from "./command-machines/migration/migrator.js";
+import { runtimeLimitIn } from "./command-machines/runtime-limits.js";
 import { Database } from "./database/database.js";
 import { decodeWrites } from "./database/writes-entry.js";
 import type { CommandContext, MachineTypes } from "./definition.js";
-import { decodeEntry, encodeSetup, type MigrationEntry, Outcome, type SetupEntry } from "./entry-format.js";
 import { Rejection, RuntimeLimitExceeded, WrongRelease } from "./errors.js";
+import type { ChangeHistory } from "./feed/change-history.js";
+import { OpenFeeds } from "./feed/open-feeds.js";
 import { formatWith, hasFeature, isSupportedFormat, machineVersionName } from "./formats.js";
-import { describeThrown, MAX_MESSAGE_LENGTH, reportFailure } from "./handler-failure.js";
 import type { CommandMetrics } from "./inspection/command-metrics.js";
+import {
+  decodeEntry,
+  encodeSetup,
+  type MigrationEntry,
+  Outcome,
+  type SetupEntry,
+} from "./ledger/entry-format.js";
+import { describeThrown, MAX_MESSAGE_LENGTH, reportFailure } from "./ledger/handler-failure.js";
 import type { Ledger } from "./ledger/ledger.js";
+import { encodeRejection } from "./ledger/rejection-outcome.js";
 import type { CompiledCommand, Machine } from "./machine.js";
-import { sharingOwnDefaults } from "./message-defaults.js";
-import { Migrator, type SliceClock } from "./migration/migrator.js";
-import { copyValue, encodeValue } from "./plain-data.js";
-import { encodeRejection } from "./rejection-outcome.js";
-import { OpenFeeds } from "./replica/open-feeds.js";
 import { TaskHealth } from "./replica/task-health.js";
-import { ReplicaState } from "./replica-state.js";
-import { needsPrevious, otherStorage, programFileIn, requireProgramFor } from "./required-program.js";
-import { runtimeLimitIn } from "./runtime-limits.js";
-import { readRecords, writeRecords } from "./snapshot-body.js";
+import { describeInitial, type StateBackend } from "./state/backend.js";
+import { ReplicaState } from "./state/replica-state.js";
+import { needsPrevious, otherStorage, programFileIn, requireProgramFor } from "./state/required-program.js";
+import { readRecords, writeRecords } from "./state/snapshot-body.js";
+import { Budget, MAX_RESULT_LENGTH } from "./values/budget.js";
+import { sharingOwnDefaults } from "./values/message-defaults.js";
+import { copyValue, encodeValue } from "./values/plain-data.js";
 
 /** The options of `openMachine`. */
 export interface OpenMachineOptions {

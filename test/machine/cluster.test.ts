@@ -1,8 +1,8 @@
 import { inspect, isDeepStrictEqual } from "node:util";
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
-import { encodeCommand, encodeEnableVersion, encodeSetup } from "../../src/machine/entry-format.js";
 import { defineMachine, type LeaderContext } from "../../src/machine/index.js";
+import { encodeCommand, encodeEnableVersion, encodeSetup } from "../../src/machine/ledger/entry-format.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { testCluster } from "../../src/testing.js";
 import { durableFromTheStart } from "./releases.js";

@@ -1,10 +1,10 @@
 // Which differences between two states of a typed machine the comparison sees, and which it must ignore.
 
 import { expect, test } from "vitest";
-import { stateRecords } from "../../src/machine/contents.js";
 import { defineDatabase, defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
-import { copyValue } from "../../src/machine/plain-data.js";
+import { stateRecords } from "../../src/machine/state/contents.js";
 import { openMachine } from "../../src/machine/typed-state-machine.js";
+import { copyValue } from "../../src/machine/values/plain-data.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { StateContents } from "../../src/raft/runtime/ports.js";
 import { testCluster } from "../../src/testing.js";

@@ -19,10 +19,10 @@ import {
 } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
-import { encodeCommand, Outcome, outcomeText } from "../../src/machine/entry-format.js";
 import { DATABASE_VERSION } from "../../src/machine/formats.js";
 import { defineDatabase, defineDurableMachine, type Machine, table } from "../../src/machine/index.js";
-import { decodeValue, encodeValue } from "../../src/machine/plain-data.js";
+import { encodeCommand, Outcome, outcomeText } from "../../src/machine/ledger/entry-format.js";
+import { decodeValue, encodeValue } from "../../src/machine/values/plain-data.js";
 import { testCluster } from "../../src/testing.js";
 
 type Field = MessageInitShape<typeof FieldDescriptorProtoSchema>;

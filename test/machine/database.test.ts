@@ -6,7 +6,6 @@ import { ConfStateSchema } from "../../src/gen/eraftpb_pb.js";
 import type { StrictCommands } from "../../src/machine/database/definition.js";
 import { encodeBeginning } from "../../src/machine/database/move-in.js";
 import { decodeWrites } from "../../src/machine/database/writes-entry.js";
-import { encodeCommand, encodeSetup } from "../../src/machine/entry-format.js";
 import { DATABASE_VERSION, formatWith } from "../../src/machine/formats.js";
 import {
   type Change,
@@ -18,7 +17,8 @@ import {
   type Machine,
   table,
 } from "../../src/machine/index.js";
-import type { StandardSchema } from "../../src/machine/standard-schema.js";
+import type { StandardSchema } from "../../src/machine/input/standard-schema.js";
+import { encodeCommand, encodeSetup } from "../../src/machine/ledger/entry-format.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { SpaceState } from "../../src/raft/runtime/ports.js";
 import { TestCluster } from "../../src/testing/cluster/test-cluster.js";

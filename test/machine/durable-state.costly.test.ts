@@ -3,11 +3,6 @@ import { join } from "node:path";
 import fc from "fast-check";
 import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { BufferedRecords } from "../../src/machine/durable/buffered-records.js";
-import { LmdbRecordStore } from "../../src/machine/durable/lmdb-record-store.js";
-import { MemoryRecordStore } from "../../src/machine/durable/memory-record-store.js";
-import { type FilePin, PinnedView } from "../../src/machine/durable/pinned-view.js";
-import type { KeyPart } from "../../src/machine/durable/table-keys.js";
 import {
   defineDurableMachine,
   defineMachine,
@@ -15,7 +10,12 @@ import {
   type TableRangeOptions,
   table,
 } from "../../src/machine/index.js";
-import type { StateRecord } from "../../src/machine/records.js";
+import { BufferedRecords } from "../../src/machine/state/buffered-records.js";
+import { LmdbRecordStore } from "../../src/machine/state/lmdb-record-store.js";
+import { MemoryRecordStore } from "../../src/machine/state/memory-record-store.js";
+import { type FilePin, PinnedView } from "../../src/machine/state/pinned-view.js";
+import type { StateRecord } from "../../src/machine/state/records.js";
+import type { KeyPart } from "../../src/machine/tables/table-keys.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { Logger } from "../../src/raft/runtime/ports.js";
 import { propertyRuns } from "../support/property.js";

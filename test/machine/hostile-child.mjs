@@ -1,7 +1,7 @@
 // Applies hostile commands to both kinds of typed machine, and prints how each one ended. It runs with a small heap.
 // Argument: a JSON list of [attack, size, shape].
 
-import { encodeCommand } from "../../dist/machine/entry-format.js";
+import { encodeCommand } from "../../dist/machine/ledger/entry-format.js";
 import { defineDurableMachine, defineMachine, openMachine, table } from "../../dist/machine/index.js";
 
 const input = { "~standard": { version: 1, validate: (value) => ({ value }) } };

@@ -5,7 +5,6 @@ import { cpSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, expectTypeOf, onTestFinished, test } from "vitest";
-import { encodeEnableVersion, encodeMigration } from "../../src/machine/entry-format.js";
 import {
   defineDurableMachine,
   defineMachine,
@@ -14,7 +13,8 @@ import {
   type TypedStateMachine,
   table,
 } from "../../src/machine/index.js";
-import { encodeValue } from "../../src/machine/plain-data.js";
+import { encodeEnableVersion, encodeMigration } from "../../src/machine/ledger/entry-format.js";
+import { encodeValue } from "../../src/machine/values/plain-data.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { type TestCluster, type TestReplica, testCluster } from "../../src/testing.js";
 import { temporaryFolder } from "../support/temporary-folder.js";

@@ -2,9 +2,9 @@
 
 import { onTestFinished } from "vitest";
 import type { MachineTypes } from "../../src/machine/definition.js";
-import { decodeEntry } from "../../src/machine/entry-format.js";
 import { NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js";
 import { createReplica, type Machine, openMachine, type ReplicaPort } from "../../src/machine/index.js";
+import { decodeEntry } from "../../src/machine/ledger/entry-format.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { Clock, Logger, StateMachine } from "../../src/raft/runtime/ports.js";
 import type { WorkClock } from "../../src/util/work.js";

@@ -7,12 +7,12 @@ import { type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { type Row, rowsOf } from "../../machine/database/changes.js";
 import { isUpkeep } from "../../machine/database/upkeep/commands.js";
 import { decodeWrites, type WritesEntry } from "../../machine/database/writes-entry.js";
-import { decodeEntry, type MachineEntry, Outcome } from "../../machine/entry-format.js";
 import { hasFeature, machineVersionName } from "../../machine/formats.js";
 import { keyText } from "../../machine/inspection/key-text.js";
 import { valueText } from "../../machine/inspection/value-text.js";
-import { decodeValue, encodeValue } from "../../machine/plain-data.js";
-import { RecordKind } from "../../machine/records.js";
+import { decodeEntry, type MachineEntry, Outcome } from "../../machine/ledger/entry-format.js";
+import { RecordKind } from "../../machine/state/records.js";
+import { decodeValue, encodeValue } from "../../machine/values/plain-data.js";
 
 const SUMMARY_LENGTH = 200;
 const MAX_INPUT_LENGTH = 65_536;

@@ -3,12 +3,12 @@
 import { types } from "node:util";
 import type { Bounds } from "../../util/rows.js";
 import { shown } from "../../util/shown.js";
-import { type CheckedPage, readStrictRangeOptions } from "../durable/range-options.js";
-import { AFTER_PREFIX, type RecordAccess, RecordTable, tablePrefix } from "../durable/table.js";
-import type { IndexFields } from "../durable/table-definition.js";
-import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../durable/table-keys.js";
-import type { EncodeOptions } from "../plain-data.js";
-import type { StateRecord } from "../records.js";
+import type { StateRecord } from "../state/records.js";
+import { type CheckedPage, readStrictRangeOptions } from "../tables/range-options.js";
+import { AFTER_PREFIX, type RecordAccess, RecordTable, tablePrefix } from "../tables/table.js";
+import type { IndexFields } from "../tables/table-definition.js";
+import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../tables/table-keys.js";
+import type { EncodeOptions } from "../values/plain-data.js";
 import { CatalogReader, findIndex, type StoredIndex } from "./catalog.js";
 import { encodeIndexValue, positionOf, positionOfRecord, rowsInIndex } from "./index-records.js";
 import { RangeWrites, type WriteLog } from "./range-writes.js";

@@ -1,9 +1,9 @@
 // The types with which users describe a database, and the types that are inferred from that description.
 
 import type { CommandContext, CommandDefinition, InferredTypes } from "../definition.js";
-import type { KeyOf, KeyPrefix, ReadonlyTable, Table, TableRangeOptions, ValueOf } from "../durable/table.js";
-import type { FieldOf, IndexValue } from "../durable/table-definition.js";
 import type { Mistake } from "../mistake.js";
+import type { KeyOf, KeyPrefix, ReadonlyTable, Table, TableRangeOptions, ValueOf } from "../tables/table.js";
+import type { FieldOf, IndexValue } from "../tables/table-definition.js";
 
 /** Selects a range of keys in a table of a database. */
 export interface DatabaseRangeOptions<Key, Value> extends TableRangeOptions<Key> {

@@ -7,11 +7,11 @@
 import { types } from "node:util";
 import type { Bounds } from "../../util/rows.js";
 import { SortedRows } from "../../util/sorted-rows.js";
-import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../durable/table.js";
-import { encodePart, isKeyPart } from "../durable/table-keys.js";
-import { isObject } from "../object-kinds.js";
-import { decodeValue } from "../plain-data.js";
-import { RecordKind, type StateRecord } from "../records.js";
+import { RecordKind, type StateRecord } from "../state/records.js";
+import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../tables/table.js";
+import { encodePart, isKeyPart } from "../tables/table-keys.js";
+import { isObject } from "../values/object-kinds.js";
+import { decodeValue } from "../values/plain-data.js";
 import type { StoredIndex } from "./catalog.js";
 import { RangeWrites, type WriteLog } from "./range-writes.js";
 

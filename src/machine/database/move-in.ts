@@ -5,9 +5,9 @@
 
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { AppendPosition } from "../../raft/runtime/ports.js";
-import { encodeSetup, type MachineEntry } from "../entry-format.js";
 import { formatWith } from "../formats.js";
-import type { ReplicaState } from "../replica-state.js";
+import { encodeSetup, type MachineEntry } from "../ledger/entry-format.js";
+import type { ReplicaState } from "../state/replica-state.js";
 
 /** Returns the entry that makes a blank state a database. */
 export function encodeBeginning(): Uint8Array {

@@ -4,10 +4,10 @@
 // its entries have no effect, and their calls run again.
 
 import type { LogIndex, Term } from "../../raft/core/types.js";
-import { BufferedRecords, type RecordSource } from "../durable/buffered-records.js";
-import type { RecordChange } from "../durable/record-store.js";
-import type { CommandEntry } from "../entry-format.js";
+import type { CommandEntry } from "../ledger/entry-format.js";
 import type { Ledger } from "../ledger/ledger.js";
+import { BufferedRecords, type RecordSource } from "../state/buffered-records.js";
+import type { RecordChange } from "../state/record-store.js";
 
 export interface AppliedState {
   readonly records: RecordSource;

@@ -1,7 +1,7 @@
 // What a release declares about its database, apart from commands and queries.
 
 import type { CommandContext } from "../definition.js";
-import type { IndexFields } from "../durable/table-definition.js";
+import type { IndexFields } from "../tables/table-definition.js";
 
 export interface CompiledBackfill {
   readonly table: string;

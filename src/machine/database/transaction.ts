@@ -2,14 +2,14 @@
 
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
-import { Budget } from "../budget.js";
-import type { BufferedRecords, RecordSource } from "../durable/buffered-records.js";
-import type { RecordChange } from "../durable/record-store.js";
-import { type RecordAccess, tablePrefix } from "../durable/table.js";
-import { decodeKey } from "../durable/table-keys.js";
 import { keyText } from "../inspection/key-text.js";
-import { decodeValue } from "../plain-data.js";
-import { RecordKind, type StateRecord } from "../records.js";
+import type { BufferedRecords, RecordSource } from "../state/buffered-records.js";
+import type { RecordChange } from "../state/record-store.js";
+import { RecordKind, type StateRecord } from "../state/records.js";
+import { type RecordAccess, tablePrefix } from "../tables/table.js";
+import { decodeKey } from "../tables/table-keys.js";
+import { Budget } from "../values/budget.js";
+import { decodeValue } from "../values/plain-data.js";
 import { type Catalog, CatalogReader, isAheadOfUpkeep, type StoredIndex } from "./catalog.js";
 import { indexRecordOf, outOfRangeField } from "./index-records.js";
 import { requiringIndexes } from "./unfinished-index.js";

@@ -2,7 +2,7 @@
 // has the command.
 
 import { Histogram } from "../../util/histogram.js";
-import { Outcome } from "../entry-format.js";
+import { Outcome } from "../ledger/entry-format.js";
 
 /** Most handlers take microseconds. */
 const BOUNDS_MS = [0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 300, 1_000];

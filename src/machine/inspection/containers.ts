@@ -2,9 +2,9 @@
 
 import { invalid } from "../../raft/runtime/errors.js";
 import { messageOf } from "../../util/thrown.js";
-import { RecordTable } from "../durable/table.js";
-import { encodeKey, MAX_KEY_BYTES } from "../durable/table-keys.js";
-import { type Fields, isObject, kindOf } from "../object-kinds.js";
+import { RecordTable } from "../tables/table.js";
+import { encodeKey, MAX_KEY_BYTES } from "../tables/table-keys.js";
+import { type Fields, isObject, kindOf } from "../values/object-kinds.js";
 import { keyText, parseKey } from "./key-text.js";
 
 export interface Child {

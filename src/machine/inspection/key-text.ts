@@ -2,7 +2,7 @@
 // as in `["orders",7n]`. A string needs no quotes unless it could be taken for something else.
 
 import { escapeInvisible } from "../../util/visible-text.js";
-import { decodeValue, encodeValue } from "../plain-data.js";
+import { decodeValue, encodeValue } from "../values/plain-data.js";
 
 const PLAIN_STRING = /^[\p{L}\p{N}_/][\p{L}\p{N}_/.:@-]*$/u;
 const STORED_BIGINT = /\{"\$":"bigint","v":"(-?\d+)"\}/g;

@@ -2,11 +2,11 @@
 
 import { type LogIndex, maxOf } from "../../raft/core/types.js";
 import { finish, type Work } from "../../util/work.js";
-import { type CommandEntry, MAX_VERSION, Outcome } from "../entry-format.js";
-import { fingerprintOfBytes } from "../fingerprint.js";
 import { DATABASE_VERSION, formatWith, hasFeature } from "../formats.js";
-import { decodeValue, encodeValue } from "../plain-data.js";
-import { RecordKind, type StateRecord } from "../records.js";
+import { RecordKind, type StateRecord } from "../state/records.js";
+import { decodeValue, encodeValue } from "../values/plain-data.js";
+import { type CommandEntry, MAX_VERSION, Outcome } from "./entry-format.js";
+import { fingerprintOfBytes } from "./fingerprint.js";
 import { IdempotencyKeys, type KeyedOutcome } from "./idempotency-keys.js";
 import { type Session, type SessionLimits, Sessions } from "./sessions.js";
 

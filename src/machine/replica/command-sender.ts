@@ -8,8 +8,12 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../raft/runtime/outcomes.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import { tryAsync } from "../../util/try-async.js";
+import { SKIPPED_OUTCOME } from "../command-machines/runtime-limits.js";
 import { setCaller } from "../database/caller-context.js";
 import { withoutBinary } from "../database/request-input.js";
+import { CommandFailed } from "../errors.js";
+import { formatWith, hasFeature, machineVersionName, versionName } from "../formats.js";
+import type { Payload } from "../input/input.js";
 import {
   type CommandId,
   encodeCommand,
@@ -17,14 +21,10 @@ import {
   Outcome,
   outcomeText,
   SESSION_ID_BYTES,
-} from "../entry-format.js";
-import { CommandFailed } from "../errors.js";
-import { formatWith, hasFeature, machineVersionName, versionName } from "../formats.js";
-import type { Payload } from "../input.js";
+} from "../ledger/entry-format.js";
 import type { CompiledCommand, Machine } from "../machine.js";
-import { decodeValue } from "../plain-data.js";
-import { SKIPPED_OUTCOME } from "../runtime-limits.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
+import { decodeValue } from "../values/plain-data.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
 import type { GroupSetup } from "./group-setup.js";
 import { payloadsOf } from "./payloads.js";

@@ -3,13 +3,13 @@
 
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import { fingerprintOfBytes, fingerprintOfInput } from "../fingerprint.js";
 import { hasFeature } from "../formats.js";
-import { encodePlain, type Payload } from "../input.js";
+import { encodePlain, type Payload } from "../input/input.js";
+import { fingerprintOfBytes, fingerprintOfInput } from "../ledger/fingerprint.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
-import { copyValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
+import { copyValue } from "../values/plain-data.js";
 import { CALL_KEYS, type OptionsWithKeys } from "./call-keys.js";
 import { CommandRequest } from "./command-request.js";
 import { type CommandOptions, type CommandSender, resultOf } from "./command-sender.js";

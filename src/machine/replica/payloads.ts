@@ -1,6 +1,6 @@
 // Parses one input with the schemas of several definitions, because a handler gets only what its own schema has produced.
 
-import type { Payload } from "../input.js";
+import type { Payload } from "../input/input.js";
 import type { Machine } from "../machine.js";
 
 /** Returns the payload for each of `newest` and its predecessors that has the command and accepts the input. It never rejects. */

@@ -5,10 +5,10 @@ import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { CommandTypes, Copied, MachineTypes } from "../definition.js";
 import type { Rejection } from "../errors.js";
+import { type Change, ChangeFeed, type ChangesOptions } from "../feed/change-feed.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import type { Mistake } from "../mistake.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
 import { type CommandRoute, routeOf } from "./command-request.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
 import {

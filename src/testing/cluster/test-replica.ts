@@ -1,17 +1,17 @@
 // A node of a test cluster that runs a typed machine.
 
+import { readOnlyError } from "../../machine/command-machines/memory/scope.js";
 import { requiringIndexes } from "../../machine/database/unfinished-index.js";
 import type { Copied } from "../../machine/definition.js";
 import { NEWEST_FORMAT } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";
-import { readOnlyError } from "../../machine/memory/scope.js";
-import { encodeValue } from "../../machine/plain-data.js";
 import type { CommandOptions } from "../../machine/replica/command-sender.js";
 import { type DatabaseMethods, type Replica, routedReplica } from "../../machine/replica/replica.js";
 import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
 import { whenReadable } from "../../machine/replica/run-query.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { encodeValue } from "../../machine/values/plain-data.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";

@@ -1,15 +1,15 @@
 // Creates and inspects the replicas of a typed machine.
 
 import { inspect } from "node:util";
-import { detached } from "../../machine/detached.js";
-import { RecordTable } from "../../machine/durable/table.js";
-import { decodeEntry, Outcome } from "../../machine/entry-format.js";
+import { detached } from "../../machine/command-machines/detached.js";
 import { hasFeature, versionName } from "../../machine/formats.js";
+import { decodeEntry, Outcome } from "../../machine/ledger/entry-format.js";
 import type { Machine } from "../../machine/machine.js";
-import { decodeValue } from "../../machine/plain-data.js";
-import { ReplicaState } from "../../machine/replica-state.js";
-import { PROGRAM_FILE, type ProgramFile } from "../../machine/required-program.js";
+import { ReplicaState } from "../../machine/state/replica-state.js";
+import { PROGRAM_FILE, type ProgramFile } from "../../machine/state/required-program.js";
+import { RecordTable } from "../../machine/tables/table.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { decodeValue } from "../../machine/values/plain-data.js";
 import { CommandRejected } from "../../protocol/command-rejected.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import { safeLogger } from "../../raft/runtime/safe-logger.js";

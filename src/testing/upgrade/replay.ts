@@ -3,7 +3,7 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
-import { detached } from "../../machine/detached.js";
+import { detached } from "../../machine/command-machines/detached.js";
 import { Machine } from "../../machine/machine.js";
 import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { GroupId } from "../../raft/core/types.js";

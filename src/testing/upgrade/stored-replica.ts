@@ -6,8 +6,8 @@ import { join } from "node:path";
 import { BackupFile } from "../../admin/backup/file/backup-file.js";
 import { withUnpacked } from "../../admin/backup/file/stored-forms.js";
 import { EntryType } from "../../gen/eraftpb_pb.js";
-import { MACHINE_FILE } from "../../machine/durable/record-store.js";
 import type { Machine } from "../../machine/machine.js";
+import { MACHINE_FILE } from "../../machine/state/record-store.js";
 import {
   type OpenMachineOptions,
   openMachine,

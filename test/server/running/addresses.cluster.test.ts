@@ -9,7 +9,7 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import { RaftDiscoveryService } from "../../../src/gen/service_pb.js";
 import { defineDatabase } from "../../../src/machine/database/define-database.js";
-import { table } from "../../../src/machine/durable/table-definition.js";
+import { table } from "../../../src/machine/tables/table-definition.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { CLUSTER_HEADER } from "../../../src/raft/transport/headers.js";
 import type { EmbedMachineOptions } from "../../../src/server/embed-options.js";

@@ -14,8 +14,8 @@ import {
   startRaftHost,
   table,
 } from "../../../src/index.js";
-import { MACHINE_FILE } from "../../../src/machine/durable/record-store.js";
 import { DATABASE_VERSION } from "../../../src/machine/formats.js";
+import { MACHINE_FILE } from "../../../src/machine/state/record-store.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { Logger } from "../../../src/raft/runtime/ports.js";
 import { runInProcess } from "../../cli/recorded-output.js";

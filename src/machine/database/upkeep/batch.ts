@@ -3,8 +3,8 @@
 import type { LogIndex } from "../../../raft/core/types.js";
 import type { Logger } from "../../../raft/runtime/ports.js";
 import { Lane, type WorkClock } from "../../../util/lane.js";
-import { AFTER_PREFIX } from "../../durable/table.js";
-import type { StateRecord } from "../../records.js";
+import type { StateRecord } from "../../state/records.js";
+import { AFTER_PREFIX } from "../../tables/table.js";
 import type { Cursor } from "../catalog.js";
 import { addsData, DatabaseFull } from "../full-disk.js";
 import type { DatabaseSchema } from "../schema.js";

@@ -1,12 +1,12 @@
 // Runs the upkeep commands on the leader.
 
 import { summaryOf } from "../../../util/visible-text.js";
-import { tablePrefix } from "../../durable/table.js";
-import { decodeKey } from "../../durable/table-keys.js";
-import { describeThrown } from "../../handler-failure.js";
 import { keyText } from "../../inspection/key-text.js";
-import { decodeValue, encodeValue } from "../../plain-data.js";
-import type { StateRecord } from "../../records.js";
+import { describeThrown } from "../../ledger/handler-failure.js";
+import type { StateRecord } from "../../state/records.js";
+import { tablePrefix } from "../../tables/table.js";
+import { decodeKey } from "../../tables/table-keys.js";
+import { decodeValue, encodeValue } from "../../values/plain-data.js";
 import {
   type Declaration,
   findBackfill,

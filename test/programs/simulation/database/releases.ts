@@ -2,7 +2,6 @@
 
 import { z } from "zod";
 import { decodeWrites } from "../../../../src/machine/database/writes-entry.js";
-import { Outcome, outcomeText } from "../../../../src/machine/entry-format.js";
 import {
   type CommandContext,
   type DatabaseTransaction,
@@ -10,6 +9,7 @@ import {
   type Machine,
   table,
 } from "../../../../src/machine/index.js";
+import { Outcome, outcomeText } from "../../../../src/machine/ledger/entry-format.js";
 import type { LogIndex, Term } from "../../../../src/raft/core/types.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import type { StateMachine } from "../../../../src/raft/runtime/ports.js";

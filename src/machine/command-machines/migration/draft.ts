@@ -1,0 +1,123 @@
+// Runs a `migrate` function. It builds the new state beside the old one, so a failure or a crash leaves nothing half done.
+
+import { randomUUID } from "node:crypto";
+import { rm } from "node:fs/promises";
+import { join } from "node:path";
+import type { Logger } from "../../../raft/runtime/ports.js";
+import type { Work } from "../../../util/work.js";
+import { ChangeHistory } from "../../feed/change-history.js";
+import { hasFeature } from "../../formats.js";
+import type { Machine } from "../../machine.js";
+import { describeInitial, type StateBackend } from "../../state/backend.js";
+import { DurableBackend } from "../../state/durable-backend.js";
+import { draftFolder, openStore } from "../../state/replica-state.js";
+import { openTables, RecordTable } from "../../tables/table.js";
+import { Budget } from "../../values/budget.js";
+import { type Fields, isObject, kindOf, setField } from "../../values/object-kinds.js";
+import { encodeValue } from "../../values/plain-data.js";
+import { decodeInitialState } from "../memory/initial-fields.js";
+
+export class Draft {
+  private constructor(
+    private readonly target: Machine,
+    readonly backend: StateBackend<unknown>,
+    private readonly dir: string | undefined,
+  ) {}
+
+  /** @param stateDir the folder of the replica's state */
+  static async open(target: Machine, stateDir: string | undefined, logger: Logger): Promise<Draft> {
+    const { openMemory, tables = [] } = target.storage;
+    const history = new ChangeHistory(target.changeHistory);
+    if (openMemory !== undefined) return new Draft(target, openMemory(history), undefined);
+    const dir = stateDir && join(draftFolder(stateDir), randomUUID());
+    return new Draft(
+      target,
+      new DurableBackend((_, records) => openTables(tables, records), await openStore(dir), history, logger),
+      dir,
+    );
+  }
+
+  /** Describes how the new state begins, which later releases may change. */
+  describe(): string {
+    const { tables } = this.target.storage;
+    return tables === undefined ? describeInitial(this.backend) : encodeValue({ names: tables });
+  }
+
+  /**
+   * The caller must wait for `backend.whenWritable` whenever the backend is full.
+   * @param initial what `describe` has returned on the leader
+   */
+  *fill(source: StateBackend<unknown>, initial: string): Work<void> {
+    const { backend } = this;
+    yield* backend.initial?.prepare(initial, backend.ledger.format) ?? [];
+    // A later release may add a name again that this migration drops. Earlier formats keep their results.
+    const names = hasFeature(source.ledger.format, "migrationNames")
+      ? decodeInitialState(initial)?.names
+      : undefined;
+    const run = (state: unknown): Work<void> =>
+      this.#migrate(state as Fields, source, names ?? Object.keys(state as Fields));
+    yield* backend.rewrite?.(run) ?? run(backend.state);
+  }
+
+  async discard(): Promise<void> {
+    // After a failure, closing does not write the buffered changes.
+    this.backend.fail?.(new Error("the migration has ended"));
+    await this.backend.close();
+    if (this.dir !== undefined) await rm(this.dir, { recursive: true, force: true });
+  }
+
+  *#migrate(state: Fields, source: StateBackend<unknown>, names: readonly string[]): Work<void> {
+    const old = yield* copyOf(source);
+    const steps = this.#steps(state, old, source.ledger.nowMs);
+    if (this.target.storage.tables === undefined) {
+      yield* copyFields(state, source, new Set(names));
+      while (steps.next().done !== true) yield;
+    } else {
+      yield* this.#asCommands(copyTables(state, old, names));
+      yield* this.#asCommands(steps);
+    }
+  }
+
+  /** Gives each step its own transaction and budget. */
+  *#asCommands(steps: Iterator<unknown>): Work<void> {
+    const { backend } = this;
+    for (let isDone = false; !isDone; yield) {
+      backend.begin(new Budget());
+      isDone = steps.next().done === true;
+      backend.commit();
+      backend.end?.();
+      backend.advance(backend.appliedIndex + 1n);
+    }
+  }
+
+  *#steps(state: Fields, old: Fields, now: number): Generator<unknown> {
+    const result = this.target.migrate?.(state, old, { now });
+    if (isGenerator(result)) yield* result;
+    else if (result !== undefined)
+      throw new TypeError("migrate must change its first argument, and return nothing");
+  }
+}
+
+function* copyOf(source: StateBackend<unknown>): Work<Fields> {
+  return (source.copyState === undefined ? source.state : yield* source.copyState()) as Fields;
+}
+
+/** The fields come from a second copy, because `migrate` may change them and then read the old state. */
+function* copyFields(state: Fields, source: StateBackend<unknown>, names: ReadonlySet<string>): Work<void> {
+  const kept = Object.keys(source.state as Fields).filter((name) => names.has(name));
+  if (kindOf(state) !== "object" || kept.length === 0) return;
+  const copy = yield* copyOf(source);
+  for (const name of kept) setField(state, name, copy[name]);
+}
+
+function* copyTables(state: Fields, old: Fields, names: readonly string[]): Generator<void> {
+  for (const name of names) {
+    const [from, to] = [old[name], state[name]];
+    if (!(from instanceof RecordTable && to instanceof RecordTable)) continue;
+    for (const [key, value] of from.range()) yield to.put(key, value);
+  }
+}
+
+function isGenerator(value: unknown): value is Generator<unknown> {
+  return isObject(value) && "next" in value && Symbol.iterator in value;
+}

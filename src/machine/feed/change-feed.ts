@@ -1,0 +1,267 @@
+// An async iterator over the commands that changed the state. It reads from the node's history, so a slow consumer buffers nothing.
+
+import type { LogIndex } from "../../raft/core/types.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import type { Cancel } from "../../raft/runtime/ports.js";
+import { quarantined } from "../../raft/runtime/requests/request-errors.js";
+import { Lane } from "../../util/lane.js";
+import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
+import { shown } from "../../util/shown.js";
+import { changeOf } from "../database/changes.js";
+import { decodeWrites } from "../database/writes-entry.js";
+import { ChangesCompacted } from "../errors.js";
+import { outcomeText } from "../ledger/entry-format.js";
+import type { Machine } from "../machine.js";
+import type { ReplicaServices } from "../replica/replica-port.js";
+import type { TypedStateMachine } from "../typed-state-machine.js";
+import { decodeValue } from "../values/plain-data.js";
+import type { AppliedCommand } from "./change-history.js";
+import type { OpenFeed } from "./open-feeds.js";
+
+/**
+ * A command that was applied, as `Change<typeof machine>`. Rejected and repeated commands change nothing, and do not appear. In a
+ * database, a change also has the `rows` that it wrote or deleted, and each batch of a backfill is a change without a command.
+ */
+export type Change<M extends Machine = Machine> = CommandChange<M> | BackfillChange<M["types"]>;
+
+type CommandChange<M extends Machine> = {
+  [Name in keyof M["types"]["commands"]]: {
+    /** The log index, which is the same on every node. Pass it, or the change, as `after` to resume. */
+    readonly index: LogIndex;
+    /** The value of `context.now` in the handler. */
+    readonly now: number;
+    /** The name of the command. Comparing it narrows the types of `input` and `result`. */
+    readonly command: Name;
+    readonly input: M["types"]["commands"][Name]["parsedInput"];
+    readonly result: M["types"]["commands"][Name]["result"];
+  } & RowsOf<M["types"]>;
+}[keyof M["types"]["commands"]];
+
+type RowsOf<Types> = Types extends { readonly rows: infer Rows }
+  ? {
+      /** The rows that the command has written or deleted. Undefined if a handler of `previous` has run it. */
+      readonly rows: Rows;
+      readonly backfill?: undefined;
+    }
+  : unknown;
+
+type BackfillChange<Types> = Types extends { readonly rows: infer Rows; readonly backfills: infer Name }
+  ? Name extends string
+    ? {
+        readonly index: LogIndex;
+        readonly now: number;
+        readonly command: undefined;
+        readonly backfill: Name;
+        readonly rows: NonNullable<Rows>;
+      }
+    : never
+  : never;
+
+/** Options of `replica.changes`. */
+export interface ChangesOptions {
+  /**
+   * Starts with the first change after this index or change. Store a change's `index` and `now` to resume later: together they
+   * also reveal that the index belongs to another cluster or history. Default: this node's applied index at the time of the call.
+   */
+  readonly after?: LogIndex | { readonly index: LogIndex; readonly now: number } | undefined;
+  /** Ends the iteration once all changes up to and including this log index have been yielded. Default: no end. */
+  readonly until?: LogIndex | undefined;
+  /** Ends the iteration without an error. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+const DONE = { done: true, value: undefined } as const;
+/** Feeds that wake together all pass the check of the budget before the first consumer runs, so only a few may. */
+const MAX_WOKEN_AT_ONCE = 8;
+
+/** It is not a generator, because `return` must also end a `next` that is waiting. */
+export class ChangeFeed implements AsyncIterableIterator<Change> {
+  readonly #progress: { -readonly [Key in keyof OpenFeed]: OpenFeed[Key] };
+  /** The number of calls of `next` that have not returned. */
+  #calls = 0;
+  /** The position at which the feed was opened, until it has been compared with the history. */
+  #unverified: { readonly now: number | undefined } | undefined;
+  /** The leader's commit index, which includes every change that any node has yielded. */
+  #committed: LogIndex | undefined;
+  #isDone = false;
+  #stopWatching: Cancel | undefined;
+  #waiting: (() => void)[] = [];
+  #place: "none" | "awaited" | "granted" = "none";
+  /** Defined while the feed consumes the batch that has woken it. */
+  #wokenAtMs: number | undefined;
+  readonly #lane: Lane;
+  readonly #commands: Lane;
+  readonly #until: LogIndex | undefined;
+  readonly #signal: AbortSignal | undefined;
+
+  /** @param stopped is aborted with an error when the node stops */
+  constructor(
+    private readonly stateMachine: TypedStateMachine,
+    private readonly port: Pick<ReplicaServices, "node" | "wasRecovered">,
+    private readonly stopped: AbortSignal,
+    { after = stateMachine.appliedIndex, until, signal }: ChangesOptions,
+  ) {
+    const isChange = typeof after === "object" && after !== null;
+    const index = isChange ? after.index : after;
+    if (typeof index !== "bigint" || index < 0n || (isChange && typeof after.now !== "number")) {
+      throw new RaftNodeError(
+        "invalidArgument",
+        `after must be a log index such as 12n, or the index and now of a change, but is ${String(after)}`,
+      );
+    }
+    if (until !== undefined && (typeof until !== "bigint" || until < 0n))
+      throw invalid(`until must be a log index (a bigint such as 12n), but is ${shown(until)}`);
+    this.#progress = { after: index, isAsking: false, isDelayed: false, onChange: this.#onChange };
+    this.#until = until;
+    this.#lane = Lane.of(stateMachine.clock, "feeds");
+    this.#commands = Lane.of(stateMachine.clock, "commands");
+    // Without a recovery, a bare index that the log has not reached is in the future.
+    if (isChange || port.wasRecovered?.() === true)
+      this.#unverified = { now: isChange ? after.now : undefined };
+    this.#signal = checkedSignal(signal, invalid);
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  async next(): Promise<IteratorResult<Change, undefined>> {
+    const progress = this.#progress;
+    this.#calls += 1;
+    progress.isAsking = true;
+    try {
+      while (!this.#isDone && this.#signal?.aborted !== true) {
+        if (this.port.node.isQuarantined === true) throw quarantined("readDropped");
+        this.#stopWatching ??= this.#watch();
+        if (this.#unverified !== undefined) this.#requireSameHistory(this.#unverified.now);
+        const applied = this.stateMachine.history.next(progress.after);
+        if (this.#endsBefore(applied)) return this.return();
+        if (applied === undefined) {
+          this.stopped.throwIfAborted();
+          progress.isDelayed = false;
+        } else if (this.#mayYield()) {
+          progress.after = applied.index;
+          return { done: false, value: this.#decode(applied) };
+        }
+        this.#pause();
+        await new Promise<void>((resolve) => this.#waiting.push(resolve));
+      }
+    } catch (error) {
+      this.#end();
+      throw error;
+    } finally {
+      this.#calls -= 1;
+      progress.isAsking = this.#calls > 0;
+    }
+    return DONE;
+  }
+
+  async return(): Promise<IteratorResult<Change, undefined>> {
+    this.#end();
+    return DONE;
+  }
+
+  /** The entry at `until` need not be a change, so the applied index can end the feed too. */
+  #endsBefore(next: AppliedCommand | undefined): boolean {
+    return this.#until !== undefined && (next?.index ?? this.stateMachine.appliedIndex + 1n) > this.#until;
+  }
+
+  /** A cluster that was rebuilt or recovered uses indexes again, but at other times. @throws ChangesCompacted */
+  #requireSameHistory(now: number | undefined): void {
+    const { history, appliedIndex } = this.stateMachine;
+    const { after } = this.#progress;
+    if (after > appliedIndex && after <= (this.#committed ?? after)) {
+      if (this.#committed === undefined) this.#askLeader();
+      return;
+    }
+    const found = now !== undefined && after > history.compactedIndex ? history.next(after - 1n) : "unknown";
+    if (after > appliedIndex || (found !== "unknown" && (found?.index !== after || found.now !== now))) {
+      const problem = "the change belongs to another cluster, or was lost";
+      throw new ChangesCompacted(after, history.compactedIndex, problem);
+    }
+    this.#unverified = undefined;
+  }
+
+  /** Either this node lags, or its group has never reached the index. Without a leader, the next applied entry asks again. */
+  #askLeader(): void {
+    this.port.node.readIndex().then(
+      (committed) => {
+        this.#committed = committed;
+        this.#wake();
+      },
+      () => {},
+    );
+  }
+
+  #watch(): Cancel {
+    const cancels = [this.stateMachine.feeds.add(this.#progress), onAbortOf(this.stopped, this.#wake)];
+    if (this.#signal !== undefined) cancels.push(onAbortOf(this.#signal, () => this.#end()));
+    return () => {
+      for (const cancel of cancels) cancel();
+    };
+  }
+
+  /** If it returns false, the feed is woken when its lane has time. */
+  #mayYield(): boolean {
+    const { clock } = this.stateMachine;
+    // A woken feed consumes its batch before the next one is applied, so it keeps up with any rate of commands.
+    if (this.#wokenAtMs !== undefined && clock.nowMs() - this.#wokenAtMs < this.#commands.sliceMs)
+      return true;
+    const mayContinue = this.#place === "granted" || (this.#place === "none" && this.#lane.enter());
+    if (mayContinue) this.#place = "none";
+    else this.#awaitLane();
+    return mayContinue;
+  }
+
+  /** A woken feed spends the budget for applying, which bounds the sum over all groups. */
+  #pause(): void {
+    const { clock } = this.stateMachine;
+    if (this.#wokenAtMs !== undefined) this.#commands.charge(clock.nowMs() - this.#wokenAtMs);
+    this.#wokenAtMs = undefined;
+    if (this.#place === "granted") this.#place = "none";
+  }
+
+  #awaitLane(): void {
+    if (this.#place === "awaited") return;
+    this.#place = "awaited";
+    this.#progress.isDelayed = true;
+    void this.#lane.runLater(() => {
+      this.#place = "granted";
+      this.#wake();
+    });
+  }
+
+  readonly #onChange = (): void => {
+    if (this.#waiting.length === 0 || this.#place === "awaited") return;
+    if (this.stateMachine.feeds.size > MAX_WOKEN_AT_ONCE) {
+      this.#awaitLane();
+      return;
+    }
+    this.#wokenAtMs = this.stateMachine.clock.nowMs();
+    this.#wake();
+  };
+
+  readonly #wake = (): void => {
+    for (const resolve of this.#waiting.splice(0)) resolve();
+  };
+
+  #end(): void {
+    if (!this.#isDone) this.#stopWatching?.();
+    this.#isDone = true;
+    this.#wake();
+  }
+
+  #decode({ index, now, data, outcome }: AppliedCommand): Change {
+    const { machine } = this.stateMachine;
+    const writes = decodeWrites(data);
+    if (writes !== undefined) return { index, now, ...changeOf(writes) } as Change;
+    if (machine.isOnlyDatabase)
+      throw new ChangesCompacted(
+        index - 1n,
+        index,
+        "the next change is from before the state became a database",
+      );
+    const { name = "", input } = machine.decodeCommand(data) ?? {};
+    return { index, now, command: name, input, result: decodeValue(outcomeText(outcome).slice(1)) };
+  }
+}

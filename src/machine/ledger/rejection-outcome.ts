@@ -1,0 +1,16 @@
+// Encodes a handler's rejection for the outcome of its command.
+
+import type { Rejection } from "../errors.js";
+import { locate } from "../values/value-path.js";
+
+/** @throws what `encode` throws, with a path that names the argument of `reject`, as in `details.cause` */
+export function encodeRejection(
+  { code, message, details }: Rejection,
+  encode: (parts: unknown) => string,
+): string {
+  try {
+    return encode([code, message, details]);
+  } catch (error) {
+    throw locate(error, [{ value: { code, message, details } }]);
+  }
+}

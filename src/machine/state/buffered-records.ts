@@ -1,0 +1,153 @@
+// Ordered records, overlaid with changes that they do not contain yet. A durable machine's store is overlaid with the changes that
+// wait for the disk, and on the leader of a database, that in turn with the writes of the entries in flight.
+
+import type { LogIndex } from "../../raft/core/types.js";
+import type { Bounds, Chunk, Row } from "../../util/rows.js";
+import { type BufferedRow, type WriteBatch, WriteBuffers } from "../../util/write-buffer.js";
+import { EmptySpans } from "./empty-spans.js";
+import type { RecordStore } from "./record-store.js";
+import type { StateRecord } from "./records.js";
+
+const FIRST_PAGE_RECORDS = 4;
+const MAX_PAGE_RECORDS = 256;
+/** Fewer deleted records are passed faster than they are remembered. */
+const MIN_SPAN_RECORDS = 4;
+/** It is above every key. */
+const END_OF_KEYS = "\xff";
+
+const NO_ROWS: Chunk<string> = { rows: [], more: false };
+
+function precedes([key]: StateRecord, buffered: Row<string> | undefined, reverse: boolean): boolean {
+  return buffered === undefined || (reverse ? key > buffered.key : key < buffered.key);
+}
+
+export type RecordSource = Pick<RecordStore, "get" | "scan">;
+
+export class BufferedRecords<Store extends RecordSource = RecordStore> {
+  #store: Store;
+  #buffers = new WriteBuffers();
+  /** Counts the changes of the store, so that iterations notice when their page is out of date. */
+  #storeVersion = 0;
+  /** Also counts the changes of the buffers. */
+  #version = 0;
+  #empty = new EmptySpans();
+
+  constructor(store: Store) {
+    this.#store = store;
+  }
+
+  get store(): Store {
+    return this.#store;
+  }
+
+  get pendingBytes(): number {
+    return this.#buffers.open.bytes;
+  }
+
+  get(key: string): string | undefined {
+    const row = this.#buffers.get(key);
+    return row === undefined ? this.#store.get(key) : row.encoded;
+  }
+
+  set(key: string, value: string | undefined): void {
+    this.#version += 1;
+    if (value !== undefined) this.#empty.remove(key);
+    this.#buffers.open.set({ key, encoded: value });
+  }
+
+  /**
+   * Each step yields the record that follows the previous one at that moment. The result therefore does not depend on which layer
+   * holds a record, which differs from node to node.
+   * @param fixedPageRecords how many records are read ahead. By default, that grows with each page.
+   */
+  *range(bounds: Bounds, fixedPageRecords?: number): Generator<StateRecord> {
+    const { reverse = false } = bounds;
+    let { start, end = END_OF_KEYS } = bounds;
+    let pageVersion: number | undefined;
+    /** The next records of the store, last one first. Undefined when the store has no more. */
+    let page: StateRecord[] | undefined;
+    let pageRecords = fixedPageRecords ?? FIRST_PAGE_RECORDS;
+    /** Where the search for the next record began, and how many deleted ones it has passed. */
+    let origin = reverse ? end : start;
+    let passed = 0;
+    while (start < end) {
+      const position = reverse ? this.#empty.skipBackward(end) : this.#empty.skipForward(start);
+      if (position !== (reverse ? end : start)) {
+        if (reverse) end = position;
+        else start = position;
+        if (start >= end) return;
+        pageVersion = undefined;
+      }
+      const rest = { start, end, reverse };
+      if (pageVersion !== this.#storeVersion || page?.length === 0) {
+        pageVersion = this.#storeVersion;
+        page = this.#store.scan(rest, pageRecords).reverse();
+        if (page.length === 0) page = undefined;
+        pageRecords = fixedPageRecords ?? Math.min(4 * pageRecords, MAX_PAGE_RECORDS);
+      }
+      const stored = page?.at(-1);
+      const buffered = this.#buffers.overlay(NO_ROWS, rest, 1, (row) => row.encoded).rows[0];
+      const next =
+        stored !== undefined && precedes(stored, buffered, reverse)
+          ? { key: stored[0], value: stored[1] }
+          : buffered;
+      if (passed >= MIN_SPAN_RECORDS && (next === undefined || next.value !== undefined)) {
+        if (reverse) this.#empty.add(next === undefined ? start : `${next.key}\0`, origin);
+        else this.#empty.add(origin, next?.key ?? end);
+      }
+      if (next === undefined) return;
+      if (next.key === stored?.[0]) page?.pop();
+      let { key } = next;
+      if (next.value !== undefined) {
+        const version = this.#version;
+        yield [key, next.value];
+        // While nothing changes, the records before the next buffered one need no further search.
+        while (version === this.#version) {
+          const record = page?.at(-1);
+          if (record === undefined || !precedes(record, buffered, reverse)) break;
+          page?.pop();
+          key = record[0];
+          yield record;
+        }
+      }
+      if (reverse) end = key;
+      else start = `${key}\0`;
+      passed = next.value === undefined ? passed + 1 : 0;
+      if (passed === 0) origin = reverse ? end : start;
+    }
+  }
+
+  /** The pending changes stay readable until the store has them. */
+  closeBatch(): WriteBatch<BufferedRow> {
+    const { rows, written } = this.#buffers.closeBatch();
+    return {
+      rows,
+      written: () => {
+        written();
+        this.#storeChanged();
+      },
+    };
+  }
+
+  /** Writes the pending changes to the store. */
+  async flush(this: BufferedRecords, appliedIndex: LogIndex): Promise<void> {
+    const { rows, written } = this.closeBatch();
+    await this.#store.write(
+      rows.map(({ key, encoded }) => [key, encoded]),
+      appliedIndex,
+    );
+    written();
+  }
+
+  replaceStore(store: Store, pending: "keep" | "discard"): void {
+    this.#store = store;
+    if (pending === "discard") this.#buffers = new WriteBuffers();
+    this.#storeChanged();
+  }
+
+  #storeChanged(): void {
+    this.#storeVersion += 1;
+    this.#version += 1;
+    this.#empty = new EmptySpans();
+  }
+}

@@ -1,0 +1,339 @@
+// Keeps the state of a typed machine in an ordered store. Commands change a buffer in memory, which is written a little later
+// together with the ledger and the applied index. After a crash, the log supplies the commands that the store lacks.
+
+import type { LogIndex } from "../../raft/core/types.js";
+import type { Cancel, Logger, StateContents, StateOwner } from "../../raft/runtime/ports.js";
+import { hash32 } from "../../util/hash32.js";
+import type { Bounds } from "../../util/rows.js";
+import { systemClock } from "../../util/system-clock.js";
+import { toError } from "../../util/thrown.js";
+import { finish, runInBackground, type Work, type WorkClock } from "../../util/work.js";
+import type { ChangeHistory } from "../feed/change-history.js";
+import { decodeHistory, StoredHistory } from "../feed/stored-history.js";
+import { hasFeature } from "../formats.js";
+import { Ledger } from "../ledger/ledger.js";
+import type { RecordAccess, RecordTable } from "../tables/table.js";
+import { Budget } from "../values/budget.js";
+import type { PinnedRecords, StateBackend } from "./backend.js";
+import { BufferedRecords, type RecordSource } from "./buffered-records.js";
+import { storedContents, tableContents } from "./contents.js";
+import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
+import { inBatches, RecordKind, type StateRecord } from "./records.js";
+
+const MIB = 1024 * 1024;
+const FLUSH_DELAY_MS = 100;
+const FLUSH_BYTES = 2 * MIB;
+/** Beyond this, commands wait for the disk. */
+const MAX_PENDING_BYTES = 8 * MIB;
+const HISTORY_BOUNDS: Bounds = { start: RecordKind.changes, end: RecordKind.header };
+const LEDGER_BOUNDS: Bounds = { start: RecordKind.header, end: RecordKind.state };
+
+export class DurableBackend implements StateBackend<unknown> {
+  readonly ledger = new Ledger(true);
+  state: Readonly<Record<string, RecordTable>> = {};
+  appliedIndex: LogIndex = 0n;
+  changeChecksum = 0;
+  /** The applied records, over which the leader of a database lays its entries in flight. */
+  readonly records: RecordSource = {
+    get: (key) => this.#get(key),
+    scan: (bounds, limit) => {
+      const page: StateRecord[] = [];
+      for (const record of this.#range(bounds, limit)) if (page.push(record) >= limit) break;
+      return page;
+    },
+  };
+  readonly #records: BufferedRecords;
+  readonly #storedHistory: StoredHistory;
+  /** The previous values of the records that the current command has changed. Undefined between commands. */
+  #undo: RecordChange[] | undefined;
+  #budget = Budget.UNLIMITED;
+  /** Flushes, pins and rebuilds run one at a time. p-queue would call `Date.now()`, which the simulator blames on the handlers. */
+  #tasks: Promise<unknown> = Promise.resolve();
+  #queuedFlush: Promise<void> | undefined;
+  #cancelTimer: Cancel | undefined;
+  /** Replaced stores from which a snapshot is still being read. */
+  readonly #retired = new Set<RecordStore>();
+  /** The first storage error. The state cannot be trusted after it. */
+  #fault: Error | undefined;
+  #closing: Promise<void> | undefined;
+  #compactions = 0;
+
+  /** @param tablesAt opens the tables of a version of the machine */
+  constructor(
+    private readonly tablesAt: (version: number, records: RecordAccess) => DurableBackend["state"],
+    store: RecordStore,
+    readonly history: ChangeHistory,
+    private readonly logger: Logger,
+  ) {
+    this.#records = new BufferedRecords(store);
+    this.#storedHistory = new StoredHistory(history);
+    finish(this.#prepareLoad(store))();
+  }
+
+  get owner(): StateOwner | undefined {
+    return this.#records.store.owner;
+  }
+
+  set owner(owner: StateOwner | undefined) {
+    this.#records.store.owner = owner;
+  }
+
+  get inMemory(): boolean {
+    return this.#records.store.inMemory;
+  }
+
+  get durableIndex(): LogIndex {
+    return this.inMemory ? 0n : this.#records.store.appliedIndex;
+  }
+
+  get fileBytes(): number | undefined {
+    return this.#fault === undefined ? this.#records.store.fileBytes : undefined;
+  }
+
+  get isFull(): boolean {
+    return this.#records.pendingBytes >= MAX_PENDING_BYTES;
+  }
+
+  begin(budget: Budget = Budget.UNLIMITED): unknown {
+    this.#budget = budget;
+    this.#undo = [];
+    return this.state;
+  }
+
+  commit(): void {
+    // A handler may have caught the error.
+    this.requireIntact();
+    this.#budget.check();
+    this.#undo = undefined;
+  }
+
+  rollback(): void {
+    this.requireIntact();
+    for (const [key, value] of this.#undo?.reverse() ?? []) this.#records.set(key, value);
+    this.#undo = undefined;
+  }
+
+  end(): void {
+    this.#budget = Budget.UNLIMITED;
+  }
+
+  /** Applies the writes that the leader of a database has recorded. */
+  write(changes: readonly RecordChange[]): void {
+    for (const [key, value] of changes) this.#change(key, value);
+  }
+
+  /** The rows stay where they are. */
+  becomeDatabase(index: LogIndex): void {
+    this.ledger.becomeDatabase(index);
+    this.#openTables();
+  }
+
+  /** @throws the first error of the storage */
+  requireIntact(): void {
+    if (this.#fault !== undefined) throw this.#fault;
+  }
+
+  whenWritable(): Promise<void> | undefined {
+    this.requireIntact();
+    return this.isFull ? this.#flush() : undefined;
+  }
+
+  advance(appliedIndex: LogIndex): void {
+    this.appliedIndex = appliedIndex;
+    // A failure is kept in `#fault`, and the next batch of commands throws it.
+    const flush = (): void => void this.#flush().catch(() => {});
+    if (this.inMemory || this.#records.pendingBytes >= FLUSH_BYTES) flush();
+    else this.#cancelTimer ??= systemClock.after(FLUSH_DELAY_MS, flush);
+  }
+
+  undeclaredNames(): string[] {
+    const names: string[] = [];
+    for (let start: string = RecordKind.table; ; ) {
+      const [[key] = []] = this.#range({ start, end: RecordKind.initialFields });
+      if (key === undefined) return names.filter((name) => !Object.hasOwn(this.state, name));
+      const prefix = key.slice(0, key.indexOf("\0"));
+      names.push(prefix.slice(RecordKind.table.length));
+      start = `${prefix}\x01`;
+    }
+  }
+
+  pin(start?: string): Promise<PinnedRecords> {
+    return this.#enqueue(async () => {
+      await this.#writePending();
+      return this.#records.store.pin(start);
+    });
+  }
+
+  /** During a compaction, a pin would make commands wait until the whole file is copied. */
+  async contents(): Promise<StateContents | undefined> {
+    if (this.#compactions > 0) return undefined;
+    const list = this.ledger.database?.hasMovedIn === false ? storedContents : tableContents;
+    return list(await this.pin(RecordKind.table));
+  }
+
+  restore(appliedIndex: LogIndex, batches: RecordBatches, clock: WorkClock): Promise<void> {
+    return this.#enqueue(async () => {
+      const store = await this.#records.store.rebuild(appliedIndex, requireTables(batches));
+      let load: () => void;
+      try {
+        load = await runInBackground(this.#prepareLoad(store), clock);
+      } finally {
+        // The new store has replaced the old one on disk, whatever it contains.
+        this.#replaceStore(store, "discard");
+      }
+      load();
+    });
+  }
+
+  /** Commands continue during the copy, until their changes fill the buffer. */
+  compactFile(): Promise<void> {
+    this.#compactions += 1;
+    return this.#enqueue(async () => {
+      if (this.#closing !== undefined) return;
+      await this.#writePending();
+      const { store } = this.#records;
+      if (!(await store.isWorthRebuilding())) return;
+      const { records, release } = store.pin();
+      const batches = inBatches(records, systemClock, () => {
+        if (this.#closing !== undefined) throw new Error("the state machine was closed during a compaction");
+      });
+      try {
+        this.#replaceStore(await store.rebuild(store.appliedIndex, batches), "keep");
+      } finally {
+        release();
+      }
+    }).finally(() => {
+      this.#compactions -= 1;
+    });
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= this.#enqueue(async () => {
+      this.#cancelTimer?.();
+      try {
+        if (this.#fault === undefined) await this.#writePending();
+      } finally {
+        this.#fault ??= new Error("the state machine is closed");
+        const stores = [this.#records.store, ...this.#retired];
+        this.#retired.clear();
+        await Promise.all(stores.map((store) => store.close()));
+      }
+    });
+    return this.#closing;
+  }
+
+  fail(error: unknown): void {
+    this.#fault ??= toError(error);
+  }
+
+  /** Reads what is kept in memory of a store, and returns the function that switches to it. */
+  *#prepareLoad(store: RecordStore): Work<() => void> {
+    const records = new BufferedRecords(store);
+    const loadLedger = yield* this.ledger.prepareLoad(records.range(LEDGER_BOUNDS));
+    const history = yield* decodeHistory(store.appliedIndex, records.range(HISTORY_BOUNDS));
+    return () => {
+      loadLedger();
+      this.#storedHistory.load(history);
+      this.appliedIndex = store.appliedIndex;
+      this.#openTables();
+    };
+  }
+
+  #openTables(): void {
+    const access: RecordAccess = {
+      logger: this.logger,
+      budget: () => this.#budget,
+      get: (key) => this.#get(key),
+      set: (key, value, before) => this.#set(key, value, before),
+      range: (bounds) => this.#range(bounds),
+    };
+    this.state = this.tablesAt(this.ledger.version, access);
+  }
+
+  #get(key: string): string | undefined {
+    this.requireIntact();
+    try {
+      return this.#records.get(key);
+    } catch (error) {
+      throw this.#readFailure(error);
+    }
+  }
+
+  *#range(bounds: Bounds, pageRecords?: number): Generator<StateRecord> {
+    this.requireIntact();
+    try {
+      yield* this.#records.range(bounds, pageRecords);
+    } catch (error) {
+      throw this.#readFailure(error);
+    }
+  }
+
+  /** A handler's recursion can overflow the call stack during a read, which says nothing about the storage. */
+  #readFailure(error: unknown): unknown {
+    if (!(error instanceof RangeError)) this.fail(error);
+    return error;
+  }
+
+  #set(key: string, value: string | undefined, before: string | undefined): void {
+    if (this.#undo === undefined) throw new TypeError("a table can be changed only inside a command handler");
+    this.#undo.push([key, before]);
+    this.#change(key, value);
+  }
+
+  #change(key: string, value: string | undefined): void {
+    this.changeChecksum = (this.changeChecksum + hash32(value ?? "\0", hash32(key))) | 0;
+    this.#records.set(key, value);
+  }
+
+  #enqueue<T>(task: () => Promise<T>): Promise<T> {
+    const result = this.#tasks.then(task);
+    this.#tasks = result.catch(() => {});
+    return result;
+  }
+
+  #flush(): Promise<void> {
+    this.#queuedFlush ??= this.#enqueue(() => {
+      this.#queuedFlush = undefined;
+      return this.#writePending();
+    });
+    return this.#queuedFlush;
+  }
+
+  async #writePending(): Promise<void> {
+    this.#cancelTimer?.();
+    this.#cancelTimer = undefined;
+    this.requireIntact();
+    if (this.#records.store.appliedIndex === this.appliedIndex) return;
+    const changes = hasFeature(this.ledger.format, "storedHistory")
+      ? this.#storedHistory.takeChanges(this.appliedIndex)
+      : [];
+    for (const [key, value] of [...changes, ...this.ledger.takeChanges()]) this.#records.set(key, value);
+    try {
+      await this.#records.flush(this.appliedIndex);
+    } catch (error) {
+      this.fail(error);
+      throw error;
+    }
+  }
+
+  #replaceStore(store: RecordStore, pending: "keep" | "discard"): void {
+    const previous = this.#records.store;
+    this.#records.replaceStore(store, pending);
+    this.#retired.add(previous);
+    previous
+      .whenUnpinned()
+      .then(() => this.#enqueue(async () => this.#retired.delete(previous) && previous.close()))
+      .catch((error: unknown) => this.fail(error));
+  }
+}
+
+async function* requireTables(batches: RecordBatches): RecordBatches {
+  for await (const batch of batches) {
+    if (batch.some(([key]) => key === RecordKind.state)) {
+      throw new Error(
+        "the snapshot was written by a machine that keeps its state in memory, but this machine is durable: give it that machine as `previous`, and a `migrate` function",
+      );
+    }
+    yield batch;
+  }
+}

@@ -1,0 +1,247 @@
+// The records of a durable machine in one LMDB file. Every record has a checksum, and the file is verified before LMDB opens it.
+
+import { randomUUID } from "node:crypto";
+import { copyFile, rm } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import type { LogIndex } from "../../raft/core/types.js";
+import type { StateOwner } from "../../raft/runtime/ports.js";
+import { canReplaceOpenFiles, copyAndSwap, removeCopies } from "../../raft/storage/lmdb/copy-and-swap.js";
+import { verifyLmdbFile } from "../../raft/storage/lmdb/lmdb-verify.js";
+import { freeSpaceIn } from "../../raft/storage/space-guard.js";
+import { CHECKSUM_BYTES, rowChecksum, verifiedBody } from "../../raft/storage/state/row-checksum.js";
+import { type Pin, StateEnvironment } from "../../raft/storage/state/state-environment.js";
+import { scanRows } from "../../raft/storage/state/state-table.js";
+import { inconsistentRecord, StorageFault } from "../../raft/storage/storage-fault.js";
+import { isMissing, makeFolderDurable, requireSpaceFor } from "../../raft/storage/storage-files.js";
+import { type Bounds, binaryString, type RowKey } from "../../util/rows.js";
+import { systemClock } from "../../util/system-clock.js";
+import { mapInSlices, runInTurns } from "../../util/work.js";
+import type { PinnedRecords } from "./backend.js";
+import { type FilePin, PinnedView } from "./pinned-view.js";
+import { MACHINE_FILE, type RecordBatches, type RecordChange, type RecordStore } from "./record-store.js";
+import { type StateRecord, weightOf } from "./records.js";
+
+const INCOMING_PREFIX = "incoming";
+const FILE_FORMAT = 1;
+/** This record describes the file, sorts before all others, and is not part of snapshots. */
+const ABOUT_KEY = "about";
+
+const MIB = 1024 * 1024;
+const INITIAL_MAP_BYTES = 64 * MIB;
+const REBUILD_BATCH_BYTES = MIB;
+/** A rebuild must leave this much disk space for the log. */
+const FREE_SPACE_MARGIN_BYTES = 64 * MIB;
+const UTF8 = new TextDecoder("utf-8", { ignoreBOM: true });
+
+interface About {
+  readonly format: number;
+  readonly appliedIndex: string;
+  /** Earlier versions ignore it. */
+  readonly owner?: { readonly clusterId: string; readonly groupId: string } | undefined;
+}
+
+export class LmdbRecordStore implements RecordStore {
+  readonly inMemory = false;
+  appliedIndex: LogIndex = 0n;
+  owner: StateOwner | undefined;
+  #path: string;
+  #lmdb: StateEnvironment;
+  readonly #views = new Set<PinnedView>();
+  /** The copy that this store reads after it has given up its file. */
+  #standIn: string | undefined;
+  /** Set if a rebuild failed after its rename, or has closed the file. Writes to this file could then be lost at the next start. */
+  #fault: StorageFault | undefined;
+
+  private constructor(path: string) {
+    this.#path = path;
+    this.#lmdb = new StateEnvironment(path, { mapSize: INITIAL_MAP_BYTES });
+  }
+
+  /** Opens the store in a folder, or creates an empty one. @throws StorageFault */
+  static async open(dir: string): Promise<LmdbRecordStore> {
+    await makeFolderDurable(dir);
+    await removeCopies(dir, INCOMING_PREFIX);
+    const path = join(dir, MACHINE_FILE);
+    if (isMissing(path)) return LmdbRecordStore.#build(path, undefined, 0n, []);
+    const about = await verifyMachineFile(path);
+    return Object.assign(new LmdbRecordStore(path), about);
+  }
+
+  static async #build(
+    file: string,
+    previous: LmdbRecordStore | undefined,
+    appliedIndex: LogIndex,
+    batches: RecordBatches | readonly StateRecord[][],
+  ): Promise<LmdbRecordStore> {
+    const { copy } = await copyAndSwap({
+      file,
+      prefix: INCOMING_PREFIX,
+      create: (path) => requireSpaceFor(path).then(() => new LmdbRecordStore(path)),
+      fill: async (store, swap) => {
+        store.owner = previous?.owner;
+        await store.#fill(appliedIndex, batches);
+        if (!canReplaceOpenFiles()) {
+          await store.close();
+          if (previous !== undefined) await previous.#vacate();
+        }
+        await swap().catch((error: unknown) => {
+          if (previous !== undefined && error instanceof StorageFault) previous.#fault = error;
+          throw error;
+        });
+        store.#path = file;
+      },
+    });
+    return canReplaceOpenFiles()
+      ? copy
+      : Object.assign(new LmdbRecordStore(file), { appliedIndex, owner: copy.owner });
+  }
+
+  /** Closes the file, so that it can be replaced. Readers continue with a copy, and snapshots that are being read fail. */
+  async #vacate(): Promise<void> {
+    if (this.#standIn !== undefined) return;
+    const standIn = join(dirname(this.#path), `${INCOMING_PREFIX}-${randomUUID()}`);
+    await copyFile(this.#path, standIn);
+    const original = this.#lmdb;
+    this.#lmdb = new StateEnvironment(standIn, { mapSize: INITIAL_MAP_BYTES });
+    this.#standIn = standIn;
+    this.#fault = new StorageFault("closed", {
+      file: this.#path,
+      problem: "the file was closed for a snapshot that could not replace it",
+      remedy: "start the node again",
+    });
+    await original.close();
+  }
+
+  async #fill(appliedIndex: LogIndex, batches: RecordBatches | readonly StateRecord[][]): Promise<void> {
+    const pending: StateRecord[] = [];
+    let bytes = 0;
+    for await (const batch of batches) {
+      for (const record of batch) {
+        pending.push(record);
+        bytes += weightOf(record);
+      }
+      if (bytes < REBUILD_BATCH_BYTES) continue;
+      await this.write(pending.splice(0), 0n);
+      bytes = 0;
+    }
+    await this.write(pending, appliedIndex);
+  }
+
+  get fileBytes(): number {
+    return this.#lmdb.usage().fileBytes;
+  }
+
+  get(key: string): string | undefined {
+    const stored = this.#lmdb.get(key);
+    return stored && unseal(this.#path, key, stored);
+  }
+
+  scan(bounds: Bounds, limit: number): StateRecord[] {
+    const { rows } = scanRows(this.#lmdb.root, bounds, limit, (key, stored) =>
+      unseal(this.#path, key, stored),
+    );
+    return rows.map(({ key, value = "" }) => [key, value]);
+  }
+
+  async write(changes: Iterable<RecordChange>, appliedIndex: LogIndex): Promise<void> {
+    if (this.#fault !== undefined) throw this.#fault;
+    // Everything is encoded first, because an exception inside a batch would not undo its earlier writes.
+    const encode = ([key, value]: RecordChange): [string, Buffer | undefined] => {
+      for (const view of this.#views) view.willChange(key);
+      return [key, value === undefined ? undefined : seal(key, value)];
+    };
+    const encoded = await runInTurns(mapInSlices(changes, encode), systemClock);
+    const owner = this.owner && { clusterId: this.owner.clusterId, groupId: this.owner.groupId.toString() };
+    const about: About = { format: FILE_FORMAT, appliedIndex: appliedIndex.toString(), owner };
+    encoded.push([ABOUT_KEY, seal(ABOUT_KEY, JSON.stringify(about))]);
+    const { root } = this.#lmdb;
+    await this.#lmdb.commit(this.#path, () => {
+      for (const [key, value] of encoded)
+        void (value === undefined ? root.remove(key) : root.put(key, value));
+    });
+    this.appliedIndex = appliedIndex;
+    for (const view of this.#views) view.written();
+  }
+
+  pin(start = ""): PinnedRecords {
+    const view = new PinnedView({ get: (key) => this.get(key), pin: () => this.#pinFile() }, start);
+    this.#views.add(view);
+    const release = (): void => {
+      this.#views.delete(view);
+      view.release();
+    };
+    return { records: view.records, release };
+  }
+
+  #pinFile(): FilePin {
+    const pin = this.#lmdb.pin(this.#path);
+    return { read: (start) => readPinned(this.#path, pin, start), release: pin.release };
+  }
+
+  rebuild(appliedIndex: LogIndex, batches: RecordBatches): Promise<RecordStore> {
+    return LmdbRecordStore.#build(this.#path, this, appliedIndex, batches);
+  }
+
+  async isWorthRebuilding(): Promise<boolean> {
+    const { fileBytes, usedBytes } = this.#lmdb.usage();
+    const copyBytes = Math.min(usedBytes, this.#lmdb.estimateCopyBytes());
+    if (!canReplaceOpenFiles() || fileBytes - copyBytes < Math.max(copyBytes, MIB)) return false;
+    // The estimate may be too low, and the copy must not fill the disk.
+    return (await freeSpaceIn(dirname(this.#path))) > usedBytes + FREE_SPACE_MARGIN_BYTES;
+  }
+
+  whenUnpinned(): Promise<void> {
+    return this.#lmdb.whenUnpinned();
+  }
+
+  async close(): Promise<void> {
+    await this.#lmdb.close();
+    if (this.#standIn === undefined) return;
+    for (const ending of ["", "-lock"]) await rm(this.#standIn + ending, { force: true });
+  }
+}
+
+/** Describes an intact file. LMDB trusts what it reads, and crashes the process on some damage. @throws StorageFault */
+export async function verifyMachineFile(
+  path: string,
+): Promise<{ readonly appliedIndex: LogIndex; readonly owner: StateOwner | undefined }> {
+  let about: About | undefined;
+  const visit = (key: Buffer, stored: Buffer): void => {
+    if (about === undefined) about = readAbout(path, key, stored);
+    else verifiedBody(path, key, stored, "after");
+  };
+  await verifyLmdbFile(path, visit, new Map());
+  if (about === undefined) throw missingAbout(path);
+  const owner = about.owner && { ...about.owner, groupId: BigInt(about.owner.groupId) };
+  return { appliedIndex: BigInt(about.appliedIndex), owner };
+}
+
+function readAbout(path: string, key: Buffer, stored: Buffer): About {
+  if (binaryString(key) !== ABOUT_KEY) throw missingAbout(path);
+  const about = JSON.parse(unseal(path, key, stored)) as About;
+  if (about.format === FILE_FORMAT) return about;
+  const problem = `the file has format ${about.format}, but this version of raft-node reads only format ${FILE_FORMAT}`;
+  throw new StorageFault("version", { file: path, problem, remedy: "start the node with a newer version" });
+}
+
+function missingAbout(path: string): StorageFault {
+  return inconsistentRecord(path, ABOUT_KEY, "the record with the applied index is missing");
+}
+
+function* readPinned(path: string, pin: Pin, start: string): Generator<StateRecord> {
+  for (const row of pin.rows(start)) {
+    const key = binaryString(row.key);
+    if (key !== ABOUT_KEY) yield [key, unseal(path, key, row.value)];
+  }
+}
+
+function seal(key: string, text: string): Buffer {
+  const stored = Buffer.allocUnsafe(Buffer.byteLength(text) + CHECKSUM_BYTES);
+  const checksumAt = stored.write(text);
+  stored.writeUInt32BE(rowChecksum(key, stored.subarray(0, checksumAt)), checksumAt);
+  return stored;
+}
+
+function unseal(path: string, key: RowKey, stored: Uint8Array): string {
+  return UTF8.decode(verifiedBody(path, key, stored, "after"));
+}

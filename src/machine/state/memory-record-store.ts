@@ -1,0 +1,55 @@
+// A record store without a disk, on which tests and simulations run durable machines.
+
+import type { LogIndex } from "../../raft/core/types.js";
+import type { Bounds } from "../../util/rows.js";
+import { SortedRows } from "../../util/sorted-rows.js";
+import type { PinnedRecords } from "./backend.js";
+import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
+import type { StateRecord } from "./records.js";
+
+export class MemoryRecordStore implements RecordStore {
+  readonly inMemory = true;
+  appliedIndex: LogIndex = 0n;
+  readonly #values = new Map<string, string>();
+  readonly #keys = new SortedRows<{ readonly key: string }>();
+
+  get(key: string): string | undefined {
+    return this.#values.get(key);
+  }
+
+  scan(bounds: Bounds, limit: number): StateRecord[] {
+    return this.#keys.first(bounds, limit).map(({ key }) => [key, this.#values.get(key) ?? ""]);
+  }
+
+  async write(changes: Iterable<RecordChange>, appliedIndex: LogIndex): Promise<void> {
+    let hasDeleted = false;
+    for (const [key, value] of changes) {
+      if (value === undefined) {
+        hasDeleted = this.#values.delete(key) || hasDeleted;
+        continue;
+      }
+      if (!this.#values.has(key)) this.#keys.insert({ key });
+      this.#values.set(key, value);
+    }
+    if (hasDeleted) this.#keys.retain(({ key }) => this.#values.has(key));
+    this.appliedIndex = appliedIndex;
+  }
+
+  pin(start = ""): PinnedRecords {
+    return { records: this.scan({ start, end: undefined }, Number.POSITIVE_INFINITY), release: () => {} };
+  }
+
+  async rebuild(appliedIndex: LogIndex, batches: RecordBatches): Promise<RecordStore> {
+    const store = new MemoryRecordStore();
+    for await (const batch of batches) await store.write(batch, appliedIndex);
+    return store;
+  }
+
+  async isWorthRebuilding(): Promise<boolean> {
+    return false;
+  }
+
+  async whenUnpinned(): Promise<void> {}
+
+  async close(): Promise<void> {}
+}

@@ -1,0 +1,39 @@
+// The ordered store under a durable machine. It is an LMDB file in production, and memory in the test cluster and the simulator.
+
+import type { LogIndex } from "../../raft/core/types.js";
+import type { StateOwner } from "../../raft/runtime/ports.js";
+import type { Bounds } from "../../util/rows.js";
+import type { PinnedRecords } from "./backend.js";
+import type { StateRecord } from "./records.js";
+
+export const MACHINE_FILE = "machine.mdb";
+
+/** The value undefined deletes the record. */
+export type RecordChange = readonly [key: string, value: string | undefined];
+
+export type RecordBatches = AsyncIterable<readonly StateRecord[]>;
+
+/** Reads may happen at any time. Calls of `write`, `pin` and `rebuild` never overlap. */
+export interface RecordStore {
+  readonly inMemory: boolean;
+  /** The index that was given with the last write. */
+  readonly appliedIndex: LogIndex;
+  /** Stored with every write, and kept by `rebuild`. */
+  owner?: StateOwner | undefined;
+  /** Absent if the store has no file. */
+  readonly fileBytes?: number;
+  get(key: string): string | undefined;
+  /** Returns up to `limit` records from the start of the bounds. It may return fewer, but none only if the bounds are empty. */
+  scan(bounds: Bounds, limit: number): StateRecord[];
+  /** Stores the changes and the index atomically. */
+  write(changes: Iterable<RecordChange>, appliedIndex: LogIndex): Promise<void>;
+  /** @param start the lowest key. Default: all records. */
+  pin(start?: string): PinnedRecords;
+  /** Returns a store with these records, which atomically takes this one's place on disk. This one stays readable until closed. */
+  rebuild(appliedIndex: LogIndex, batches: RecordBatches): Promise<RecordStore>;
+  /** Whether a rebuild would return a worthwhile amount of space, and the disk has the capacity for it. */
+  isWorthRebuilding(): Promise<boolean>;
+  /** Resolves when no pin is in use. */
+  whenUnpinned(): Promise<void>;
+  close(): Promise<void>;
+}

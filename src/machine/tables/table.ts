@@ -1,0 +1,217 @@
+// The typed tables through which handlers and queries use a durable state.
+
+import type { Logger } from "../../raft/runtime/ports.js";
+import type { Bounds } from "../../util/rows.js";
+import { RecordKind, type StateRecord } from "../state/records.js";
+import { type Budget, Cost, MAX_BYTES } from "../values/budget.js";
+import { decodeValue, type EncodeOptions, encodeValue } from "../values/plain-data.js";
+import { type CheckedRange, readRangeOptions } from "./range-options.js";
+import type { TableDefinition } from "./table-definition.js";
+import { decodeKey, encodeKey, encodePrefix, type TableKey } from "./table-keys.js";
+
+/** A tuple key, or its leading elements. */
+export type KeyPrefix<Key> = Key extends readonly [...infer Head, unknown]
+  ? Readonly<Key> | KeyPrefix<Head>
+  : Key;
+
+/** Selects a range of keys in a table. */
+export interface TableRangeOptions<Key> {
+  /** Selects the string keys that begin with this string, or the tuple keys that begin with these elements. */
+  readonly prefix?: (Key extends string ? string : KeyPrefix<Key>) | undefined;
+  /** The lower bound, inclusive. */
+  readonly start?: KeyPrefix<Key> | undefined;
+  /** The upper bound, exclusive. */
+  readonly end?: KeyPrefix<Key> | undefined;
+  /** Returns the same entries in descending order. */
+  readonly reverse?: boolean | undefined;
+  /** The maximum number of entries. */
+  readonly limit?: number | undefined;
+}
+
+/** A table as queries see it. */
+export interface ReadonlyTable<Key, Value> {
+  /** Returns a copy of the value. To change the stored value, `put` it. */
+  get(key: Key): Value | undefined;
+  /** Returns whether the key exists. */
+  has(key: Key): boolean;
+  /** Iterates lazily over `[key, value]` pairs in key order. The table may be changed during the iteration. */
+  range(options?: TableRangeOptions<Key>): IterableIterator<[Key, Value]>;
+}
+
+/** A table as handlers see it. Reads include the handler's own writes. */
+export interface Table<Key, Value> extends ReadonlyTable<Key, Value> {
+  /** Sets the value of a key. */
+  put(key: Key, value: Value): void;
+  /** Returns whether the key existed. */
+  delete(key: Key): boolean;
+}
+
+export type KeyOf<Definition> = Definition extends TableDefinition<infer Key, unknown> ? Key : never;
+export type ValueOf<Definition> = Definition extends TableDefinition<TableKey, infer Value> ? Value : never;
+
+/** The first argument of the handlers of a durable machine. */
+export type Transaction<Tables> = {
+  readonly [Name in keyof Tables]: Table<KeyOf<Tables[Name]>, ValueOf<Tables[Name]>>;
+};
+
+/** The first argument of the queries of a durable machine. */
+export type ReadTransaction<Tables> = {
+  readonly [Name in keyof Tables]: ReadonlyTable<KeyOf<Tables[Name]>, ValueOf<Tables[Name]>>;
+};
+
+export interface RecordAccess {
+  readonly logger: Logger;
+  /** The budget of the running command. */
+  budget(): Budget;
+  get(key: string): string | undefined;
+  /** @param before the value that a rollback restores */
+  set(key: string, value: string | undefined, before: string | undefined): void;
+  range(bounds: Bounds): Iterable<StateRecord>;
+}
+
+/** No encoded key continues with this byte, so it ends the range of a prefix. */
+export const AFTER_PREFIX = "\xff";
+
+/** The cost of one access to a record, in steps. */
+const STEPS_PER_RECORD = 10;
+const STEPS_PER_ENCODED_OBJECT = 10;
+const CHARACTERS_PER_STEP = 256;
+/** An estimate of the memory of one decoded object. */
+const DECODED_OBJECT_BYTES = 64;
+
+export function tablePrefix(name: string): string {
+  return `${RecordKind.table}${name}\0`;
+}
+
+export function openTables(
+  names: readonly string[],
+  records: RecordAccess,
+): Readonly<Record<string, RecordTable>> {
+  return Object.freeze(Object.fromEntries(names.map((name) => [name, new RecordTable(name, records)])));
+}
+
+export class RecordTable implements Table<unknown, unknown> {
+  readonly #name: string;
+  readonly #prefix: string;
+  readonly #records: RecordAccess;
+  #hasWarned = false;
+
+  constructor(name: string, records: RecordAccess) {
+    this.#name = name;
+    this.#prefix = tablePrefix(name);
+    this.#records = records;
+  }
+
+  /** An own property would be part of a handler's copy of the table, and change the results of logged commands. */
+  protected get name(): string {
+    return this.#name;
+  }
+
+  get(key: unknown): unknown {
+    return this.#decode(this.#read(this.#recordKey(key)) ?? "");
+  }
+
+  has(key: unknown): boolean {
+    return this.#read(this.#recordKey(key)) !== undefined;
+  }
+
+  put(key: unknown, value: unknown): void {
+    const budget = this.#records.budget();
+    const text = this.encode(value, budget.isLimited ? { isStrict: true, maxLength: MAX_BYTES } : {});
+    budget.work(count(text, ",") + STEPS_PER_ENCODED_OBJECT * objectsIn(text));
+    this.#write(this.#recordKey(key), text);
+  }
+
+  delete(key: unknown): boolean {
+    const existed = this.has(key);
+    if (existed) this.#write(this.#recordKey(key), undefined);
+    return existed;
+  }
+
+  *range(options: TableRangeOptions<unknown> = {}): IterableIterator<[unknown, unknown]> {
+    const range = readRangeOptions(options, this.#warnOnce);
+    if (range.limit >= 1) yield* this.decodeRows(this.#records.range(this.#boundsOf(range)), range.limit);
+  }
+
+  /** Returns another object for the same table. */
+  clone(): RecordTable {
+    return new RecordTable(this.name, this.#records);
+  }
+
+  /** Returns a function that decodes the rows that the table has now. */
+  captureRows(): () => ReadonlyMap<unknown, unknown> {
+    const records = [...this.#records.range({ start: this.#prefix, end: this.#prefix + AFTER_PREFIX })];
+    return () => new Map(this.decodeRows(records, records.length));
+  }
+
+  protected encode(value: unknown, options: EncodeOptions): string {
+    return encodeValue(value, options);
+  }
+
+  protected *decodeRows(records: Iterable<StateRecord>, limit: number): IterableIterator<[unknown, unknown]> {
+    let remaining = limit;
+    if (remaining < 1) return;
+    this.#records.budget().work(STEPS_PER_RECORD);
+    for (const [key, value] of records) {
+      this.#records.budget().work(STEPS_PER_RECORD);
+      this.#records.budget().allocate(key.length);
+      yield [decodeKey(key, this.#prefix.length), this.#decode(value)];
+      remaining -= 1;
+      if (remaining < 1) return;
+    }
+  }
+
+  /** An error would change the outcome of commands that are already in the log. */
+  readonly #warnOnce = (problem: string): void => {
+    if (this.#hasWarned) return;
+    this.#hasWarned = true;
+    this.#records.logger.warn(
+      { table: this.name, needsAction: true },
+      `${problem}. The table ${JSON.stringify(this.name)} ignores it, and may return more rows than intended`,
+    );
+  };
+
+  #read(recordKey: string): string | undefined {
+    const text = this.#records.get(recordKey);
+    this.#records.budget().work(STEPS_PER_RECORD + Math.floor((text?.length ?? 0) / CHARACTERS_PER_STEP));
+    return text;
+  }
+
+  #write(recordKey: string, text: string | undefined): void {
+    const before = this.#read(recordKey);
+    this.#records
+      .budget()
+      .allocate(Cost.change + recordKey.length + (text?.length ?? 0) + (before?.length ?? 0));
+    this.#records.set(recordKey, text, before);
+  }
+
+  /** Every read returns a new copy, and the handler may keep them all. */
+  #decode(text: string): unknown {
+    const budget = this.#records.budget();
+    if (budget.isLimited) budget.allocate(text.length + DECODED_OBJECT_BYTES * objectsIn(text));
+    return decodeValue(text);
+  }
+
+  #recordKey(key: unknown): string {
+    return this.#prefix + encodeKey(key);
+  }
+
+  #boundsOf({ prefix, start, end, reverse }: CheckedRange): Bounds {
+    let low = prefix === undefined ? this.#prefix : this.#prefix + encodePrefix(prefix);
+    let high = low + AFTER_PREFIX;
+    if (start !== undefined && this.#recordKey(start) > low) low = this.#recordKey(start);
+    if (end !== undefined && this.#recordKey(end) < high) high = this.#recordKey(end);
+    return { start: low, end: high, reverse };
+  }
+}
+
+/** An upper estimate, since strings may contain brackets too. */
+function objectsIn(text: string): number {
+  return count(text, "{") + count(text, "[");
+}
+
+function count(text: string, character: string): number {
+  let found = 0;
+  for (let at = text.indexOf(character); at >= 0; at = text.indexOf(character, at + 1)) found += 1;
+  return found;
+}

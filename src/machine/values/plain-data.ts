@@ -1,0 +1,205 @@
+// The stored form of inputs, results and states: JSON, with a tagged object `{"$": kind, "v": content}` for each value that JSON
+// would lose or change. An object that occurs twice is stored once, so a state behaves the same after a snapshot is restored.
+// Nothing here recurses, because a state may be deeper than the call stack.
+
+import { parseJson } from "../../util/json.js";
+import { withOwnDefaults } from "./message-defaults.js";
+import {
+  contentsOf,
+  type Fields,
+  fill,
+  isObject,
+  kindOf,
+  notPlainData,
+  type ObjectKind,
+  requireExact,
+  setField,
+  shellOf,
+} from "./object-kinds.js";
+import { ValueDecoder } from "./value-decoder.js";
+import { locate, messageWithPath, pathOfCulprit } from "./value-path.js";
+
+export interface EncodeOptions {
+  readonly maxDepth?: number;
+  /** The limit for the encoded text, in characters. */
+  readonly maxLength?: number;
+  /** Refuses what the encoding would otherwise simplify, such as a getter or a gap in an array. */
+  readonly isStrict?: boolean;
+  /** Accepts protobuf messages that inherit their defaults. Logged commands that have failed on one must fail again. */
+  readonly acceptsDefaults?: boolean;
+}
+
+/** @throws TypeError if the value is not plain data, or exceeds a limit. Report it with `messageWithPath`. */
+export function encodeValue(value: unknown, options: EncodeOptions = {}): string {
+  if (value === undefined) return "";
+  try {
+    return new Encoder(options).encode(value);
+  } catch (error) {
+    throw locate(error, [{ value }]);
+  }
+}
+
+/** @throws SyntaxError or TypeError if `encodeValue` did not produce the text */
+export function decodeValue(text: string): unknown {
+  if (text === "") return undefined;
+  const json = parseJson(text);
+  return text.includes('{"$":') ? new ValueDecoder().decode(json) : json;
+}
+
+/**
+ * Returns the deep copy that encoding and decoding would give.
+ * @param unwrap returns the object to read in place of a proxy
+ * @throws TypeError if the value is not plain data
+ */
+export function copyValue<T>(value: T, unwrap: (object: object) => object = (object) => object): T {
+  try {
+    return isObject(value) ? copyObject(value, unwrap) : value;
+  } catch (error) {
+    locate(error, [{ value }]);
+    throw pathOfCulprit(error) === undefined ? error : new TypeError(messageWithPath(error));
+  }
+}
+
+function copyObject<T>(value: T, unwrap: (object: object) => object): T {
+  const copies = new Map<object, object>();
+  /** The objects whose contents have not been copied yet. */
+  const pending: { readonly source: object; readonly copy: object; readonly kind: ObjectKind }[] = [];
+  const copyOf = (item: unknown): unknown => {
+    if (typeof item === "function" || typeof item === "symbol") throw notPlainData(`a ${typeof item}`, item);
+    if (!isObject(item)) return item;
+    const source = unwrap(item);
+    let copy = copies.get(source);
+    if (copy === undefined) {
+      const kind = kindOf(source);
+      // An array that is filled by `push` reserves several times the memory of a short one.
+      copy = kind === "array" ? contentsOf(source, kind) : shellOf(source, kind);
+      copies.set(source, copy);
+      pending.push({ source, copy, kind });
+    }
+    return copy;
+  };
+  const root = copyOf(value) as T;
+  for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
+    const { source, copy, kind } = next;
+    if (Array.isArray(copy)) for (let at = 0; at < copy.length; at += 1) copy[at] = copyOf(copy[at]);
+    else if (kind === "object")
+      for (const key of Object.keys(source)) setField(copy, key, copyOf((source as Fields)[key]));
+    else fill(copy, kind, contentsOf(source, kind).map(copyOf));
+  }
+  return root;
+}
+
+/** An object whose contents are being written. */
+interface OpenObject {
+  readonly contents: readonly unknown[];
+  /** The text between the contents at an even position and the next ones. */
+  readonly afterKey: string;
+  readonly end: string;
+  at: number;
+}
+
+/** Many short strings take several times the memory of one long one. */
+const PARTS_PER_CHUNK = 4_096;
+
+class Encoder {
+  /** The objects that have been visited, each with its position in the order of visits. */
+  #positions: Map<object, number> | undefined;
+  readonly #open: OpenObject[] = [];
+
+  constructor(private readonly options: EncodeOptions) {}
+
+  encode(value: unknown): string {
+    const { maxLength = Number.POSITIVE_INFINITY } = this.options;
+    let text = "";
+    let parts: string[] = [];
+    let length = 0;
+    for (let part: string | undefined = this.#begin(value); part !== undefined; part = this.#next()) {
+      length += part.length;
+      if (length > maxLength)
+        throw new TypeError(`the value has more than ${maxLength} characters when encoded`);
+      if (parts.push(part) < PARTS_PER_CHUNK) continue;
+      text += parts.join("");
+      parts = [];
+    }
+    return text + parts.join("");
+  }
+
+  #next(): string | undefined {
+    const open = this.#open.at(-1);
+    if (open === undefined) return undefined;
+    const { at, contents } = open;
+    if (at >= contents.length) return this.#open.pop()?.end;
+    open.at += 1;
+    return (at === 0 ? "" : at % 2 === 1 ? open.afterKey : ",") + this.#begin(contents[at]);
+  }
+
+  /** Returns the text of a value, up to its contents. */
+  #begin(value: unknown): string {
+    return isObject(value) ? this.#beginObject(value) : primitiveText(value);
+  }
+
+  #beginObject(given: object): string {
+    this.#positions ??= new Map();
+    const position = this.#positions.get(given);
+    if (position !== undefined) return `{"$":"ref","v":${position}}`;
+    this.#positions.set(given, this.#positions.size);
+    const { maxDepth = Number.POSITIVE_INFINITY, isStrict = false, acceptsDefaults = false } = this.options;
+    const value = acceptsDefaults ? withOwnDefaults(given) : given;
+    if (this.#open.length >= maxDepth)
+      throw new TypeError(`the value is nested more than ${maxDepth} levels deep`);
+    const kind = kindOf(value);
+    if (isStrict) requireExact(value, kind);
+    if (kind === "date") return tagged("date", String((value as Date).getTime()));
+    if (kind === "bytes") {
+      return tagged(
+        Buffer.isBuffer(value) ? "buffer" : "bytes",
+        Buffer.from(value as Uint8Array).toString("base64"),
+      );
+    }
+    // An array is not copied, because one with gaps can be far longer than the memory.
+    const contents = kind === "array" ? (value as unknown[]) : contentsOf(value, kind);
+    const tag = tagOf(value, kind);
+    const isFields = tag === undefined && kind === "object";
+    const end = tag !== undefined ? "]}" : isFields ? "}" : "]";
+    this.#open.push({ contents, afterKey: isFields ? ":" : ",", end, at: 0 });
+    return tag !== undefined ? `{"$":"${tag}","v":[` : isFields ? "{" : "[";
+  }
+}
+
+/** For a short string such as a key, this test is faster than a call of `JSON.stringify`. */
+const NEEDS_NO_ESCAPE = /^[ !#-[\]-~]*$/;
+const MAX_SHORT_LENGTH = 64;
+
+/** @throws TypeError for a function or a symbol */
+export function primitiveText(value: unknown): string {
+  switch (typeof value) {
+    case "string":
+      return value.length <= MAX_SHORT_LENGTH && NEEDS_NO_ESCAPE.test(value)
+        ? `"${value}"`
+        : JSON.stringify(value);
+    case "boolean":
+      return String(value);
+    case "number":
+      if (Object.is(value, -0)) return tagged("number", "-0");
+      return Number.isFinite(value) ? String(value) : tagged("number", String(value));
+    case "bigint":
+      return tagged("bigint", value.toString());
+    case "undefined":
+      return '{"$":"undefined"}';
+    case "object":
+      return "null";
+    default:
+      throw notPlainData(`a ${typeof value}`, value);
+  }
+}
+
+function tagged(kind: string, content: string): string {
+  return `{"$":"${kind}","v":"${content}"}`;
+}
+
+/** Returns undefined if JSON can express the object. */
+function tagOf(value: object, kind: ObjectKind): string | undefined {
+  if (kind !== "object") return kind === "array" ? undefined : kind;
+  if (Object.getPrototypeOf(value) === null) return "bare";
+  return Object.hasOwn(value, "$") || Object.hasOwn(value, "__proto__") ? "object" : undefined;
+}
