@@ -28,6 +28,7 @@ export { runClientWorker } from "./placement/client-worker.js";
 export { runServiceNode } from "./service/child.js";
 export { runServiceOnEtcd } from "./service/etcd-child.js";
 export { runExampleNode } from "./service/example.js";
+export { runServiceOnPostgres } from "./service/postgres-child.js";
 export { runReshapeNode } from "./service/reshape.js";
 export { runStorageOpen } from "./storage.js";
 export { runStoreNode } from "./store/child.js";

@@ -1,22 +1,18 @@
-// Compares the calls of the service on each kind of machine and on etcd. All clusters keep running, and take turns on each workload.
+// Compares the calls of the service on each kind of machine, on etcd and on PostgreSQL. All clusters keep running, and take turns on each workload.
 
-import type { BenchProcess } from "../bench-process.js";
-import { cpuSecondsOf, memoryOf } from "../process-usage.js";
+import { cpuSecondsOfTree, memoryOfTree } from "../process-usage.js";
 import { median, type Report } from "../report.js";
 import { type Load, type LoadCalls, NODES } from "./load.js";
 import { BROKERS, type Kind, topicsFor } from "./model.js";
-import type { Processes } from "./processes.js";
+import type { Deployment, Processes } from "./processes.js";
 
 /** A single turn may coincide with a snapshot or a comparison of states, also in another cluster. */
 const TURNS = 5;
 
 type Figures = Record<"rate" | "medianMs" | "cpuMs", number>;
 
-interface Contender {
+interface Contender extends Deployment {
   readonly kind: Kind;
-  readonly nodes: readonly BenchProcess<LoadCalls>[];
-  /** Includes the nodes of etcd. */
-  readonly pids: readonly (number | undefined)[];
 }
 
 function workloads(topics: number, seconds: number): Record<string, Load> {
@@ -36,7 +32,7 @@ function workloads(topics: number, seconds: number): Record<string, Load> {
   };
 }
 
-/** @param kinds has etcd first, if at all */
+/** @param kinds has the peers first, because each kind is compared with those before it */
 export async function compareCalls(
   processes: Processes,
   kinds: readonly Kind[],
@@ -45,7 +41,7 @@ export async function compareCalls(
   report: Report,
 ): Promise<void> {
   const contenders: Contender[] = [];
-  for (const kind of kinds) contenders.push(await start(processes, kind));
+  for (const kind of kinds) contenders.push({ kind, ...(await deploy(processes, kind)) });
   for (const contender of contenders)
     await measure(contender, { operation: "writeBroker", range: BROKERS, callers: 4 });
 
@@ -58,25 +54,30 @@ export async function compareCalls(
       if (load.callers > 1) report(`${name}-rate`, rate, "1/s", params);
       report(`${name}-median`, medianMs, "ms", params);
       report(`${name}-cpu`, cpuMs, "ms", params);
-      for (const peer of ["etcd", "tables"] as const) {
+      for (const peer of ["etcd", "postgres", "tables"] as const) {
         const speedOfPeer = speeds.get(peer);
         if (speedOfPeer !== undefined) report(`${name}-times-${peer}`, speed / speedOfPeer, "x", params);
       }
       speeds.set(contender.kind, speed);
     }
   }
-  for (const { kind, pids } of contenders) {
-    const bytes = pids.reduce((sum: number, pid) => sum + memoryOf(pid).anonymousBytes, 0);
-    report("memory-of-a-member", bytes / NODES / 2 ** 20, "MiB", { kind, partitions });
+  for (const contender of contenders) {
+    const bytes = sumOverProcesses(contender, memoryOfTree);
+    report("memory-of-a-member", bytes / NODES / 2 ** 20, "MiB", { kind: contender.kind, partitions });
   }
 }
 
-async function start(processes: Processes, kind: Kind): Promise<Contender> {
-  const { nodes, etcd } =
-    kind === "etcd"
-      ? await processes.onEtcd()
-      : { nodes: await processes.embedded<LoadCalls>("runServiceNode", kind), etcd: undefined };
-  return { kind, nodes, pids: [...nodes.map(({ pid }) => pid), ...(etcd?.pids ?? [])] };
+async function deploy(processes: Processes, kind: Kind): Promise<Deployment> {
+  if (kind === "etcd") return processes.onEtcd();
+  if (kind === "postgres") return processes.onPostgres();
+  return { nodes: await processes.embedded<LoadCalls>("runServiceNode", kind), serverPids: [] };
+}
+
+function sumOverProcesses(
+  { nodes, serverPids }: Deployment,
+  usageOf: (pid: number | undefined) => number,
+): number {
+  return [...nodes.map(({ pid }) => pid), ...serverPids].reduce((sum: number, pid) => sum + usageOf(pid), 0);
 }
 
 /** Returns the medians of each contender's turns. A load that uses each argument once is divided among them. */
@@ -94,10 +95,10 @@ async function takeTurns(contenders: readonly Contender[], load: Load): Promise<
   });
 }
 
-async function measure({ nodes, pids }: Contender, load: Load): Promise<Figures> {
-  const cpuMs = (): number => pids.reduce((sum: number, pid) => sum + 1_000 * cpuSecondsOf(pid), 0);
+async function measure(contender: Contender, load: Load): Promise<Figures> {
+  const cpuMs = (): number => 1_000 * sumOverProcesses(contender, cpuSecondsOfTree);
   const [cpuBeforeMs, startedMs] = [cpuMs(), performance.now()];
-  const durations = (await Promise.all(nodes.map((node) => node.call("load", load)))).flat();
+  const durations = (await Promise.all(contender.nodes.map((node) => node.call("load", load)))).flat();
   return {
     rate: (1_000 * durations.length) / (performance.now() - startedMs),
     medianMs: median(durations),

@@ -1,7 +1,8 @@
-// The data and the operations of the placement center that the benchmark builds in four ways.
+// The data and the operations of the placement center that the benchmark builds in five ways.
 
 export type MachineKind = "memory" | "tables" | "database";
-export type Kind = MachineKind | "etcd";
+export type Peer = "etcd" | "postgres";
+export type Kind = MachineKind | Peer;
 
 export const BROKERS = 200;
 export const PARTITIONS_PER_TOPIC = 50;

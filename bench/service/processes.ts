@@ -1,5 +1,6 @@
 // Starts the processes of the benchmark, and removes them and their data afterwards.
 
+import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -8,8 +9,11 @@ import { BenchProcess, type CallMap, type ProcessSettings } from "../bench-proce
 import { Cluster } from "../etcd/cluster.js";
 import { type LoadCalls, NODES } from "./load.js";
 import type { MachineKind } from "./model.js";
+import { type PostgresSettings, SCHEMA } from "./postgres-child.js";
+import { PostgresCluster } from "./postgres-cluster.js";
 
 const HOST = "127.0.0.1";
+const STOP_SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
 export const PATIENT = { deadlineMs: 60_000 };
 
@@ -23,15 +27,28 @@ export interface NodeSettings extends ProcessSettings {
   };
 }
 
+/** The processes of the service, and those of the servers that it uses. */
+export interface Deployment {
+  readonly nodes: readonly BenchProcess<LoadCalls>[];
+  readonly serverPids: readonly (number | undefined)[];
+}
+
 export class Processes {
   readonly #cleanups: (() => Promise<void>)[] = [];
 
+  /** Cleans up when the work ends or fails. A signal ends this process only after that. */
   static async with(work: (processes: Processes) => Promise<void>): Promise<void> {
     const processes = new Processes();
+    const stop = new AbortController();
+    const onSignal = (signal: NodeJS.Signals): void => stop.abort(signal);
+    for (const signal of STOP_SIGNALS) process.on(signal, onSignal);
     try {
-      await work(processes);
+      await Promise.race([once(stop.signal, "abort"), work(processes)]);
     } finally {
-      for (const cleanup of processes.#cleanups.toReversed()) await cleanup();
+      // Interrupted work may still add a cleanup.
+      while (processes.#cleanups.length > 0) await processes.#cleanups.pop()?.();
+      for (const signal of STOP_SIGNALS) process.off(signal, onSignal);
+      if (stop.signal.aborted) process.kill(process.pid, stop.signal.reason);
     }
   }
 
@@ -53,12 +70,24 @@ export class Processes {
   }
 
   /** Starts a cluster of etcd, and a process of the service for each of its nodes. */
-  async onEtcd(): Promise<{ nodes: BenchProcess<LoadCalls>[]; etcd: Cluster }> {
+  async onEtcd(): Promise<Deployment> {
     const etcd = await Cluster.start("etcd", { size: NODES });
     this.#cleanups.push(() => etcd.close());
     await etcd.write();
     const settings = etcd.members.map(({ id, endpoint }) => ({ id, port: Number(endpoint.split(":")[1]) }));
-    return { nodes: await this.#start("runServiceOnEtcd", settings), etcd };
+    return { nodes: await this.#start("runServiceOnEtcd", settings), serverPids: etcd.pids };
+  }
+
+  /** Starts PostgreSQL, and the processes of the service, which all use its primary. */
+  async onPostgres(): Promise<Deployment> {
+    const postgres = new PostgresCluster();
+    this.#cleanups.push(() => postgres.close());
+    const login = await postgres.start(SCHEMA);
+    const settings = Array.from(
+      { length: NODES },
+      (_, at): PostgresSettings => ({ id: at + 1, port: login.port, login }),
+    );
+    return { nodes: await this.#start("runServiceOnPostgres", settings), serverPids: postgres.pids };
   }
 
   async #start<Calls extends CallMap>(
