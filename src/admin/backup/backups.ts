@@ -122,7 +122,7 @@ export async function saveBackup(
   const findSource = () =>
     "node" in source
       ? fromReplica(source, { ...plainOptions(options), signal })
-      : fromClient(source, options);
+      : snapshotSourceOf(source, options);
   const saved = await saveFile({ file, overwrite, format: storeFormat(), findSource, signal, onProgress });
   return withJson({ ...descriptionOf(saved), endpoint: saved.endpoint });
 }
@@ -238,7 +238,8 @@ async function fromReplica(
   };
 }
 
-async function fromClient(
+/** Selects the node that provides a snapshot. @throws BackupError, PlacementError */
+export async function snapshotSourceOf(
   client: BackupClient,
   options: SaveBackupOptions,
 ): Promise<SnapshotSource<StoreContents>> {

@@ -11,14 +11,18 @@ import {
   verifyClusterBackup,
 } from "../../admin/backup/cluster/cluster-backup.js";
 import type { ClusterBackupPlan } from "../../admin/backup/cluster/save-groups.js";
+import type { DatabaseContents } from "../../admin/backup/database-rows.js";
+import { surveyGroups } from "../../admin/backup/survey-backup.js";
 import { countOf } from "../../admin/diagnosis/finding.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { someOf } from "../../admin/diagnosis/group-view.js";
+import type { GroupId } from "../../raft/core/types.js";
 import type { ClientOptions } from "../arguments.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { announce, scopeOf } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
 import { clusterAccess, runBackupTask } from "./backup-task.js";
+import { databaseJson, databaseLines } from "./database-status.js";
 
 interface Format {
   readonly json?: boolean;
@@ -82,13 +86,18 @@ export async function saveCluster(
 
 export async function describeCluster(folder: string, { json }: Format, output: Output): Promise<void> {
   const backup = await runBackupTask(() => describeClusterBackup(folder));
+  const databases = await withProgress((progress) =>
+    surveyGroups(folder, [...backup.groups.keys()], progress),
+  );
   const lines = [
     `cluster   ${backup.clusterId}`,
     `saved     from ${backup.startedAt.toISOString()} to ${backup.completedAt.toISOString()}`,
     `holds     ${summary(backup)}`,
     `groups    ${someOf([...backup.groups.keys()])}`,
+    ...databaseLines([...databases.values()]),
   ];
-  for (const line of json === true ? [toJsonLine(backupJson(folder, backup))] : lines) output.line(line);
+  for (const line of json === true ? [toJsonLine(backupJson(folder, backup, databases))] : lines)
+    output.line(line);
 }
 
 export async function verifyCluster(folder: string, { json }: Format, output: Output): Promise<void> {
@@ -141,7 +150,17 @@ function summary({ groups }: ClusterBackup): string {
   return `${countOf(groups.size, "group")}, ${bytes} bytes`;
 }
 
-function backupJson(file: string, { clusterId, startedAt, completedAt, groups }: ClusterBackup): object {
-  const listed = [...groups].map(([id, { index, term, sizeBytes }]) => ({ id, index, term, sizeBytes }));
+function backupJson(
+  file: string,
+  { clusterId, startedAt, completedAt, groups }: ClusterBackup,
+  databases?: ReadonlyMap<GroupId, DatabaseContents>,
+): object {
+  const listed = [...groups].map(([id, { index, term, sizeBytes }]) => ({
+    id,
+    index,
+    term,
+    sizeBytes,
+    ...databaseJson(databases?.get(id)),
+  }));
   return { file, clusterId, startedAt, completedAt, groups: listed };
 }

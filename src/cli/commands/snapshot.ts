@@ -21,6 +21,7 @@ import {
 } from "../arguments.js";
 import { runBackupTask, showBytes } from "../backup/backup-task.js";
 import type * as ClusterCommands from "../backup/cluster-backup.js";
+import { databaseJson, databaseLines } from "../backup/database-status.js";
 import { etcdNotes, etcdRestoreAdvice, etcdStatusLines } from "../backup/etcd-snapshot.js";
 import { withClient } from "../client-session.js";
 import { callEachEndpoint } from "../each-endpoint.js";
@@ -126,18 +127,23 @@ async function saveOne(
 
 function statusCommand(output: Output): Command {
   return new Command("status")
-    .description("Show the description of a backup without checking its body (see verify).")
+    .description(
+      "Show the description of a backup. For a database, it reads the whole backup, and also shows its time, tables and numbers of " +
+        "rows. It does not check the body of any other backup (see verify).",
+    )
     .argument("<file>", FILE_ARGUMENT)
     .addOption(jsonOption())
     .action(async (file: string, options: FileOptions) => {
       if (isFolder(file)) return (await clusterCommands()).describeCluster(file, options, output);
-      const backup = await withBackups(({ describeBackup }, onProgress) =>
-        describeBackup(file, { onProgress }),
-      );
+      const { surveyBackup } = await import("../../admin/backup/survey-backup.js");
+      const { backup, database } = await runBackupTask((progress) => surveyBackup(file, showBytes(progress)));
       const lines =
         options.json === true
-          ? [toJsonLine({ file, ...describe(backup) })]
-          : (etcdStatusLines(backup) ?? statusLines(backup));
+          ? [toJsonLine({ file, ...describe(backup), ...databaseJson(database) })]
+          : (etcdStatusLines(backup) ?? [
+              ...statusLines(backup),
+              ...databaseLines(database ? [database] : []),
+            ]);
       for (const line of lines) output.line(line);
     });
 }

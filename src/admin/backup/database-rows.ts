@@ -1,0 +1,76 @@
+// Reads the rows of a database from a snapshot, in constant memory and without the application's code.
+
+import { hasFeature, isSupportedFormat } from "../../machine/formats.js";
+import { Ledger } from "../../machine/ledger/ledger.js";
+import { RecordKind, type StateRecord } from "../../machine/state/records.js";
+import { parseProgram } from "../../machine/state/required-program.js";
+import { readRecords, startsAsRecords } from "../../machine/state/snapshot-body.js";
+
+export interface DatabaseContents {
+  /** The time of the latest command. Undefined if there has been none. */
+  readonly time: Date | undefined;
+  /** The number of rows in each table. A table without rows leaves no trace in a snapshot. */
+  readonly tables: ReadonlyMap<string, number>;
+}
+
+/** The snapshot may be intact, but holds no database that this version can read. The message continues a sentence about it. */
+export class NoDatabase extends Error {
+  override readonly name = "NoDatabase";
+
+  constructor(message = "holds no database: only a state of defineDatabase has rows to export") {
+    super(message);
+  }
+}
+
+/** One pass over the body of a snapshot. */
+export class DatabaseScan {
+  readonly #tables = new Map<string, number>();
+  readonly #header: StateRecord[] = [];
+
+  /** It is complete once `rows` has ended. */
+  get contents(): DatabaseContents {
+    const ledger = new Ledger(false);
+    ledger.load(this.#header);
+    return { time: ledger.nowMs === 0 ? undefined : new Date(ledger.nowMs), tables: this.#tables };
+  }
+
+  /**
+   * Yields the records of one table in key order. It reads the whole body, because only then is the checksum known.
+   * @throws NoDatabase
+   */
+  async *rows(body: AsyncIterable<Uint8Array>, table?: string): AsyncGenerator<StateRecord[]> {
+    let isFirst = true;
+    for await (const records of readRecords(requireRecords(body))) {
+      const rows: StateRecord[] = [];
+      for (const record of records) {
+        if (isFirst) requireDatabase(record);
+        isFirst = false;
+        const [key] = record;
+        if (key === RecordKind.header) this.#header.push(record);
+        if (key[0] !== RecordKind.table) continue;
+        const name = key.slice(RecordKind.table.length, key.indexOf("\0"));
+        this.#tables.set(name, (this.#tables.get(name) ?? 0) + 1);
+        if (name === table) rows.push(record);
+      }
+      yield rows;
+    }
+  }
+}
+
+async function* requireRecords(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  let hasBegun = false;
+  for await (const chunk of body) {
+    if (!hasBegun && !startsAsRecords(chunk)) break;
+    hasBegun = true;
+    yield chunk;
+  }
+  if (!hasBegun) throw new NoDatabase();
+}
+
+/** The first record of a database's snapshot names its format. */
+function requireDatabase([key, text]: StateRecord): void {
+  const format = key === RecordKind.program ? parseProgram(text)?.format : undefined;
+  if (format === undefined || !hasFeature(format, "database")) throw new NoDatabase();
+  if (!isSupportedFormat(format))
+    throw new NoDatabase(`has format ${format} of typed machines: use a newer version of this command`);
+}
