@@ -1,6 +1,7 @@
 // Runs a command with a client, and turns each failure into a message and an exit status.
 
-import { PlacementClient } from "../client/client.js";
+import { ClientChannel } from "../client/channel.js";
+import { PlacementClient, type PlacementClientOptions } from "../client/client.js";
 import { authorizationHeader } from "../client/client-dialer.js";
 import { PlacementConfigInvalid } from "../client/endpoints.js";
 import { PlacementError } from "../client/error.js";
@@ -19,13 +20,28 @@ export async function withClient<Result>(
   options: ClientOptions,
   work: (client: PlacementClient) => Promise<Result>,
 ): Promise<Result> {
-  const client = openClient(options);
+  const client = open(PlacementClient, options);
   try {
     return await work(client);
   } catch (error) {
     throw describeFailure(error, options);
   } finally {
     await client.close();
+  }
+}
+
+/** Like `withClient`, for the services that a `PlacementClient` has no methods for. */
+export async function withChannel<Result>(
+  options: ClientOptions,
+  work: (channel: ClientChannel) => Promise<Result>,
+): Promise<Result> {
+  const channel = open(ClientChannel, options);
+  try {
+    return await work(channel);
+  } catch (error) {
+    throw describeFailure(error, options);
+  } finally {
+    await channel.nodes.close();
   }
 }
 
@@ -57,11 +73,14 @@ export async function withDialer<Result>(
 }
 
 /** @throws CommandError if the TLS files cannot be used */
-function openClient(options: ClientOptions): PlacementClient {
+function open<Client>(
+  Client: new (options: PlacementClientOptions) => Client,
+  options: ClientOptions,
+): Client {
   const { endpoints, deadlineMs, group } = options;
   try {
     const tls = readAgain(() => readClientTls(options));
-    return new PlacementClient({
+    return new Client({
       endpoints,
       deadlineMs,
       group,
@@ -126,8 +145,15 @@ export function toCommandError(error: unknown): unknown {
   if (reason === "invalidArgument") return new CommandError(ExitStatus.usage, message, reason);
   if (reason === "unimplemented" && STORE_SERVICES.test(message)) {
     const problem = `${error.endpoint} does not serve the built-in key-value store, or is too old for this command`;
-    const advice = "name nodes that run `placement-center start` with --endpoints";
+    const advice =
+      "name nodes that run `placement-center start` with --endpoints. For the rows of a database, use " +
+      "`placement-center table get`, `table scan`, `table put` or `table delete`";
     return new CommandError(ExitStatus.failed, `${problem}: ${advice}`, reason);
+  }
+  if (reason === "unimplemented" && message.includes("TableService/")) {
+    const problem = `${error.endpoint} serves no tables, because it runs no database, or raft-node 0.4.0 or earlier`;
+    const advice = "upgrade it, or name an upgraded node of the database with --endpoints";
+    if (outcome === "notApplied") return new CommandError(ExitStatus.failed, `${problem}: ${advice}`, reason);
   }
   if (reason === "leaseNotFound") return new CommandError(ExitStatus.notFound, message, reason);
   if (outcome === "unknown") {

@@ -27,6 +27,7 @@ import { snapshotCommand } from "./commands/snapshot.js";
 import { rejectEtcdFlags, startCommand } from "./commands/start.js";
 import { stateCommand } from "./commands/state.js";
 import { statusCommand } from "./commands/status.js";
+import { tableCommand } from "./commands/table.js";
 import { tokenCommand } from "./commands/token.js";
 import { txnCommand } from "./commands/txn.js";
 import { watchCommand } from "./commands/watch.js";
@@ -90,6 +91,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
   program.addCommand(watchCommand(output, end));
   program.addCommand(leaseCommand(output, end));
   program.addCommand(lockCommand(output, end));
+  program.addCommand(tableCommand(output, end));
   program.commandsGroup("Operate:");
   program.addCommand(statusCommand(output));
   program.addCommand(memberCommand(output));

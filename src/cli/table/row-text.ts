@@ -1,0 +1,50 @@
+// The keys and rows of a table on a command line and in the output.
+
+import { keyText, parseKey } from "../../machine/inspection/key-text.js";
+import { encodeKey } from "../../machine/tables/table-keys.js";
+import { parseJsonText, requireExactNumbers } from "../../machine/values/json-text.js";
+import { messageOf } from "../../util/thrown.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
+
+export const KEY_HELP = `a string, or JSON: 12 is a number, 12n a bigint, '"12"' a string, '["eu",7]' a tuple`;
+
+const STARTS_AS_JSON = /^\s*["[{]/;
+
+/** Returns one row as a line of JSON. Both arguments are JSON texts, each with tags and references of its own. */
+export function rowLine(key: string, value: string): string {
+  return `{"key":${key},"value":${value}}`;
+}
+
+/** Returns the JSON text of a key as people type it. */
+export function shownKey(key: string): string {
+  return keyText(parseJsonText(key));
+}
+
+/** @throws CommandError if the argument is not a key */
+export function parseKeyArgument(text: string): unknown {
+  const value = parseKeyNotation(text);
+  const key = typeof value === "boolean" || value === null ? text : value;
+  asUsage(`the key ${text} is invalid`, () => encodeKey(key));
+  return key;
+}
+
+/** Reads a key, or the values of an index. @throws CommandError */
+export function parseKeyNotation(text: string): unknown {
+  const value = text === "" ? text : parseKey(text);
+  if (typeof value !== "string") asUsage(`the key ${text} is invalid`, () => requireExactNumbers(text));
+  // A shell removes the quotes of `["eu",7]`, and the rest must not be taken for a string.
+  if (value !== text || !STARTS_AS_JSON.test(text)) return value;
+  throw new CommandError(
+    ExitStatus.usage,
+    `the key ${text} is not valid JSON: quote it for the shell, as in '["eu",7]', or as '${JSON.stringify(text)}' if it is a string`,
+  );
+}
+
+/** Turns the error of a parser into a usage error. */
+export function asUsage<Result>(problem: string, parse: () => Result): Result {
+  try {
+    return parse();
+  } catch (error) {
+    throw new CommandError(ExitStatus.usage, `${problem}: ${messageOf(error)}`);
+  }
+}

@@ -1,0 +1,115 @@
+// `placement-center table put` and `delete`.
+
+import { isUtf8 } from "node:buffer";
+import type { WriteRowsResponse } from "../../gen/service_pb.js";
+import { keyText } from "../../machine/inspection/key-text.js";
+import { parseJsonText, toJsonText } from "../../machine/values/json-text.js";
+import type { ClientOptions } from "../arguments.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
+import type { Output } from "../output.js";
+import { readValue } from "../read-value.js";
+import { keyAdvice } from "./key-advice.js";
+import { asUsage, parseKeyArgument } from "./row-text.js";
+import { withTables } from "./table-client.js";
+
+export interface DeleteOptions extends ClientOptions {
+  readonly ifValue?: string;
+  readonly ifValueFile?: string;
+}
+
+export interface PutOptions extends DeleteOptions {
+  readonly file?: string;
+  readonly ifAbsent?: boolean;
+}
+
+/** What became of a row. */
+type Result = "created" | "replaced" | "deleted" | "unchanged" | "absent" | "refused";
+
+const CHANGES = ["created", "replaced", "deleted"] as const;
+const NOT_AS_READ = "the row has another value, or does not exist: read it again";
+
+export async function putRow(
+  [table, keyArgument, text]: readonly [table: string, key: string, value: string | undefined],
+  options: PutOptions,
+  output: Output,
+): Promise<ExitStatus> {
+  const key = parseKeyArgument(keyArgument);
+  const change = { case: "value", value: jsonIn("the value", await readValue(text, options.file)) } as const;
+  const row = { key: toJsonText(key), change, ...(await conditionOf(options)) };
+  const replace = options.ifAbsent !== true;
+  return withTables(options, async (tables) => {
+    // Afterwards, the new key may be the first one.
+    const advice = options.json ? undefined : await keyAdvice(tables, table, key);
+    const response = await tables.write(table, [row], { replace });
+    const result = resultOf(response, replace ? "unchanged" : "refused");
+    const refusal = replace ? NOT_AS_READ : "the row exists";
+    return report({ table, key, result, index: response.index, refusal, advice }, options, output);
+  });
+}
+
+export async function deleteRow(
+  table: string,
+  keyArgument: string,
+  options: DeleteOptions,
+  output: Output,
+): Promise<ExitStatus> {
+  const key = parseKeyArgument(keyArgument);
+  const change = { case: "delete", value: true } as const;
+  const row = { key: toJsonText(key), change, ...(await conditionOf(options)) };
+  return withTables(options, async (tables) => {
+    const advice = options.json ? undefined : await keyAdvice(tables, table, key);
+    const response = await tables.write(table, [row], { replace: false });
+    const result = resultOf(response, "absent");
+    return report(
+      { table, key, result, index: response.index, refusal: NOT_AS_READ, advice },
+      options,
+      output,
+    );
+  });
+}
+
+function resultOf(response: WriteRowsResponse, withoutChange: Result): Result {
+  if (response.conflict !== undefined) return "refused";
+  return CHANGES.find((change) => response[change] > 0) ?? withoutChange;
+}
+
+interface Report {
+  readonly table: string;
+  readonly key: unknown;
+  readonly result: Result;
+  readonly index: bigint;
+  readonly refusal: string;
+  readonly advice: string | undefined;
+}
+
+function report(
+  { table, key, result, index, refusal, advice }: Report,
+  { json }: ClientOptions,
+  output: Output,
+): ExitStatus {
+  const row = `${table} ${keyText(key)}`;
+  const isChange = CHANGES.some((change) => change === result);
+  if (json)
+    output.line(`{"key":${toJsonText(key)},"result":"${result}"${isChange ? `,"index":"${index}"` : ""}}`);
+  else if (result === "refused") output.note(`${row}: not changed: ${refusal}`);
+  else if (result === "absent") output.note(`${row}: no such row`);
+  else output.line(isChange ? `${row}: ${result} at index ${index}` : `${row}: unchanged`);
+  if (advice !== undefined && (result === "created" || result === "absent" || result === "refused"))
+    output.note(`warning: ${advice}`);
+  if (result === "refused") return ExitStatus.refused;
+  return result === "absent" ? ExitStatus.notFound : ExitStatus.ok;
+}
+
+async function conditionOf({ ifValue, ifValueFile }: DeleteOptions): Promise<{ readonly ifValue?: string }> {
+  if (ifValue === undefined && ifValueFile === undefined) return {};
+  return { ifValue: jsonIn("the expected value", await readValue(ifValue, ifValueFile, "--if-value-file")) };
+}
+
+function jsonIn(name: string, bytes: Uint8Array): string {
+  if (!isUtf8(bytes))
+    throw new CommandError(ExitStatus.usage, `${name} is not UTF-8: save it in that encoding`);
+  // The decoder drops a byte order mark.
+  const json = new TextDecoder().decode(bytes);
+  asUsage(`${name} must be JSON, such as '{"name":"Ada"}' or '"Ada"'`, () => parseJsonText(json));
+  return json;
+}
