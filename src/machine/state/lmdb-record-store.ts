@@ -8,9 +8,9 @@ import type { StateOwner } from "../../raft/runtime/ports.js";
 import { canReplaceOpenFiles, copyAndSwap, removeCopies } from "../../raft/storage/lmdb/copy-and-swap.js";
 import { verifyLmdbFile } from "../../raft/storage/lmdb/lmdb-verify.js";
 import { freeSpaceIn } from "../../raft/storage/space-guard.js";
-import { CHECKSUM_BYTES, rowChecksum, verifiedBody } from "../../raft/storage/state/row-checksum.js";
+import { CHECKSUM_BYTES, rowChecksum, verifiedLength } from "../../raft/storage/state/row-checksum.js";
 import { type Pin, StateEnvironment } from "../../raft/storage/state/state-environment.js";
-import { scanRows } from "../../raft/storage/state/state-table.js";
+import { BORROWING_ENCODER, scanRows } from "../../raft/storage/state/state-table.js";
 import { inconsistentRecord, StorageFault } from "../../raft/storage/storage-fault.js";
 import { isMissing, makeFolderDurable, requireSpaceFor } from "../../raft/storage/storage-files.js";
 import { type Bounds, binaryString, type RowKey } from "../../util/rows.js";
@@ -27,11 +27,10 @@ const FILE_FORMAT = 1;
 const ABOUT_KEY = "about";
 
 const MIB = 1024 * 1024;
-const INITIAL_MAP_BYTES = 64 * MIB;
+const LMDB_OPTIONS = { mapSize: 64 * MIB, encoder: BORROWING_ENCODER };
 const REBUILD_BATCH_BYTES = MIB;
 /** A rebuild must leave this much disk space for the log. */
 const FREE_SPACE_MARGIN_BYTES = 64 * MIB;
-const UTF8 = new TextDecoder("utf-8", { ignoreBOM: true });
 
 interface About {
   readonly format: number;
@@ -54,7 +53,7 @@ export class LmdbRecordStore implements RecordStore {
 
   private constructor(path: string) {
     this.#path = path;
-    this.#lmdb = new StateEnvironment(path, { mapSize: INITIAL_MAP_BYTES });
+    this.#lmdb = new StateEnvironment(path, LMDB_OPTIONS);
   }
 
   /** Opens the store in a folder, or creates an empty one. @throws StorageFault */
@@ -102,7 +101,7 @@ export class LmdbRecordStore implements RecordStore {
     const standIn = join(dirname(this.#path), `${INCOMING_PREFIX}-${randomUUID()}`);
     await copyFile(this.#path, standIn);
     const original = this.#lmdb;
-    this.#lmdb = new StateEnvironment(standIn, { mapSize: INITIAL_MAP_BYTES });
+    this.#lmdb = new StateEnvironment(standIn, LMDB_OPTIONS);
     this.#standIn = standIn;
     this.#fault = new StorageFault("closed", {
       file: this.#path,
@@ -208,7 +207,7 @@ export async function verifyMachineFile(
   let about: About | undefined;
   const visit = (key: Buffer, stored: Buffer): void => {
     if (about === undefined) about = readAbout(path, key, stored);
-    else verifiedBody(path, key, stored, "after");
+    else verifiedLength(path, key, stored);
   };
   await verifyLmdbFile(path, visit, new Map());
   if (about === undefined) throw missingAbout(path);
@@ -238,10 +237,12 @@ function* readPinned(path: string, pin: Pin, start: string): Generator<StateReco
 function seal(key: string, text: string): Buffer {
   const stored = Buffer.allocUnsafe(Buffer.byteLength(text) + CHECKSUM_BYTES);
   const checksumAt = stored.write(text);
-  stored.writeUInt32BE(rowChecksum(key, stored.subarray(0, checksumAt)), checksumAt);
+  stored.writeUInt32BE(rowChecksum(key, stored, checksumAt), checksumAt);
   return stored;
 }
 
 function unseal(path: string, key: RowKey, stored: Uint8Array): string {
-  return UTF8.decode(verifiedBody(path, key, stored, "after"));
+  const length = verifiedLength(path, key, stored);
+  const bytes = Buffer.isBuffer(stored) ? stored : Buffer.from(stored.buffer, stored.byteOffset, length);
+  return bytes.toString("utf8", 0, length);
 }

@@ -1,8 +1,11 @@
 // The native CRC-32 matches the table-based one, including for empty chunks.
 
+import fc from "fast-check";
 import { expect, test } from "vitest";
+import { rowChecksum } from "../../../src/raft/storage/state/row-checksum.js";
 import { crc32 } from "../../../src/util/checksum.js";
 import { crc32ByTable } from "../../../src/util/crc32.js";
+import { propertyRuns } from "../../support/property.js";
 
 test("an empty chunk leaves the checksum unchanged, however it was created", () => {
   const before = crc32(Buffer.from("a body"));
@@ -18,4 +21,16 @@ test("both implementations compute the standard CRC-32, whole or incrementally",
       0xcbf43926, 0xcbf43926,
     ]);
   }
+});
+
+test("a row of any length has the standard CRC-32 of its key and body", () => {
+  const bytes = (maxLength: number) => fc.uint8Array({ maxLength }).map((array) => Buffer.from(array));
+  fc.assert(
+    fc.property(bytes(30), bytes(400), bytes(5), (key, body, rest) => {
+      const expected = crc32(Buffer.concat([key, body]));
+      expect(rowChecksum(key, body)).toBe(expected);
+      expect(rowChecksum(key.toString("latin1"), Buffer.concat([body, rest]), body.length)).toBe(expected);
+    }),
+    propertyRuns(300),
+  );
 });

@@ -24,6 +24,13 @@ export interface Pin {
   release(): void;
 }
 
+interface EnvironmentOptions {
+  readonly mapSize: number;
+  readonly maxDbs?: number;
+  /** Replaces the encoder of the root table. */
+  readonly encoder?: typeof TABLE_OPTIONS.encoder;
+}
+
 export class StateEnvironment {
   readonly root: RootDatabase<Uint8Array, RowKey>;
   /** Pins read through this descriptor, because a rebuild gives the name to another file. */
@@ -37,7 +44,7 @@ export class StateEnvironment {
   #hasFailed = false;
   #closing: Promise<void> | undefined;
 
-  constructor(path: string, options: { readonly mapSize: number; readonly maxDbs?: number }) {
+  constructor(path: string, options: EnvironmentOptions) {
     // `keyEncoding` would take precedence over the key encoder.
     const { keyEncoding: _, ...common } = environmentOptions(path);
     this.root = open({ ...common, ...TABLE_OPTIONS, ...options, pageSize: PAGE_BYTES });

@@ -31,6 +31,12 @@ export const TABLE_OPTIONS = {
   },
 } as const;
 
+/** Passes on lmdb's own buffer, which saves a view for each row. Only its first `length` bytes belong to the row. */
+export const BORROWING_ENCODER = {
+  encode: TABLE_OPTIONS.encoder.encode,
+  decode: (row: Uint8Array): Uint8Array => row,
+} as const;
+
 /** Returns fewer than `limit` rows if they are large. @param decode must copy the bytes that it keeps */
 export function scanRows<V>(
   table: StateTable | undefined,

@@ -64,5 +64,5 @@ export function bodyOf(stored: Uint8Array): Uint8Array {
 
 /** Verifies a record from `file`, and returns a view of its body. @throws StorageFault `checksum` */
 export function decodeRecord(file: string, key: RowKey, stored: Uint8Array): Uint8Array {
-  return verifiedBody(file, key, stored, "before");
+  return verifiedBody(file, key, stored);
 }
