@@ -4,12 +4,16 @@
 import type { LogIndex } from "../../raft/core/types.js";
 import { type CommandEntry, decodeEntry } from "../ledger/entry-format.js";
 import type { RecordChange } from "../state/record-store.js";
+import { RecordKind } from "../state/records.js";
 
 const WRITES = 0xc6;
 const HEADER_BYTES = 9;
 const LENGTH_BYTES = 4;
 /** It stands for the length of a deleted record's value. */
 const DELETED = 0xffff_ffff;
+/** The command, the two IDs and the outcome. */
+const FIELDS_BEFORE_CHANGES = 4;
+const ROW = RecordKind.table.charCodeAt(0);
 
 export interface WritesEntry<Command = CommandEntry> {
   /** The `context.index` of the handler. The entry has no effect at any other index. */
@@ -82,4 +86,24 @@ export function decodeWrites(data: Uint8Array): WritesEntry | undefined {
   while (at < bytes.length) changes.push([read("latin1") ?? "", read("utf8")]);
   if (command?.kind !== "command" || at > bytes.length) return undefined;
   return { index: bytes.readBigUInt64BE(1), id, base, command, outcome, changes };
+}
+
+/** Removes all changes but those of rows from a valid entry, in place. Returns where the entry ends then. */
+export function keepOnlyRows(bytes: Buffer, start: number, end: number): number {
+  const after = (field: number): number => {
+    const length = bytes.readUInt32BE(field);
+    return field + LENGTH_BYTES + (length === DELETED ? 0 : length);
+  };
+  let at = start + HEADER_BYTES;
+  for (let field = 0; field < FIELDS_BEFORE_CHANGES; field += 1) at = after(at);
+  let kept = at;
+  while (at < end) {
+    const next = after(after(at));
+    if (bytes[at + LENGTH_BYTES] === ROW) {
+      if (kept < at) bytes.copyWithin(kept, at, next);
+      kept += next - at;
+    }
+    at = next;
+  }
+  return kept;
 }

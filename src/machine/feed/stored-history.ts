@@ -2,6 +2,7 @@
 
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Work } from "../../util/work.js";
+import { keepOnlyRows, startsAsWrites } from "../database/writes-entry.js";
 import { RecordKind, type StateRecord } from "../state/records.js";
 import type { AppliedCommand, ChangeHistory } from "./change-history.js";
 
@@ -108,19 +109,23 @@ function keyOf(lastIndex: LogIndex): string {
   return RecordKind.changes + lastIndex.toString(16).padStart(16, "0");
 }
 
-function encodeChanges(changes: readonly AppliedCommand[], size: number): string {
-  const bytes = Buffer.allocUnsafe(size);
+/** No feed shows the records of a database's indexes, so they are left out. */
+function encodeChanges(changes: readonly AppliedCommand[], maxSize: number): string {
+  const bytes = Buffer.allocUnsafe(maxSize);
   let at = 0;
   for (const { index, now, data, outcome } of changes) {
+    const dataAt = at + HEADER_BYTES;
+    bytes.set(data, dataAt);
+    const dataEnd = dataAt + data.length;
+    const outcomeAt = startsAsWrites(data) ? keepOnlyRows(bytes, dataAt, dataEnd) : dataEnd;
+    bytes.set(outcome, outcomeAt);
     bytes.writeBigUInt64BE(index, at);
     bytes.writeDoubleBE(now, at + NOW_AT);
-    bytes.writeUInt32BE(data.length, at + DATA_LENGTH_AT);
+    bytes.writeUInt32BE(outcomeAt - dataAt, at + DATA_LENGTH_AT);
     bytes.writeUInt32BE(outcome.length, at + OUTCOME_LENGTH_AT);
-    bytes.set(data, at + HEADER_BYTES);
-    bytes.set(outcome, at + HEADER_BYTES + data.length);
-    at += HEADER_BYTES + data.length + outcome.length;
+    at = outcomeAt + outcome.length;
   }
-  return bytes.toString("base64");
+  return bytes.toString("base64", 0, at);
 }
 
 function* decodeChanges(text: string): Generator<AppliedCommand> {
