@@ -5,7 +5,7 @@ import type { Bounds } from "../../util/rows.js";
 import { shown } from "../../util/shown.js";
 import type { StateRecord } from "../state/records.js";
 import { type CheckedPage, readStrictRangeOptions } from "../tables/range-options.js";
-import { AFTER_PREFIX, type RecordAccess, RecordTable, tablePrefix } from "../tables/table.js";
+import { AFTER_PREFIX, pageFor, type RecordAccess, RecordTable, tablePrefix } from "../tables/table.js";
 import type { IndexFields } from "../tables/table-definition.js";
 import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../tables/table-keys.js";
 import type { EncodeOptions } from "../values/plain-data.js";
@@ -62,7 +62,7 @@ class IndexedTable extends RecordTable {
     });
     const prefix = tablePrefix(this.name);
     return this.decodeRows(
-      this.#records.range({ start: prefix + start, end: prefix + end, reverse }),
+      this.#records.range({ start: prefix + start, end: prefix + end, reverse }, pageFor(range.limit)),
       range.limit,
     );
   }
@@ -95,7 +95,7 @@ class IndexedTable extends RecordTable {
       row: (row) => this.#positionInIndex(index, row),
     });
     const log = this.#records instanceof Transaction ? this.#records : undefined;
-    const rows = rowsInIndex(this.#records, index, positions, log);
+    const rows = rowsInIndex(this.#records, index, positions, log, pageFor(range.limit));
     return this.decodeRows(
       log === undefined ? rows : this.#noticingMoves(rows, name, index, log),
       range.limit,

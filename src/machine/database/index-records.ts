@@ -72,12 +72,14 @@ export function outOfRangeField({ fields }: Index, row: unknown): string | undef
 /**
  * Yields the records of the table's rows whose positions are within the bounds. The table may change meanwhile.
  * @param log has the writes of the handler that iterates
+ * @param pageRecords see `RecordAccess.range`
  */
 export function* rowsInIndex(
   records: Records,
   index: Index,
   positions: Bounds & { readonly end: string },
   log: WriteLog | undefined,
+  pageRecords?: number,
 ): Generator<StateRecord> {
   const prefix = indexPrefix(index);
   const { reverse } = positions;
@@ -86,7 +88,7 @@ export function* rowsInIndex(
   if (positions.end.length > MAX_POSITION_BYTES) end += AFTER_PREFIX;
   for (;;) {
     let run: string | undefined;
-    for (const record of records.range({ start, end, reverse })) {
+    for (const record of records.range({ start, end, reverse }, pageRecords)) {
       if (record[0].length > prefix.length + MAX_POSITION_BYTES) {
         run = record[0].slice(0, prefix.length + MAX_POSITION_BYTES);
         break;

@@ -1,5 +1,6 @@
 // Collects the writes of one entry on the leader, and keeps the indexes up to date with them.
 
+import { types } from "node:util";
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
 import { keyText } from "../inspection/key-text.js";
@@ -9,6 +10,7 @@ import { RecordKind, type StateRecord } from "../state/records.js";
 import { type RecordAccess, tablePrefix } from "../tables/table.js";
 import { decodeKey } from "../tables/table-keys.js";
 import { Budget } from "../values/budget.js";
+import { isObject } from "../values/object-kinds.js";
 import { decodeValue } from "../values/plain-data.js";
 import { type Catalog, CatalogReader, isAheadOfUpkeep, type StoredIndex } from "./catalog.js";
 import { indexRecordOf, outOfRangeField } from "./index-records.js";
@@ -119,14 +121,14 @@ export class Transaction implements RecordAccess {
   }
 
   /** Changes a row and its index records. The catalog decides which indexes exist, whatever this release declares. */
-  set(key: string, value: string | undefined, before: string | undefined): void {
+  set(key: string, value: string | undefined, before: string | undefined, row: unknown): void {
     this.#unfinishedWrites += 1;
     this.write(key, value, before);
     if (before === undefined && isAheadOfUpkeep(this.catalog, key)) this.insertedAhead += 1;
     let rows: readonly [old: unknown, current: unknown] | undefined;
     for (const index of this.catalog.indexes) {
       if (index.state === "removing" || !key.startsWith(tablePrefix(index.table))) continue;
-      rows ??= [decodeValue(before ?? ""), decodeValue(value ?? "")];
+      rows ??= [decodeValue(before ?? ""), this.#readsAsStored(row) ? row : decodeValue(value ?? "")];
       const [old, current] = [indexRecordOf(index, key, rows[0]), this.newIndexRecord(index, key, rows[1])];
       if (old?.[0] === current?.[0]) continue;
       if (old !== undefined) this.write(old[0], undefined, this.get(old[0]));
@@ -154,6 +156,12 @@ export class Transaction implements RecordAccess {
     this.#recent = undefined;
     this.#writes.push({ key, value, before });
     records.set(key, value);
+  }
+
+  /** Under a budget, `put` has refused getters and hidden fields. Only a proxy or a prototype could then show other fields. */
+  #readsAsStored(row: unknown): boolean {
+    if (!this.#budget.isLimited || !isObject(row) || types.isProxy(row)) return false;
+    return Object.getPrototypeOf(row) === Object.prototype;
   }
 
   get #records(): BufferedRecords<RecordSource> {

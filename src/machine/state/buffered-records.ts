@@ -8,7 +8,8 @@ import { EmptySpans } from "./empty-spans.js";
 import type { RecordStore } from "./record-store.js";
 import type { StateRecord } from "./records.js";
 
-const FIRST_PAGE_RECORDS = 4;
+const FIRST_PAGE_RECORDS = 8;
+const PAGE_GROWTH = 8;
 const MAX_PAGE_RECORDS = 256;
 /** Fewer deleted records are passed faster than they are remembered. */
 const MIN_SPAN_RECORDS = 4;
@@ -83,7 +84,7 @@ export class BufferedRecords<Store extends RecordSource = RecordStore> {
         pageVersion = this.#storeVersion;
         page = this.#store.scan(rest, pageRecords).reverse();
         if (page.length === 0) page = undefined;
-        pageRecords = fixedPageRecords ?? Math.min(4 * pageRecords, MAX_PAGE_RECORDS);
+        pageRecords = fixedPageRecords ?? Math.min(PAGE_GROWTH * pageRecords, MAX_PAGE_RECORDS);
       }
       const stored = page?.at(-1);
       const buffered = this.#buffers.overlay(NO_ROWS, rest, 1, (row) => row.encoded).rows[0];

@@ -245,7 +245,7 @@ export class DurableBackend implements StateBackend<unknown> {
       budget: () => this.#budget,
       get: (key) => this.#get(key),
       set: (key, value, before) => this.#set(key, value, before),
-      range: (bounds) => this.#range(bounds),
+      range: (bounds, pageRecords) => this.#range(bounds, pageRecords),
     };
     this.state = this.tablesAt(this.ledger.version, access);
   }

@@ -20,7 +20,7 @@ const ESCAPE = "\x01";
 const BIGINT_OFFSET = 2n ** 64n;
 const BIGINT_BYTES = 9;
 const NUMBER_BYTES = 8;
-const SIGN_BIT = 0x80;
+const SIGN_BIT = 1 << 31;
 const PRINTABLE_ASCII = /^[ -~]*$/;
 
 const scratch = Buffer.alloc(BIGINT_BYTES);
@@ -55,7 +55,11 @@ export function encodePrefixBound(prefix: unknown): string {
 }
 
 function encodeAnyLength(key: unknown): string {
-  return Array.isArray(key) ? TUPLE + key.map(encodePart).join("") : encodePart(key);
+  if (!Array.isArray(key)) return encodePart(key);
+  let encoded = TUPLE;
+  // Commands in the log may have used an array with gaps, which are skipped.
+  for (let at = 0; at < key.length; at += 1) if (at in key) encoded += encodePart(key[at]);
+  return encoded;
 }
 
 export function isKeyPart(part: unknown): part is KeyPart {
@@ -90,7 +94,7 @@ export function encodePart(part: unknown): string {
       `a key must be a valid Unicode string, a number, a bigint of up to 64 bits, or an array of those, but contains ${String(part)}`,
     );
   }
-  if (typeof part === "number") return NUMBER + encodeNumber(part);
+  if (typeof part === "number") return encodeNumber(part);
   if (typeof part === "bigint") {
     scratch.writeUInt8(part < 0n ? 0 : 1);
     scratch.writeBigUInt64BE(BigInt.asUintN(64, part), 1);
@@ -114,20 +118,34 @@ function decodePart(kind: string | undefined, bytes: string): KeyPart {
 }
 
 /** Flipping the sign bit, or all bits of a negative number, makes the bytes sort numerically. */
-function flippedBits(isNegative: boolean, position: number): number {
-  return isNegative ? 0xff : position === 0 ? SIGN_BIT : 0;
-}
-
 function encodeNumber(value: number): string {
   // Adding 0 turns -0 into 0.
   scratchView.setFloat64(0, value + 0);
-  const byte = (at: number): number => scratchView.getUint8(at) ^ flippedBits(value < 0, at);
-  return String.fromCharCode(byte(0), byte(1), byte(2), byte(3), byte(4), byte(5), byte(6), byte(7));
+  const high = scratchView.getInt32(0) ^ (value < 0 ? ~0 : SIGN_BIT);
+  const low = scratchView.getInt32(4) ^ (value < 0 ? ~0 : 0);
+  // biome-ignore format: one line for each word
+  return String.fromCharCode(
+    NUMBER.charCodeAt(0),
+    high >>> 24, (high >>> 16) & 0xff, (high >>> 8) & 0xff, high & 0xff,
+    low >>> 24, (low >>> 16) & 0xff, (low >>> 8) & 0xff, low & 0xff,
+  );
 }
 
 function decodeNumber(encoded: string, start: number): number {
-  const isNegative = encoded.charCodeAt(start) < SIGN_BIT;
-  for (let at = 0; at < NUMBER_BYTES; at += 1)
-    scratchView.setUint8(at, encoded.charCodeAt(start + at) ^ flippedBits(isNegative, at));
-  return scratchView.getFloat64(0);
+  const high = wordAt(encoded, start);
+  const isNegative = (high & SIGN_BIT) === 0;
+  scratchView.setInt32(0, high ^ (isNegative ? ~0 : SIGN_BIT));
+  scratchView.setInt32(4, wordAt(encoded, start + 4) ^ (isNegative ? ~0 : 0));
+  const value = scratchView.getFloat64(0);
+  // V8 allocates no memory for a number that it knows to be a small integer.
+  return (value | 0) === value ? value | 0 : value;
+}
+
+function wordAt(bytes: string, at: number): number {
+  return (
+    (bytes.charCodeAt(at) << 24) |
+    (bytes.charCodeAt(at + 1) << 16) |
+    (bytes.charCodeAt(at + 2) << 8) |
+    bytes.charCodeAt(at + 3)
+  );
 }

@@ -6,6 +6,7 @@ import { RecordKind, type StateRecord } from "../state/records.js";
 import { type Budget, Cost, MAX_BYTES } from "../values/budget.js";
 import { decodeValue, type EncodeOptions, encodeValue } from "../values/plain-data.js";
 import { type CheckedRange, readRangeOptions } from "./range-options.js";
+import { bytesToDecode, stepsToEncode } from "./row-cost.js";
 import type { TableDefinition } from "./table-definition.js";
 import { decodeKey, encodeKey, encodePrefix, type TableKey } from "./table-keys.js";
 
@@ -64,9 +65,13 @@ export interface RecordAccess {
   /** The budget of the running command. */
   budget(): Budget;
   get(key: string): string | undefined;
-  /** @param before the value that a rollback restores */
-  set(key: string, value: string | undefined, before: string | undefined): void;
-  range(bounds: Bounds): Iterable<StateRecord>;
+  /**
+   * @param before the value that a rollback restores
+   * @param row what `value` has been encoded from
+   */
+  set(key: string, value: string | undefined, before: string | undefined, row: unknown): void;
+  /** @param pageRecords how many records are read ahead. By default, that grows with each page. */
+  range(bounds: Bounds, pageRecords?: number): Iterable<StateRecord>;
 }
 
 /** No encoded key continues with this byte, so it ends the range of a prefix. */
@@ -74,13 +79,23 @@ export const AFTER_PREFIX = "\xff";
 
 /** The cost of one access to a record, in steps. */
 const STEPS_PER_RECORD = 10;
-const STEPS_PER_ENCODED_OBJECT = 10;
 const CHARACTERS_PER_STEP = 256;
-/** An estimate of the memory of one decoded object. */
-const DECODED_OBJECT_BYTES = 64;
+
+const MIN_PAGE_ROWS = 4;
+const MAX_SINGLE_PAGE_ROWS = 128;
+
+/** A row that cannot be stored exactly is refused, except in format 1. */
+const EXACT_ROW: EncodeOptions = { isStrict: true, maxLength: MAX_BYTES };
 
 export function tablePrefix(name: string): string {
   return `${RecordKind.table}${name}\0`;
+}
+
+/** A short range is read in one page. Returns undefined for a long one, which its reader may leave early. */
+export function pageFor(limit: number): number | undefined {
+  return Number.isInteger(limit) && limit <= MAX_SINGLE_PAGE_ROWS
+    ? Math.max(limit, MIN_PAGE_ROWS)
+    : undefined;
 }
 
 export function openTables(
@@ -117,9 +132,9 @@ export class RecordTable implements Table<unknown, unknown> {
 
   put(key: unknown, value: unknown): void {
     const budget = this.#records.budget();
-    const text = this.encode(value, budget.isLimited ? { isStrict: true, maxLength: MAX_BYTES } : {});
-    budget.work(count(text, ",") + STEPS_PER_ENCODED_OBJECT * objectsIn(text));
-    this.#write(this.#recordKey(key), text);
+    const text = this.encode(value, budget.isLimited ? EXACT_ROW : {});
+    budget.work(stepsToEncode(text));
+    this.#write(this.#recordKey(key), text, value);
   }
 
   delete(key: unknown): boolean {
@@ -130,7 +145,8 @@ export class RecordTable implements Table<unknown, unknown> {
 
   *range(options: TableRangeOptions<unknown> = {}): IterableIterator<[unknown, unknown]> {
     const range = readRangeOptions(options, this.#warnOnce);
-    if (range.limit >= 1) yield* this.decodeRows(this.#records.range(this.#boundsOf(range)), range.limit);
+    const { limit } = range;
+    if (limit >= 1) yield* this.decodeRows(this.#records.range(this.#boundsOf(range), pageFor(limit)), limit);
   }
 
   /** Returns another object for the same table. */
@@ -177,18 +193,18 @@ export class RecordTable implements Table<unknown, unknown> {
     return text;
   }
 
-  #write(recordKey: string, text: string | undefined): void {
+  #write(recordKey: string, text: string | undefined, row?: unknown): void {
     const before = this.#read(recordKey);
     this.#records
       .budget()
       .allocate(Cost.change + recordKey.length + (text?.length ?? 0) + (before?.length ?? 0));
-    this.#records.set(recordKey, text, before);
+    this.#records.set(recordKey, text, before, row);
   }
 
   /** Every read returns a new copy, and the handler may keep them all. */
   #decode(text: string): unknown {
     const budget = this.#records.budget();
-    if (budget.isLimited) budget.allocate(text.length + DECODED_OBJECT_BYTES * objectsIn(text));
+    if (budget.isLimited) budget.allocate(bytesToDecode(text));
     return decodeValue(text);
   }
 
@@ -203,15 +219,4 @@ export class RecordTable implements Table<unknown, unknown> {
     if (end !== undefined && this.#recordKey(end) < high) high = this.#recordKey(end);
     return { start: low, end: high, reverse };
   }
-}
-
-/** An upper estimate, since strings may contain brackets too. */
-function objectsIn(text: string): number {
-  return count(text, "{") + count(text, "[");
-}
-
-function count(text: string, character: string): number {
-  let found = 0;
-  for (let at = text.indexOf(character); at >= 0; at = text.indexOf(character, at + 1)) found += 1;
-  return found;
 }
