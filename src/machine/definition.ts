@@ -1,8 +1,11 @@
 // The types with which users describe a state machine, and the types that are inferred from that description.
 
+import type { Atom } from "../protocol/typed/machine-types.js";
 import type { LogIndex } from "../raft/core/types.js";
 import type { Rejection } from "./errors.js";
 import type { InputOf, InputSchema, ParsedInputOf } from "./input/input.js";
+
+export type { Copied, MachineTypes } from "../protocol/typed/machine-types.js";
 
 /** The third argument of a command handler. Its values are the same on every node. */
 export interface CommandContext {
@@ -49,17 +52,6 @@ export interface CommandDefinition<State, Schema> {
   readonly apply: (state: State, input: ParsedInputOf<Schema>, context: CommandContext) => unknown;
 }
 
-type Atom =
-  | string
-  | number
-  | bigint
-  | boolean
-  | null
-  | undefined
-  | Uint8Array
-  | Date
-  | ((...args: never) => unknown);
-
 /** A state in memory, as queries and `replica.read` see it. */
 export type ReadonlyState<T> = T extends Atom
   ? T
@@ -73,21 +65,6 @@ export type ReadonlyState<T> = T extends Atom
           : { readonly [Key in keyof T]: ReadonlyState<T[Key]> }
         : T extends object
           ? { readonly [Key in keyof T]: ReadonlyState<T[Key]> }
-          : T;
-
-/** A copy of a value, which its owner may change. */
-export type Copied<T> = T extends Atom
-  ? T
-  : T extends ReadonlyMap<infer Key, infer Value>
-    ? Map<Copied<Key>, Copied<Value>>
-    : T extends ReadonlySet<infer Item>
-      ? Set<Copied<Item>>
-      : T extends readonly (infer Item)[]
-        ? Item[] extends T
-          ? Copied<Item>[]
-          : { -readonly [Key in keyof T]: Copied<T[Key]> }
-        : T extends object
-          ? { -readonly [Key in keyof T]: Copied<T[Key]> }
           : T;
 
 /** Functions that read the state and do not change it. Each takes at most one further argument. */
@@ -134,24 +111,6 @@ export interface ChangeHistoryLimits {
   readonly maxChanges: number;
   /** Maximum total size of the retained changes. Default 8 MiB. */
   readonly maxBytes: number;
-}
-
-/** The types of one command. */
-export interface CommandTypes {
-  /** The input that the caller passes. */
-  readonly input: unknown;
-  /** The validated input that the handler receives. */
-  readonly parsedInput: unknown;
-  readonly result: unknown;
-  readonly rejection: unknown;
-}
-
-/** The types of a machine. They exist only at compile time. */
-export interface MachineTypes {
-  /** The state as queries see it. */
-  readonly state: unknown;
-  readonly commands: { readonly [name: string]: CommandTypes };
-  readonly queries: unknown;
 }
 
 type ReturnOf<Command> = Command extends { readonly apply: (...args: never) => infer Result }

@@ -1,6 +1,8 @@
 // Runs a machine definition as the runtime's StateMachine: decodes entries, skips repetitions, and calls each handler atomically.
 
 import { resolve } from "node:path";
+import { sharingOwnDefaults } from "../protocol/values/message-defaults.js";
+import { copyValue, encodeValue } from "../protocol/values/plain-data.js";
 import type { LogIndex } from "../raft/core/types.js";
 import { invalid, RaftNodeError } from "../raft/runtime/errors.js";
 import type {
@@ -19,6 +21,7 @@ import { Lane } from "../util/lane.js";
 import { systemClock } from "../util/system-clock.js";
 import { messageOf } from "../util/thrown.js";
 import { runInSlices, type Work } from "../util/work.js";
+import { Budget, MAX_RESULT_LENGTH } from "./budget.js";
 import { Migrator, type SliceClock } from "./command-machines/migration/migrator.js";
 import { runtimeLimitIn } from "./command-machines/runtime-limits.js";
 import { Database } from "./database/database.js";
@@ -45,9 +48,6 @@ import { describeInitial, type StateBackend } from "./state/backend.js";
 import { ReplicaState } from "./state/replica-state.js";
 import { needsPrevious, otherStorage, programFileIn, requireProgramFor } from "./state/required-program.js";
 import { readRecords, writeRecords } from "./state/snapshot-body.js";
-import { Budget, MAX_RESULT_LENGTH } from "./values/budget.js";
-import { sharingOwnDefaults } from "./values/message-defaults.js";
-import { copyValue, encodeValue } from "./values/plain-data.js";
 
 /** The options of `openMachine`. */
 export interface OpenMachineOptions {

@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { defineDatabase, defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
 import { stateRecords } from "../../src/machine/state/contents.js";
 import { openMachine } from "../../src/machine/typed-state-machine.js";
-import { copyValue } from "../../src/machine/values/plain-data.js";
+import { copyValue } from "../../src/protocol/values/plain-data.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { StateContents } from "../../src/raft/runtime/ports.js";
 import { testCluster } from "../../src/testing.js";

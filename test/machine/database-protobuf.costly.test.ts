@@ -22,7 +22,7 @@ import { z } from "zod";
 import { DATABASE_VERSION } from "../../src/machine/formats.js";
 import { defineDatabase, defineDurableMachine, type Machine, table } from "../../src/machine/index.js";
 import { encodeCommand, Outcome, outcomeText } from "../../src/machine/ledger/entry-format.js";
-import { decodeValue, encodeValue } from "../../src/machine/values/plain-data.js";
+import { decodeValue, encodeValue } from "../../src/protocol/values/plain-data.js";
 import { testCluster } from "../../src/testing.js";
 
 type Field = MessageInitShape<typeof FieldDescriptorProtoSchema>;

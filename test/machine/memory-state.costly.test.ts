@@ -5,7 +5,7 @@ import fc from "fast-check";
 import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { defineMachine } from "../../src/machine/index.js";
-import { encodeValue } from "../../src/machine/values/plain-data.js";
+import { encodeValue } from "../../src/protocol/values/plain-data.js";
 import type { StateMachine } from "../../src/raft/runtime/ports.js";
 import { propertyRuns } from "../support/property.js";
 import { EDITS, edit, editor, initial } from "./edits.js";

@@ -14,7 +14,7 @@ import {
   table,
 } from "../../src/machine/index.js";
 import { encodeEnableVersion, encodeMigration } from "../../src/machine/ledger/entry-format.js";
-import { encodeValue } from "../../src/machine/values/plain-data.js";
+import { encodeValue } from "../../src/protocol/values/plain-data.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { type TestCluster, type TestReplica, testCluster } from "../../src/testing.js";
 import { temporaryFolder } from "../support/temporary-folder.js";

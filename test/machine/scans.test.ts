@@ -3,7 +3,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { defineMachine } from "../../src/machine/index.js";
-import { copyValue, encodeValue } from "../../src/machine/values/plain-data.js";
+import { copyValue, encodeValue } from "../../src/protocol/values/plain-data.js";
 import { propertyRuns } from "../support/property.js";
 import { EDITS, initial } from "./edits.js";
 import { standalone } from "./support.js";

@@ -7,7 +7,7 @@ import { z } from "zod";
 import { ObjectMap, WeakObjectSet } from "../../src/machine/command-machines/memory/object-tables.js";
 import { StateBuilder, TrackedState } from "../../src/machine/command-machines/memory/tracked-state.js";
 import { defineMachine } from "../../src/machine/index.js";
-import { encodeValue } from "../../src/machine/values/plain-data.js";
+import { encodeValue } from "../../src/protocol/values/plain-data.js";
 import { finish, type WorkClock } from "../../src/util/work.js";
 import { propertyRuns } from "../support/property.js";
 import { EDITS, edit, initial } from "./edits.js";

@@ -2,7 +2,7 @@
 
 import { expectTypeOf, test } from "vitest";
 import { defineDatabase, defineMachine, type Machine, type Replica, table } from "../../src/machine/index.js";
-import type { Mistake } from "../../src/machine/mistake.js";
+import type { Mistake } from "../../src/protocol/typed/mistake.js";
 
 const tables = { rows: table<string, { readonly zone: string; readonly tags: string[] }>() };
 

@@ -12,7 +12,7 @@ import { keyText } from "../../machine/inspection/key-text.js";
 import { valueText } from "../../machine/inspection/value-text.js";
 import { decodeEntry, type MachineEntry, Outcome } from "../../machine/ledger/entry-format.js";
 import { RecordKind } from "../../machine/state/records.js";
-import { decodeValue, encodeValue } from "../../machine/values/plain-data.js";
+import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 
 const SUMMARY_LENGTH = 200;
 const MAX_INPUT_LENGTH = 65_536;

@@ -1,7 +1,7 @@
 // Notices a key of the wrong type. Only the application knows the type of a table's keys, so an existing key stands for it.
 
 import { keyText } from "../../machine/inspection/key-text.js";
-import { parseJsonText } from "../../machine/values/json-text.js";
+import { parseJsonText } from "../../protocol/values/json-text.js";
 import { KEY_HELP } from "./row-text.js";
 import type { TableClient } from "./table-client.js";
 

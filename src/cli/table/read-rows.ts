@@ -2,7 +2,7 @@
 
 import type { TableInfo } from "../../gen/service_pb.js";
 import { keyText } from "../../machine/inspection/key-text.js";
-import { toJsonText } from "../../machine/values/json-text.js";
+import { toJsonText } from "../../protocol/values/json-text.js";
 import type { ClientOptions } from "../arguments.js";
 import { ExitStatus } from "../exit-status.js";
 import type { SelectionOptions } from "../kv/key-selection.js";

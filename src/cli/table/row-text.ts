@@ -2,7 +2,7 @@
 
 import { keyText, parseKey } from "../../machine/inspection/key-text.js";
 import { encodeKey } from "../../machine/tables/table-keys.js";
-import { parseJsonText, requireExactNumbers } from "../../machine/values/json-text.js";
+import { parseJsonText, requireExactNumbers } from "../../protocol/values/json-text.js";
 import { messageOf } from "../../util/thrown.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 

@@ -1,8 +1,8 @@
 // Gives a whole state to user code that may keep or change it.
 
+import { copyValue } from "../../protocol/values/plain-data.js";
 import type { Copied } from "../definition.js";
 import { RecordTable } from "../tables/table.js";
-import { copyValue } from "../values/plain-data.js";
 
 /** Returns a copy of a state in memory. Tables are returned as they are, because they copy each value that is read. */
 export function detached<State>(state: State): Copied<State> {

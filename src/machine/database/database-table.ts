@@ -1,6 +1,7 @@
 // The tables of a database. They add indexes and pages to those of a durable machine, and refuse options that they do not know.
 
 import { types } from "node:util";
+import type { EncodeOptions } from "../../protocol/values/plain-data.js";
 import type { Bounds } from "../../util/rows.js";
 import { shown } from "../../util/shown.js";
 import type { StateRecord } from "../state/records.js";
@@ -8,7 +9,6 @@ import { type CheckedPage, readStrictRangeOptions } from "../tables/range-option
 import { AFTER_PREFIX, pageFor, type RecordAccess, RecordTable, tablePrefix } from "../tables/table.js";
 import type { IndexFields } from "../tables/table-definition.js";
 import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../tables/table-keys.js";
-import type { EncodeOptions } from "../values/plain-data.js";
 import { CatalogReader, findIndex, type StoredIndex } from "./catalog.js";
 import { encodeIndexValue, positionOf, positionOfRecord, rowsInIndex } from "./index-records.js";
 import { RangeWrites, type WriteLog } from "./range-writes.js";

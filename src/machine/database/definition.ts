@@ -1,7 +1,7 @@
 // The types with which users describe a database, and the types that are inferred from that description.
 
+import type { Mistake } from "../../protocol/typed/mistake.js";
 import type { CommandContext, CommandDefinition, InferredTypes } from "../definition.js";
-import type { Mistake } from "../mistake.js";
 import type { KeyOf, KeyPrefix, ReadonlyTable, Table, TableRangeOptions, ValueOf } from "../tables/table.js";
 import type { FieldOf, IndexValue } from "../tables/table-definition.js";
 

@@ -1,5 +1,6 @@
 // Runs the commands of a database on the leader, and turns each into the entry that carries its writes.
 
+import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { AppendPosition, Logger } from "../../raft/runtime/ports.js";
 import type { WorkClock } from "../../util/work.js";
@@ -13,7 +14,6 @@ import { timeAfter } from "../ledger/ledger.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import type { DurableBackend } from "../state/durable-backend.js";
 import type { RecordChange } from "../state/record-store.js";
-import { decodeValue, encodeValue } from "../values/plain-data.js";
 import { openDatabaseTables } from "./database-table.js";
 import { addsData, DatabaseFull } from "./full-disk.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";

@@ -5,13 +5,13 @@
 // are cut alike form a run, which is sorted when it is read.
 
 import { types } from "node:util";
+import { isObject } from "../../protocol/values/object-kinds.js";
+import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Bounds } from "../../util/rows.js";
 import { SortedRows } from "../../util/sorted-rows.js";
 import { RecordKind, type StateRecord } from "../state/records.js";
 import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../tables/table.js";
 import { encodePart, isKeyPart } from "../tables/table-keys.js";
-import { isObject } from "../values/object-kinds.js";
-import { decodeValue } from "../values/plain-data.js";
 import type { StoredIndex } from "./catalog.js";
 import { RangeWrites, type WriteLog } from "./range-writes.js";
 

@@ -2,11 +2,11 @@
 // the text.
 
 import { create, type DescField, type DescMessage } from "@bufbuild/protobuf";
+import { withOwnDefaults } from "../../protocol/values/message-defaults.js";
+import { type Fields, isObject, kindOf } from "../../protocol/values/object-kinds.js";
+import { decodeValue } from "../../protocol/values/plain-data.js";
 import { encodePlain, type InputCodec, type Payload, unvalidatedCodec } from "../input/input.js";
 import { encodeMessageInput } from "../input/protobuf-input.js";
-import { withOwnDefaults } from "../values/message-defaults.js";
-import { type Fields, isObject, kindOf } from "../values/object-kinds.js";
-import { decodeValue } from "../values/plain-data.js";
 
 const OBJECT_START = '{"$":"object"';
 /** Protobuf identifies fields by number, so a message also travels in binary. Version 0.4.0 ignores that, and reads the names. */

@@ -1,13 +1,13 @@
 // Calls the handler of a database's command, and turns what it returns into an outcome.
 
 import { types } from "node:util";
+import { encodeValue } from "../../protocol/values/plain-data.js";
+import { MAX_RESULT_LENGTH } from "../budget.js";
 import type { CommandContext } from "../definition.js";
 import { Rejection } from "../errors.js";
 import { DATABASE_VERSION } from "../formats.js";
 import { Outcome } from "../ledger/entry-format.js";
 import { encodeRejection } from "../ledger/rejection-outcome.js";
-import { MAX_RESULT_LENGTH } from "../values/budget.js";
-import { encodeValue } from "../values/plain-data.js";
 
 /** Returns the outcome of a result or a rejection. @throws what the handler throws, or a TypeError that names its mistake */
 export function runHandler(

@@ -1,17 +1,17 @@
 // Collects the writes of one entry on the leader, and keeps the indexes up to date with them.
 
 import { types } from "node:util";
+import { isObject } from "../../protocol/values/object-kinds.js";
+import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
+import { Budget } from "../budget.js";
 import { keyText } from "../inspection/key-text.js";
 import type { BufferedRecords, RecordSource } from "../state/buffered-records.js";
 import type { RecordChange } from "../state/record-store.js";
 import { RecordKind, type StateRecord } from "../state/records.js";
 import { type RecordAccess, tablePrefix } from "../tables/table.js";
 import { decodeKey } from "../tables/table-keys.js";
-import { Budget } from "../values/budget.js";
-import { isObject } from "../values/object-kinds.js";
-import { decodeValue } from "../values/plain-data.js";
 import { type Catalog, CatalogReader, isAheadOfUpkeep, type StoredIndex } from "./catalog.js";
 import { indexRecordOf, outOfRangeField } from "./index-records.js";
 import { requiringIndexes } from "./unfinished-index.js";

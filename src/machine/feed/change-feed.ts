@@ -1,74 +1,28 @@
 // An async iterator over the commands that changed the state. It reads from the node's history, so a slow consumer buffers nothing.
 
+import {
+  type Change,
+  type ChangesOptions,
+  checkedPosition,
+  checkUntil,
+} from "../../protocol/typed/changes.js";
+import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
-import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import { invalid } from "../../raft/runtime/errors.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
 import { quarantined } from "../../raft/runtime/requests/request-errors.js";
 import { Lane } from "../../util/lane.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
-import { shown } from "../../util/shown.js";
 import { changeOf } from "../database/changes.js";
 import { decodeWrites } from "../database/writes-entry.js";
 import { ChangesCompacted } from "../errors.js";
 import { outcomeText } from "../ledger/entry-format.js";
-import type { Machine } from "../machine.js";
 import type { ReplicaServices } from "../replica/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import { decodeValue } from "../values/plain-data.js";
 import type { AppliedCommand } from "./change-history.js";
 import type { OpenFeed } from "./open-feeds.js";
 
-/**
- * A command that was applied, as `Change<typeof machine>`. Rejected and repeated commands change nothing, and do not appear. In a
- * database, a change also has the `rows` that it wrote or deleted, and each batch of a backfill is a change without a command.
- */
-export type Change<M extends Machine = Machine> = CommandChange<M> | BackfillChange<M["types"]>;
-
-type CommandChange<M extends Machine> = {
-  [Name in keyof M["types"]["commands"]]: {
-    /** The log index, which is the same on every node. Pass it, or the change, as `after` to resume. */
-    readonly index: LogIndex;
-    /** The value of `context.now` in the handler. */
-    readonly now: number;
-    /** The name of the command. Comparing it narrows the types of `input` and `result`. */
-    readonly command: Name;
-    readonly input: M["types"]["commands"][Name]["parsedInput"];
-    readonly result: M["types"]["commands"][Name]["result"];
-  } & RowsOf<M["types"]>;
-}[keyof M["types"]["commands"]];
-
-type RowsOf<Types> = Types extends { readonly rows: infer Rows }
-  ? {
-      /** The rows that the command has written or deleted. Undefined if a handler of `previous` has run it. */
-      readonly rows: Rows;
-      readonly backfill?: undefined;
-    }
-  : unknown;
-
-type BackfillChange<Types> = Types extends { readonly rows: infer Rows; readonly backfills: infer Name }
-  ? Name extends string
-    ? {
-        readonly index: LogIndex;
-        readonly now: number;
-        readonly command: undefined;
-        readonly backfill: Name;
-        readonly rows: NonNullable<Rows>;
-      }
-    : never
-  : never;
-
-/** Options of `replica.changes`. */
-export interface ChangesOptions {
-  /**
-   * Starts with the first change after this index or change. Store a change's `index` and `now` to resume later: together they
-   * also reveal that the index belongs to another cluster or history. Default: this node's applied index at the time of the call.
-   */
-  readonly after?: LogIndex | { readonly index: LogIndex; readonly now: number } | undefined;
-  /** Ends the iteration once all changes up to and including this log index have been yielded. Default: no end. */
-  readonly until?: LogIndex | undefined;
-  /** Ends the iteration without an error. */
-  readonly signal?: AbortSignal | undefined;
-}
+export type { Change, ChangesOptions };
 
 const DONE = { done: true, value: undefined } as const;
 /** Feeds that wake together all pass the check of the budget before the first consumer runs, so only a few may. */
@@ -101,23 +55,14 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     private readonly stopped: AbortSignal,
     { after = stateMachine.appliedIndex, until, signal }: ChangesOptions,
   ) {
-    const isChange = typeof after === "object" && after !== null;
-    const index = isChange ? after.index : after;
-    if (typeof index !== "bigint" || index < 0n || (isChange && typeof after.now !== "number")) {
-      throw new RaftNodeError(
-        "invalidArgument",
-        `after must be a log index such as 12n, or the index and now of a change, but is ${String(after)}`,
-      );
-    }
-    if (until !== undefined && (typeof until !== "bigint" || until < 0n))
-      throw invalid(`until must be a log index (a bigint such as 12n), but is ${shown(until)}`);
+    const { index, now } = checkedPosition(after);
+    checkUntil(until);
     this.#progress = { after: index, isAsking: false, isDelayed: false, onChange: this.#onChange };
     this.#until = until;
     this.#lane = Lane.of(stateMachine.clock, "feeds");
     this.#commands = Lane.of(stateMachine.clock, "commands");
     // Without a recovery, a bare index that the log has not reached is in the future.
-    if (isChange || port.wasRecovered?.() === true)
-      this.#unverified = { now: isChange ? after.now : undefined };
+    if (now !== undefined || port.wasRecovered?.() === true) this.#unverified = { now };
     this.#signal = checkedSignal(signal, invalid);
   }
 

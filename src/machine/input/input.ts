@@ -2,12 +2,12 @@
 // later change to a schema does not affect entries that are replayed.
 
 import type { DescMessage, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
+import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
+import { messageWithPath } from "../../protocol/values/value-path.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { abridged } from "../../util/shown.js";
 import { messageOf } from "../../util/thrown.js";
 import { MAX_MESSAGE_LENGTH } from "../ledger/handler-failure.js";
-import { decodeValue, encodeValue } from "../values/plain-data.js";
-import { messageWithPath } from "../values/value-path.js";
 import { decodeMessageInput, encodeMessageInput } from "./protobuf-input.js";
 import { type Issue, type StandardSchema, type Validation, validatorOf } from "./standard-schema.js";
 

@@ -10,8 +10,8 @@ import {
   toBinary,
 } from "@bufbuild/protobuf";
 import { isReflectMessage, type ReflectMessage, reflect } from "@bufbuild/protobuf/reflect";
+import { type Fields, setField } from "../../protocol/values/object-kinds.js";
 import { keepByteOrderMarks } from "../../util/protobuf/byte-order-mark.js";
-import { type Fields, setField } from "../values/object-kinds.js";
 
 keepByteOrderMarks();
 

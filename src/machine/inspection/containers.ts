@@ -1,10 +1,10 @@
 // Gives tables, objects, maps, arrays and sets one interface, through which a state is browsed as a tree.
 
+import { type Fields, isObject, kindOf } from "../../protocol/values/object-kinds.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import { messageOf } from "../../util/thrown.js";
 import { RecordTable } from "../tables/table.js";
 import { encodeKey, MAX_KEY_BYTES } from "../tables/table-keys.js";
-import { type Fields, isObject, kindOf } from "../values/object-kinds.js";
 import { keyText, parseKey } from "./key-text.js";
 
 export interface Child {

@@ -1,8 +1,8 @@
 // Writes the keys of tables, maps and objects as text that people can type, and reads them back. The notation is JSON with bigints,
 // as in `["orders",7n]`. A string needs no quotes unless it could be taken for something else.
 
+import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import { escapeInvisible } from "../../util/visible-text.js";
-import { decodeValue, encodeValue } from "../values/plain-data.js";
 
 const PLAIN_STRING = /^[\p{L}\p{N}_/][\p{L}\p{N}_/.:@-]*$/u;
 const STORED_BIGINT = /\{"\$":"bigint","v":"(-?\d+)"\}/g;

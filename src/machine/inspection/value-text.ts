@@ -1,7 +1,7 @@
 // Formats plain data as one line for people. Unlike `util.inspect`, it stops at a total length, however large or deep the value is.
 
+import { type Fields, isObject, kindOf } from "../../protocol/values/object-kinds.js";
 import { escapeInvisible } from "../../util/visible-text.js";
-import { type Fields, isObject, kindOf } from "../values/object-kinds.js";
 
 const MAX_DEPTH = 16;
 const IDENTIFIER = /^[a-z_$][\w$]{0,99}$/i;

@@ -1,8 +1,8 @@
 // Hashes that tell whether a command with a known idempotency key is the same request again.
 
 import { createHash } from "node:crypto";
-import { contentsOf, isObject, kindOf } from "../values/object-kinds.js";
-import { encodeValue } from "../values/plain-data.js";
+import { contentsOf, isObject, kindOf } from "../../protocol/values/object-kinds.js";
+import { encodeValue } from "../../protocol/values/plain-data.js";
 
 export const FINGERPRINT_BYTES = 12;
 /** A short text stands for itself, because an input can have many small objects. */

@@ -1,8 +1,8 @@
 // Reports an exception of a command handler.
 
+import { messageWithPath, pathOfCulprit } from "../../protocol/values/value-path.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Logger } from "../../raft/runtime/ports.js";
-import { messageWithPath, pathOfCulprit } from "../values/value-path.js";
 
 export const MAX_MESSAGE_LENGTH = 4_096;
 

@@ -1,10 +1,10 @@
 // The state that the library replicates next to the user's: sessions, idempotency keys, the time, and the enabled version and format.
 
+import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import { type LogIndex, maxOf } from "../../raft/core/types.js";
 import { finish, type Work } from "../../util/work.js";
 import { DATABASE_VERSION, formatWith, hasFeature } from "../formats.js";
 import { RecordKind, type StateRecord } from "../state/records.js";
-import { decodeValue, encodeValue } from "../values/plain-data.js";
 import { type CommandEntry, MAX_VERSION, Outcome } from "./entry-format.js";
 import { fingerprintOfBytes } from "./fingerprint.js";
 import { IdempotencyKeys, type KeyedOutcome } from "./idempotency-keys.js";

@@ -1,7 +1,7 @@
 // Encodes a handler's rejection for the outcome of its command.
 
+import { locate } from "../../protocol/values/value-path.js";
 import type { Rejection } from "../errors.js";
-import { locate } from "../values/value-path.js";
 
 /** @throws what `encode` throws, with a path that names the argument of `reject`, as in `details.cause` */
 export function encodeRejection(

@@ -1,9 +1,10 @@
 // Sends typed commands from one node. All attempts of a command carry the same ID, so it can be retried when its outcome is unknown.
 
 import { CommandRejected } from "../../protocol/command-rejected.js";
+import type { CommandOptions } from "../../protocol/typed/calls.js";
+import { decodeValue } from "../../protocol/values/plain-data.js";
 import { WriteSequence } from "../../protocol/write-sequence.js";
 import { maxOf } from "../../raft/core/types.js";
-import type { StateCallOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../raft/runtime/outcomes.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
@@ -24,21 +25,12 @@ import {
 } from "../ledger/entry-format.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import { decodeValue } from "../values/plain-data.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
 import type { GroupSetup } from "./group-setup.js";
 import { payloadsOf } from "./payloads.js";
 import type { ReplicaServices } from "./replica-port.js";
 
-/** Options of a call to a typed command. */
-export interface CommandOptions extends StateCallOptions {
-  /**
-   * Makes your own retries safe, on any node and across restarts. A command with a key that was already used is not applied again,
-   * and returns the first result or rejection. Keys have 1 to 255 bytes. The most recent 100,000 keys (up to 32 MiB, with their
-   * results) are retained for at least 24 hours. Reusing a key with a different input fails with `invalidArgument`.
-   */
-  readonly idempotencyKey?: string | undefined;
-}
+export type { CommandOptions };
 
 type SentCommand = Pick<CompiledCommand, "name" | "since" | "input">;
 

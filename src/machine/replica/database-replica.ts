@@ -1,5 +1,6 @@
 // What the typed API adds for a database: the upkeep of its indexes and backfills, and stricter checks of a call.
 
+import { isObject } from "../../protocol/values/object-kinds.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
@@ -15,7 +16,6 @@ import { DATABASE_VERSION } from "../formats.js";
 import { unvalidatedCodec } from "../input/input.js";
 import type { CompiledCommand } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import { isObject } from "../values/object-kinds.js";
 import type { CommandRoute } from "./command-request.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
 import type { GroupSetup } from "./group-setup.js";

@@ -1,6 +1,7 @@
 // Sends commands that have an idempotency key. Such a call may be a retry, so its own failure says nothing about the key: this
 // release may refuse an input that an earlier one has applied. Only the ledger knows.
 
+import { copyValue } from "../../protocol/values/plain-data.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { hasFeature } from "../formats.js";
@@ -9,7 +10,6 @@ import { fingerprintOfBytes, fingerprintOfInput } from "../ledger/fingerprint.js
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import { copyValue } from "../values/plain-data.js";
 import { CALL_KEYS, type OptionsWithKeys } from "./call-keys.js";
 import { CommandRequest } from "./command-request.js";
 import { type CommandOptions, type CommandSender, resultOf } from "./command-sender.js";

@@ -1,16 +1,15 @@
 // The typed API of a machine on one node: commands, queries, the change feed and leader-only work.
 
 import { CommandRejected } from "../../protocol/command-rejected.js";
+import type { CommandFunction, QueryFunction } from "../../protocol/typed/calls.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { CommandTypes, Copied, MachineTypes } from "../definition.js";
-import type { Rejection } from "../errors.js";
+import type { MachineTypes } from "../definition.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "../feed/change-feed.js";
 import type { CompiledCommand, Machine } from "../machine.js";
-import type { Mistake } from "../mistake.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type CommandRoute, routeOf } from "./command-request.js";
-import { type CommandOptions, CommandSender } from "./command-sender.js";
+import { CommandSender } from "./command-sender.js";
 import {
   type BackfillWaitOptions,
   type SendCommand,
@@ -24,36 +23,7 @@ import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
 import { runQuery } from "./run-query.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
 
-type Arguments<Input, Options> = undefined extends Input
-  ? [input?: Input, options?: Options]
-  : [input: Input, options?: Options];
-
-type ErrorOf<R> = R extends Rejection<infer Code, infer Details> ? CommandRejected<Code, Details> : never;
-
-/** A member of `replica.commands`. */
-export interface CommandFunction<Types extends CommandTypes> {
-  /**
-   * Runs the command exactly once, from any node, and retries it across leader changes until its deadline. Resolves with the
-   * handler's result when a majority has stored the command and the leader has applied it.
-   * @throws CommandRejected if the handler rejected the command, CommandFailed if it threw. The state is unchanged in both cases.
-   * @throws RaftNodeError `invalidArgument` for invalid input. `outcome` says whether the command, or an earlier one with its
-   *   `idempotencyKey`, may have taken effect. With a key it is always safe to call again.
-   */
-  (...args: Arguments<Types["input"], CommandOptions>): Promise<Types["result"]>;
-  /** Checks whether an error is a rejection of this command, and narrows its `code` and `details` to those of the handler. */
-  isRejection(error: unknown): error is ErrorOf<Types["rejection"]> & Error;
-}
-
-type QueryFunction<Query> = Query extends (state: never, ...input: infer Input) => infer Result
-  ? (...args: Arguments<QueryInput<Input>, StateReadOptions>) => Promise<Copied<Result>>
-  : never;
-
-/** A parameter without a type is inferred as `never`. */
-type QueryInput<Parameters extends unknown[]> = Parameters extends []
-  ? undefined
-  : [Parameters[0]] extends [never]
-    ? Mistake<"declare the type of the query's argument, as in (state, id: string) => ...">
-    : Parameters[0];
+export type { CommandFunction };
 
 /** What the replica of a database has in addition. */
 export interface DatabaseMethods<M extends Machine> {

@@ -3,9 +3,9 @@
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateContents, StateOwner } from "../../raft/runtime/ports.js";
 import type { Work, WorkClock } from "../../util/work.js";
+import type { Budget } from "../budget.js";
 import type { ChangeHistory } from "../feed/change-history.js";
 import type { Ledger } from "../ledger/ledger.js";
-import type { Budget } from "../values/budget.js";
 import type { StateRecord } from "./records.js";
 
 export interface StateBackend<State> {

@@ -1,13 +1,13 @@
 // Lists the state of a typed machine for the comparison between replicas. The ledger is left out: it holds the messages of
 // exceptions, which may differ between versions of a program or of Node.js.
 
+import { isObject } from "../../protocol/values/object-kinds.js";
+import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { ContentRecord, StateContents } from "../../raft/runtime/ports.js";
 import { hash32 } from "../../util/hash32.js";
 import { ObjectMap } from "../command-machines/memory/object-tables.js";
 import { type Listing, PinnedValues } from "../command-machines/memory/pinned-values.js";
 import { decodeKey } from "../tables/table-keys.js";
-import { isObject } from "../values/object-kinds.js";
-import { decodeValue } from "../values/plain-data.js";
 import type { PinnedRecords } from "./backend.js";
 import { RecordKind } from "./records.js";
 

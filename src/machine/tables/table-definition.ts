@@ -1,7 +1,7 @@
 // Declares a table and its indexes.
 
+import type { Mistake } from "../../protocol/typed/mistake.js";
 import { shown } from "../../util/shown.js";
-import type { Mistake } from "../mistake.js";
 import type { KeyPart, TableKey } from "./table-keys.js";
 
 /** The types of a table's keys and values. */

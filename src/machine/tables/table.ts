@@ -1,10 +1,10 @@
 // The typed tables through which handlers and queries use a durable state.
 
+import { decodeValue, type EncodeOptions, encodeValue } from "../../protocol/values/plain-data.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
+import { type Budget, Cost, MAX_BYTES } from "../budget.js";
 import { RecordKind, type StateRecord } from "../state/records.js";
-import { type Budget, Cost, MAX_BYTES } from "../values/budget.js";
-import { decodeValue, type EncodeOptions, encodeValue } from "../values/plain-data.js";
 import { type CheckedRange, readRangeOptions } from "./range-options.js";
 import { bytesToDecode, stepsToEncode } from "./row-cost.js";
 import type { TableDefinition } from "./table-definition.js";

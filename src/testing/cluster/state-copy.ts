@@ -4,7 +4,7 @@ import { inspect } from "node:util";
 import type { Copied, MachineTypes } from "../../machine/definition.js";
 import { RecordTable } from "../../machine/tables/table.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import { copyValue } from "../../machine/values/plain-data.js";
+import { copyValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
 
 /** Assertions see the rows that the table has now. Its methods still read the node, because tests poll them. */

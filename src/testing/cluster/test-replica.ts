@@ -11,7 +11,7 @@ import type { MemberReport, ReplicaServices } from "../../machine/replica/replic
 import { whenReadable } from "../../machine/replica/run-query.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
-import { encodeValue } from "../../machine/values/plain-data.js";
+import { encodeValue } from "../../protocol/values/plain-data.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";

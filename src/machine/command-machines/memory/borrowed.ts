@@ -1,7 +1,6 @@
 // Undoes what a handler does to its own objects after it has stored them. After `state.user = { ...DEFAULTS }`, the call
 // `state.user.tags.push(tag)` also changes a constant of the module, which would then differ in a process that has restarted.
 
-import { type Budget, Cost } from "../../values/budget.js";
 import {
   contentsOf,
   isLeaf,
@@ -13,7 +12,8 @@ import {
   replaceContents,
   requireExact,
   shellOf,
-} from "../../values/object-kinds.js";
+} from "../../../protocol/values/object-kinds.js";
+import { type Budget, Cost } from "../../budget.js";
 
 interface Saved {
   readonly object: object;

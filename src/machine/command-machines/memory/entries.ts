@@ -1,8 +1,8 @@
 // The entries of an object, a Map or a Set, as a handler sees them. A deleted key cannot be put back in its old position without
 // rebuilding the whole collection, so deletions, and the additions that follow them, wait until the command is committed.
 
+import { type Fields, setField } from "../../../protocol/values/object-kinds.js";
 import { hasFeature } from "../../formats.js";
-import { type Fields, setField } from "../../values/object-kinds.js";
 import type { Scope, Writer } from "./scope.js";
 
 /** The interface of a Map, which the other collections are adapted to. */

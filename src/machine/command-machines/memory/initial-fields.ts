@@ -1,8 +1,8 @@
 // Tracks where the top-level fields of a state in memory come from. `initial` differs between the releases of a program, so a
 // field belongs to the replicated state only once the log has recorded it.
 
-import { type Fields, isObject, kindOf, setField } from "../../values/object-kinds.js";
-import { copyValue, decodeValue, encodeValue } from "../../values/plain-data.js";
+import { type Fields, isObject, kindOf, setField } from "../../../protocol/values/object-kinds.js";
+import { copyValue, decodeValue, encodeValue } from "../../../protocol/values/plain-data.js";
 
 /** What a setup entry says about `initial`. */
 export interface InitialState {

@@ -3,9 +3,6 @@
 // The state never contains an object that user code can reach without a proxy. For each object that a handler adds, the state gets
 // an empty shell. The handler keeps working with its own object, whose contents are copied into the shell at the commit.
 
-import { hash32 } from "../../../util/hash32.js";
-import { hasFeature } from "../../formats.js";
-import { type Budget, Cost } from "../../values/budget.js";
 import {
   contentsOf,
   type Fields,
@@ -19,8 +16,11 @@ import {
   replaceContents,
   requireExact,
   shellOf,
-} from "../../values/object-kinds.js";
-import { locate, type Place } from "../../values/value-path.js";
+} from "../../../protocol/values/object-kinds.js";
+import { locate, type Place } from "../../../protocol/values/value-path.js";
+import { hash32 } from "../../../util/hash32.js";
+import { type Budget, Cost } from "../../budget.js";
+import { hasFeature } from "../../formats.js";
 import { Borrowed } from "./borrowed.js";
 import { originOf, proxyOf } from "./proxies.js";
 import { readOnlyError, type Scope, type Writer } from "./scope.js";

@@ -1,8 +1,11 @@
 // Keeps the state of a typed machine in memory. After a restart, it is rebuilt from a snapshot and the log.
 
+import type { Fields } from "../../../protocol/values/object-kinds.js";
+import { copyValue, decodeValue, encodeValue } from "../../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../../raft/core/types.js";
 import type { ContentRecord, StateContents } from "../../../raft/runtime/ports.js";
 import { runInBackground, type Work, type WorkClock } from "../../../util/work.js";
+import { Budget } from "../../budget.js";
 import type { ReadonlyState } from "../../definition.js";
 import type { ChangeHistory } from "../../feed/change-history.js";
 import { decodeHistory, StoredHistory } from "../../feed/stored-history.js";
@@ -11,9 +14,6 @@ import { Ledger } from "../../ledger/ledger.js";
 import type { InitialRecorder, PinnedRecords, StateBackend } from "../../state/backend.js";
 import { formatOfValues, stateRecords } from "../../state/contents.js";
 import { isLedgerKey, RecordKind, type StateRecord } from "../../state/records.js";
-import { Budget } from "../../values/budget.js";
-import type { Fields } from "../../values/object-kinds.js";
-import { copyValue, decodeValue, encodeValue } from "../../values/plain-data.js";
 import {
   decodeInitialState,
   InitialFields,

@@ -1,7 +1,6 @@
 // The proxies through which handlers and queries see a state in memory. They write through to the real objects, and tell their
 // scope how to undo each write. The cost depends on what is touched, not on the size of the state.
 
-import { hasFeature } from "../../formats.js";
 import {
   arrayWithGaps,
   contentsOf,
@@ -14,7 +13,8 @@ import {
   type ObjectKind,
   replaceContents,
   shellOf,
-} from "../../values/object-kinds.js";
+} from "../../../protocol/values/object-kinds.js";
+import { hasFeature } from "../../formats.js";
 import { Entries, FieldCollection, setCollection } from "./entries.js";
 import type { Scope, Writer } from "./scope.js";
 

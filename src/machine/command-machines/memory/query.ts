@@ -1,7 +1,7 @@
 // Runs a query on a state in memory like a command that is rejected: if it sorts an array in place, it gets its result, and the
 // change is rolled back.
 
-import { copyValue } from "../../values/plain-data.js";
+import { copyValue } from "../../../protocol/values/plain-data.js";
 import { originOf } from "./proxies.js";
 import { QueryJournal } from "./views.js";
 

@@ -1,7 +1,14 @@
 // Does what `copyValue` does, for a pinned state and in steps. Commands may run between two steps.
 
+import {
+  isLeaf,
+  isObject,
+  kindOf,
+  notPlainData,
+  setField,
+  shellOf,
+} from "../../../protocol/values/object-kinds.js";
 import type { Work } from "../../../util/work.js";
-import { isLeaf, isObject, kindOf, notPlainData, setField, shellOf } from "../../values/object-kinds.js";
 import { ObjectMap } from "./object-tables.js";
 import type { Listing, PinnedValues } from "./pinned-values.js";
 

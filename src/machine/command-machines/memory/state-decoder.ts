@@ -1,10 +1,10 @@
 // Does what `decodeValue` does, for a text that arrives in pieces which may end anywhere. Only the containers that span pieces are
 // opened and closed here. The members between their brackets go to `parseJson`, which is faster and builds smaller objects.
 
+import { contentsOf, fill, kindOf } from "../../../protocol/values/object-kinds.js";
+import { ValueDecoder } from "../../../protocol/values/value-decoder.js";
 import { endOfString, parseJson } from "../../../util/json.js";
 import type { Work } from "../../../util/work.js";
-import { contentsOf, fill, kindOf } from "../../values/object-kinds.js";
-import { ValueDecoder } from "../../values/value-decoder.js";
 import { PIECE_CHARS } from "./state-encoder.js";
 
 const QUOTE = 0x22;

@@ -1,9 +1,15 @@
 // Produces the text of `encodeValue` for a pinned state, piece by piece. Commands may run between two pieces.
 
 import { isDeepStrictEqual } from "node:util";
-import { isLeaf, isObject, kindOf, type ObjectKind, requireExact } from "../../values/object-kinds.js";
-import { encodeValue, primitiveText } from "../../values/plain-data.js";
-import { locate } from "../../values/value-path.js";
+import {
+  isLeaf,
+  isObject,
+  kindOf,
+  type ObjectKind,
+  requireExact,
+} from "../../../protocol/values/object-kinds.js";
+import { encodeValue, primitiveText } from "../../../protocol/values/plain-data.js";
+import { locate } from "../../../protocol/values/value-path.js";
 import { ObjectMap } from "./object-tables.js";
 import type { PinnedValues } from "./pinned-values.js";
 

@@ -1,9 +1,9 @@
 // The proxies through which queries scan a state in memory. A journal creates a proxy for each object and lists it in a map, which
 // costs far more than reading the object. A view is created once, stays with its object, and belongs to whichever query is running.
 
+import { type Fields, isObject } from "../../../protocol/values/object-kinds.js";
+import { Budget } from "../../budget.js";
 import { NEWEST_FORMAT } from "../../formats.js";
-import { Budget } from "../../values/budget.js";
-import { type Fields, isObject } from "../../values/object-kinds.js";
 import { Journal } from "./journal.js";
 import { ARRAY_METHODS, HANDLER, handlerOf, type ObjectHandler } from "./proxies.js";
 

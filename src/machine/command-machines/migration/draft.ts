@@ -3,8 +3,11 @@
 import { randomUUID } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
+import { type Fields, isObject, kindOf, setField } from "../../../protocol/values/object-kinds.js";
+import { encodeValue } from "../../../protocol/values/plain-data.js";
 import type { Logger } from "../../../raft/runtime/ports.js";
 import type { Work } from "../../../util/work.js";
+import { Budget } from "../../budget.js";
 import { ChangeHistory } from "../../feed/change-history.js";
 import { hasFeature } from "../../formats.js";
 import type { Machine } from "../../machine.js";
@@ -12,9 +15,6 @@ import { describeInitial, type StateBackend } from "../../state/backend.js";
 import { DurableBackend } from "../../state/durable-backend.js";
 import { draftFolder, openStore } from "../../state/replica-state.js";
 import { openTables, RecordTable } from "../../tables/table.js";
-import { Budget } from "../../values/budget.js";
-import { type Fields, isObject, kindOf, setField } from "../../values/object-kinds.js";
-import { encodeValue } from "../../values/plain-data.js";
 import { decodeInitialState } from "../memory/initial-fields.js";
 
 export class Draft {

@@ -7,6 +7,7 @@
 
 import { isDeepStrictEqual } from "node:util";
 import { versionLabel } from "../../../protocol/machine-version.js";
+import { messageWithPath } from "../../../protocol/values/value-path.js";
 import type { LogIndex } from "../../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock, CommandFormats, FormatProposer, Logger } from "../../../raft/runtime/ports.js";
@@ -30,7 +31,6 @@ import { DurableBackend } from "../../state/durable-backend.js";
 import { inBatches, RecordKind, type StateRecord } from "../../state/records.js";
 import type { ReplicaState } from "../../state/replica-state.js";
 import { needsPrevious, otherStorage, requireProgramFor } from "../../state/required-program.js";
-import { messageWithPath } from "../../values/value-path.js";
 import { Draft } from "./draft.js";
 
 export type SliceClock = Pick<Clock, "nowMs" | "soon">;

@@ -1,12 +1,12 @@
 // Runs the upkeep commands on the leader.
 
+import { decodeValue, encodeValue } from "../../../protocol/values/plain-data.js";
 import { summaryOf } from "../../../util/visible-text.js";
 import { keyText } from "../../inspection/key-text.js";
 import { describeThrown } from "../../ledger/handler-failure.js";
 import type { StateRecord } from "../../state/records.js";
 import { tablePrefix } from "../../tables/table.js";
 import { decodeKey } from "../../tables/table-keys.js";
-import { decodeValue, encodeValue } from "../../values/plain-data.js";
 import {
   type Declaration,
   findBackfill,

@@ -1,6 +1,6 @@
 // The kinds of objects that plain data can contain, and one way to take each of them apart and put it together again.
 
-import { isDeepStrictEqual, types } from "node:util";
+import { asBuffer, hasOwnProperties, isBuffer, types } from "./platform.js";
 import { blame } from "./value-path.js";
 
 export type Fields = Record<PropertyKey, unknown>;
@@ -73,7 +73,7 @@ export function shellOf(value: object, kind: ObjectKind): object {
       return new Set();
     case "bytes": {
       const bytes = new Uint8Array(value as Uint8Array);
-      return Buffer.isBuffer(value) ? Buffer.from(bytes.buffer) : bytes;
+      return isBuffer(value) ? asBuffer(bytes) : bytes;
     }
     case "date":
       return new Date((value as Date).getTime());
@@ -134,9 +134,8 @@ export function requireExact(value: object, kind: ObjectKind): void {
     }
     for (const key of keys) requireDataField(value, key);
   } else if (
-    // Listing the keys of bytes would create a string for each byte.
     kind === "bytes"
-      ? !isDeepStrictEqual(value, (value as Uint8Array).subarray())
+      ? hasOwnProperties(value as Uint8Array)
       : Reflect.ownKeys(value).some((key) => !isFakeDateMark(value, key))
   ) {
     throw blame(extraProperties(), value);

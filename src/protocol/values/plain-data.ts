@@ -16,6 +16,7 @@ import {
   setField,
   shellOf,
 } from "./object-kinds.js";
+import { isBuffer, toBase64 } from "./platform.js";
 import { ValueDecoder } from "./value-decoder.js";
 import { locate, messageWithPath, pathOfCulprit } from "./value-path.js";
 
@@ -150,12 +151,7 @@ class Encoder {
     const kind = kindOf(value);
     if (isStrict) requireExact(value, kind);
     if (kind === "date") return tagged("date", String((value as Date).getTime()));
-    if (kind === "bytes") {
-      return tagged(
-        Buffer.isBuffer(value) ? "buffer" : "bytes",
-        Buffer.from(value as Uint8Array).toString("base64"),
-      );
-    }
+    if (kind === "bytes") return tagged(isBuffer(value) ? "buffer" : "bytes", toBase64(value as Uint8Array));
     // An array is not copied, because one with gaps can be far longer than the memory.
     const contents = kind === "array" ? (value as unknown[]) : contentsOf(value, kind);
     const tag = tagOf(value, kind);

@@ -1,6 +1,7 @@
 // Turns parsed JSON into the value that it stands for. plain-data.ts describes the tags.
 
 import { type Fields, fill, isObject, kindOf } from "./object-kinds.js";
+import { asBuffer, fromBase64 } from "./platform.js";
 
 /** One array of all objects would be copied in a single step whenever it grows. */
 const PAGE_OBJECTS = 8_192;
@@ -74,8 +75,8 @@ export class ValueDecoder {
         return this.#visit(new Date(Number(content)));
       case "bytes":
       case "buffer": {
-        const bytes = new Uint8Array(Buffer.from(String(content), "base64"));
-        return this.#visit(kind === "buffer" ? Buffer.from(bytes.buffer) : bytes);
+        const bytes = fromBase64(String(content));
+        return this.#visit(kind === "buffer" ? asBuffer(bytes) : bytes);
       }
       case "set":
         return this.#enter(content as unknown[], new Set());

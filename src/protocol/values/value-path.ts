@@ -1,9 +1,9 @@
 // Finds the path of the property for which a value was refused, as in `packets[0].callback`. The path is kept beside the error,
 // because a replicated handler may catch the error, and must then see the same message in every version.
 
-import { types } from "node:util";
 import { abridged, shown } from "../../util/shown.js";
 import { messageOf } from "../../util/thrown.js";
+import { types } from "./platform.js";
 
 /** A value, and the key under which it is held. The outermost value may have no key. */
 export interface Place {

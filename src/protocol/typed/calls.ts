@@ -1,0 +1,49 @@
+// The signatures of commands and queries, which are the same on a replica and on a remote client.
+
+import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
+import type { CommandRejected } from "../command-rejected.js";
+import type { Rejection } from "./errors.js";
+import type { CommandTypes, Copied } from "./machine-types.js";
+import type { Mistake } from "./mistake.js";
+
+/** Options of a call to a typed command. */
+export interface CommandOptions extends StateCallOptions {
+  /**
+   * Makes your own retries safe, on any node and across restarts. A command with a key that was already used is not applied again,
+   * and returns the first result or rejection. Keys have 1 to 255 bytes. The most recent 100,000 keys (up to 32 MiB, with their
+   * results) are retained for at least 24 hours. Reusing a key with a different input fails with `invalidArgument`.
+   */
+  readonly idempotencyKey?: string | undefined;
+}
+
+type Arguments<Input, Options> = undefined extends Input
+  ? [input?: Input, options?: Options]
+  : [input: Input, options?: Options];
+
+type ErrorOf<R> = R extends Rejection<infer Code, infer Details> ? CommandRejected<Code, Details> : never;
+
+/** A member of `replica.commands`. */
+export interface CommandFunction<Types extends CommandTypes> {
+  /**
+   * Runs the command exactly once, from any node, and retries it across leader changes until its deadline. Resolves with the
+   * handler's result when a majority has stored the command and the leader has applied it.
+   * @throws CommandRejected if the handler rejected the command, CommandFailed if it threw. The state is unchanged in both cases.
+   * @throws RaftNodeError `invalidArgument` for invalid input. `outcome` says whether the command, or an earlier one with its
+   *   `idempotencyKey`, may have taken effect. With a key it is always safe to call again.
+   */
+  (...args: Arguments<Types["input"], CommandOptions>): Promise<Types["result"]>;
+  /** Checks whether an error is a rejection of this command, and narrows its `code` and `details` to those of the handler. */
+  isRejection(error: unknown): error is ErrorOf<Types["rejection"]> & Error;
+}
+
+/** A member of `replica.queries`. */
+export type QueryFunction<Query> = Query extends (state: never, ...input: infer Input) => infer Result
+  ? (...args: Arguments<QueryInput<Input>, StateReadOptions>) => Promise<Copied<Result>>
+  : never;
+
+/** A parameter without a type is inferred as `never`. */
+type QueryInput<Parameters extends unknown[]> = Parameters extends []
+  ? undefined
+  : [Parameters[0]] extends [never]
+    ? Mistake<"declare the type of the query's argument, as in (state, id: string) => ...">
+    : Parameters[0];

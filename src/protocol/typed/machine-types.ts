@@ -1,0 +1,50 @@
+// The types that callers infer from the definition of a machine.
+
+export type Atom =
+  | string
+  | number
+  | bigint
+  | boolean
+  | null
+  | undefined
+  | Uint8Array
+  | Date
+  | ((...args: never) => unknown);
+
+/** A copy of a value, which its owner may change. */
+export type Copied<T> = T extends Atom
+  ? T
+  : T extends ReadonlyMap<infer Key, infer Value>
+    ? Map<Copied<Key>, Copied<Value>>
+    : T extends ReadonlySet<infer Item>
+      ? Set<Copied<Item>>
+      : T extends readonly (infer Item)[]
+        ? Item[] extends T
+          ? Copied<Item>[]
+          : { -readonly [Key in keyof T]: Copied<T[Key]> }
+        : T extends object
+          ? { -readonly [Key in keyof T]: Copied<T[Key]> }
+          : T;
+
+/** The types of one command. */
+export interface CommandTypes {
+  /** The input that the caller passes. */
+  readonly input: unknown;
+  /** The validated input that the handler receives. */
+  readonly parsedInput: unknown;
+  readonly result: unknown;
+  readonly rejection: unknown;
+}
+
+/** The types of a machine. They exist only at compile time. */
+export interface MachineTypes {
+  /** The state as queries see it. */
+  readonly state: unknown;
+  readonly commands: { readonly [name: string]: CommandTypes };
+  readonly queries: unknown;
+}
+
+/** The part of a machine that its callers need, as in `typeof machine`. */
+export interface TypedMachine {
+  readonly types: MachineTypes;
+}
