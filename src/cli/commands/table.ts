@@ -5,6 +5,7 @@ import { addClientOptions, type ClientOptions, groupOption, parseCount } from ".
 import type { ExitStatus } from "../exit-status.js";
 import { keyOption } from "../kv/key-selection.js";
 import type { Output } from "../output.js";
+import { exportCommand, importCommand } from "../table/file-commands.js";
 import { getRow, listTables, type ScanOptions, scanRows } from "../table/read-rows.js";
 import { KEY_HELP } from "../table/row-text.js";
 import { type DeleteOptions, deleteRow, type PutOptions, putRow } from "../table/write-row.js";
@@ -17,7 +18,15 @@ export function tableCommand(output: Output, end: End): Command {
   const command = new Command("table")
     .summary("read and write the rows of a database")
     .description("Read and write the rows of a database. These commands need the role admin.");
-  for (const each of [list(output), get(output, end), scan(output), put(output, end), remove(output, end)])
+  for (const each of [
+    list(output),
+    get(output, end),
+    scan(output),
+    put(output, end),
+    remove(output, end),
+    exportCommand(output),
+    importCommand(output),
+  ])
     command.addCommand(
       addClientOptions(each.addOption(groupOption("the group, on nodes with several groups"))),
     );

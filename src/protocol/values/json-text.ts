@@ -57,6 +57,11 @@ export function storedToJsonText(stored: string): string {
 export function parseJsonText(text: string): unknown {
   const json = parseJson(text);
   requireExactNumbers(text);
+  return fromJson(json);
+}
+
+/** Converts parsed JSON in place. @throws SyntaxError if it has a malformed tag */
+export function fromJson(json: unknown): unknown {
   let references = checkTags(json);
   const value = new ValueDecoder(() => {
     references -= 1;
@@ -75,7 +80,8 @@ export function requireExactNumbers(text: string): void {
   });
 }
 
-function isRounded(number: string): boolean {
+/** Whether the text of a number is an integer that no double has, or is too large for one. */
+export function isRounded(number: string): boolean {
   const double = Number(number);
   if (Math.abs(double) === Number.POSITIVE_INFINITY) return true;
   const digits = INTEGER.exec(number)?.[1];

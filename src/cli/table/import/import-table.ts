@@ -1,0 +1,112 @@
+// `placement-center table import`.
+
+import { createReadStream } from "node:fs";
+import { addAbortSignal } from "node:stream";
+import { parseJsonText } from "../../../machine/values/json-text.js";
+import { messageOf } from "../../../util/thrown.js";
+import type { ClientOptions } from "../../arguments.js";
+import { describeFailure } from "../../client-session.js";
+import { CommandError, ExitStatus } from "../../exit-status.js";
+import { type Output, toJsonLine } from "../../output.js";
+import { progressOn } from "../../progress.js";
+import { interruptible } from "../interruptible.js";
+import { keyAdvice } from "../key-advice.js";
+import { type TableClient, withTables } from "../table-client.js";
+import { BadInput, placeText } from "./bad-input.js";
+import { BatchWriter, Conflict, inBatches } from "./batches.js";
+import type { Escapes } from "./copy-escapes.js";
+import { readRows } from "./read-rows.js";
+
+export interface ImportOptions extends ClientOptions {
+  readonly key?: readonly string[];
+  readonly replace?: boolean;
+  readonly escapes?: Escapes;
+}
+
+export function importTable(
+  table: string,
+  file: string,
+  options: ImportOptions,
+  output: Output,
+): Promise<void> {
+  const progress = progressOn();
+  const warn = (text: string): void => {
+    progress.clear();
+    output.note(`warning: ${text}`);
+  };
+  const run = async (tables: TableClient, signal: AbortSignal): Promise<void> => {
+    const writer = new BatchWriter(tables, table, options.replace === true);
+    const rows = readRows(chunksOf(file, signal), { keyFields: options.key, escapes: options.escapes, warn });
+    try {
+      for await (const batch of inBatches(rows)) {
+        const first = writer.rows === 0 ? batch[0] : undefined;
+        const advice = first && (await keyAdvice(tables, table, parseJsonText(first.key)));
+        if (advice !== undefined) warn(advice);
+        signal.throwIfAborted();
+        await writer.write(batch);
+        progress.show(writer.summary);
+      }
+    } catch (error) {
+      throw withProgress(
+        signal.aborted && writer.failedAt === undefined ? interrupted() : error,
+        writer,
+        options,
+      );
+    } finally {
+      progress.clear();
+    }
+    if (writer.rows === 0) warn("the input has no rows: check the command that has written it");
+    output.line(
+      options.json
+        ? toJsonLine({ table, rows: writer.rows, ...writer.counts })
+        : `${table}: ${writer.summary}`,
+    );
+  };
+  return withTables(options, (tables) => interruptible((signal) => run(tables, signal)));
+}
+
+async function* chunksOf(file: string, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  // /dev/stdin cannot be opened if it is a socket, as it is in a child process of Node.js.
+  const isStdin = file === "-" || file === "/dev/stdin";
+  if (isStdin && process.stdin.isTTY)
+    throw new CommandError(
+      ExitStatus.usage,
+      "standard input is a terminal: pipe rows into it, or name a file",
+    );
+  try {
+    yield* addAbortSignal(signal, isStdin ? process.stdin : createReadStream(file));
+  } catch (error) {
+    const name = isStdin ? "standard input" : file;
+    throw new CommandError(ExitStatus.failed, `${name} cannot be read: ${messageOf(error)}`, "unreadable");
+  }
+}
+
+function interrupted(): CommandError {
+  return new CommandError(ExitStatus.failed, "interrupted", "interrupted");
+}
+
+/** Adds where the import has stopped, and what it has imported. */
+function withProgress(error: unknown, writer: BatchWriter, options: ClientOptions): unknown {
+  const cause = error instanceof BadInput ? fromBadInput(error) : describeFailure(error, options);
+  if (!(cause instanceof CommandError)) return cause;
+  const place = error instanceof BadInput ? error.place : writer.failedAt;
+  const isUnknown = cause.exitStatus === ExitStatus.outcomeUnknown;
+  const done =
+    writer.rows === 0 && !isUnknown
+      ? "Nothing was imported"
+      : `Before that, ${writer.summary}. It is safe to repeat the import`;
+  // The other statuses promise that nothing was changed.
+  const hasChanged = writer.rows > writer.counts.unchanged;
+  return new CommandError(
+    hasChanged && !isUnknown ? ExitStatus.failed : cause.exitStatus,
+    `${place === undefined ? "" : `${placeText(place)}: `}${cause.message}. ${done}`,
+    cause.reason,
+    cause.remedy,
+  );
+}
+
+function fromBadInput(error: BadInput): CommandError {
+  return error instanceof Conflict
+    ? new CommandError(ExitStatus.refused, error.message, "conflict")
+    : new CommandError(ExitStatus.failed, error.message, "badInput");
+}

@@ -1,0 +1,192 @@
+// Tests which rows an import file gives, however it is saved and wherever its chunks end.
+
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { exportLines } from "../../../src/cli/table/export/export-lines.js";
+import { BadInput, placeText } from "../../../src/cli/table/import/bad-input.js";
+import { type ReadOptions, readRows } from "../../../src/cli/table/import/read-rows.js";
+import { tablePrefix } from "../../../src/machine/tables/table.js";
+import { encodeKey } from "../../../src/machine/tables/table-keys.js";
+import { toJsonText } from "../../../src/machine/values/json-text.js";
+import { decodeValue, encodeValue } from "../../../src/machine/values/plain-data.js";
+import { propertyRuns } from "../../support/property.js";
+
+interface Outcome {
+  readonly rows: [key: string, value: string][];
+  readonly notes: string[];
+}
+
+const EXPORT = { keyFields: undefined };
+
+async function read(
+  file: string | Buffer,
+  options: Partial<ReadOptions> = {},
+  chunkBytes = 65_536,
+): Promise<Outcome> {
+  const bytes = Buffer.from(file);
+  async function* chunks(): AsyncGenerator<Uint8Array> {
+    for (let at = 0; at < bytes.length; at += chunkBytes) yield bytes.subarray(at, at + chunkBytes);
+  }
+  const { rows, notes }: Outcome = { rows: [], notes: [] };
+  const warn = (text: string): void => void notes.push(text);
+  try {
+    for await (const row of readRows(chunks(), { keyFields: ["id"], escapes: undefined, warn, ...options }))
+      rows.push([row.key, row.value]);
+  } catch (error) {
+    if (!(error instanceof BadInput) || error.place === undefined) throw error;
+    notes.push(`${placeText(error.place)}: ${error.message}`);
+  }
+  return { rows, notes };
+}
+
+const ROWS = [
+  { id: 1, name: "Zoë 😀 \ufffd", note: 'a "}" and\na \\', tags: [{}, []] },
+  { id: "two", price: { $: "date", v: "7" }, share: 0.1, mass: 6.02214076e23 },
+];
+const LINES = ROWS.map((row) => `${JSON.stringify(row)}\n`).join("");
+const utf16 = (text: string): Buffer => Buffer.from(text, "utf16le");
+const copied = (text: string): string => `${text.replaceAll("\\", "\\\\").replaceAll("\n", "\\n")}\n`;
+
+test.each<[string, string | Buffer, Partial<ReadOptions>?]>([
+  ["JSON Lines", LINES],
+  ["no last line break", LINES.trimEnd()],
+  ["CRLF and blank lines", `\r\n${LINES.replaceAll("\n", " \r\n\r\n")}`],
+  ["two joined files with byte order marks", ROWS.map((row) => `\ufeff${JSON.stringify(row)}\n`).join("")],
+  ["UTF-16LE", utf16(`\ufeff${LINES}`)],
+  ["UTF-16BE", utf16(`\ufeff${LINES}`).swap16()],
+  ["UTF-16LE without a byte order mark", utf16(LINES)],
+  ["UTF-16BE without a byte order mark", utf16(LINES).swap16()],
+  ["an array on one line", JSON.stringify(ROWS)],
+  ["an indented array", JSON.stringify(ROWS, undefined, "\t")],
+  ["indented objects", ROWS.map((row) => JSON.stringify(row, undefined, 2)).join("\n")],
+  ["COPY of row_to_json", ROWS.map((row) => copied(JSON.stringify(row))).join(""), { escapes: "copy" }],
+  [
+    "COPY of json_agg",
+    copied(`[${ROWS.map((row) => JSON.stringify(row)).join(", \n ")}]`),
+    { escapes: "copy" },
+  ],
+])("a file with %s gives the same rows", async (_form, file, options) => {
+  for (const chunkBytes of [1, 3, 65_536]) {
+    const { rows, notes } = await read(file, options, chunkBytes);
+    expect(notes).toEqual([]);
+    expect(rows.map((row) => row.map(decodeValue))).toEqual(ROWS.map((row) => [row.id, row]));
+  }
+});
+
+test.each<[string | Buffer, RegExp]>([
+  ['{"id":2,}', /is not valid JSON .*: remove the comma/],
+  ['{"id":2,"n":NaN}', /JSON has no NaN/],
+  ['{"id":2\n{"id":3}\n', /lacks a closing brace, or the file is truncated/],
+  ['{"id":"a\n{"id":3}\n', /a string is still open at the end of its line/],
+  ["[", /the array lacks its closing bracket/],
+  ["(1 row)", /must be a JSON object.* -At/],
+  ['{"ID":2}', /lacks the key field "id": it has "ID"$/],
+  ['{"data":[{"id":2}]}', /jq -c '.data\[\]'/],
+  ['{"id":null}', /must be a valid string or a number, but is null/],
+  [`{"id":"${"k".repeat(2_000)}"}`, /a key may have at most 1024 bytes/],
+  ['{"id":2,"a":{"id":1},"\\u0069d":3}', /has the field "id" twice/],
+  ['{"id":9007199254740993}', /would round the number 9007199254740993/],
+  ['{"id":2,"n":[-9007199254740993.00]}', /would round/],
+  ['{"id":2,"n":9.007199254740993e15}', /would round/],
+  ['{"id":2,"n":1152921504606847000}', /would round/],
+  ['{"id":2,"n":1e999}', /would round/],
+  ['{"id":2,"a":"one\\\\ntwo"}', /every backslash in the row is doubled: .*--escapes copy.*--escapes json/],
+  ['{"id":2,"a":"a \\\\"b\\\\""}', /--escapes copy/],
+  ['{"id":2,"a":"5\\\\" disk"}\n', /--escapes copy/],
+  [Buffer.from('{"id":2,"name":"Zo\xeb"}', "latin1"), /not valid UTF-8/],
+  [Buffer.from('{"id":"\xf0\x9f', "latin1"), /ends within a character/],
+  [utf16('{"id":2}'), /not valid JSON/],
+  ["\u001b[2J\u009b", /begins with "\\u001b/],
+])("a bad row is reported with its line, after the rows before it: %#", async (row, message) => {
+  const file = Buffer.concat([Buffer.from('{"id":1,"a":"\ufffd"}\r\n\r\n'), Buffer.from(row)]);
+  for (const chunkBytes of [1, 65_536]) {
+    const { rows, notes } = await read(file, {}, chunkBytes);
+    expect([rows.length, notes]).toEqual([1, [expect.stringMatching(/^line 3: /)]]);
+    expect(notes[0]).toMatch(message);
+  }
+});
+
+test("a bad row in an array on one line is reported with its position", async () => {
+  expect((await read('[{"id":1},{"id":2},{}]')).notes).toEqual([expect.stringMatching(/^line 1, row 3: /)]);
+});
+
+test("a row without an end takes bounded memory", async () => {
+  const { notes } = await read(`{"id":1,"a":"${"x".repeat(40 * 1024 * 1024)}`);
+  expect(notes).toEqual([expect.stringMatching(/^line 1: the row does not end within 32 MiB/)]);
+});
+
+test.each([
+  ["1f8b0800", /gzip -dc/],
+  ["fffe00007b000000", /UTF-32/],
+])("a file that begins with %s is named", async (hex, message) => {
+  expect((await read(Buffer.from(hex, "hex"))).notes).toEqual([expect.stringMatching(message)]);
+});
+
+test("doubled backslashes need no option once a row has shown that they are JSON's", async () => {
+  const ambiguous = '{"id":2,"path":"C:\\\\temp"}';
+  for (const first of ['"C:\\\\Users"', '"a\\nb"', '"C:\\\\"'])
+    expect((await read(`{"id":1,"a":${first}}\n${ambiguous}`)).notes).toEqual([]);
+  expect((await read(ambiguous, { escapes: "json" })).rows).toEqual([["2", ambiguous]]);
+});
+
+test("exact numbers pass, and the first rounded fraction causes a warning", async () => {
+  const exact = '{"id":1,"n":[9007199254740992,1.50000000000000000,1E+30,0.0e5],"s":"9007199254740993"}';
+  const third = '{"id":2,"n":0.33333333333333333333}';
+  const { rows, notes } = await read([exact, third, third].join("\n"));
+  expect([rows.length, notes]).toEqual([
+    3,
+    [expect.stringMatching(/^line 2: 0.3{20} is stored as 0.3{16},/)],
+  ]);
+});
+
+test("several key fields form a tuple", async () => {
+  const { rows } = await read('{"partition":7,"topic":"orders"}', { keyFields: ["topic", "partition"] });
+  expect(rows).toEqual([['["orders",7]', '{"partition":7,"topic":"orders"}']]);
+});
+
+test.each([
+  ['{"id":1}', /name the field of the key with --key/],
+  ['{"key":1,"value":1,"other":1}', /--key/],
+  ['{"key":true,"value":1}', /a key must be/],
+  ['{"key":1,"value":{"$":"usd"}}', /reserved for the tags/],
+  ['{"key":1,"value":{"$":"bigint","v":"1","unit":"m"}}', /malformed/],
+  ['{"key":1,"value":{"$":"date","v":"2030-01-01"}}', /milliseconds since 1970/],
+  ['{"key":1,"value":{"$":"map","v":[1]}}', /malformed/],
+  ['{"key":1,"value":[{"$":"ref","v":5}]}', /refers to no earlier object/],
+  ['{"key":1,"value":9007199254740993}', /would round .*"bigint"/],
+])("the line %s is refused as a row of an export", async (line, message) => {
+  expect(await read(line, EXPORT)).toEqual({ rows: [], notes: [expect.stringMatching(message)] });
+});
+
+test("every row survives an export and an import, and its line has no control character", async () => {
+  const text = fc.oneof(
+    fc.string({ unit: "binary", maxLength: 8 }),
+    fc.constantFrom("$", "__proto__", "\\n\u009b\u202e"),
+  );
+  const part = fc.oneof(
+    text,
+    fc.double({ noNaN: true }).map((number) => number + 0),
+    fc.bigInt({ min: -(2n ** 64n), max: 2n ** 64n - 1n }),
+  );
+  const value = fc.anything({
+    key: text,
+    values: [
+      part,
+      fc.constantFrom(undefined, null, true, -0, Number.NaN, 2 ** 60, Buffer.of(255), Uint8Array.of(1)),
+      fc.date(),
+    ],
+    withMap: true,
+    withSet: true,
+    withNullPrototype: true,
+  });
+  const key = fc.oneof(part, fc.array(part, { maxLength: 3 }));
+  const shared = value.map((inner) => [inner, inner]);
+  await fc.assert(
+    fc.asyncProperty(key, fc.oneof(value, shared), async (key, value) => {
+      const line = exportLines("t", [[tablePrefix("t") + encodeKey(key), encodeValue(value)]]);
+      expect(line).toMatch(/^[^\p{Cc}\u202e]+\n$/u);
+      expect(await read(line, EXPORT)).toEqual({ rows: [[toJsonText(key), toJsonText(value)]], notes: [] });
+    }),
+    propertyRuns(500),
+  );
+});
