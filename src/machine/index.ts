@@ -3,6 +3,7 @@
 export { CommandRejected } from "../protocol/command-rejected.js";
 export { defineDurableMachine, defineMachine } from "./command-machines/define-machine.js";
 export type { MemoryStateOptions } from "./command-machines/memory/memory-backend.js";
+export type { BackfillWaitOptions } from "./database/database-replica.js";
 export { type DatabaseOptions, defineDatabase } from "./database/define-database.js";
 export type {
   Backfill,
@@ -30,8 +31,8 @@ export { ChangesCompacted, CommandFailed, type Rejection } from "./errors.js";
 export type { Change, ChangesOptions } from "./feed/change-feed.js";
 export type { InputSchema } from "./input/input.js";
 export type { Machine } from "./machine.js";
+export { type OpenMachineOptions, openMachine } from "./open-machine.js";
 export type { CommandOptions } from "./replica/command-sender.js";
-export type { BackfillWaitOptions } from "./replica/database-replica.js";
 export {
   type HeartbeatOptions,
   type HeartbeatTracker,
@@ -50,4 +51,4 @@ export type {
   Transaction,
 } from "./tables/table.js";
 export { type TableBuilder, type TableDefinition, table } from "./tables/table-definition.js";
-export { type OpenMachineOptions, openMachine, type TypedStateMachine } from "./typed-state-machine.js";
+export type { TypedStateMachine } from "./typed-state-machine.js";

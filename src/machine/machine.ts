@@ -16,6 +16,8 @@ import { DurableBackend } from "./state/durable-backend.js";
 import type { RecordStore } from "./state/record-store.js";
 import { openTables } from "./tables/table.js";
 
+const TABLE_NAME = /^[\w$-]{1,64}$/;
+
 export interface CompiledCommand {
   readonly name: string;
   readonly since: number;
@@ -28,7 +30,7 @@ export interface CompiledCommand {
   readonly apply: (state: unknown, input: unknown, context: CommandContext) => unknown;
 }
 
-type Query = (state: unknown, input: unknown) => unknown;
+export type Query = (state: unknown, input: unknown) => unknown;
 
 type Migrate = (state: unknown, old: unknown, context: Pick<CommandContext, "now">) => unknown;
 
@@ -80,12 +82,7 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
     return (
       openCustom?.(openStore) ??
       openMemory?.(history) ??
-      new DurableBackend(
-        (_, records) => openTables(tables, records),
-        await openStore(),
-        history,
-        DEFAULT_LOGGER,
-      )
+      new DurableBackend((records) => openTables(tables, records), await openStore(), history, DEFAULT_LOGGER)
     );
   };
 
@@ -250,6 +247,14 @@ export function requireSynchronous(
 function checkQuery(name: string, query: unknown): Query {
   if (typeof query === "function") return query as Query;
   throw new TypeError(`queries.${name} must be a function, as in (state, id) => state.items.get(id)`);
+}
+
+/** @throws TypeError if a name is invalid */
+export function tablesOf(definition: { readonly tables: unknown }): [name: string, table: unknown][] {
+  const tables = entriesOf(definition?.tables, "tables", "an object such as { topics: table() }");
+  const invalid = tables.find(([name]) => !TABLE_NAME.test(name));
+  if (invalid === undefined) return tables;
+  throw new TypeError(`the name of tables.${invalid[0]} must have 1 to 64 ASCII letters, digits, _, $ or -`);
 }
 
 export function entriesOf(value: unknown, path: string, shape = "an object"): [string, unknown][] {

@@ -2,8 +2,8 @@
 
 import { expect, test } from "vitest";
 import { defineDatabase, defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
+import { openMachine } from "../../src/machine/open-machine.js";
 import { stateRecords } from "../../src/machine/state/contents.js";
-import { openMachine } from "../../src/machine/typed-state-machine.js";
 import { copyValue } from "../../src/protocol/values/plain-data.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { StateContents } from "../../src/raft/runtime/ports.js";

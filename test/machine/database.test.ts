@@ -4,7 +4,7 @@ import { z } from "zod";
 import * as mini from "zod/mini";
 import { ConfStateSchema } from "../../src/gen/eraftpb_pb.js";
 import type { StrictCommands } from "../../src/machine/database/definition.js";
-import { encodeBeginning } from "../../src/machine/database/move-in.js";
+import { encodeBeginning } from "../../src/machine/database/proposals.js";
 import { decodeWrites } from "../../src/machine/database/writes-entry.js";
 import { DATABASE_VERSION, formatWith } from "../../src/machine/formats.js";
 import {

@@ -1,7 +1,7 @@
 // The functions with which users define a typed state machine.
 
 import type { InferredTypes, MachineOptions, MigrationOptions, ReadonlyState } from "../definition.js";
-import { entriesOf, Machine } from "../machine.js";
+import { Machine, tablesOf } from "../machine.js";
 import type { ReadTransaction, Transaction } from "../tables/table.js";
 import { indexesOf, type TableDefinition } from "../tables/table-definition.js";
 import { MemoryBackend, type MemoryStateOptions } from "./memory/memory-backend.js";
@@ -51,8 +51,6 @@ export function defineMachine<
   });
 }
 
-const TABLE_NAME = /^[\w$-]{1,64}$/;
-
 /**
  * Defines a state machine whose state is a set of ordered tables in an LMDB file, so it can be larger than memory. Each handler
  * gets a transaction. Crash recovery, snapshots and log compaction are automatic, and the API is that of `defineMachine`.
@@ -98,12 +96,4 @@ export function defineDurableMachine<
   if (indexed !== undefined)
     throw new TypeError(`tables.${indexed[0]} has an index, which needs defineDatabase`);
   return new Machine(definition, { tables: tables.map(([name]) => name) });
-}
-
-/** @throws TypeError if a name is invalid */
-export function tablesOf(definition: { readonly tables: unknown }): [name: string, table: unknown][] {
-  const tables = entriesOf(definition?.tables, "tables", "an object such as { topics: table() }");
-  const invalid = tables.find(([name]) => !TABLE_NAME.test(name));
-  if (invalid === undefined) return tables;
-  throw new TypeError(`the name of tables.${invalid[0]} must have 1 to 64 ASCII letters, digits, _, $ or -`);
 }

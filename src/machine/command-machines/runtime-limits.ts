@@ -2,10 +2,6 @@
 // free memory differs between machines, so the same command can fail on one replica and succeed on another.
 
 import { types } from "node:util";
-import { Outcome } from "../ledger/entry-format.js";
-
-/** What the caller of a skipped command receives. It is no part of the replicated state. */
-export const SKIPPED_OUTCOME = `${Outcome.failed}it has exceeded a limit of the nodes, such as the size of the call stack, so all replicas have skipped it`;
 
 /** V8 marks these errors only by their messages. */
 const MESSAGES: ReadonlySet<string> = new Set([

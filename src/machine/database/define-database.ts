@@ -2,9 +2,8 @@
 
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { shown } from "../../util/shown.js";
-import { tablesOf } from "../command-machines/define-machine.js";
 import type { ChangeHistoryLimits, MigrationOptions, QueryDefinitions } from "../definition.js";
-import { entriesOf, Machine, requireKnownOptions, requireSynchronous } from "../machine.js";
+import { entriesOf, Machine, requireKnownOptions, requireSynchronous, tablesOf } from "../machine.js";
 import type { Transaction } from "../tables/table.js";
 import { type IndexFields, indexesOf, type TableDefinition } from "../tables/table-definition.js";
 import type {

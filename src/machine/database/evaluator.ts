@@ -1,40 +1,30 @@
 // Runs the commands of a database on the leader, and turns each into the entry that carries its writes.
 
+import { DATABASE_VERSION } from "../../protocol/machine-version.js";
 import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { AppendPosition, Logger } from "../../raft/runtime/ports.js";
-import type { WorkClock } from "../../util/work.js";
+import type { AppendPosition } from "../../raft/runtime/ports.js";
 import type { CommandContext } from "../definition.js";
+import type { EngineContext } from "../engine.js";
 import { NotYetReadable } from "../errors.js";
+import { MAX_MESSAGE_LENGTH, reportFailure } from "../handlers/handler-failure.js";
+import { runHandler } from "../handlers/run-handler.js";
 import type { Payload } from "../input/input.js";
-import type { CommandMetrics } from "../inspection/command-metrics.js";
 import { type CommandEntry, encodeCommand, Outcome } from "../ledger/entry-format.js";
-import { MAX_MESSAGE_LENGTH, reportFailure } from "../ledger/handler-failure.js";
 import { timeAfter } from "../ledger/ledger.js";
-import type { CompiledCommand, Machine } from "../machine.js";
+import type { CompiledCommand } from "../machine.js";
 import type { DurableBackend } from "../state/durable-backend.js";
 import type { RecordChange } from "../state/record-store.js";
+import type { Database } from "./database.js";
 import { openDatabaseTables } from "./database-table.js";
 import { addsData, DatabaseFull } from "./full-disk.js";
+import { HANDLER_RULES } from "./handler-rules.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
 import { parseRequest } from "./request-input.js";
-import { runHandler } from "./run-handler.js";
-import type { DatabaseSchema } from "./schema.js";
-import type { SlowHandlers } from "./slow-handlers.js";
 import { Transaction } from "./transaction.js";
 import { isUpkeep, type UpkeepCommand } from "./upkeep/commands.js";
 import { runUpkeep } from "./upkeep/steps.js";
 import { encodeWrites } from "./writes-entry.js";
-
-export interface EvaluatorParts {
-  readonly commands: Machine["commands"];
-  readonly schema: DatabaseSchema;
-  readonly backend: DurableBackend;
-  readonly clock: WorkClock;
-  readonly logger: Logger;
-  readonly slowHandlers: SlowHandlers;
-  readonly metrics: () => Pick<CommandMetrics, "record"> | undefined;
-}
 
 /** The work of one entry. */
 interface Job {
@@ -61,10 +51,14 @@ export class Evaluator {
   readonly #validated = new WeakMap<Uint8Array, Validation>();
   #runs = 0;
 
-  constructor(private readonly parts: EvaluatorParts) {
-    this.#pending = new PendingWrites(parts.backend);
-    this.#transaction = new Transaction(parts.logger);
-    this.#tables = openDatabaseTables(parts.schema, this.#transaction);
+  constructor(
+    private readonly database: Database,
+    private readonly backend: DurableBackend,
+    private readonly context: EngineContext,
+  ) {
+    this.#pending = new PendingWrites(backend);
+    this.#transaction = new Transaction(context.logger);
+    this.#tables = openDatabaseTables(database.schema, this.#transaction);
   }
 
   /** See `StateMachine.evaluate`. @param request is the decoded `data` */
@@ -72,17 +66,13 @@ export class Evaluator {
     this.#pending.prepare(position.index, position.term);
     const callNames = namesOf(request);
     // A repetition is appended as it is. When it is applied, the ledger has the outcome of its first copy.
-    if (this.#pending.hasCall(callNames) || this.parts.backend.ledger.knows(request)) return data;
+    if (this.#pending.hasCall(callNames) || this.backend.ledger.knows(request)) return data;
     if (isUpkeep(request.name))
       return this.#run(this.#upkeep(request, position), request, callNames, position);
-    return this.parts.slowHandlers.time({ kind: "command", name: request.name }, () => {
+    return this.database.slowHandlers.time({ kind: "command", name: request.name }, () => {
       const job = this.#command(request, data, position);
       return job instanceof Promise ? job : this.#run(job, request, callNames, position);
     });
-  }
-
-  get insertedAhead(): number {
-    return this.#transaction.insertedAhead;
   }
 
   /** Frees the memory of the entries that have been applied. */
@@ -91,7 +81,8 @@ export class Evaluator {
   }
 
   #upkeep({ name, payload }: CommandEntry, { index, maxBytes, mustNotGrow = false }: AppendPosition): Job {
-    const { schema, clock, logger, slowHandlers } = this.parts;
+    const { schema, slowHandlers } = this.database;
+    const { clock, logger } = this.context;
     const parts = {
       transaction: this.#transaction,
       tables: this.#tables,
@@ -116,7 +107,7 @@ export class Evaluator {
     data: Uint8Array,
     { index }: AppendPosition,
   ): Job | Promise<void> {
-    const command = this.parts.commands.get(name);
+    const command = this.context.machine.commands.get(name);
     if (command === undefined)
       throw new RaftNodeError("proposalDropped", `the leader's release does not define the command ${name}`);
     const validation = this.#validated.get(data) ?? validate(command, payload);
@@ -126,7 +117,10 @@ export class Evaluator {
       const { input, text } = validation;
       const handler = (context: CommandContext): unknown =>
         this.#transaction.run(() => command.apply(this.#tables, input, context));
-      return { input: text, run: (now) => runHandler(handler, { now, index }) };
+      return {
+        input: text,
+        run: (now) => runHandler(handler, { now, index, version: DATABASE_VERSION }, HANDLER_RULES),
+      };
     }
     const { error } = validation;
     if (error instanceof RaftNodeError) throw error;
@@ -161,7 +155,7 @@ export class Evaluator {
         bytes: encodeWrites({ index, id, base: pending.lastId, command, outcome, changes }),
       };
     };
-    const startedMs = this.parts.clock.nowMs();
+    const startedMs = this.context.clock.nowMs();
     let finished: Finished;
     transaction.begin(pending.records);
     try {
@@ -176,18 +170,19 @@ export class Evaluator {
     } finally {
       transaction.end();
     }
+    this.database.insertedAhead = transaction.insertedAhead;
     // A handler may have caught an error of the storage.
-    this.parts.backend.requireIntact();
+    this.backend.requireIntact();
     pending.add({ index, id, nowMs, changes: finished.changes, callNames });
     if (!isUpkeep(name))
-      this.parts.metrics()?.record(name, finished.outcome, this.parts.clock.nowMs() - startedMs);
+      this.context.metrics?.record(name, finished.outcome, this.context.clock.nowMs() - startedMs);
     return finished.bytes;
   }
 
   #failure(command: string, { index, maxBytes }: AppendPosition, thrown: unknown): string {
     if (thrown instanceof DatabaseFull) throw thrown;
     if (thrown instanceof NotYetReadable) throw new RaftNodeError("proposalDropped", thrown.message);
-    const message = reportFailure(this.parts.logger, { command, index }, thrown);
+    const message = reportFailure(this.context.logger, { command, index }, thrown);
     // A character takes up to three bytes.
     return Outcome.failed + message.slice(0, Math.min(MAX_MESSAGE_LENGTH, maxBytes / 6));
   }

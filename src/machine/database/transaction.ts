@@ -10,6 +10,7 @@ import { keyText } from "../inspection/key-text.js";
 import type { BufferedRecords, RecordSource } from "../state/buffered-records.js";
 import type { RecordChange } from "../state/record-store.js";
 import { RecordKind, type StateRecord } from "../state/records.js";
+import { UndoLog, type Write } from "../state/undo-log.js";
 import { type RecordAccess, tablePrefix } from "../tables/table.js";
 import { decodeKey } from "../tables/table-keys.js";
 import { type Catalog, CatalogReader, isAheadOfUpkeep, type StoredIndex } from "./catalog.js";
@@ -17,18 +18,16 @@ import { indexRecordOf, outOfRangeField } from "./index-records.js";
 import { requiringIndexes } from "./unfinished-index.js";
 import { type Warn, warningOnce } from "./warning-once.js";
 
-export interface Write {
-  readonly key: string;
-  readonly value: string | undefined;
-  readonly before: string | undefined;
+interface OpenEntry {
+  readonly records: BufferedRecords<RecordSource>;
+  readonly undo: UndoLog;
 }
 
 /** One instance serves all entries in turn, because the tables of the handlers refer to it. */
 export class Transaction implements RecordAccess {
   /** Counts the rows that were inserted where a build or a backfill has yet to go. */
   insertedAhead = 0;
-  #open: BufferedRecords<RecordSource> | undefined;
-  #writes: Write[] = [];
+  #open: OpenEntry | undefined;
   #budget = Budget.UNLIMITED;
   readonly #catalogReader = new CatalogReader(this);
   #catalog: Catalog | undefined;
@@ -44,7 +43,7 @@ export class Transaction implements RecordAccess {
   }
 
   begin(records: BufferedRecords<RecordSource>): void {
-    this.#open = records;
+    this.#open = { records, undo: new UndoLog(records) };
     this.#catalog = undefined;
   }
 
@@ -52,7 +51,6 @@ export class Transaction implements RecordAccess {
   end(): void {
     this.#open = undefined;
     this.#recent = undefined;
-    this.#writes = [];
   }
 
   /** The last change of each record. */
@@ -72,7 +70,7 @@ export class Transaction implements RecordAccess {
   }
 
   rollBack(savepoint = 0): void {
-    for (const { key, before } of this.#writes.splice(savepoint).reverse()) this.#records.set(key, before);
+    this.#entry.undo.rollBack(savepoint);
     this.#recent = undefined;
     this.#catalog = undefined;
   }
@@ -106,17 +104,17 @@ export class Transaction implements RecordAccess {
   }
 
   get(key: string): string | undefined {
-    if (this.#recent?.[0] !== key) this.#recent = [key, this.#records.get(key)];
+    if (this.#recent?.[0] !== key) this.#recent = [key, this.#entry.records.get(key)];
     return this.#recent[1];
   }
 
   /** See `BufferedRecords.range`. */
   *range(bounds: Bounds, pageRecords?: number): Generator<StateRecord> {
-    const writes = this.#writes;
-    for (const record of this.#records.range(bounds, pageRecords)) {
+    const entry = this.#entry;
+    for (const record of entry.records.range(bounds, pageRecords)) {
       this.#recent = record;
       yield record;
-      if (writes !== this.#writes) throw usedAfterReturn();
+      if (entry !== this.#open) throw usedAfterReturn();
     }
   }
 
@@ -152,10 +150,8 @@ export class Transaction implements RecordAccess {
 
   /** Changes one record. @param before the value that a rollback restores */
   write(key: string, value: string | undefined, before: string | undefined): void {
-    const records = this.#records;
     this.#recent = undefined;
-    this.#writes.push({ key, value, before });
-    records.set(key, value);
+    this.#entry.undo.set(key, value, before);
   }
 
   /** Under a budget, `put` has refused getters and hidden fields. Only a proxy or a prototype could then show other fields. */
@@ -164,7 +160,11 @@ export class Transaction implements RecordAccess {
     return Object.getPrototypeOf(row) === Object.prototype;
   }
 
-  get #records(): BufferedRecords<RecordSource> {
+  get #writes(): readonly Write[] {
+    return this.#open?.undo.writes ?? [];
+  }
+
+  get #entry(): OpenEntry {
     if (this.#open === undefined) throw usedAfterReturn();
     return this.#open;
   }

@@ -7,7 +7,7 @@ import { messageWithPath } from "../../protocol/values/value-path.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { abridged } from "../../util/shown.js";
 import { messageOf } from "../../util/thrown.js";
-import { MAX_MESSAGE_LENGTH } from "../ledger/handler-failure.js";
+import { MAX_MESSAGE_LENGTH } from "../handlers/handler-failure.js";
 import { decodeMessageInput, encodeMessageInput } from "./protobuf-input.js";
 import { type Issue, type StandardSchema, type Validation, validatorOf } from "./standard-schema.js";
 

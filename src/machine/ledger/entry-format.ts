@@ -182,6 +182,11 @@ export const Outcome = {
   stale: "S",
 } as const;
 
+export const NOT_A_COMMAND = `${Outcome.invalid}the bytes are not a typed command: use replica.commands instead of write`;
+
+/** What the caller of a skipped command receives. It is no part of the replicated state. */
+export const SKIPPED_OUTCOME = `${Outcome.failed}it has exceeded a limit of the nodes, such as the size of the call stack, so all replicas have skipped it`;
+
 export function outcomeText(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString();
 }

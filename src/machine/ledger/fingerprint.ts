@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { contentsOf, isObject, kindOf } from "../../protocol/values/object-kinds.js";
 import { encodeValue } from "../../protocol/values/plain-data.js";
+import type { InputCodec, Payload } from "../input/input.js";
 
 export const FINGERPRINT_BYTES = 12;
 /** A short text stands for itself, because an input can have many small objects. */
@@ -46,6 +47,14 @@ export function fingerprintOfInput(name: string, input: unknown): string | undef
   } catch {
     return undefined;
   }
+}
+
+/** Hashes what a schema has produced. */
+export function fingerprintOfParsed(
+  { name, input }: { readonly name: string; readonly input: InputCodec },
+  payload: Payload,
+): string {
+  return fingerprintOfInput(name, input.decode(Buffer.from(payload))) ?? fingerprintOfBytes(name, payload);
 }
 
 function textOf(value: object, hashOf: (value: unknown) => string): string {

@@ -114,18 +114,22 @@ export class Ledger {
     this.migratedTo = DATABASE_VERSION;
   }
 
+  /** Returns the outcome of a command that its session has seen or may have seen, and undefined for a new one. */
+  recall({ id }: CommandEntry, index: LogIndex): string | undefined {
+    this.#sessions.expire(index);
+    const admission = this.#sessions.admit(id);
+    if (admission.kind === "known") return admission.result;
+    return admission.kind === "expired" ? Outcome.expired : undefined;
+  }
+
   /**
    * Returns the outcome of a command, and calls `apply` for it unless the command is a repetition. If `apply` throws or returns
    * `Outcome.stale`, the command leaves no trace.
    */
   once(entry: CommandEntry, index: LogIndex, apply: () => string): string {
-    this.#sessions.expire(index);
-    const admission = this.#sessions.admit(entry.id);
-    if (admission.kind === "known") return admission.result;
-    if (admission.kind === "expired") return Outcome.expired;
-    const { nowMs, migratedTo = 1 } = this;
-    if (hasFeature(this.format, "parsedBy") && (entry.parsedBy ?? 1) !== migratedTo)
-      return Outcome.outdated + migratedTo;
+    const recalled = this.recall(entry, index);
+    if (recalled !== undefined) return recalled;
+    const { nowMs } = this;
     this.nowMs = timeAfter(nowMs, entry.timeMs);
     // In earlier formats, a command can expire its own key.
     if (!hasFeature(this.format, "keyClock") && this.#keys.get(entry.idempotencyKey) !== undefined)

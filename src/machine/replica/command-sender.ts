@@ -9,12 +9,7 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../raft/runtime/outcomes.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import { tryAsync } from "../../util/try-async.js";
-import { SKIPPED_OUTCOME } from "../command-machines/runtime-limits.js";
-import { setCaller } from "../database/caller-context.js";
-import { withoutBinary } from "../database/request-input.js";
 import { CommandFailed } from "../errors.js";
-import { formatWith, hasFeature, machineVersionName, versionName } from "../formats.js";
-import type { Payload } from "../input/input.js";
 import {
   type CommandId,
   encodeCommand,
@@ -22,28 +17,21 @@ import {
   Outcome,
   outcomeText,
   SESSION_ID_BYTES,
+  SKIPPED_OUTCOME,
 } from "../ledger/entry-format.js";
-import type { CompiledCommand, Machine } from "../machine.js";
-import type { TypedStateMachine } from "../typed-state-machine.js";
+import type { Caller, CommandForm, EncodedCommand, SentCommand } from "./caller.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
 import type { GroupSetup } from "./group-setup.js";
-import { payloadsOf } from "./payloads.js";
 import type { ReplicaServices } from "./replica-port.js";
 
 export type { CommandOptions };
-
-type SentCommand = Pick<CompiledCommand, "name" | "since" | "input">;
-
-type Versions = Pick<TypedStateMachine, "machine" | "database" | "commandFormats" | "migrationFailure">;
 
 /** The parts of a command's entry that all of its attempts share. */
 interface Contents {
   readonly command: SentCommand;
   readonly key: string;
   readonly fingerprint: string | undefined;
-  readonly payload: Payload;
-  /** The payloads for the definitions before the newest, while one of them may apply. */
-  readonly earlier: ReadonlyMap<Machine, Payload> | undefined;
+  readonly encoded: EncodedCommand;
 }
 
 /** A command in flight. It takes its number in the session just before it is first sent. */
@@ -93,14 +81,12 @@ export class CommandSender {
   readonly #session: string;
   /** The highest index in a response. The commit index of a follower can be lower. */
   #knownIndex = 0n;
-  /** The version that the leader has named in a response. This node may still be migrating to it. */
-  #knownVersion = 0;
 
   constructor(
     private readonly port: ReplicaServices,
     private readonly route: CommandRoute,
     private readonly setup: GroupSetup,
-    private readonly versions: Versions,
+    private readonly caller: Caller,
   ) {
     const bytes = Array.from({ length: SESSION_ID_BYTES }, () => Math.floor(port.random() * 256));
     this.#session = String.fromCharCode(...bytes);
@@ -124,55 +110,41 @@ export class CommandSender {
     pendingKey?: Promise<string>,
   ): Promise<unknown> {
     return tryAsync(() => {
-      const { machine } = this.versions;
       const ownKey = checkKey(options.idempotencyKey);
       const request = new NumberedCommand(this.port, options, this.#session, this.#sequence);
-      const run = (payload: Payload, earlier?: Contents["earlier"], key = ownKey): Promise<unknown> => {
-        const contents = { command, key, fingerprint, payload, earlier };
+      const run = (encoded: EncodedCommand, key = ownKey): Promise<unknown> => {
+        const contents = { command, key, fingerprint, encoded };
         return this.route.retrier.run(request, () => this.#attempt(request, contents));
       };
-      const earlier =
-        this.#definition === machine ? undefined : payloadsOf(machine.previous, command.name, input);
-      const payload = command.input.encode(input);
-      if (earlier === undefined && pendingKey === undefined && !(payload instanceof Promise))
-        return run(payload);
+      const encoded = this.caller.encode(command, input);
+      if (pendingKey === undefined && !(encoded instanceof Promise)) return run(encoded);
       const problem =
         pendingKey === undefined
           ? `the schema of command ${command.name} did not validate the input in time`
           : `command ${command.name} could not be sent in time`;
-      return request
-        .waitFor(Promise.all([payload, earlier, pendingKey]), problem)
-        .then((parts) => run(...parts));
+      return request.waitFor(Promise.all([encoded, pendingKey]), problem).then((parts) => run(...parts));
     });
   }
 
   #attempt(request: NumberedCommand, contents: Contents): Promise<unknown> {
-    // The preparation of a new group may enable the command.
-    if (!this.setup.mayBeginAsDatabase) this.#requireEnabled(contents.command);
+    this.caller.requireAvailable?.(contents.command);
     // A command that is refused while it waits for its turn takes no number, and is never encoded.
-    const send = (): Promise<unknown> => this.route.inTurn(request, () => this.#propose(request, contents));
+    const send = (): Promise<unknown> =>
+      this.route.inTurn(request, () => this.#propose(request, contents, contents.encoded()));
     return this.setup.prepare(request)?.then(send) ?? send();
   }
 
-  #propose(request: NumberedCommand, contents: Contents): Promise<unknown> {
-    const { port, setup, versions } = this;
+  #propose(request: NumberedCommand, contents: Contents, form: CommandForm): Promise<unknown> {
+    const { port, setup, caller } = this;
     const { name } = contents.command;
-    this.#requireEnabled(contents.command);
-    const definition = this.#definition;
-    const payload = definition === versions.machine ? contents.payload : contents.earlier?.get(definition);
-    if (payload === undefined) throw this.#notEnabled(name, definition.version + 1);
-    const format = this.#knownVersion > 0 ? formatWith("parsedBy") : setup.format;
-    const id = request.id(
-      maxOf(this.#knownIndex, port.node.commit),
-      hasFeature(format, "inputFingerprints") ? contents.fingerprint : undefined,
-      hasFeature(format, "parsedBy") ? definition.since : undefined,
-    );
-    const entry = encodeCommand(id, setup.nowMs(), contents.key, name, payload);
-    if (versions.database !== undefined && port.node.isLeader) setCaller(entry);
-    const shorter = withoutBinary(payload);
+    const fingerprint = form.hasFingerprint ? contents.fingerprint : undefined;
+    const id = request.id(maxOf(this.#knownIndex, port.node.commit), fingerprint, form.parsedBy);
+    const entry = encodeCommand(id, setup.nowMs(), contents.key, name, form.payload);
+    caller.onSend?.(entry);
+    const shorter = caller.shorten?.(form.payload);
     const retryShorter = (error: unknown): Promise<unknown> => {
       if (shorter === undefined || request.failureOf(error)?.reason !== "tooLarge") throw error;
-      return this.#propose(request, { ...contents, payload: shorter });
+      return this.#propose(request, contents, { ...form, payload: shorter });
     };
     // Rethrowing would add much to the cost of a refusal.
     return this.route
@@ -187,40 +159,14 @@ export class CommandSender {
   #resultOf(request: NumberedCommand, name: string, { index, result }: ProposeResult): unknown {
     this.#knownIndex = maxOf(this.#knownIndex, index);
     const outcome = outcomeText(result);
-    if (outcome[0] === Outcome.outdated) {
-      this.#knownVersion = Math.max(this.#knownVersion, Number(outcome.slice(1)));
-      const problem = `the state was migrated to ${versionName(this.#knownVersion)} while command ${name} was sent`;
-      throw new RaftNodeError("proposalDropped", problem);
-    }
-    if (outcome === Outcome.stale)
-      throw new RaftNodeError("proposalDropped", `the state changed while the leader ran command ${name}`);
+    const problem = this.caller.whyDropped(name, outcome);
+    if (problem !== undefined) throw new RaftNodeError("proposalDropped", problem);
     request.releaseId();
     // After its session has expired, a command can start again under a new ID, unless an attempt may have been applied.
     request.mayRetry = outcome === Outcome.expired && request.attempts.outcome === "notApplied";
     if (outcome !== Outcome.expired) return resultOf(name, outcome, request.attempts.outcome);
     throw new RaftNodeError("proposalDropped", `the session of command ${name} has expired`);
   }
-
-  /** The definition whose handlers run now, as far as this node knows. */
-  get #definition(): Machine {
-    const { machine, commandFormats } = this.versions;
-    return machine.at(Math.max(commandFormats?.allowed ?? 1, this.#knownVersion));
-  }
-
-  #requireEnabled({ name, since }: SentCommand): void {
-    if (since > (this.versions.commandFormats?.allowed ?? 1)) throw this.#notEnabled(name, since);
-  }
-
-  #notEnabled(name: string, version: number): RaftNodeError {
-    return new RaftNodeError("proposalDropped", notEnabled(`command ${name}`, version, this.versions));
-  }
-}
-
-export function notEnabled(subject: string, version: number, { migrationFailure }: Versions): string {
-  const reason =
-    migrationFailure?.message ??
-    "every node must be upgraded and reachable first, and any migration must succeed on the leader";
-  return `${subject} needs ${machineVersionName(version)}, which is not enabled yet: ${reason}`;
 }
 
 function checkKey(key: unknown): string {

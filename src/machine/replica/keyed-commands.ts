@@ -5,32 +5,24 @@ import { copyValue } from "../../protocol/values/plain-data.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { hasFeature } from "../formats.js";
-import { encodePlain, type Payload } from "../input/input.js";
-import { fingerprintOfBytes, fingerprintOfInput } from "../ledger/fingerprint.js";
+import { fingerprintOfInput, fingerprintOfParsed } from "../ledger/fingerprint.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CALL_KEYS, type OptionsWithKeys } from "./call-keys.js";
+import type { Call, Caller } from "./caller.js";
 import { CommandRequest } from "./command-request.js";
 import { type CommandOptions, type CommandSender, resultOf } from "./command-sender.js";
-import { payloadsOf } from "./payloads.js";
 import type { ReplicaServices } from "./replica-port.js";
 
 const UNCHECKED = "; the node could not check whether an earlier call with this idempotencyKey was applied";
 
-/** What the caller has passed. */
-interface Passed {
-  readonly command: CompiledCommand;
-  /** A copy if it is plain data, because the caller may change the original before the ledger is read. */
-  readonly input: unknown;
-  readonly fingerprint: string | undefined;
-}
-
 export class KeyedCommands {
   constructor(
     private readonly sender: CommandSender,
-    private readonly stateMachine: Pick<TypedStateMachine, "machine" | "ledger">,
+    private readonly stateMachine: Pick<TypedStateMachine, "ledger">,
     private readonly port: ReplicaServices,
+    private readonly caller: Caller,
   ) {}
 
   /** Uses the next key of the command's call, unless the handler has chosen another key. */
@@ -63,7 +55,7 @@ export class KeyedCommands {
   }
 
   async #send(
-    passed: Passed,
+    passed: Call,
     input: unknown,
     options: CommandOptions,
     pendingKey?: Promise<string>,
@@ -89,7 +81,7 @@ export class KeyedCommands {
 
   /** Looks up the command that has used the key, and whether it had the same name and input. */
   async #findFirst(
-    passed: Passed,
+    passed: Call,
     pendingKey: string | Promise<string>,
     { deadlineMs, signal }: CommandOptions,
   ): Promise<{ readonly outcome: string; readonly isSame: boolean } | undefined> {
@@ -103,33 +95,10 @@ export class KeyedCommands {
     return { outcome: first.outcome, isSame: await request.waitFor(this.#isRetryOf(first, passed), problem) };
   }
 
-  /** Earlier versions of the library have recorded only the hashes of what their schema produced. */
-  async #isRetryOf(first: KeyedOutcome, { command: { name }, input, fingerprint }: Passed): Promise<boolean> {
+  async #isRetryOf(first: KeyedOutcome, passed: Call): Promise<boolean> {
     const known = first.fingerprint.split(",");
     const [ofParsed, ofPassed] = [known[0], known.at(-1)];
-    if (fingerprint === ofPassed) return true;
-    for (const [definition, payload] of await payloadsOf(this.stateMachine.machine, name, input)) {
-      const command = definition.commands.get(name);
-      if (command === undefined) continue;
-      // The payload of a database has not been parsed yet.
-      if (!definition.isDatabase && fingerprintOfBytes(name, payload) === ofParsed) return true;
-      const value = definition.isDatabase ? input : command.input.decode(Buffer.from(payload));
-      const isMatch = definition.isDatabase
-        ? fingerprintOfBytes(name, encodePlain(name, input)) === ofParsed
-        : fingerprintOfParsed(command, payload) === ofPassed;
-      // One call's input equals what the schema has made of the other's. That is a coincidence if the schema would change it again.
-      if (isMatch && (await isUnchangedBy(command, value))) return true;
-    }
-    return false;
-  }
-}
-
-async function isUnchangedBy({ name, schema }: CompiledCommand, value: unknown): Promise<boolean> {
-  try {
-    const parsed = schema.decode(Buffer.from(await schema.encode(value)));
-    return fingerprintOfInput(name, parsed) === fingerprintOfInput(name, value);
-  } catch {
-    return false;
+    return passed.fingerprint === ofPassed || this.caller.isRetryOf({ ofParsed, ofPassed }, passed);
   }
 }
 
@@ -153,10 +122,6 @@ function fingerprintOfRequest(command: CompiledCommand, input: unknown): string 
     // The sender reports invalid input.
   }
   return undefined;
-}
-
-function fingerprintOfParsed({ name, input }: CompiledCommand, payload: Payload): string {
-  return fingerprintOfInput(name, input.decode(Buffer.from(payload))) ?? fingerprintOfBytes(name, payload);
 }
 
 /** This call has had no effect, but an earlier one with its key may have. */

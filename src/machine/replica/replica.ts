@@ -4,19 +4,19 @@ import { CommandRejected } from "../../protocol/command-rejected.js";
 import type { CommandFunction, QueryFunction } from "../../protocol/typed/calls.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { MachineTypes } from "../definition.js";
-import { type Change, ChangeFeed, type ChangesOptions } from "../feed/change-feed.js";
-import type { CompiledCommand, Machine } from "../machine.js";
-import type { TypedStateMachine } from "../typed-state-machine.js";
-import { type CommandRoute, routeOf } from "./command-request.js";
-import { CommandSender } from "./command-sender.js";
 import {
   type BackfillWaitOptions,
   type SendCommand,
   startUpkeep,
   strictly,
   waitForBackfill,
-} from "./database-replica.js";
+} from "../database/database-replica.js";
+import type { MachineTypes } from "../definition.js";
+import { type Change, ChangeFeed, type ChangesOptions } from "../feed/change-feed.js";
+import type { CompiledCommand, Machine } from "../machine.js";
+import type { TypedStateMachine } from "../typed-state-machine.js";
+import { type CommandRoute, routeOf } from "./command-request.js";
+import { CommandSender } from "./command-sender.js";
 import { GroupSetup } from "./group-setup.js";
 import { KeyedCommands } from "./keyed-commands.js";
 import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
@@ -95,13 +95,14 @@ export function routedReplica(
   port: ReplicaServices,
   route: CommandRoute,
 ): Replica & DatabaseMethods<Machine> {
-  const { machine, database } = stateMachine;
+  const { machine, database, engine } = stateMachine;
   stateMachine.feeds.isUrgent = () => port.node.hasUrgentCalls === true;
-  const setup = new GroupSetup(stateMachine, port, route);
-  const sender = new CommandSender(port, route, setup, stateMachine);
-  const keyed = new KeyedCommands(sender, stateMachine, port);
   const stopped = stopSignal(port.node);
-  if (database !== undefined) startUpkeep(database, { stateMachine, port, route, setup, stopped });
+  const caller = engine.connect(port, stopped);
+  const setup = new GroupSetup(stateMachine, port, route, caller);
+  const sender = new CommandSender(port, route, setup, caller);
+  const keyed = new KeyedCommands(sender, stateMachine, port, caller);
+  if (database !== undefined) startUpkeep(database, { port, route, setup, stopped });
   const commandFunction = (command: CompiledCommand): unknown => {
     const send: SendCommand = (input, options) =>
       options?.idempotencyKey === undefined
@@ -112,9 +113,10 @@ export function routedReplica(
     });
   };
   const commands = [...machine.commands].map(([name, command]) => [name, commandFunction(command)]);
-  const queries = [...machine.queries.keys()].map((name) => [
+  const queries = [...machine.queries].map(([name, query]) => [
     name,
-    (input: unknown, options: StateReadOptions = {}) => runQuery(stateMachine, port, name, input, options),
+    (input: unknown, options: StateReadOptions = {}) =>
+      runQuery(stateMachine, port, () => caller.resolveQuery?.(name) ?? query, input, options),
   ]);
   return {
     commands: Object.fromEntries(commands),

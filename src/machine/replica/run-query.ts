@@ -1,12 +1,12 @@
-// Runs a typed query with the definition that fits the state. It waits for a migration or an index that it needs.
+// Runs a typed query on this node, and waits while the state does not allow it yet, as during the build of an index.
 
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { delay } from "../../util/delay.js";
 import { requiringIndexes } from "../database/unfinished-index.js";
 import { NotYetReadable } from "../errors.js";
+import type { Query } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import { notEnabled } from "./command-sender.js";
 import type { ReplicaServices } from "./replica-port.js";
 
 const RETRY_MS = 100;
@@ -14,14 +14,13 @@ const RETRY_MS = 100;
 export function runQuery(
   stateMachine: TypedStateMachine,
   port: ReplicaServices,
-  name: string,
+  resolve: () => Query,
   input: unknown,
   options: StateReadOptions,
 ): Promise<unknown> {
   const reader = (): unknown => {
-    const query = stateMachine.definition.queries.get(name);
-    if (query !== undefined) return stateMachine.runQuery((state) => query(state, input));
-    throw new NotYetReadable(notEnabled(`query ${name}`, stateMachine.machine.since, stateMachine));
+    const query = resolve();
+    return stateMachine.runQuery((state) => query(state, input));
   };
   return whenReadable(port, options, (limits) => port.read(() => requiringIndexes(reader), limits));
 }

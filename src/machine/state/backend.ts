@@ -85,14 +85,3 @@ export interface PinnedRecords {
   readonly records: Iterable<StateRecord>;
   release(): void;
 }
-
-/** Larger initial values are not written to the log, and a snapshot preserves them instead. */
-const MAX_INITIAL_BYTES = 1024 * 1024;
-
-/** Returns what a log entry records about `initial`. */
-export function describeInitial(backend: StateBackend<unknown>, withValues = true): string {
-  const payload = backend.initial?.describe(withValues) ?? "";
-  return withValues && Buffer.byteLength(payload) > MAX_INITIAL_BYTES
-    ? describeInitial(backend, false)
-    : payload;
-}

@@ -19,6 +19,7 @@ import { BufferedRecords, type RecordSource } from "./buffered-records.js";
 import { storedContents, tableContents } from "./contents.js";
 import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
 import { inBatches, RecordKind, type StateRecord } from "./records.js";
+import { UndoLog } from "./undo-log.js";
 
 const MIB = 1024 * 1024;
 const FLUSH_DELAY_MS = 100;
@@ -44,8 +45,8 @@ export class DurableBackend implements StateBackend<unknown> {
   };
   readonly #records: BufferedRecords;
   readonly #storedHistory: StoredHistory;
-  /** The previous values of the records that the current command has changed. Undefined between commands. */
-  #undo: RecordChange[] | undefined;
+  /** Undefined between commands. */
+  #undo: UndoLog | undefined;
   #budget = Budget.UNLIMITED;
   /** Flushes, pins and rebuilds run one at a time. p-queue would call `Date.now()`, which the simulator blames on the handlers. */
   #tasks: Promise<unknown> = Promise.resolve();
@@ -58,9 +59,9 @@ export class DurableBackend implements StateBackend<unknown> {
   #closing: Promise<void> | undefined;
   #compactions = 0;
 
-  /** @param tablesAt opens the tables of a version of the machine */
+  /** @param openTables is called for each state that is loaded */
   constructor(
-    private readonly tablesAt: (version: number, records: RecordAccess) => DurableBackend["state"],
+    private readonly openTables: (records: RecordAccess, ledger: Ledger) => DurableBackend["state"],
     store: RecordStore,
     readonly history: ChangeHistory,
     private readonly logger: Logger,
@@ -96,7 +97,7 @@ export class DurableBackend implements StateBackend<unknown> {
 
   begin(budget: Budget = Budget.UNLIMITED): unknown {
     this.#budget = budget;
-    this.#undo = [];
+    this.#undo = new UndoLog(this.#records);
     return this.state;
   }
 
@@ -109,7 +110,7 @@ export class DurableBackend implements StateBackend<unknown> {
 
   rollback(): void {
     this.requireIntact();
-    for (const [key, value] of this.#undo?.reverse() ?? []) this.#records.set(key, value);
+    this.#undo?.rollBack();
     this.#undo = undefined;
   }
 
@@ -119,7 +120,10 @@ export class DurableBackend implements StateBackend<unknown> {
 
   /** Applies the writes that the leader of a database has recorded. */
   write(changes: readonly RecordChange[]): void {
-    for (const [key, value] of changes) this.#change(key, value);
+    for (const [key, value] of changes) {
+      this.#addToChecksum(key, value);
+      this.#records.set(key, value);
+    }
   }
 
   /** The rows stay where they are. */
@@ -247,7 +251,7 @@ export class DurableBackend implements StateBackend<unknown> {
       set: (key, value, before) => this.#set(key, value, before),
       range: (bounds, pageRecords) => this.#range(bounds, pageRecords),
     };
-    this.state = this.tablesAt(this.ledger.version, access);
+    this.state = this.openTables(access, this.ledger);
   }
 
   #get(key: string): string | undefined {
@@ -276,13 +280,12 @@ export class DurableBackend implements StateBackend<unknown> {
 
   #set(key: string, value: string | undefined, before: string | undefined): void {
     if (this.#undo === undefined) throw new TypeError("a table can be changed only inside a command handler");
-    this.#undo.push([key, before]);
-    this.#change(key, value);
+    this.#addToChecksum(key, value);
+    this.#undo.set(key, value, before);
   }
 
-  #change(key: string, value: string | undefined): void {
+  #addToChecksum(key: string, value: string | undefined): void {
     this.changeChecksum = (this.changeChecksum + hash32(value ?? "\0", hash32(key))) | 0;
-    this.#records.set(key, value);
   }
 
   #enqueue<T>(task: () => Promise<T>): Promise<T> {

@@ -2,8 +2,8 @@
 // guard, so they need no protocol to agree.
 
 import { EntryType } from "../../gen/eraftpb_pb.js";
-import { SKIPPED_OUTCOME } from "../../machine/command-machines/runtime-limits.js";
 import { RuntimeLimitExceeded } from "../../machine/errors.js";
+import { SKIPPED_OUTCOME } from "../../machine/ledger/entry-format.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import { type LogIndex, maxOf } from "../../raft/core/types.js";
 import type { ApplyGuard } from "../../raft/runtime/loop/apply-guard.js";

@@ -5,10 +5,9 @@ import { detached } from "../../machine/command-machines/detached.js";
 import { hasFeature, versionName } from "../../machine/formats.js";
 import { decodeEntry, Outcome } from "../../machine/ledger/entry-format.js";
 import type { Machine } from "../../machine/machine.js";
-import { ReplicaState } from "../../machine/state/replica-state.js";
+import { openWithProgramFile } from "../../machine/open-machine.js";
 import { PROGRAM_FILE, type ProgramFile } from "../../machine/state/required-program.js";
 import { RecordTable } from "../../machine/tables/table.js";
-import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { CommandRejected } from "../../protocol/command-rejected.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Logger } from "../../raft/runtime/ports.js";
@@ -27,9 +26,13 @@ export function typedDriver(
 ): MachineDriver<TestReplica> {
   return {
     open: async ({ storage }) => {
-      const log = safeLogger(logger ?? DEFAULT_LOGGER);
-      const state = await ReplicaState.open(machine, undefined, programFileOn(storage), log);
-      const stateMachine = new TypedStateMachine(machine, state, STOPPED_CLOCK, log);
+      const context = {
+        machine,
+        dir: undefined,
+        clock: STOPPED_CLOCK,
+        logger: safeLogger(logger ?? DEFAULT_LOGGER),
+      };
+      const stateMachine = await openWithProgramFile(context, programFileOn(storage));
       return {
         stateMachine,
         isStateComplete: true,

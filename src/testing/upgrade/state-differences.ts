@@ -2,7 +2,8 @@
 
 import { Readable } from "node:stream";
 import type { Machine } from "../../machine/machine.js";
-import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { openMachine } from "../../machine/open-machine.js";
+import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import type { ContentRecord, StateContents } from "../../raft/runtime/ports.js";
 import { collectBody } from "../memory-snapshots.js";

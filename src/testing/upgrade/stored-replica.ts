@@ -7,12 +7,9 @@ import { BackupFile } from "../../admin/backup/file/backup-file.js";
 import { withUnpacked } from "../../admin/backup/file/stored-forms.js";
 import { EntryType } from "../../gen/eraftpb_pb.js";
 import type { Machine } from "../../machine/machine.js";
+import { type OpenMachineOptions, openMachine } from "../../machine/open-machine.js";
 import { MACHINE_FILE } from "../../machine/state/record-store.js";
-import {
-  type OpenMachineOptions,
-  openMachine,
-  type TypedStateMachine,
-} from "../../machine/typed-state-machine.js";
+import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { GroupId, LogIndex } from "../../raft/core/types.js";
 import { SILENT } from "../../raft/runtime/options.js";
 import type { Command } from "../../raft/runtime/ports.js";

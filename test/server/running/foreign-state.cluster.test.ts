@@ -7,7 +7,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import { defineDurableMachine, table } from "../../../src/machine/index.js";
-import { openMachine } from "../../../src/machine/typed-state-machine.js";
+import { openMachine } from "../../../src/machine/open-machine.js";
 import type { StateMachine } from "../../../src/raft/runtime/ports.js";
 import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";

@@ -3,7 +3,7 @@
 import type { StateRecord } from "../../../machine/state/records.js";
 import { tablePrefix } from "../../../machine/tables/table.js";
 import { decodeKey } from "../../../machine/tables/table-keys.js";
-import { storedToJsonText, toJsonText } from "../../../machine/values/json-text.js";
+import { storedToJsonText, toJsonText } from "../../../protocol/values/json-text.js";
 import { printableText } from "../../printable.js";
 import { rowLine } from "../row-text.js";
 

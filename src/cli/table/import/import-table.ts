@@ -2,7 +2,7 @@
 
 import { createReadStream } from "node:fs";
 import { addAbortSignal } from "node:stream";
-import { parseJsonText } from "../../../machine/values/json-text.js";
+import { parseJsonText } from "../../../protocol/values/json-text.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { ClientOptions } from "../../arguments.js";
 import { describeFailure } from "../../client-session.js";

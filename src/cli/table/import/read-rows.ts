@@ -1,7 +1,7 @@
 // Reads the rows of an import file: lines of `table export`, or ordinary JSON objects with key fields.
 
 import { encodeKey, isKeyPart } from "../../../machine/tables/table-keys.js";
-import { fromJson, isRounded, toJsonText } from "../../../machine/values/json-text.js";
+import { fromJson, isRounded, toJsonText } from "../../../protocol/values/json-text.js";
 import { messageOf } from "../../../util/thrown.js";
 import { BadInput, excerpt, type Place, placeText } from "./bad-input.js";
 import { CopyDetector, type Escapes, withoutCopyEscapes } from "./copy-escapes.js";

@@ -9,8 +9,8 @@ import {
   shellOf,
 } from "../../../protocol/values/object-kinds.js";
 import type { Work } from "../../../util/work.js";
-import { ObjectMap } from "./object-tables.js";
-import type { Listing, PinnedValues } from "./pinned-values.js";
+import { ObjectMap } from "../../state/object-tables.js";
+import type { Listing, PinnedValues } from "../../state/pinned-values.js";
 
 const VALUES_PER_STEP = 2_048;
 /** Copying this many bytes counts as one value. */

@@ -10,8 +10,8 @@ import {
 } from "../../../protocol/values/object-kinds.js";
 import { encodeValue, primitiveText } from "../../../protocol/values/plain-data.js";
 import { locate } from "../../../protocol/values/value-path.js";
-import { ObjectMap } from "./object-tables.js";
-import type { PinnedValues } from "./pinned-values.js";
+import { ObjectMap } from "../../state/object-tables.js";
+import type { PinnedValues } from "../../state/pinned-values.js";
 
 /** Encoding or decoding a piece takes less than a millisecond. */
 export const PIECE_CHARS = 16 * 1024;

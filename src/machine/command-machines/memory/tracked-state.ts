@@ -4,8 +4,8 @@
 // each object that gets a further reference. Many of those have only moved, and each complete walk clears their marks.
 
 import type { Work } from "../../../util/work.js";
-import { WeakObjectSet } from "./object-tables.js";
-import { PinnedValues } from "./pinned-values.js";
+import { WeakObjectSet } from "../../state/object-tables.js";
+import { PinnedValues } from "../../state/pinned-values.js";
 import { copyState } from "./state-copier.js";
 import { StateDecoder } from "./state-decoder.js";
 import { encodeState } from "./state-encoder.js";

@@ -5,17 +5,25 @@ import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { type Fields, isObject, kindOf, setField } from "../../../protocol/values/object-kinds.js";
 import { encodeValue } from "../../../protocol/values/plain-data.js";
-import type { Logger } from "../../../raft/runtime/ports.js";
 import type { Work } from "../../../util/work.js";
 import { Budget } from "../../budget.js";
+import type { EngineContext } from "../../engine.js";
 import { ChangeHistory } from "../../feed/change-history.js";
 import { hasFeature } from "../../formats.js";
 import type { Machine } from "../../machine.js";
-import { describeInitial, type StateBackend } from "../../state/backend.js";
+import type { StateBackend } from "../../state/backend.js";
 import { DurableBackend } from "../../state/durable-backend.js";
-import { draftFolder, openStore } from "../../state/replica-state.js";
+import { openStore } from "../../state/open-store.js";
+import { describeInitial } from "../../state/setup-entry.js";
 import { openTables, RecordTable } from "../../tables/table.js";
 import { decodeInitialState } from "../memory/initial-fields.js";
+
+const DRAFTS_FOLDER = "migration";
+
+/** Deletes the tables of migrations that a crash has interrupted. */
+export function discardDrafts(stateDir: string): Promise<void> {
+  return rm(join(stateDir, DRAFTS_FOLDER), { recursive: true, force: true });
+}
 
 export class Draft {
   private constructor(
@@ -24,15 +32,14 @@ export class Draft {
     private readonly dir: string | undefined,
   ) {}
 
-  /** @param stateDir the folder of the replica's state */
-  static async open(target: Machine, stateDir: string | undefined, logger: Logger): Promise<Draft> {
+  static async open(target: Machine, { dir: stateDir, logger }: EngineContext): Promise<Draft> {
     const { openMemory, tables = [] } = target.storage;
     const history = new ChangeHistory(target.changeHistory);
     if (openMemory !== undefined) return new Draft(target, openMemory(history), undefined);
-    const dir = stateDir && join(draftFolder(stateDir), randomUUID());
+    const dir = stateDir && join(stateDir, DRAFTS_FOLDER, randomUUID());
     return new Draft(
       target,
-      new DurableBackend((_, records) => openTables(tables, records), await openStore(dir), history, logger),
+      new DurableBackend((records) => openTables(tables, records), await openStore(dir), history, logger),
       dir,
     );
   }

@@ -10,30 +10,25 @@ import { versionLabel } from "../../../protocol/machine-version.js";
 import { messageWithPath } from "../../../protocol/values/value-path.js";
 import type { LogIndex } from "../../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { Clock, CommandFormats, FormatProposer, Logger } from "../../../raft/runtime/ports.js";
+import type { CommandFormats, FormatProposer } from "../../../raft/runtime/ports.js";
 import { emptyContext } from "../../../util/async-context.js";
 import { Lane } from "../../../util/lane.js";
 import { runInSlices, type Work } from "../../../util/work.js";
-import { encodeBeginning, MOVE_IN, makesDatabase, notYetDatabase } from "../../database/move-in.js";
+import type { EngineContext } from "../../engine.js";
 import { WrongRelease } from "../../errors.js";
 import { StoredHistory } from "../../feed/stored-history.js";
-import { DATABASE_VERSION, formatWith, hasFeature, NEWEST_FORMAT, versionName } from "../../formats.js";
+import { formatWith, hasFeature, NEWEST_FORMAT, versionName } from "../../formats.js";
 import {
   encodeEnableVersion,
   encodeMigration,
-  encodeSetup,
   type MachineEntry,
   type MigrationEntry,
 } from "../../ledger/entry-format.js";
 import type { Machine } from "../../machine.js";
-import { describeInitial } from "../../state/backend.js";
-import { DurableBackend } from "../../state/durable-backend.js";
 import { inBatches, RecordKind, type StateRecord } from "../../state/records.js";
-import type { ReplicaState } from "../../state/replica-state.js";
-import { needsPrevious, otherStorage, requireProgramFor } from "../../state/required-program.js";
+import { setupEntry } from "../../state/setup-entry.js";
+import type { VersionedState } from "../versioned-state.js";
 import { Draft } from "./draft.js";
-
-export type SliceClock = Pick<Clock, "nowMs" | "soon">;
 
 const REPORT_MS = 5_000;
 /** Commands wait during the leader's run, so an endless one must fail. */
@@ -52,6 +47,8 @@ export class Migrator implements CommandFormats {
   progress = 0;
   /** Why the last migration that this node tried as the leader has failed. */
   failure: Error | undefined;
+  /** Returns an entry that leads to a definition without running a migration, if there is one. */
+  shortcut: ((target: Machine, leader: FormatProposer) => Uint8Array | undefined) | undefined;
   #retryAtMs = 0;
   #isHoldingCommands = false;
   #isApplying = false;
@@ -61,9 +58,8 @@ export class Migrator implements CommandFormats {
   #isClosed = false;
 
   constructor(
-    private readonly state: ReplicaState,
-    private readonly clock: SliceClock,
-    private readonly logger: Logger,
+    private readonly state: VersionedState,
+    private readonly context: EngineContext,
   ) {}
 
   get isRunning(): boolean {
@@ -71,13 +67,11 @@ export class Migrator implements CommandFormats {
   }
 
   get newest(): number {
-    return this.state.machine.version;
+    return this.context.machine.version;
   }
 
   get allowed(): number {
-    const { machine, backend } = this.state;
-    // The first command of a new database makes the state one, without waiting for every member.
-    return machine.isOnlyDatabase ? machine.version : backend.ledger.version;
+    return this.state.backend.ledger.version;
   }
 
   allow(version: number): Uint8Array {
@@ -87,15 +81,12 @@ export class Migrator implements CommandFormats {
   /** Runs the migrations up to `version` in order. */
   async enable(version: number, leader: FormatProposer): Promise<void> {
     while (this.allowed < version) {
-      const { backend, definition, machine } = this.state;
-      const target = machine.after(definition);
-      if (version <= definition.version) await leader.propose(this.allow(version));
-      else if (version < target.since)
+      const { definition } = this.state;
+      const target = this.context.machine.after(definition);
+      if (version > definition.version && version < target.since)
         throw new RaftNodeError("proposalDropped", "a member runs a later version of `previous`");
-      // Commands need not wait: those behind the entry have no effect, and are sent to the database again.
-      else if (target.migrate === undefined) await leader.propose(MOVE_IN);
-      else if (leader.hasMemberWithoutPrevious === true && backend.ledger.isBlank)
-        await leader.propose(encodeBeginning());
+      const entry = version <= definition.version ? this.allow(version) : this.shortcut?.(target, leader);
+      if (entry !== undefined) await leader.propose(entry);
       else await emptyContext().runInAsyncScope(() => this.#lead(target, leader));
     }
   }
@@ -104,8 +95,6 @@ export class Migrator implements CommandFormats {
   check(entry: MachineEntry): void {
     if (entry.kind === "migration") {
       if (!this.#wasTried(entry)) throw invalid("only the leader can propose a migration");
-    } else if (makesDatabase(entry) && !this.state.machine.isDatabase) {
-      throw notYetDatabase();
     } else if (this.#isHoldingCommands) {
       throw new RaftNodeError(
         "proposalDropped",
@@ -115,10 +104,10 @@ export class Migrator implements CommandFormats {
   }
 
   async apply(entry: MigrationEntry, index: LogIndex): Promise<void> {
-    const { backend, machine, definition } = this.state;
+    const { backend, definition } = this.state;
     const { version } = entry;
     if (!this.#isCurrent(entry)) return backend.advance(index);
-    const target = machine.at(version);
+    const target = this.context.machine.at(version);
     if (target.since !== version || target.previous !== definition) {
       throw new WrongRelease(
         `the log contains the migration to ${versionName(version)} at index ${index}, which this program does not define. Start this node with the release that has it, or a later one that keeps it in \`previous\``,
@@ -134,7 +123,7 @@ export class Migrator implements CommandFormats {
       await draft?.discard();
     }
     this.failure = undefined;
-    this.logger.info({ version: versionLabel(version), index }, "the state was migrated");
+    this.context.logger.info({ version: versionLabel(version), index }, "the state was migrated");
   }
 
   async close(): Promise<void> {
@@ -143,29 +132,20 @@ export class Migrator implements CommandFormats {
     await this.#takeTrial()?.discard();
   }
 
-  /** Makes the state a database, with the tables that it has. A state in memory has none, and must be blank. */
-  becomeDatabase(index: LogIndex): Promise<void> | undefined {
-    const { backend, machine } = this.state;
-    const { ledger } = backend;
-    const format = formatWith("database");
-    requireProgramFor(machine, { format, version: DATABASE_VERSION, migratedTo: DATABASE_VERSION });
-    if (ledger.isDatabase) return undefined;
-    if (machine.isOnlyDatabase && !ledger.isBlank) throw needsPrevious();
-    if (backend instanceof DurableBackend) return void backend.becomeDatabase(index);
-    if (!ledger.isBlank) throw otherStorage(ledger.version, "tables");
-    const records = ledger.recordsAfterMigration(DATABASE_VERSION, { index, hasMovedIn: false });
-    return this.state.restore(index, inBatches(records, this.clock), this.clock);
-  }
-
   async #lead(target: Machine, leader: FormatProposer): Promise<void> {
     const { backend } = this.state;
+    if (leader.hasMemberWithoutPrevious === true && backend.ledger.isBlank)
+      throw new RaftNodeError(
+        "proposalDropped",
+        "a member's release lacks `previous`, and needs a blank state",
+      );
     if (this.failure !== undefined && backend.ledger.nowMs < this.#retryAtMs) throw this.failure;
     // In earlier formats, a command that was parsed before the migration could be applied after it.
     if (!hasFeature(leader.typedMachineFormat ?? NEWEST_FORMAT, "parsedBy"))
       throw new RaftNodeError("proposalDropped", "a member runs an earlier version of raft-node");
     // When this entry has been applied, so have all commands that were accepted before it.
     const format = Math.max(backend.ledger.format, formatWith("parsedBy"));
-    const barrier = leader.propose(encodeSetup(format, describeInitial(backend)));
+    const barrier = leader.propose(setupEntry(backend, format));
     this.#isHoldingCommands = true;
     try {
       await barrier;
@@ -191,7 +171,7 @@ export class Migrator implements CommandFormats {
     const isWanted = (): boolean => !this.#isClosed && this.#isCurrent(position);
     let draft: Draft | undefined;
     try {
-      draft = await Draft.open(target, this.state.dir, this.logger);
+      draft = await Draft.open(target, this.context);
       const entry: MigrationEntry = {
         kind: "migration",
         ...position,
@@ -213,7 +193,7 @@ export class Migrator implements CommandFormats {
   #fail(version: number, error: unknown): Error {
     this.failure = failureOf(version, error);
     this.#retryAtMs = this.state.backend.ledger.nowMs + RETRY_MS;
-    this.logger.error(
+    this.context.logger.error(
       { version: versionLabel(version), error },
       "the migration failed, and the state is unchanged: go back to the previous release before you deploy a corrected one",
     );
@@ -221,7 +201,7 @@ export class Migrator implements CommandFormats {
   }
 
   async #follow(target: Machine, entry: MigrationEntry): Promise<Draft> {
-    const draft = await Draft.open(target, this.state.dir, this.logger);
+    const draft = await Draft.open(target, this.context);
     try {
       await this.#fill(draft, entry);
       return draft;
@@ -240,7 +220,7 @@ export class Migrator implements CommandFormats {
     { version, initial }: MigrationEntry,
     afterSlice?: (elapsedMs: number) => void,
   ): Promise<void> {
-    const { clock, logger } = this;
+    const { clock, logger } = this.context;
     const source = this.state.backend;
     // All groups of a host migrate at once, so they take turns.
     const lane = Lane.of(clock, "background");
@@ -291,7 +271,7 @@ export class Migrator implements CommandFormats {
       this.progress += 1;
     };
     await this.state
-      .restore(index, inBatches(records(), this.clock, onBatch), this.clock)
+      .replace(target, index, inBatches(records(), this.context.clock, onBatch))
       .finally(pinned.release);
   }
 

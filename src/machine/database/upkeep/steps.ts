@@ -2,9 +2,10 @@
 
 import { decodeValue, encodeValue } from "../../../protocol/values/plain-data.js";
 import { summaryOf } from "../../../util/visible-text.js";
+import { describeThrown } from "../../handlers/handler-failure.js";
 import { keyText } from "../../inspection/key-text.js";
-import { describeThrown } from "../../ledger/handler-failure.js";
 import type { StateRecord } from "../../state/records.js";
+import type { Write } from "../../state/undo-log.js";
 import { tablePrefix } from "../../tables/table.js";
 import { decodeKey } from "../../tables/table-keys.js";
 import {
@@ -15,9 +16,8 @@ import {
   type StoredBackfill,
   type StoredIndex,
 } from "../catalog.js";
+import { requireNoPromise } from "../handler-rules.js";
 import { indexPrefix } from "../index-records.js";
-import { requireNoPromise } from "../run-handler.js";
-import type { Write } from "../transaction.js";
 import { cursorOver, runBatch, type UpkeepContext } from "./batch.js";
 import type { UpkeepCommand } from "./commands.js";
 import { isDeclared } from "./plan.js";

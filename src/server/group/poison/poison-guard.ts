@@ -4,8 +4,8 @@
 
 import { EntryType } from "../../../gen/eraftpb_pb.js";
 import { EntryStanding } from "../../../gen/service_pb.js";
-import { SKIPPED_OUTCOME } from "../../../machine/command-machines/runtime-limits.js";
 import { RuntimeLimitExceeded, WrongRelease } from "../../../machine/errors.js";
+import { SKIPPED_OUTCOME } from "../../../machine/ledger/entry-format.js";
 import { TypedStateMachine } from "../../../machine/typed-state-machine.js";
 import { withJson } from "../../../raft/core/json-view.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";

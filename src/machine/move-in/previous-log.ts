@@ -2,15 +2,16 @@
 // release without `previous` could not start from them, and a new member with such a release must be sent a snapshot instead.
 
 import type { LogIndex } from "../../raft/core/types.js";
-import type { Clock, Logger, StateMachine } from "../../raft/runtime/ports.js";
+import type { Clock, Logger } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { delay } from "../../util/delay.js";
+import type { Engine } from "../engine.js";
 
 const RETRY_MS = 200;
 
-export interface PreviousLogParts {
+interface PreviousLogParts {
   readonly node: Pick<RaftNode, "compact" | "status" | "takeSnapshot">;
-  readonly stateMachine: Pick<StateMachine, "inMemory" | "durableIndex">;
+  readonly engine: Pick<Engine, "backend">;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly stopped: AbortSignal;
@@ -18,11 +19,11 @@ export interface PreviousLogParts {
 
 /** Resolves when the log begins after `upTo`, or the node has stopped. It never rejects. */
 export async function discardPreviousLog(parts: PreviousLogParts, upTo: LogIndex): Promise<void> {
-  const { node, stateMachine, clock, logger, stopped } = parts;
+  const { node, engine, clock, logger, stopped } = parts;
   const compact = async (): Promise<boolean> => (await node.compact({ upTo })).firstIndex > upTo;
   while (!stopped.aborted && node.status().firstIndex <= upTo) {
     // A snapshot copies every row, so tables on disk get the time to be flushed.
-    const mayNeedSnapshot = stateMachine.inMemory === true || stateMachine.durableIndex >= upTo;
+    const mayNeedSnapshot = engine.backend.inMemory || engine.backend.durableIndex >= upTo;
     try {
       if (await compact()) return;
       if (mayNeedSnapshot && (await node.takeSnapshot().then(compact))) return;

@@ -1,7 +1,7 @@
 // Shows a state in memory as it was at one moment, while commands go on changing it. Only the objects that they change are copied,
 // and each without the objects inside it.
 
-import { isLeaf, kindOf, type ObjectKind, shellOf } from "../../../protocol/values/object-kinds.js";
+import { isLeaf, kindOf, type ObjectKind, shellOf } from "../../protocol/values/object-kinds.js";
 import { ObjectMap, type WeakObjectSet } from "./object-tables.js";
 
 /** The contents of one object. Bytes and dates have themselves as their only value. */

@@ -3,23 +3,22 @@
 import { isObject } from "../../protocol/values/object-kinds.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
+import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
 import { tryAsync } from "../../util/try-async.js";
-import { findBackfill } from "../database/catalog.js";
-import type { Database } from "../database/database.js";
-import { discardPreviousLog, type PreviousLogParts } from "../database/previous-log.js";
-import { warnOfUndeclaredBackfills } from "../database/undeclared-backfills.js";
-import type { UpkeepCommand } from "../database/upkeep/commands.js";
-import { Upkeep, type UpkeepParts } from "../database/upkeep/upkeep.js";
-import { DATABASE_VERSION } from "../formats.js";
 import { unvalidatedCodec } from "../input/input.js";
 import type { CompiledCommand } from "../machine.js";
-import type { TypedStateMachine } from "../typed-state-machine.js";
-import type { CommandRoute } from "./command-request.js";
-import { type CommandOptions, CommandSender } from "./command-sender.js";
-import type { GroupSetup } from "./group-setup.js";
-import type { ReplicaServices } from "./replica-port.js";
+import type { CommandRoute } from "../replica/command-request.js";
+import { type CommandOptions, CommandSender } from "../replica/command-sender.js";
+import type { GroupSetup } from "../replica/group-setup.js";
+import type { ReplicaServices } from "../replica/replica-port.js";
+import { findBackfill } from "./catalog.js";
+import type { Database } from "./database.js";
+import { DatabaseCaller } from "./database-caller.js";
+import { warnOfUndeclaredBackfills } from "./undeclared-backfills.js";
+import type { UpkeepCommand } from "./upkeep/commands.js";
+import { Upkeep, type UpkeepParts } from "./upkeep/upkeep.js";
 
 export type SendCommand = (input: unknown, options?: CommandOptions) => Promise<unknown>;
 
@@ -67,40 +66,39 @@ function refusalOf({ schema }: CompiledCommand, input: unknown): Error | undefin
 }
 
 export interface UpkeepServices {
-  readonly stateMachine: TypedStateMachine;
   readonly port: ReplicaServices;
   readonly route: CommandRoute;
   readonly setup: GroupSetup;
   readonly stopped: AbortSignal;
 }
 
-export function startUpkeep(
-  database: Database,
-  { stateMachine, port, route, setup, stopped }: UpkeepServices,
-): void {
-  const { node, clock, logger, maxDeadlineMs: deadlineMs } = port;
-  if (!isWholeNode(node)) throw invalid("the port of a database needs a RaftNode as its node");
-  database.afterMoveIn((upTo) => discardPreviousLog({ node, stateMachine, clock, logger, stopped }, upTo));
+export function startUpkeep(database: Database, { port, route, setup, stopped }: UpkeepServices): void {
+  const { clock, logger, maxDeadlineMs: deadlineMs } = port;
+  const node = wholeNodeOf(port);
   const forwarding: CommandRoute = {
     ...route,
     inTurn: (_, send) => send(),
     attempt: (command, request) => route.attempt(command, request, { alwaysForward: true }),
   };
-  const sender = new CommandSender(port, forwarding, setup, stateMachine);
+  const sender = new CommandSender(port, forwarding, setup, new DatabaseCaller(database, node));
   const catchUp = (): Promise<void> => port.read(() => {}, { deadlineMs });
   const send = async ({ name, input }: UpkeepCommand): Promise<void> => {
-    await sender.send({ name, since: DATABASE_VERSION, input: unvalidatedCodec(name) }, input, {
-      deadlineMs,
-    });
+    await sender.send({ name, input: unvalidatedCodec(name) }, input, { deadlineMs });
     if (!node.isLeader) await catchUp();
   };
   new Upkeep({ database, node, clock, logger, send, stopped }).start();
   warnOfUndeclaredBackfills({ database, catchUp, clock, logger, stopped });
 }
 
-function isWholeNode<Node extends object>(
-  node: Node,
-): node is Node & UpkeepParts["node"] & PreviousLogParts["node"] {
+type WholeNode = UpkeepParts["node"] & Pick<RaftNode, "compact" | "status" | "takeSnapshot">;
+
+/** A database needs more of its node than the type of a port asks for. */
+export function wholeNodeOf({ node }: ReplicaServices): WholeNode {
+  if (isWholeNode(node)) return node;
+  throw invalid("the port of a database needs a RaftNode as its node");
+}
+
+function isWholeNode<Node extends object>(node: Node): node is Node & WholeNode {
   return ["id", "leaderId", "membership", "compact", "status", "takeSnapshot"].every((name) => name in node);
 }
 

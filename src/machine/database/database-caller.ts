@@ -1,0 +1,68 @@
+// Sends the commands of a database as requests: the input travels as it was passed, and the leader validates it.
+
+import { encodePlain, type Payload } from "../input/input.js";
+import { Outcome } from "../ledger/entry-format.js";
+import { fingerprintOfBytes } from "../ledger/fingerprint.js";
+import {
+  type Call,
+  type Caller,
+  type EncodedCommand,
+  type Fingerprints,
+  isUnchangedBy,
+  type Preparation,
+  type SentCommand,
+} from "../replica/caller.js";
+import { setCaller } from "./caller-context.js";
+import type { Database } from "./database.js";
+import { encodeBeginning, REQUEST_MARK } from "./proposals.js";
+import { withoutBinary } from "./request-input.js";
+
+export class DatabaseCaller implements Caller {
+  /** This node may not have applied that entry yet. */
+  #hasWrittenBeginning = false;
+
+  constructor(
+    private readonly database: Pick<Database, "isActive">,
+    private readonly node: { readonly isLeader: boolean },
+  ) {}
+
+  /** The first command makes a blank state a database, without waiting for every member. */
+  async setUp({ retry }: Preparation): Promise<boolean> {
+    if (this.database.isActive || this.#hasWrittenBeginning) return true;
+    await retry((propose) => propose(encodeBeginning()));
+    this.#hasWrittenBeginning = true;
+    return true;
+  }
+
+  encode(command: SentCommand, input: unknown): EncodedCommand | Promise<EncodedCommand> {
+    const payload = command.input.encode(input);
+    return payload instanceof Promise ? payload.then(asRequest) : asRequest(payload);
+  }
+
+  onSend(entry: Uint8Array): void {
+    if (this.node.isLeader) setCaller(entry);
+  }
+
+  shorten(payload: Payload): Payload | undefined {
+    return withoutBinary(payload);
+  }
+
+  whyDropped(name: string, outcome: string): string | undefined {
+    return outcome === Outcome.stale ? `the state changed while the leader ran command ${name}` : undefined;
+  }
+
+  async isRetryOf({ ofParsed }: Fingerprints, { command, input }: Call): Promise<boolean> {
+    const { name } = command;
+    try {
+      if (fingerprintOfBytes(name, encodePlain(name, input)) !== ofParsed) return false;
+    } catch {
+      // A schema produces only plain data.
+      return false;
+    }
+    return isUnchangedBy(command, input);
+  }
+}
+
+function asRequest(payload: Payload): EncodedCommand {
+  return () => ({ payload, parsedBy: REQUEST_MARK, hasFingerprint: true });
+}

@@ -1,0 +1,163 @@
+// The engine that replicates writes. The leader runs each command's handler, and every replica applies the rows that it wrote.
+
+import { DATABASE_VERSION } from "../../protocol/machine-version.js";
+import { NO_BYTES } from "../../raft/core/messages.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import type { AppendPosition, Command, CommandFormats } from "../../raft/runtime/ports.js";
+import { emptyContext } from "../../util/async-context.js";
+import type { Engine, EngineContext } from "../engine.js";
+import { ChangeHistory } from "../feed/change-history.js";
+import {
+  type CommandEntry,
+  decodeEntry,
+  encodeEnableVersion,
+  type MachineEntry,
+  NOT_A_COMMAND,
+  Outcome,
+} from "../ledger/entry-format.js";
+import type { Machine } from "../machine.js";
+import type { Caller } from "../replica/caller.js";
+import type { ReplicaServices } from "../replica/replica-port.js";
+import { DurableBackend } from "../state/durable-backend.js";
+import { openStore } from "../state/open-store.js";
+import type { Snapshot } from "../state/program-record.js";
+import { RecordKind } from "../state/records.js";
+import { needsPrevious, requireSupportedFormat } from "../state/required-program.js";
+import { callerOf } from "./caller-context.js";
+import { CatalogReader } from "./catalog.js";
+import { Database } from "./database.js";
+import { DatabaseCaller } from "./database-caller.js";
+import { openDatabaseTables } from "./database-table.js";
+import { Evaluator } from "./evaluator.js";
+import { isForDatabase, isRequest, makesDatabase, REQUEST_MARK, requestIn } from "./proposals.js";
+import type { DatabaseSchema } from "./schema.js";
+import { SlowHandlers } from "./slow-handlers.js";
+import { isUpkeep } from "./upkeep/commands.js";
+import { decodeWrites, type WritesEntry } from "./writes-entry.js";
+
+export class DatabaseEngine implements Engine {
+  /** What the node reports to the other members. There is never anything to enable. */
+  readonly commandFormats: CommandFormats = {
+    newest: DATABASE_VERSION,
+    allowed: DATABASE_VERSION,
+    allow: encodeEnableVersion,
+  };
+  /** Only a node that leads needs one. */
+  #evaluator: Evaluator | undefined;
+
+  constructor(
+    readonly database: Database,
+    readonly backend: DurableBackend,
+    private readonly context: EngineContext,
+  ) {}
+
+  static async open(schema: DatabaseSchema, context: EngineContext): Promise<DatabaseEngine> {
+    const { machine, dir, clock, logger } = context;
+    const backend = new DurableBackend(
+      (records) => openDatabaseTables(schema, records),
+      await openStore(dir),
+      new ChangeHistory(machine.changeHistory),
+      logger,
+    );
+    return new DatabaseEngine(new Database(schema, new SlowHandlers(clock, logger)), backend, context);
+  }
+
+  get definition(): Machine {
+    return this.context.machine;
+  }
+
+  connect({ node }: ReplicaServices): Caller {
+    return new DatabaseCaller(this.database, node);
+  }
+
+  /** A request is checked when it is evaluated. */
+  checkProposal(entry: MachineEntry): void {
+    if (entry.kind === "migration") throw invalid("only the leader can propose a migration");
+    if (isForDatabase(entry) || this.#hasBegun) return;
+    throw invalid(
+      "the leader runs a database, and the caller another kind of machine: give the database `previous`",
+    );
+  }
+
+  evaluate(data: Uint8Array, position: AppendPosition): Uint8Array | Promise<void> {
+    const request = requestIn(data, position, this.#hasBegun);
+    if (request === undefined) return data;
+    this.#evaluator ??= new Evaluator(this.database, this.backend, this.context);
+    const evaluator = this.#evaluator;
+    const caller = isUpkeep(request.name) ? undefined : callerOf(data);
+    return (caller ?? emptyContext()).runInAsyncScope(() => evaluator.evaluate(request, data, position));
+  }
+
+  /** It runs none of the user's code. */
+  apply(logged: Command): Uint8Array {
+    const writes = this.#hasBegun ? decodeWrites(logged.data) : undefined;
+    return Buffer.from(writes === undefined ? this.#applyOther(logged) : this.#applyWrites(writes, logged));
+  }
+
+  #applyWrites(entry: WritesEntry, { index, data }: Command): string {
+    const { backend } = this;
+    const { ledger } = backend;
+    const { command, changes } = entry;
+    return ledger.once(command, index, () => {
+      if (entry.base !== ledger.lastWrites || entry.index !== index) return Outcome.stale;
+      ledger.lastWrites = entry.id;
+      backend.write(changes);
+      if (isChange(entry)) backend.history.append({ index, now: command.timeMs, data, outcome: NO_BYTES });
+      if (isUpkeep(command.name)) this.loaded();
+      return entry.outcome;
+    });
+  }
+
+  #applyOther({ index, data }: Command): string {
+    const entry = decodeEntry(data);
+    if (entry === undefined) return NOT_A_COMMAND;
+    if (!this.#hasBegun) return this.#begin(entry, index);
+    if (entry.kind === "command") return this.#skip(entry, index);
+    if (entry.kind === "setup") requireSupportedFormat(entry.format);
+    // The entries that set up another kind of machine have nothing to add.
+    return Outcome.applied;
+  }
+
+  /** @throws WrongRelease if the log begins as that of another kind of machine */
+  #begin(entry: MachineEntry, index: LogIndex): string {
+    if (!makesDatabase(entry)) throw needsPrevious();
+    this.backend.becomeDatabase(index);
+    this.loaded();
+    return Outcome.applied;
+  }
+
+  /** The leader has not run this command, because it is a repetition or was meant for `previous`. */
+  #skip(command: CommandEntry, index: LogIndex): string {
+    const { ledger } = this.backend;
+    if (isRequest(command)) return ledger.once(command, index, () => Outcome.stale);
+    return ledger.recall(command, index) ?? Outcome.outdated + REQUEST_MARK;
+  }
+
+  applied(): void {
+    this.#evaluator?.applied();
+  }
+
+  restore(appliedIndex: LogIndex, { batches }: Snapshot): Promise<void> {
+    return this.backend.restore(appliedIndex, batches, this.context.clock);
+  }
+
+  loaded(): void {
+    this.database.publish(this.#hasBegun ? new CatalogReader(this.backend.records).read() : undefined);
+  }
+
+  close(): Promise<void> {
+    return this.backend.close();
+  }
+
+  /** A new state is blank until the first command's node has proposed its beginning. */
+  get #hasBegun(): boolean {
+    return this.backend.ledger.isDatabase;
+  }
+}
+
+/** The change feed shows an upkeep entry only if a backfill has written rows in it. */
+function isChange({ command, outcome, changes }: WritesEntry): boolean {
+  if (outcome[0] !== Outcome.applied) return false;
+  return !isUpkeep(command.name) || changes.some(([key]) => key[0] === RecordKind.table);
+}

@@ -1,0 +1,24 @@
+// What the handlers of a database may return. Only the leader runs them, so a release can refuse more than an earlier one did.
+
+import { types } from "node:util";
+import { encodeValue } from "../../protocol/values/plain-data.js";
+import { MAX_RESULT_LENGTH } from "../budget.js";
+import type { HandlerRules } from "../handlers/run-handler.js";
+
+export const HANDLER_RULES: HandlerRules = {
+  encode: (result) => encodeValue(result, { maxLength: MAX_RESULT_LENGTH, acceptsDefaults: true }),
+  checkResult(result, unused) {
+    requireNoPromise(result);
+    if (unused !== undefined)
+      throw new TypeError(`the handler called reject("${unused.code}"), but neither returned nor threw it`);
+  },
+};
+
+export function requireNoPromise(result: unknown): void {
+  if (!types.isPromise(result)) return;
+  // Its next use of a table throws, and an unhandled rejection would end the process.
+  result.catch(() => {});
+  throw new TypeError(
+    "apply returned a promise: do asynchronous work first, and pass its result to a command",
+  );
+}

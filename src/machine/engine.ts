@@ -1,0 +1,60 @@
+// The part of a typed state machine that depends on what its log replicates. `DatabaseEngine` replicates writes, `CommandEngine`
+// replicates commands, and `MoveIn` leads a state from the second to the first.
+
+import type { LogIndex } from "../raft/core/types.js";
+import type { Clock, Command, CommandFormats, Logger, StateMachine } from "../raft/runtime/ports.js";
+import type { Database } from "./database/database.js";
+import type { CommandMetrics } from "./inspection/command-metrics.js";
+import type { MachineEntry } from "./ledger/entry-format.js";
+import type { Machine } from "./machine.js";
+import type { Caller } from "./replica/caller.js";
+import type { ReplicaServices } from "./replica/replica-port.js";
+import type { StateBackend } from "./state/backend.js";
+import type { Snapshot } from "./state/program-record.js";
+
+export type SliceClock = Pick<Clock, "nowMs" | "soon">;
+
+export interface EngineContext {
+  readonly machine: Machine;
+  /** Without it, tables are kept in memory. */
+  readonly dir: string | undefined;
+  readonly clock: SliceClock;
+  readonly logger: Logger;
+  /** An embedded node sets it once the engine is open. */
+  metrics?: Pick<CommandMetrics, "measure" | "record"> | undefined;
+}
+
+export interface Engine {
+  /** A snapshot or an entry may replace it. */
+  readonly backend: StateBackend<unknown>;
+  /** The definition whose handlers and queries fit the state. */
+  readonly definition: Machine;
+  readonly commandFormats: CommandFormats | undefined;
+  readonly database?: Database;
+  readonly status?: EngineStatus;
+
+  /** Returns the part of the engine that sends commands from this node. @param stopped is aborted when the node stops */
+  connect(port: ReplicaServices, stopped: AbortSignal): Caller;
+  /** See `StateMachine.checkProposal`. */
+  checkProposal(entry: MachineEntry): void;
+  readonly evaluate?: StateMachine["evaluate"];
+  /** Returns the outcome of an entry. If that is a promise, the engine advances the backend to the entry by itself. */
+  apply(logged: Command): Uint8Array | Promise<Uint8Array>;
+  /** Call it after a batch of entries. */
+  applied?(): void;
+
+  /** Replaces the state atomically. Readers see the old one until then. */
+  restore(appliedIndex: LogIndex, snapshot: Snapshot): Promise<void>;
+  /** Call it when the state has been opened or restored. */
+  loaded(): void;
+  close(): Promise<void>;
+}
+
+/** What an engine that replicates commands reports. `TypedStateMachine` describes the fields. */
+export interface EngineStatus {
+  readonly applyProgress: number;
+  readonly isMigrating: boolean;
+  readonly migrationFailure: Error | undefined;
+  readonly hadUndeclaredNames: boolean;
+  readonly needsSnapshot: Promise<void>;
+}

@@ -1,0 +1,52 @@
+// Calls the handler of a command, and turns its result or rejection into an outcome.
+
+import { locate } from "../../protocol/values/value-path.js";
+import type { CommandContext } from "../definition.js";
+import { Rejection } from "../errors.js";
+import { Outcome } from "../ledger/entry-format.js";
+
+/** What an engine decides about the end of a handler. */
+export interface HandlerRules {
+  encode(result: unknown): string;
+  /** @param unused a rejection that the handler has created, but neither returned nor thrown */
+  checkResult?(result: unknown, unused: Rejection | undefined): void;
+  /** Runs before a rejection is encoded. */
+  onRejection?(): void;
+}
+
+/** @throws what the handler or the rules throw */
+export function runHandler(
+  handler: (context: CommandContext) => unknown,
+  { now, index, version }: Omit<CommandContext, "reject">,
+  rules: HandlerRules,
+): string {
+  let created: Rejection | undefined;
+  const reject = <Code extends string, Details>(
+    code: Code,
+    message: string = code,
+    details?: Details,
+  ): Rejection<Code, Details> => {
+    const rejection = new Rejection(code, message, details as Details);
+    created = rejection;
+    return rejection;
+  };
+  try {
+    const result = handler({ now, index, version, reject });
+    if (result instanceof Rejection) return rejected(result, rules);
+    rules.checkResult?.(result, created);
+    return Outcome.applied + rules.encode(result);
+  } catch (thrown) {
+    if (thrown instanceof Rejection) return rejected(thrown, rules);
+    throw thrown;
+  }
+}
+
+/** @throws what `encode` throws, with a path that names the argument of `reject`, as in `details.cause` */
+function rejected({ code, message, details }: Rejection, rules: HandlerRules): string {
+  rules.onRejection?.();
+  try {
+    return Outcome.rejected + rules.encode([code, message, details]);
+  } catch (error) {
+    throw locate(error, [{ value: { code, message, details } }]);
+  }
+}

@@ -1,0 +1,32 @@
+// Decides on the leader whether the entry that makes the state a database may be appended.
+//
+// A state that `previous` has written moves in only when the leader has found that every member runs the database. A new group
+// can begin as a database at the request of any member, because a member whose release has deleted `previous` could apply nothing else.
+
+import type { AppendPosition } from "../../raft/runtime/ports.js";
+import { encodeBeginning, makesDatabase, notYetDatabase } from "../database/proposals.js";
+import type { Engine } from "../engine.js";
+import { decodeEntry } from "../ledger/entry-format.js";
+
+/** The leader's own proposal. The gate recognises this instance, which no other node can send. */
+export const MOVE_IN = encodeBeginning();
+
+export class MoveInGate {
+  /** The last entry that this leader has appended for `previous`. */
+  #last: AppendPosition | undefined;
+
+  constructor(private readonly engine: Pick<Engine, "backend">) {}
+
+  /** Call it for each entry that is appended while `previous` applies. @throws RaftNodeError */
+  admit(data: Uint8Array, position: AppendPosition): void {
+    const entry = decodeEntry(data);
+    if (entry === undefined) return;
+    if (!makesDatabase(entry)) this.#last = position;
+    else if (data !== MOVE_IN && !this.#isBlankAt(position)) throw notYetDatabase();
+  }
+
+  #isBlankAt({ term }: AppendPosition): boolean {
+    const { ledger, appliedIndex } = this.engine.backend;
+    return ledger.isBlank && (this.#last?.term !== term || this.#last.index <= appliedIndex);
+  }
+}

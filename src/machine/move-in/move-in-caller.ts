@@ -1,0 +1,66 @@
+// Sends the commands of a database that has `previous`. Each attempt is parsed for whichever of them applies, and a new group may
+// skip `previous` altogether.
+
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { CommandCaller, isRetryIn } from "../command-machines/command-caller.js";
+import type { CommandEngine } from "../command-machines/command-engine.js";
+import type { DatabaseCaller } from "../database/database-caller.js";
+import { encodeBeginning } from "../database/proposals.js";
+import type { Payload } from "../input/input.js";
+import type { Machine } from "../machine.js";
+import type { Call, Fingerprints, Preparation, SentCommand } from "../replica/caller.js";
+import type { ReplicaServices } from "../replica/replica-port.js";
+
+export class MoveInCaller extends CommandCaller {
+  constructor(
+    machine: Machine,
+    previous: CommandEngine,
+    private readonly next: DatabaseCaller,
+    private readonly port: Pick<ReplicaServices, "surveyBeginning">,
+  ) {
+    super(machine, previous);
+  }
+
+  /** Whether the group is new, and may still begin as a database instead of with `previous`. */
+  get #mayBeginAsDatabase(): boolean {
+    return this.engine.backend.ledger.isBlank && this.port.surveyBeginning !== undefined;
+  }
+
+  /** Makes a new group a database at once if a member needs that, or may soon. */
+  async begin({ catchUp, retry }: Preparation): Promise<void> {
+    if (!this.#mayBeginAsDatabase) return;
+    await catchUp();
+    const beginning = this.#mayBeginAsDatabase ? await this.port.surveyBeginning?.() : undefined;
+    if (beginning === undefined || beginning === "previous") return;
+    await retry(async (propose) => {
+      try {
+        if (this.#mayBeginAsDatabase) await propose(encodeBeginning());
+      } catch (error) {
+        // A leader with an earlier version of raft-node refuses the entry until every member responds.
+        const isRefused = error instanceof RaftNodeError && error.code === "proposalDropped";
+        if (!isRefused || beginning === "database") throw error;
+      }
+    });
+    await catchUp();
+  }
+
+  override requireAvailable(command: SentCommand): void {
+    if (!this.#mayBeginAsDatabase) super.requireAvailable(command);
+  }
+
+  onSend(entry: Uint8Array): void {
+    this.next.onSend(entry);
+  }
+
+  shorten(payload: Payload): Payload | undefined {
+    return this.next.shorten(payload);
+  }
+
+  override whyDropped(name: string, outcome: string): string | undefined {
+    return super.whyDropped(name, outcome) ?? this.next.whyDropped(name, outcome);
+  }
+
+  override async isRetryOf(first: Fingerprints, call: Call): Promise<boolean> {
+    return (await this.next.isRetryOf(first, call)) || isRetryIn(this.machine.previous, first, call);
+  }
+}

@@ -1,0 +1,78 @@
+// The part of an engine that runs on the node that sends a command. It decides what the entry carries, and when it may be sent.
+
+import type { Payload } from "../input/input.js";
+import { fingerprintOfInput } from "../ledger/fingerprint.js";
+import type { CompiledCommand, Query } from "../machine.js";
+
+export type SentCommand = Pick<CompiledCommand, "name" | "input">;
+
+/** The parts of a command's entry that the engine decides. */
+export interface CommandForm {
+  readonly payload: Payload;
+  readonly parsedBy: number | undefined;
+  readonly hasFingerprint: boolean;
+}
+
+/** Returns the form of a command's next attempt. @throws RaftNodeError `proposalDropped` if it cannot be sent yet */
+export type EncodedCommand = () => CommandForm;
+
+/** What the application has passed to a command. */
+export interface Call {
+  readonly command: CompiledCommand;
+  /** A copy if it is plain data, because the application may change the original before the ledger is read. */
+  readonly input: unknown;
+  readonly fingerprint: string | undefined;
+}
+
+/** The hashes that the ledger has of the first command with an idempotency key. */
+export interface Fingerprints {
+  /** The hash of the bytes that its schema has produced. */
+  readonly ofParsed: string | undefined;
+  readonly ofPassed: string | undefined;
+}
+
+/** One preparation of a group. Its calls share a deadline. */
+export interface Preparation {
+  /** Waits until a majority is reachable and this node has caught up, and otherwise fails as a write would. */
+  catchUp(): Promise<void>;
+  /** Retries an attempt to propose an entry. */
+  retry(attempt: (propose: (entry: Uint8Array) => Promise<unknown>) => Promise<unknown>): Promise<unknown>;
+}
+
+export interface Caller {
+  /** Runs in each preparation before the other members are asked. */
+  begin?(preparation: Preparation): Promise<void>;
+  /**
+   * Writes the entry that the state needs before commands, if there is one. Returns false if the members still hold it back.
+   * @param formats the newest format that each other member supports
+   */
+  setUp(preparation: Preparation, formats: readonly number[]): Promise<boolean>;
+  /** What keeps the state from accepting entries now, if this node knows. */
+  readonly obstacle?: string | undefined;
+
+  /** Encodes the input before it returns, because the application may change it afterwards. */
+  encode(command: SentCommand, input: unknown): EncodedCommand | Promise<EncodedCommand>;
+  /** @throws RaftNodeError `proposalDropped` if no preparation can make the command available */
+  requireAvailable?(command: SentCommand): void;
+  /** Receives each entry before it is sent, in the async context of the call. */
+  onSend?(entry: Uint8Array): void;
+  /** Returns a payload to try if this one is too large. */
+  shorten?(payload: Payload): Payload | undefined;
+  /** Returns the reason if an outcome says that the entry had no effect, so that the command has to be sent again. */
+  whyDropped(name: string, outcome: string): string | undefined;
+  /** Whether a call repeats a command although the hashes of their inputs differ, because a schema has changed one of them. */
+  isRetryOf(first: Fingerprints, call: Call): Promise<boolean>;
+
+  /** Returns the function that runs a query now. @throws NotYetReadable if the state does not allow it yet */
+  resolveQuery?(name: string): Query;
+}
+
+/** One call's input may equal what the schema has made of another's. That is a coincidence if the schema would change it again. */
+export async function isUnchangedBy({ name, schema }: CompiledCommand, value: unknown): Promise<boolean> {
+  try {
+    const parsed = schema.decode(Buffer.from(await schema.encode(value)));
+    return fingerprintOfInput(name, parsed) === fingerprintOfInput(name, value);
+  } catch {
+    return false;
+  }
+}
