@@ -72,7 +72,7 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
 
 /** Commands that run until stopped. This test uses `start`; the others have their own test files. */
 const SERVERS = ["start", "cluster", "demo"];
-/** These need a store with users, a damaged group, or nodes with many groups: see test/cli/token.cluster.test.ts and test/server/running. */
+/** These need a store with users, a damaged group, many groups or a database: see test/cli and test/server/running. */
 const ELSEWHERE = [
   "skip-entry",
   "token login",
@@ -82,6 +82,7 @@ const ELSEWHERE = [
   "member drain",
   "member rebalance",
   "member rebuild",
+  ...["list", "get", "scan", "put", "delete", "export", "import"].map((name) => `table ${name}`),
 ];
 
 const program = createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {});

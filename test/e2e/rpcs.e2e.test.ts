@@ -260,11 +260,24 @@ const SERVED_WITH_ADDRESSES = [
   "RaftDiscoveryService.Promote",
 ];
 
+/** Only a database serves these RPCs: see test/cli/table. */
+const SERVED_BY_DATABASES = [
+  "TableService.ListTables",
+  "TableService.GetRow",
+  "TableService.ScanRows",
+  "TableService.WriteRows",
+];
+
 test("every RPC is listed in the table", () => {
   const known = [...file_service.services, Health].flatMap((service) =>
     service.methods.map((method) => `${service.name}.${method.name}`),
   );
-  const listed = [...Object.keys(CALLS), ...SERVED_BY_EMBEDDERS, ...SERVED_WITH_ADDRESSES];
+  const listed = [
+    ...Object.keys(CALLS),
+    ...SERVED_BY_EMBEDDERS,
+    ...SERVED_WITH_ADDRESSES,
+    ...SERVED_BY_DATABASES,
+  ];
   // A later version of the health service may have more methods.
   expect(listed.toSorted()).toEqual(known.filter((name) => name !== "Health.List").toSorted());
 });

@@ -17,6 +17,7 @@ import {
   RaftDiscoveryService,
   RaftHostService,
   StreamRaftMessagesResponseSchema,
+  TableService,
 } from "../../src/gen/service_pb.js";
 import { CLUSTER_HEADER, FROM_HEADER } from "../../src/raft/transport/headers.js";
 import { connectErrorOf } from "../../src/rpc/wire/call-error.js";
@@ -31,13 +32,14 @@ const GENERATED = new URL("../../src/gen/", import.meta.url);
 /** Callers get their token from this RPC. */
 const OPEN: readonly DescMethod[] = [Auth.method.authenticate];
 /**
- * Not callable here: the services for embedders' commands, for many groups and for `addresses`, and the stream whose calls are authorized one by
- * one.
+ * Not callable here: the services for embedders' commands, for many groups, for `addresses` and for databases, and the stream whose calls
+ * are authorized one by one.
  */
 const NOT_SERVED: readonly DescService[] = [
   RaftClientService,
   RaftHostService,
   RaftDiscoveryService,
+  TableService,
   CallService,
 ];
 /** These RPCs do not identify the sending node. */

@@ -5,6 +5,7 @@ import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { countOf } from "../../admin/diagnosis/finding.js";
 import { type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { type Row, rowsOf } from "../../machine/database/changes.js";
+import { OPERATOR_COMMAND } from "../../machine/database/operator/command.js";
 import { isUpkeep } from "../../machine/database/upkeep/commands.js";
 import { decodeWrites, type WritesEntry } from "../../machine/database/writes-entry.js";
 import { hasFeature, machineVersionName } from "../../machine/formats.js";
@@ -43,9 +44,10 @@ export function summarizeWrites({ command, outcome, changes }: WritesEntry): str
   const indexed = changes.filter(([key]) => key[0] === RecordKind.index).length;
   if (indexed > 0) parts.push(countOf(indexed, "index record"));
   const { outcome: name, result } = outcomeOf(outcome, SUMMARY_LENGTH);
-  const call = isUpkeep(command.name)
-    ? `${command.name} ${inputText(command.payload, SUMMARY_LENGTH)}`
-    : summarizeTypedEntry(command);
+  const call =
+    isUpkeep(command.name) || command.name === OPERATOR_COMMAND
+      ? `${command.name} ${inputText(command.payload, SUMMARY_LENGTH)}`
+      : summarizeTypedEntry(command);
   return [`${call} ${name}${result && `: ${result}`}`, ...parts].join("; ");
 }
 

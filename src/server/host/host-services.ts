@@ -14,6 +14,7 @@ import {
   RaftHostService,
   RaftMetricsService,
   type Recipient,
+  TableService,
   type UpdateDirectoryRequest,
 } from "../../gen/service_pb.js";
 import { NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
@@ -147,6 +148,7 @@ export function routesWithoutGroup(host: HostProcess, groups: CompactedGroups): 
       skipEntryStep: refuse,
       compact: (request, { signal }) => respondWith(() => compactGroups(host, groups, request, signal)),
     });
+    router.service(TableService, { listTables: refuse, getRow: refuse, scanRows: refuse, writeRows: refuse });
     router.rpc(AccessService.method.whoAmI, (_, context) =>
       respondWith(() => callerView(host.access.identify(context))),
     );

@@ -14,6 +14,7 @@ import {
   RaftAdminService,
   RaftClientService,
   RaftMetricsService,
+  TableService,
 } from "../../gen/service_pb.js";
 import {
   type NodeRequest,
@@ -49,6 +50,7 @@ export const GROUP_SERVICES: readonly DescService[] = [
   RaftAdminService,
   RaftClientService,
   RaftMetricsService,
+  TableService,
   AccessService,
   Health,
   ServerReflection,

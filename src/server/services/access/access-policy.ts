@@ -14,6 +14,7 @@ import {
   RaftDiscoveryService,
   RaftHostService,
   RaftMetricsService,
+  TableService,
 } from "../../../gen/service_pb.js";
 
 /** The values of `AccessRole`. */
@@ -49,6 +50,7 @@ const BY_SERVICE: ServiceRoles = {
   [RaftMetricsService.typeName]: ["metrics", "admin", "peer"],
   [RaftAdminService.typeName]: ["admin"],
   [RaftHostService.typeName]: ["admin"],
+  [TableService.typeName]: ["admin"],
   [PlacementCenterService.typeName]: ["peer"],
   [RaftDiscoveryService.typeName]: ["peer"],
   [Health.typeName]: ALL_ROLES,

@@ -1,0 +1,39 @@
+// The command with which an operator writes rows. Its entry is an ordinary one, so replicas and feeds of any version accept it, as
+// they accept a command of another release.
+
+export const OPERATOR_COMMAND = "(operator)";
+
+/** Keys and values are in their stored form. An absent `value` deletes the row. */
+export interface RowWrite {
+  readonly key: string;
+  readonly value?: string | undefined;
+  readonly ifValue?: string | undefined;
+}
+
+export interface Batch {
+  readonly table: string;
+  readonly replace: boolean;
+  readonly rows: readonly RowWrite[];
+}
+
+/** `WriteRowsResponse` describes the fields. */
+export interface BatchResult {
+  created: number;
+  replaced: number;
+  deleted: number;
+  unchanged: number;
+  readonly index: bigint;
+}
+
+/** An application may let its clients propose any bytes, and may have a command of the same name. Neither can set this mark. */
+const MARK = Symbol("operator");
+
+type Request = Uint8Array & { [MARK]?: true };
+
+export function markAsOperatorRequest(request: Request): void {
+  request[MARK] = true;
+}
+
+export function isOperatorRequest(request: Request): boolean {
+  return request[MARK] === true;
+}
