@@ -7,8 +7,8 @@ import { BadInput, placeText } from "../../../src/cli/table/import/bad-input.js"
 import { type ReadOptions, readRows } from "../../../src/cli/table/import/read-rows.js";
 import { tablePrefix } from "../../../src/machine/tables/table.js";
 import { encodeKey } from "../../../src/machine/tables/table-keys.js";
-import { toJsonText } from "../../../src/machine/values/json-text.js";
-import { decodeValue, encodeValue } from "../../../src/machine/values/plain-data.js";
+import { toJsonText } from "../../../src/protocol/values/json-text.js";
+import { decodeValue, encodeValue } from "../../../src/protocol/values/plain-data.js";
 import { propertyRuns } from "../../support/property.js";
 
 interface Outcome {
