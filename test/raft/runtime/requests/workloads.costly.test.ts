@@ -7,8 +7,8 @@ import { drawWorkload } from "./drawn-workloads.js";
 import { type Caller, type Ended, runWorkload, type Workload } from "./workloads.js";
 
 /**
- * A known limit: in this workload, cheap commands follow ones that are awaited for a thousand times as long. The window takes them
- * to be as slow, and holds them back for one batch, which is most of their deadline.
+ * A known limit: this workload mixes cheap commands with ones that are awaited for a thousand times as long. The window moves the end
+ * of one batch, whose cheap commands then also wait for the slow ones behind them.
  */
 const DELAYED_BY_THE_WINDOW = 22;
 const SEEDS = [...Array(Number(process.env["WORKLOAD_SEEDS"] ?? 30)).keys()].filter(
