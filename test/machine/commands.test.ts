@@ -2,17 +2,22 @@ import { fromJson } from "@bufbuild/protobuf";
 import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
-import { MemberAddressSchema } from "../../src/gen/records/raft_pb.js";
+import { type MemberAddress, MemberAddressSchema } from "../../src/gen/records/raft_pb.js";
 import {
   type CommandContext,
+  defineDatabase,
   defineDurableMachine,
   defineMachine,
   type Machine,
+  type ReadonlyTable,
+  type Table,
   table,
 } from "../../src/machine/index.js";
 import { RaftNodeError } from "../../src/raft/runtime/errors.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
+import { testCluster } from "../../src/testing.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { LIST_KINDS, type List, type ListCommand, listInMemory } from "./kinds.js";
 import { applyEntry, copyState, snapshotOf, standalone } from "./support.js";
 
 function check(total: number, { reject }: CommandContext) {
@@ -34,19 +39,19 @@ const inMemory = defineMachine({
   queries: { total: (state) => state.total },
 });
 
-const durable = defineDurableMachine({
+const inTables = {
   tables: { totals: table<string, number>() },
   commands: {
     add: {
       input: z.number(),
-      apply({ totals }, amount, context) {
+      apply({ totals }: { totals: Table<string, number> }, amount: number, context: CommandContext) {
         totals.put("all", (totals.get("all") ?? 0) + amount);
         return check(totals.get("all") ?? 0, context);
       },
     },
   },
-  queries: { total: ({ totals }) => totals.get("all") ?? 0 },
-});
+  queries: { total: ({ totals }: { totals: ReadonlyTable<string, number> }) => totals.get("all") ?? 0 },
+};
 
 type Counter = Machine<
   Omit<(typeof inMemory)["types"], "state" | "queries"> & {
@@ -57,10 +62,27 @@ type Counter = Machine<
 
 const lost = () => new RaftNodeError("outcomeUnknown", "the leader was lost");
 
-describe.each<[string, Counter, () => string | undefined]>([
-  ["in memory", inMemory, () => undefined],
-  ["on LMDB", durable, temporaryFolder],
-])("a machine %s", (_, machine, folder) => {
+type Kind = [name: string, machine: Counter, folder: () => string | undefined];
+
+const COMMAND_MACHINES: Kind[] = [
+  ["a machine in memory", inMemory, () => undefined],
+  ["a durable machine", defineDurableMachine(inTables), temporaryFolder],
+];
+const KINDS: Kind[] = [...COMMAND_MACHINES, ["a database", defineDatabase(inTables), temporaryFolder]];
+
+test.each(COMMAND_MACHINES)(
+  "%s can be rebuilt from its deprecated openBackend",
+  async (_, machine, folder) => {
+    const definition = {
+      commands: { add: { input: z.number(), apply: machine.commands.get("add")?.apply } },
+    };
+    const rebuilt: Counter = Reflect.construct(machine.constructor, [definition, machine.openBackend]);
+    const { commands } = await standalone(rebuilt, { dir: folder() });
+    expect([await commands.add(1), await commands.add(2)]).toEqual([1, 3]);
+  },
+);
+
+describe.each(KINDS)("%s", (_, machine, folder) => {
   const start = () => standalone(machine, { dir: folder() });
 
   test("rolls back a rejected command", async () => {
@@ -73,15 +95,6 @@ describe.each<[string, Counter, () => string | undefined]>([
       details: { total: -2 },
     });
     expect(await queries.total()).toBe(5);
-  });
-
-  test("can be rebuilt from its deprecated openBackend", async () => {
-    const definition = {
-      commands: { add: { input: z.number(), apply: machine.commands.get("add")?.apply } },
-    };
-    const rebuilt: Counter = Reflect.construct(machine.constructor, [definition, machine.openBackend]);
-    const { commands } = await standalone(rebuilt, { dir: folder() });
-    expect([await commands.add(1), await commands.add(2)]).toEqual([1, 3]);
   });
 
   test("rolls back and logs a handler that throws, and continues", async () => {
@@ -131,9 +144,9 @@ describe.each<[string, Counter, () => string | undefined]>([
   });
 });
 
-describe("a repeated command", () => {
+describe.each(KINDS)("in %s, a repeated command", (_, machine) => {
   test("returns the first result when a lost response causes a retry", async () => {
-    const { commands, queries, connect, world, log } = await standalone(inMemory);
+    const { commands, queries, connect, world, log } = await standalone(machine);
     world.write = async (data) => {
       await world.apply(data);
       world.write = world.apply;
@@ -145,7 +158,7 @@ describe("a repeated command", () => {
   });
 
   test("is ignored if it arrives after it has finished", async () => {
-    const { commands, queries, world, log } = await standalone(inMemory);
+    const { commands, queries, world, log } = await standalone(machine);
     await commands.add(1);
     await commands.add(2);
     for (const data of [...log]) await world.apply(data);
@@ -153,7 +166,7 @@ describe("a repeated command", () => {
   });
 
   test("with an idempotency key gets its first rejection, and is refused with other input", async () => {
-    const { commands } = await standalone(inMemory);
+    const { commands } = await standalone(machine);
     const key = { idempotencyKey: "k" };
     await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
     await commands.add(5);
@@ -166,24 +179,25 @@ describe("a repeated command", () => {
   });
 });
 
-describe("commands", () => {
-  const machine = defineMachine({
-    initial: () => ({ items: [] as unknown[] }),
-    commands: {
-      user: { input: z.object({ name: z.string(), tags: z.array(z.string()) }), apply: () => {} },
-      member: { input: MemberAddressSchema, apply: (_, member) => member },
-      checked: {
-        input: z.string().refine(async (text) => text !== "taken", "is taken"),
-        apply: (_, text) => text,
-      },
-      anything: { input: z.unknown(), apply: (state, item) => state.items.push(item) },
-      context: { apply: (_, __, { now, index, version }) => ({ now, index, version }) },
-      struct: { input: ValueSchema, apply: () => {} },
-      large: { input: z.number(), apply: (_, length) => "x".repeat(length) },
-      newer: { since: 2, apply: () => "ran" },
-    },
-    queries: { items: (state) => state.items },
-  });
+const listCommands = {
+  anything: { input: z.unknown(), apply: (list: List, item: unknown) => list.push(item) },
+  user: { input: z.object({ name: z.string(), tags: z.array(z.string()) }), apply: () => {} },
+  member: { input: MemberAddressSchema, apply: (_: unknown, member: MemberAddress) => member },
+  checked: {
+    input: z.string().refine(async (text) => text !== "taken", "is taken"),
+    apply: (_: unknown, text: string) => text,
+  },
+  context: {
+    apply: (_: unknown, __: unknown, { now, index, version }: CommandContext) => ({ now, index, version }),
+  },
+  struct: { input: ValueSchema, apply: () => {} },
+  large: { input: z.number(), apply: (_: unknown, length: number) => "x".repeat(length) },
+};
+
+const [NOW, DAY] = [100 * 3_600_000, 25 * 3_600_000];
+
+describe.each(LIST_KINDS)("in %s", (_, define) => {
+  const machine = define(listCommands);
 
   test.each<[string, unknown, object, string]>([
     ["user", { name: 1, tags: ["a", 2] }, {}, "tags.1: Invalid input"],
@@ -208,18 +222,15 @@ describe("commands", () => {
     ["context", undefined, { idempotencyKey: "" }, "idempotencyKey must be"],
     ["context", undefined, { idempotencyKey: "ü".repeat(128) }, "idempotencyKey must be"],
     ["context", undefined, { deadlineMs: 0 }, "deadlineMs must be"],
-  ])(
-    "%s with invalid arguments (case %#) is refused before it is proposed",
-    async (name, input, options, message) => {
-      const { commands, log } = await standalone(machine);
-      const call: Promise<unknown> = Reflect.get(commands, name)(input, options);
-      await expect(call).rejects.toMatchObject({
-        code: "invalidArgument",
-        message: expect.stringContaining(message),
-      });
-      expect(log).toEqual([]);
-    },
-  );
+  ])("%s with invalid arguments (case %#) never reaches the log", async (name, input, options, message) => {
+    const { commands, log } = await standalone(machine);
+    const call: Promise<unknown> = Reflect.get(commands, name)(input, options);
+    await expect(call).rejects.toMatchObject({
+      code: "invalidArgument",
+      message: expect.stringContaining(message),
+    });
+    expect(log).toEqual([]);
+  });
 
   test("a command can return a protobuf message and have an async validator", async () => {
     const { commands } = await standalone(machine);
@@ -241,8 +252,6 @@ describe("commands", () => {
     expect(times).toEqual([900_000, 900_000, 901_000, 5_000]);
   });
 
-  const [NOW, DAY] = [100 * 3_600_000, 25 * 3_600_000];
-
   test.each<[string, number, (number | undefined)[]]>([
     ["its own clock is ahead", NOW + DAY, [NOW, NOW]],
     ["its own clock is behind", NOW - DAY, [NOW, NOW]],
@@ -258,18 +267,6 @@ describe("commands", () => {
     for (const node of [{ commands }, connect()]) expect((await node.commands.context()).now).toBe(NOW);
     expect(await commands.context(undefined, { idempotencyKey: "k" })).toEqual(first);
   });
-
-  test.each([1, 2, 3])(
-    "in format %i, a key outlives the first clock that two members disagree on",
-    async (format) => {
-      const { commands, connect, world } = await standalone(machine, { format });
-      Object.assign(world, { timeMs: NOW, clocks: [NOW - DAY, undefined] });
-      const first = await commands.context(undefined, { idempotencyKey: "k" });
-      world.clocks = [NOW, undefined];
-      await connect().commands.context();
-      expect(await connect().commands.context(undefined, { idempotencyKey: "k" })).toEqual(first);
-    },
-  );
 
   test("a key outlives any number of jumps between wrong clocks", async () => {
     const { commands, world } = await standalone(machine);
@@ -321,31 +318,6 @@ describe("commands", () => {
     }
   });
 
-  test("a newer format is enabled only when every member supports it", async () => {
-    const { connect, stateMachine, world } = await standalone(machine, { format: 1 });
-    const formats = [];
-    for (const members of [
-      { format: 1 },
-      { format: 2, clocks: [1_000, undefined] },
-      { clocks: [1_000, 1_000] },
-    ]) {
-      Object.assign(world, members);
-      await connect().commands.context();
-      formats.push(stateMachine.ledger.format);
-    }
-    expect(formats).toEqual([1, 1, 2]);
-  });
-
-  test("a Standard Schema may report success with `issues: null`", async () => {
-    const input = {
-      "~standard": { version: 1, validate: (value: unknown) => ({ value, issues: null }) },
-    } as const;
-    const { commands } = await standalone(
-      defineMachine({ initial: {}, commands: { echo: { input, apply: (_, value) => value } } }),
-    );
-    expect(await Reflect.apply(commands.echo, undefined, [7])).toBe(7);
-  });
-
   test("a command does not change the result of an earlier query", async () => {
     const { commands, queries } = await standalone(machine);
     const before = await queries.items();
@@ -354,39 +326,15 @@ describe("commands", () => {
     expect([before, await queries.items()]).toEqual([["local"], [1]]);
   });
 
-  test("a command waits until its version is enabled", async () => {
-    const { commands, stateMachine, world, log } = await standalone(machine);
-    await expect(commands.newer()).rejects.toMatchObject({
-      code: "proposalDropped",
-      mayBeApplied: false,
-      message: expect.stringContaining("needs version 2"),
-    });
-    expect(log).toEqual([]);
-    const waiting = commands.newer();
-    await world.apply(stateMachine.commandFormats?.allow(2) ?? new Uint8Array());
-    expect([await waiting, (await commands.context()).version]).toEqual(["ran", 2]);
-  });
-
-  test("an unknown command or version stops the node", async () => {
-    const newer = await standalone(machine);
-    const { stateMachine: older } = await standalone(inMemory);
-    await newer.commands.context();
-    await newer.world.apply(newer.stateMachine.commandFormats?.allow(2) ?? new Uint8Array());
-    const [command = Buffer.of(), enable = Buffer.of()] = newer.log;
-    await expect(applyEntry(older, command)).rejects.toThrow(
-      "command context at index 1, which this program does not define",
-    );
-    await expect(applyEntry(older, enable)).rejects.toThrow("upgrade this node");
-    await expect(copyState(newer.stateMachine, older)).rejects.toThrow("upgrade this node");
-  });
-
   test("a truncated or untyped entry changes nothing", async () => {
-    const { commands, queries, world, log } = await standalone(machine);
+    const { commands, queries, world, entries } = await standalone(machine);
     await commands.anything({ a: 1 });
     const follower = await standalone(machine);
-    const [entry = Buffer.of()] = log;
-    for (let length = 1; length < entry.length - '{"a":1}'.length; length += 1)
-      await follower.world.apply(entry.subarray(0, length));
+    const entry = Buffer.from(entries.at(-1) ?? []);
+    // The input of a command has no length, so a shorter one is still an input.
+    const end = machine.isDatabase ? entry.length : entry.lastIndexOf('{"a":1}');
+    for (let length = 1; length < end; length += 1)
+      await applyEntry(follower.stateMachine, entry.subarray(0, length));
     await world.apply(Buffer.from("raw text"));
     expect([await queries.items(), await follower.queries.items()]).toEqual([[{ a: 1 }], []]);
   });
@@ -450,6 +398,63 @@ describe("commands", () => {
   });
 });
 
+describe("in a machine that replicates commands", () => {
+  const machine = listInMemory({ ...listCommands, newer: { since: 2, apply: () => "ran" } });
+
+  test.each([1, 2, 3])(
+    "in format %i, a key outlives the first clock that two members disagree on",
+    async (format) => {
+      const { commands, connect, world } = await standalone(machine, { format });
+      Object.assign(world, { timeMs: NOW, clocks: [NOW - DAY, undefined] });
+      const first = await commands.context(undefined, { idempotencyKey: "k" });
+      world.clocks = [NOW, undefined];
+      await connect().commands.context();
+      expect(await connect().commands.context(undefined, { idempotencyKey: "k" })).toEqual(first);
+    },
+  );
+
+  test("a newer format is enabled only when every member supports it", async () => {
+    const { connect, stateMachine, world } = await standalone(machine, { format: 1 });
+    const formats = [];
+    for (const members of [
+      { format: 1 },
+      { format: 2, clocks: [1_000, undefined] },
+      { clocks: [1_000, 1_000] },
+    ]) {
+      Object.assign(world, members);
+      await connect().commands.context();
+      formats.push(stateMachine.ledger.format);
+    }
+    expect(formats).toEqual([1, 1, 2]);
+  });
+
+  test("a command waits until its version is enabled", async () => {
+    const { commands, stateMachine, world, log } = await standalone(machine);
+    await expect(commands.newer()).rejects.toMatchObject({
+      code: "proposalDropped",
+      mayBeApplied: false,
+      message: expect.stringContaining("needs version 2"),
+    });
+    expect(log).toEqual([]);
+    const waiting = commands.newer();
+    await world.apply(stateMachine.commandFormats?.allow(2) ?? new Uint8Array());
+    expect([await waiting, (await commands.context()).version]).toEqual(["ran", 2]);
+  });
+
+  test("an unknown command or version stops the node", async () => {
+    const newer = await standalone(machine);
+    const { stateMachine: older } = await standalone(inMemory);
+    await newer.commands.context();
+    await newer.world.apply(newer.stateMachine.commandFormats?.allow(2) ?? new Uint8Array());
+    const [command = Buffer.of(), enable = Buffer.of()] = newer.log;
+    await expect(applyEntry(older, command)).rejects.toThrow(
+      "command context at index 1, which this program does not define",
+    );
+    await expect(applyEntry(older, enable)).rejects.toThrow("upgrade this node");
+    await expect(copyState(newer.stateMachine, older)).rejects.toThrow("upgrade this node");
+  });
+});
+
 test.each<[object, string]>([
   [{ commands: {} }, "needs an initial state"],
   [{ initial: {} }, "commands must be an object"],
@@ -475,50 +480,73 @@ const failLater = async (): Promise<never> => {
   throw new Error("too late");
 };
 
-// Vitest fails the run on an unhandled rejection, which would end the process of every node.
-test.each<[string, (state: { kept: unknown }) => unknown]>([
-  ["returns", () => failLater()],
-  ["returns an object with", () => ({ later: failLater() })],
-  ["stores", (state) => Object.assign(state, { kept: failLater() }) && undefined],
-])("a handler that %s a promise which rejects fails only its command", async (_, apply) => {
-  const initial: { kept: unknown } = { kept: 0 };
-  const machine = defineMachine({ initial, commands: { run: { apply } }, queries: { failLater } });
-  const { commands, queries } = await standalone(machine);
-  await expect(commands.run()).rejects.toThrow("Promise is not plain data");
-  await expect(queries.failLater()).rejects.toThrow("Promise is not plain data");
-  await new Promise(setImmediate);
-});
-
-test("only the beginning of a long exception is logged", async () => {
-  const error = vi.fn();
-  const apply = (): never => {
-    throw new Error("x".repeat(1_000_000));
-  };
-  const machine = defineMachine({ initial: {}, commands: { run: { apply } } });
-  const { commands } = await standalone(machine, { logger: { ...SILENT, error } });
-  await expect(commands.run()).rejects.toThrow("xxx");
-  expect(error.mock.calls[0]?.[0].error.message).toMatch(/^x{100,10000}$/);
-});
-
-test.each([
-  ["deadlineExceeded", undefined],
-  ["aborted", AbortSignal.abort()],
-])("a command whose schema never finishes fails with %s", async (code, signal) => {
-  const input = z.string().refine(() => new Promise(() => {}));
-  const machine = defineMachine({ initial: {}, commands: { slow: { input, apply: () => {} } } });
-  const { commands } = await standalone(machine);
-  await expect(commands.slow("a", { signal })).rejects.toMatchObject({ code, outcome: "notApplied" });
-});
-
-test("a schema that never finishes does not hold up a call whose key was used before", async () => {
-  const input = z.string().refine(async (text) => text === "quick" || new Promise(() => {}));
-  const machine = defineMachine({ initial: {}, commands: { run: { input, apply: () => {} } } });
-  const { commands } = await standalone(machine);
-  await commands.run("quick", { idempotencyKey: "k" });
-  await expect(commands.run("slow", { idempotencyKey: "k" })).rejects.toMatchObject({
-    code: "deadlineExceeded",
-    outcome: "unknown",
+describe.each(LIST_KINDS)("in %s", (_, define) => {
+  test("a Standard Schema may report success with `issues: null`", async () => {
+    const input = {
+      "~standard": { version: 1, validate: (value: unknown) => ({ value, issues: null }) },
+    } as const;
+    const { commands } = await standalone(define({ run: { input, apply: (_, value) => value } }));
+    expect(await commands.run(7)).toBe(7);
   });
+
+  // Vitest fails the run on an unhandled rejection, which would end the process of every node.
+  test.each<[string, ListCommand["apply"]]>([
+    ["returns", () => failLater()],
+    ["returns an object with", () => ({ later: failLater() })],
+    ["stores", (list) => list.push(failLater())],
+    ["rejects with", (_, __, { reject }) => reject("no", "no", failLater())],
+  ])("a handler that %s a promise which rejects fails only its command", async (_, apply) => {
+    const { commands } = await standalone(define({ run: { apply } }));
+    await expect(commands.run()).rejects.toThrow(/Promise is not plain data|returned a promise/);
+    await new Promise(setImmediate);
+  });
+
+  test("only the beginning of a long exception is logged", async () => {
+    const error = vi.fn();
+    const apply = (): never => {
+      throw new Error("x".repeat(1_000_000));
+    };
+    const machine = define({ run: { apply } });
+    const { commands } = await standalone(machine, { logger: { ...SILENT, error } });
+    await expect(commands.run()).rejects.toThrow("xxx");
+    expect(error.mock.calls[0]?.[0].error.message).toMatch(/^x{100,10000}$/);
+  });
+
+  test.each([
+    ["deadlineExceeded", undefined],
+    ["aborted", AbortSignal.abort()],
+  ])("a command whose schema never finishes fails with %s", async (code, signal) => {
+    const input = z.string().refine(() => new Promise(() => {}));
+    const machine = define({ run: { input, apply() {} } });
+    await using cluster = await testCluster({ machine, size: 1 });
+    const call = cluster.node(1).commands.run("a", { signal, deadlineMs: 100 });
+    await expect(call).rejects.toMatchObject({ code, outcome: "notApplied" });
+  });
+
+  test("a schema that never finishes does not hold up a call whose key was used before", async () => {
+    const input = z.string().refine(async (text) => text === "quick" || new Promise(() => {}));
+    const machine = define({ run: { input, apply() {} } });
+    const { commands } = await standalone(machine);
+    await commands.run("quick", { idempotencyKey: "k" });
+    await expect(commands.run("slow", { idempotencyKey: "k" })).rejects.toMatchObject({
+      // The leader of a database looks up the key before it validates the input.
+      code: machine.isDatabase ? "invalidArgument" : "deadlineExceeded",
+      outcome: "unknown",
+    });
+  });
+});
+
+test.each<[string, Machine]>([
+  ["a machine in memory", defineMachine({ initial: {}, commands: {}, queries: { failLater } })],
+  ["a durable machine", defineDurableMachine({ tables: {}, commands: {}, queries: { failLater } })],
+  [
+    "a database",
+    defineDatabase({ tables: {}, commands: {}, queries: { failLater: (): unknown => failLater() } }),
+  ],
+])("in %s, a query that returns a promise which rejects fails only its call", async (_, machine) => {
+  const { queries } = await standalone(machine);
+  await expect(Object(queries).failLater()).rejects.toThrow("Promise is not plain data");
+  await new Promise(setImmediate);
 });
 
 describe("a command that overflows the call stack", () => {

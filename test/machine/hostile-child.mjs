@@ -1,8 +1,15 @@
-// Applies hostile commands to both kinds of typed machine, and prints how each one ended. It runs with a small heap.
+// Applies hostile commands to every kind of typed machine, and prints how each one ended. It runs with a small heap.
 // Argument: a JSON list of [attack, size, shape].
 
+import { DATABASE_VERSION, formatWith } from "../../dist/machine/formats.js";
+import {
+  defineDatabase,
+  defineDurableMachine,
+  defineMachine,
+  openMachine,
+  table,
+} from "../../dist/machine/index.js";
 import { encodeCommand } from "../../dist/machine/ledger/entry-format.js";
-import { defineDurableMachine, defineMachine, openMachine, table } from "../../dist/machine/index.js";
 
 const input = { "~standard": { version: 1, validate: (value) => ({ value }) } };
 const times = (count, run) => {
@@ -64,18 +71,21 @@ const machines = [
     })),
   }),
   defineDurableMachine({ tables: { rows: table() }, commands: commandsOver(({ rows }) => rows) }),
+  defineDatabase({ tables: { rows: table() }, commands: commandsOver(({ rows }) => rows) }),
 ];
 
 const outcomes = [];
 for (const machine of machines) {
   const stateMachine = await openMachine(machine);
-  const apply = async (data) => {
+  const apply = async (proposal) => {
     const index = stateMachine.appliedIndex + 1n;
+    const data = stateMachine.evaluate?.(proposal, { index, term: 1n, maxBytes: 1024 ** 2 }) ?? proposal;
     return String((await stateMachine.apply([{ index, term: 1n, data }], index, 1_000))[0].subarray(0, 100));
   };
   const send = (name, payload) => {
     const sequence = stateMachine.appliedIndex;
-    const id = { session: "s".repeat(16), sequence, finishedBelow: sequence, knownRevision: 0n };
+    const parsedBy = machine.isDatabase ? DATABASE_VERSION : undefined;
+    const id = { session: "s".repeat(16), sequence, finishedBelow: sequence, knownRevision: 0n, parsedBy };
     return apply(encodeCommand(id, 0, "", name, payload));
   };
   const skip = async (error) => {
@@ -83,11 +93,11 @@ for (const machine of machines) {
     await stateMachine.apply([], stateMachine.appliedIndex + 1n);
     return error.message;
   };
-  await apply(stateMachine.setupEntry(2, true));
+  await apply(stateMachine.setupEntry(machine.isDatabase ? formatWith("database") : 2, true));
   const attacks = [];
   for (const attack of JSON.parse(process.argv[2]))
     attacks.push(await send("attack", JSON.stringify(attack)).catch(skip));
-  outcomes.push({ attacks, probe: await send("probe", "") });
+  outcomes.push({ isDatabase: machine.isDatabase, attacks, probe: await send("probe", "") });
   await stateMachine.close();
 }
 process.stdout.write(JSON.stringify(outcomes));

@@ -21,13 +21,13 @@ test("hostile commands are rolled back without exhausting a heap of 400 MiB", as
     attacks,
   ]);
 
-  const machines: { attacks: string[]; probe: string }[] = JSON.parse(stdout);
-  expect(machines).toHaveLength(2);
-  for (const { attacks: outcomes, probe } of machines) {
+  const machines: { isDatabase: boolean; attacks: string[]; probe: string }[] = JSON.parse(stdout);
+  expect(machines).toHaveLength(3);
+  for (const { isDatabase, attacks: outcomes, probe } of machines) {
+    // Only the leader runs the handler of a database, so a stack overflow is a failure like any other.
+    const recurse = isDatabase ? /^FMaximum call stack/ : /exceeded a limit/;
     expect(outcomes.slice(0, ATTACKS.length), `seed ${runs.seed}`).toEqual(
-      ATTACKS.map((attack) =>
-        expect.stringMatching({ swallow: /^[RF]/, recurse: /exceeded a limit/ }[attack] ?? /^F/),
-      ),
+      ATTACKS.map((attack) => expect.stringMatching({ swallow: /^[RF]/, recurse }[attack] ?? /^F/)),
     );
     expect(probe).toBe('A[{"$":"undefined"},{"$":"undefined"},"alive"]');
   }

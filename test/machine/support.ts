@@ -2,7 +2,7 @@
 
 import { onTestFinished } from "vitest";
 import type { MachineTypes } from "../../src/machine/definition.js";
-import { NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js";
+import { formatWith, NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js";
 import { createReplica, type Machine, openMachine, type ReplicaPort } from "../../src/machine/index.js";
 import { decodeEntry } from "../../src/machine/ledger/entry-format.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
@@ -34,6 +34,19 @@ export async function applyEntry(stateMachine: StateMachine, data: Uint8Array) {
 
 const isSetup = (data: Uint8Array): boolean => decodeEntry(data)?.kind === "setup";
 
+/** It leaves room for the largest result. */
+const MAX_ENTRY_BYTES = 32 * 1024 ** 2;
+
+/** What the upkeep of a database needs of a node. Without a known leader, it sends nothing. */
+const IDLE_UPKEEP = {
+  id: 1n,
+  leaderId: undefined,
+  membership: undefined,
+  compact: undefined,
+  status: undefined,
+  takeSnapshot: undefined,
+};
+
 let sessions = 0;
 
 export async function standalone<Types extends MachineTypes>(
@@ -41,14 +54,15 @@ export async function standalone<Types extends MachineTypes>(
   {
     dir,
     logger = SILENT,
-    format = NEWEST_COMMAND_FORMAT,
+    format = machine.isOnlyDatabase ? formatWith("database") : NEWEST_COMMAND_FORMAT,
     clock,
   }: { dir?: string | undefined; logger?: Logger; format?: number; clock?: WorkClock } = {},
 ) {
   const stateMachine = await openMachine(machine, { dir, logger, clock });
   onTestFinished(() => stateMachine.close());
+  /** The proposals that have become entries. */
   const log: Uint8Array[] = [];
-  /** Unlike `log`, it contains the setup entries too. */
+  /** Unlike `log`, it contains the setup entries too, and what a database has made of each proposal. */
   const entries: Uint8Array[] = [];
   const never = new Promise<never>(() => {});
   /** Setup entries take no index here, so that tests count only their own commands. */
@@ -71,10 +85,13 @@ export async function standalone<Types extends MachineTypes>(
     clocks: undefined as readonly (number | undefined)[] | undefined,
     /** Stands for the round trip of a linearizable read. */
     confirmRead: async (): Promise<void> => {},
-    apply: (data: Uint8Array) => {
+    apply: async (data: Uint8Array): ReturnType<typeof applyEntry> => {
+      const position = { index: stateMachine.appliedIndex + 1n, term: 1n, maxBytes: MAX_ENTRY_BYTES };
+      const entry = stateMachine.evaluate?.(data, position) ?? data;
+      if (entry instanceof Promise) return entry.then(() => world.apply(data));
       log.push(data);
-      entries.push(data);
-      return applyEntry(stateMachine, data);
+      entries.push(entry);
+      return applyEntry(stateMachine, entry);
     },
     write: (data: Uint8Array): ReturnType<ReplicaPort["write"]> => world.apply(data),
   };
@@ -84,6 +101,7 @@ export async function standalone<Types extends MachineTypes>(
     let bits = sessions;
     return createReplica(stateMachine, {
       node: {
+        ...IDLE_UPKEEP,
         isLeader: true,
         term: 1n,
         commit: stateMachine.appliedIndex,
@@ -111,7 +129,7 @@ export async function standalone<Types extends MachineTypes>(
       read: (reader) => world.confirmRead().then(reader),
     });
   };
-  return { ...connect(), connect, stateMachine, world, log, replayInto };
+  return { ...connect(), connect, stateMachine, world, log, entries, replayInto };
 }
 
 export async function snapshotOf(stateMachine: StateMachine): Promise<Buffer> {
