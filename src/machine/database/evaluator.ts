@@ -19,6 +19,8 @@ import type { Database } from "./database.js";
 import { openDatabaseTables } from "./database-table.js";
 import { addsData, DatabaseFull } from "./full-disk.js";
 import { HANDLER_RULES } from "./handler-rules.js";
+import { type Batch, isOperatorRequest } from "./operator/command.js";
+import { writeBatch } from "./operator/write-batch.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
 import { parseRequest } from "./request-input.js";
 import { Transaction } from "./transaction.js";
@@ -69,6 +71,8 @@ export class Evaluator {
     if (this.#pending.hasCall(callNames) || this.backend.ledger.knows(request)) return data;
     if (isUpkeep(request.name))
       return this.#run(this.#upkeep(request, position), request, callNames, position);
+    if (isOperatorRequest(data))
+      return this.#run(this.#batch(request, position), request, callNames, position);
     return this.database.slowHandlers.time({ kind: "command", name: request.name }, () => {
       const job = this.#command(request, data, position);
       return job instanceof Promise ? job : this.#run(job, request, callNames, position);
@@ -99,6 +103,16 @@ export class Evaluator {
       return Outcome.applied;
     };
     return { input: payload, run };
+  }
+
+  /** The entry has the rows anyway, so its input only names their table. */
+  #batch({ payload }: CommandEntry, { index }: AppendPosition): Job {
+    const batch: Batch = JSON.parse(payload.toString());
+    const handler = (context: CommandContext): unknown => writeBatch(batch, this.#transaction, context);
+    return {
+      input: encodeValue({ table: batch.table }),
+      run: (now) => runHandler(handler, { now, index, version: DATABASE_VERSION }, HANDLER_RULES),
+    };
   }
 
   /** @throws RaftNodeError if this release lacks the command, or its schema refuses the input */

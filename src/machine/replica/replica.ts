@@ -11,6 +11,7 @@ import {
   strictly,
   waitForBackfill,
 } from "../database/database-replica.js";
+import { BATCH_SENDER, BatchSender } from "../database/operator/batch-sender.js";
 import type { MachineTypes } from "../definition.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "../feed/change-feed.js";
 import type { CompiledCommand, Machine } from "../machine.js";
@@ -124,6 +125,7 @@ export function routedReplica(
     changes: (options = {}) => new ChangeFeed(stateMachine, port, stopped, options),
     whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
+    ...(database && { [BATCH_SENDER]: new BatchSender(database, { port, route, setup }) }),
   };
 }
 

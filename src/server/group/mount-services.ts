@@ -3,6 +3,8 @@
 import type { DescService } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { Health } from "../../gen/grpc/health/v1/health_pb.js";
+import { batchSenderOf } from "../../machine/database/operator/batch-sender.js";
+import { TableReader } from "../../machine/database/operator/table-reader.js";
 import { NEWEST_FORMAT } from "../../machine/formats.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
@@ -20,6 +22,7 @@ import { Readiness } from "../services/monitoring/readiness.js";
 import { reflectionRoutes } from "../services/reflection-service.js";
 import { withRouteErrors } from "../services/route-errors.js";
 import { withRouteTracing } from "../services/route-tracing.js";
+import { tableRoutes } from "../services/table-service.js";
 import { membershipOptions } from "./group-context.js";
 import type { GroupStartup } from "./group-startup.js";
 import type { StartedNode } from "./start-node.js";
@@ -83,6 +86,9 @@ export function mountServices<M extends StateMachine>(
     }),
     accessRoutes({ calls, identify: (caller) => access.identify(caller) }),
   ];
+  const sender = batchSenderOf(context);
+  if (machine?.database !== undefined && sender !== undefined)
+    mounts.push(tableRoutes({ calls, reader: new TableReader(machine, machine.database), sender }));
   const services = [...servicesOf(mounts)];
   try {
     const routes = options.routes && withRouteTracing(options.routes(context), host.tracing?.propagation);

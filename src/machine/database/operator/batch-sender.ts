@@ -1,0 +1,81 @@
+// Proposes an operator's batches. They are never forwarded as commands, because only the leader's own mark lets one run.
+
+import { CommandRejected } from "../../../protocol/command-rejected.js";
+import type { StateCallOptions } from "../../../raft/routing/local-client.js";
+import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
+import { CommandFailed } from "../../errors.js";
+import { unvalidatedCodec } from "../../input/input.js";
+import { fingerprintOfBytes } from "../../ledger/fingerprint.js";
+import type { CommandRoute } from "../../replica/command-request.js";
+import { CommandSender } from "../../replica/command-sender.js";
+import type { GroupSetup } from "../../replica/group-setup.js";
+import type { ReplicaServices } from "../../replica/replica-port.js";
+import type { Database } from "../database.js";
+import { DatabaseCaller } from "../database-caller.js";
+import { type Batch, type BatchResult, markAsOperatorRequest, OPERATOR_COMMAND } from "./command.js";
+
+const MAX_KEY_BYTES = 128;
+/** Its input is already encoded. */
+const COMMAND = { name: OPERATOR_COMMAND, input: { ...unvalidatedCodec(OPERATOR_COMMAND), encode: String } };
+
+/** The property under which the replica of a database has its sender. It is no part of the typed API. */
+export const BATCH_SENDER = Symbol("batchSender");
+
+export function batchSenderOf(replica: object): BatchSender | undefined {
+  const sender: unknown = Reflect.get(replica, BATCH_SENDER);
+  return sender instanceof BatchSender ? sender : undefined;
+}
+
+interface Services {
+  readonly port: ReplicaServices;
+  readonly route: CommandRoute;
+  readonly setup: GroupSetup;
+}
+
+export class BatchSender {
+  /** Most replicas never need one. */
+  #sender: CommandSender | undefined;
+
+  constructor(
+    private readonly database: Database,
+    private readonly services: Services,
+  ) {}
+
+  /**
+   * @param key is empty if the caller will not retry
+   * @throws RaftNodeError, which is `notLeader` on another node
+   */
+  async send(
+    batch: Batch,
+    key: string,
+    { deadlineMs, signal }: StateCallOptions,
+  ): Promise<BatchResult | { readonly conflict: number }> {
+    if (Buffer.byteLength(key) > MAX_KEY_BYTES)
+      throw invalid(`idempotency_key may have ${MAX_KEY_BYTES} bytes`);
+    this.#sender ??= this.#createSender();
+    const payload = JSON.stringify(batch);
+    // The application's own keys are in the same ledger.
+    const idempotencyKey = key === "" ? undefined : `${OPERATOR_COMMAND} ${key}`;
+    const fingerprint = idempotencyKey && fingerprintOfBytes(OPERATOR_COMMAND, payload);
+    try {
+      const options = { deadlineMs, signal, idempotencyKey };
+      return (await this.#sender.send(COMMAND, payload, options, fingerprint)) as BatchResult;
+    } catch (error) {
+      if (error instanceof CommandRejected) return { conflict: Number(error.details) };
+      // The rows are valid, so it has failed for the size of its entry.
+      throw error instanceof CommandFailed ? new RaftNodeError("tooLarge", error.message) : error;
+    }
+  }
+
+  #createSender(): CommandSender {
+    const { port, route, setup } = this.services;
+    const attempt: CommandRoute["attempt"] = (command, request) => {
+      request.mayRetry = port.node.isLeader;
+      if (!request.mayRetry) throw new RaftNodeError("notLeader", "this node is no longer the leader");
+      markAsOperatorRequest(command);
+      return route.attempt(command, request);
+    };
+    const local: CommandRoute = { retrier: route.retrier, inTurn: (_, send) => send(), attempt };
+    return new CommandSender(port, local, setup, new DatabaseCaller(this.database, port.node));
+  }
+}

@@ -1,0 +1,47 @@
+// Runs an operator's batch on the leader.
+
+import type { Rejection } from "../../../protocol/typed/errors.js";
+import { decodeValue } from "../../../protocol/values/plain-data.js";
+import type { CommandContext } from "../../definition.js";
+import { fingerprintOfInput } from "../../ledger/fingerprint.js";
+import { tablePrefix } from "../../tables/table.js";
+import type { Transaction } from "../transaction.js";
+import type { Batch, BatchResult, RowWrite } from "./command.js";
+
+/** The details of a rejection are the position of the row that conflicts. */
+export function writeBatch(
+  { table, replace, rows }: Batch,
+  transaction: Transaction,
+  { index, reject }: CommandContext,
+): BatchResult | Rejection {
+  const result: BatchResult = { created: 0, replaced: 0, deleted: 0, unchanged: 0, index };
+  for (const [position, row] of rows.entries()) {
+    const key = tablePrefix(table) + row.key;
+    const before = transaction.get(key);
+    const effect = effectOf(row, before, replace);
+    if (effect === "conflict") return reject(effect, "a row is not as expected", position);
+    if (effect !== "unchanged") transaction.set(key, row.value, before, decodeValue(row.value ?? ""));
+    result[effect] += 1;
+  }
+  return result;
+}
+
+function effectOf(
+  { value, ifValue }: RowWrite,
+  before: string | undefined,
+  replace: boolean,
+): Exclude<keyof BatchResult, "index"> | "conflict" {
+  if (ifValue !== undefined && (before === undefined || !isEqual(before, ifValue))) return "conflict";
+  if (value === before) return "unchanged";
+  if (value === undefined) return "deleted";
+  if (before === undefined) return "created";
+  if (replace || ifValue !== undefined) return "replaced";
+  return isEqual(before, value) ? "unchanged" : "conflict";
+}
+
+/** Tools reorder fields, and the text of a row does not show which of its objects are shared. */
+function isEqual(one: string, other: string): boolean {
+  if (one === other) return true;
+  const [hash, otherHash] = [one, other].map((text) => fingerprintOfInput("", decodeValue(text)));
+  return hash !== undefined && hash === otherHash;
+}
