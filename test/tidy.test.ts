@@ -118,6 +118,14 @@ describe("imports", () => {
     expect(wrong, `the order is ${list(SERVER_FOLDERS)}`).toEqual([]);
   });
 
+  test("a database and the shared parts of src/machine import nothing of the machines that replicate commands", () => {
+    const upper = ["command-machines", "move-in", "open-machine", "index"].map((part) => `machine/${part}`);
+    const wrong = edges
+      .filter(({ from }) => isIn(from, ["machine"]) && !isIn(from, upper))
+      .filter(({ to }) => isIn(to, upper));
+    expect(wrong, "move what both engines need into a shared folder, or add it to `Engine`").toEqual([]);
+  });
+
   test("of src/admin, only backups import the store or typed machines", () => {
     const wrong = edges
       .filter(({ from }) => isIn(from, ["admin"]) && !isIn(from, ["admin/backup"]))

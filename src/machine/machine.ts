@@ -3,13 +3,10 @@
 import type { DescMessage } from "@bufbuild/protobuf";
 import { plainOptions } from "../raft/core/plain-options.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
-import { requestCodec } from "./database/request-input.js";
 import type { DatabaseSchema } from "./database/schema.js";
-import { decodeWrites } from "./database/writes-entry.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
 import { ChangeHistory } from "./feed/change-history.js";
-import { DATABASE_VERSION } from "./formats.js";
-import { type InputCodec, inputCodec, isInputSchema, unvalidatedCodec } from "./input/input.js";
+import { type InputCodec, inputCodec, isInputSchema } from "./input/input.js";
 import { decodeEntry, MAX_NAME_BYTES, MAX_VERSION } from "./ledger/entry-format.js";
 import type { StateBackend } from "./state/backend.js";
 import { DurableBackend } from "./state/durable-backend.js";
@@ -46,13 +43,34 @@ interface StateStorage {
 }
 
 /** Definitions also come from JavaScript, so nothing is assumed about them. */
-interface UncheckedDefinition {
+export interface UncheckedDefinition {
   readonly commands: unknown;
   readonly queries?: unknown;
   readonly version?: number;
   readonly previous?: unknown;
   readonly migrate?: unknown;
   readonly changeHistory?: Partial<ChangeHistoryLimits>;
+}
+
+/** How a definition is checked and compiled. */
+export interface DefinitionRules {
+  readonly commandOptions: { readonly owner: string; readonly names: readonly string[] };
+  /** Returns `CompiledCommand.input`. Default: the command's schema. */
+  callerCodec?(command: string, message: DescMessage | undefined): InputCodec;
+  needsMigrate(previous: Machine): boolean;
+  /** Returns `Machine.since`. @throws TypeError */
+  since(previous: Machine | undefined): number;
+}
+
+const VERSIONED: DefinitionRules = {
+  commandOptions: { owner: "a command", names: ["input", "since", "apply"] },
+  needsMigrate: () => true,
+  since: (previous) => (previous?.version ?? 0) + 1,
+};
+
+export interface DecodedCommand {
+  readonly name: string;
+  readonly input: unknown;
 }
 
 /**
@@ -90,13 +108,17 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
    * @param storage passing a function, such as `openBackend`, is deprecated
    * @throws TypeError naming what is wrong with the definition
    */
-  constructor(definition: UncheckedDefinition, storage: StateStorage | OpenBackend<Types["state"]>) {
+  constructor(
+    definition: UncheckedDefinition,
+    storage: StateStorage | OpenBackend<Types["state"]>,
+    rules: DefinitionRules = VERSIONED,
+  ) {
     this.storage = typeof storage === "function" ? { openCustom: storage } : storage;
-    this.previous = checkMigration(definition, this.storage);
+    this.previous = checkMigration(definition, this.storage, rules);
     this.migrate = definition.migrate as Migrate | undefined;
-    this.since = this.isDatabase ? DATABASE_VERSION : (this.previous?.version ?? 0) + 1;
+    this.since = rules.since(this.previous);
     const commands = entriesOf(definition.commands, "commands").map(([name, value]) =>
-      compile(name, value, this.previous?.commands.get(name)?.since ?? this.since, this.isDatabase),
+      compile(name, value, this.previous?.commands.get(name)?.since ?? this.since, rules),
     );
     const newest = Math.max(this.since, ...commands.map(({ since }) => since));
     const { version = newest, queries = {}, changeHistory = {} } = definition;
@@ -139,15 +161,11 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
   }
 
   /** Decodes the data of a log entry, for diagnostics. Returns undefined if it is not a command of this machine. */
-  decodeCommand(data: Uint8Array): { readonly name: string; readonly input: unknown } | undefined {
-    const entry = decodeWrites(data)?.command ?? decodeEntry(data);
+  decodeCommand(data: Uint8Array): DecodedCommand | undefined {
+    const entry = decodeEntry(data);
     if (entry?.kind !== "command") return undefined;
-    const { name, payload } = entry;
-    if (this.isDatabase && entry.parsedBy === DATABASE_VERSION)
-      return { name, input: unvalidatedCodec(name).decode(payload) };
-    const command = this.at(
-      entry.parsedBy ?? (this.isDatabase ? DATABASE_VERSION - 1 : this.version),
-    ).findCommand(name);
+    const { name, payload, parsedBy = this.version } = entry;
+    const command = this.at(parsedBy).findCommand(name);
     return command && { name, input: command.input.decode(payload) };
   }
 }
@@ -156,6 +174,7 @@ export class Machine<Types extends MachineTypes = MachineTypes, OwnState = Types
 function checkMigration(
   { previous, migrate }: UncheckedDefinition,
   storage: StateStorage,
+  rules: DefinitionRules,
 ): Machine | undefined {
   if (previous === undefined && migrate === undefined) return undefined;
   if (!(previous instanceof Machine)) {
@@ -167,10 +186,7 @@ function checkMigration(
     throw new TypeError(
       "previous is a database, which needs no migration: edit its definition, and use backfills",
     );
-  if (storage.database !== undefined && previous.version === DATABASE_VERSION)
-    throw new TypeError(`previous must have a version below ${DATABASE_VERSION} to become a database`);
-  if (storage.database !== undefined && previous.storage.tables !== undefined && migrate === undefined)
-    return previous;
+  if (migrate === undefined && !rules.needsMigrate(previous)) return previous;
   if (typeof migrate !== "function" || migrate.constructor.name.startsWith("Async")) {
     throw new TypeError(
       "migrate must be a function or a generator that is not async, as in *migrate(state, old) { … }",
@@ -188,14 +204,13 @@ function compile(
   name: string,
   definition: unknown,
   earliest: number,
-  isOfDatabase: boolean,
+  { commandOptions, callerCodec }: DefinitionRules,
 ): CompiledCommand {
   const path = `commands.${name}`;
   const options = Object.fromEntries(
     entriesOf(plainOptions(definition, ["input", "since", "apply"]), path, "{ input, apply }"),
   );
-  if (isOfDatabase) requireKnownOptions(options, ["input", "apply"], `${path}.`, "a database's command");
-  else requireKnownOptions(options, ["input", "since", "apply"], `${path}.`, "a command");
+  requireKnownOptions(options, commandOptions.names, `${path}.`, commandOptions.owner);
   const { input, since = earliest, apply } = options;
   if (!name.isWellFormed() || Buffer.byteLength(name) > MAX_NAME_BYTES) {
     throw new TypeError(`the name of ${path} must be valid Unicode of at most ${MAX_NAME_BYTES} bytes`);
@@ -211,7 +226,7 @@ function compile(
   return {
     name,
     since: integerIn(since, earliest, MAX_VERSION, `${path}.since`),
-    input: isOfDatabase ? requestCodec(name, message) : schema,
+    input: callerCodec?.(name, message) ?? schema,
     schema,
     message,
     apply,

@@ -3,9 +3,10 @@
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { shown } from "../../util/shown.js";
 import type { ChangeHistoryLimits, MigrationOptions, QueryDefinitions } from "../definition.js";
-import { entriesOf, Machine, requireKnownOptions, requireSynchronous, tablesOf } from "../machine.js";
+import { entriesOf, type Machine, requireKnownOptions, requireSynchronous, tablesOf } from "../machine.js";
 import type { Transaction } from "../tables/table.js";
 import { type IndexFields, indexesOf, type TableDefinition } from "../tables/table-definition.js";
+import { databaseMachine } from "./database-machine.js";
 import type {
   AnyResult,
   Backfill,
@@ -118,7 +119,7 @@ export function defineDatabase<
       checkBackfill(`backfills.${name}`, backfill, tables),
     ]),
   );
-  return new Machine(definition, { tables: [...tables.keys()], database: { tables, backfills } });
+  return databaseMachine(definition, { tables, backfills });
 }
 
 function checkTable(name: string, definition: unknown): IndexFields {

@@ -2,7 +2,7 @@
 
 import { types } from "node:util";
 import { encodeValue } from "../../protocol/values/plain-data.js";
-import { MAX_RESULT_LENGTH } from "../budget.js";
+import { MAX_RESULT_LENGTH } from "../handlers/budget.js";
 import type { HandlerRules } from "../handlers/run-handler.js";
 
 export const HANDLER_RULES: HandlerRules = {

@@ -5,7 +5,7 @@ import { isObject } from "../../protocol/values/object-kinds.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
-import { Budget } from "../budget.js";
+import { Budget } from "../handlers/budget.js";
 import { keyText } from "../inspection/key-text.js";
 import type { BufferedRecords, RecordSource } from "../state/buffered-records.js";
 import type { RecordChange } from "../state/record-store.js";

@@ -110,8 +110,8 @@ export class Ledger {
   becomeDatabase(index: LogIndex): void {
     this.database = { index, hasMovedIn: !this.isBlank };
     this.format = formatWith("database");
-    this.version = DATABASE_VERSION;
-    this.migratedTo = DATABASE_VERSION;
+    // The header marks a database with this number.
+    this.version = this.migratedTo = DATABASE_VERSION;
   }
 
   /** Returns the outcome of a command that its session has seen or may have seen, and undefined for a new one. */

@@ -3,8 +3,8 @@
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateContents, StateOwner } from "../../raft/runtime/ports.js";
 import type { Work, WorkClock } from "../../util/work.js";
-import type { Budget } from "../budget.js";
 import type { ChangeHistory } from "../feed/change-history.js";
+import type { Budget } from "../handlers/budget.js";
 import type { Ledger } from "../ledger/ledger.js";
 import type { StateRecord } from "./records.js";
 

@@ -4,7 +4,7 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { WrongRelease } from "../errors.js";
-import { DATABASE_VERSION, hasFeature, isSupportedFormat } from "../formats.js";
+import { hasFeature, isSupportedFormat } from "../formats.js";
 import type { Ledger } from "../ledger/ledger.js";
 import type { Machine } from "../machine.js";
 
@@ -58,7 +58,7 @@ export function parseProgram(text: string | undefined): RequiredProgram | undefi
 
 /** Describes the part of a program that has brought the state to this format and version. */
 export function programOf(machine: Machine, { format, version, isDatabase }: Ledger): RequiredProgram {
-  if (isDatabase) return { format, version, stages: [{ since: DATABASE_VERSION, storage: "tables" }] };
+  if (isDatabase) return { format, version, stages: [{ since: version, storage: "tables" }] };
   const stages = definitionsOf(machine.at(version)).map((stage) => ({
     since: stage.since,
     storage: storageOf(stage),

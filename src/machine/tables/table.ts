@@ -3,7 +3,7 @@
 import { decodeValue, type EncodeOptions, encodeValue } from "../../protocol/values/plain-data.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
-import { type Budget, Cost, MAX_BYTES } from "../budget.js";
+import { type Budget, Cost, MAX_BYTES } from "../handlers/budget.js";
 import { RecordKind, type StateRecord } from "../state/records.js";
 import { type CheckedRange, readRangeOptions } from "./range-options.js";
 import { bytesToDecode, stepsToEncode } from "./row-cost.js";

@@ -1,5 +1,6 @@
 // The faults that operators cause on the nodes of a typed machine: they set a clock wrongly, or start a release that does not fit.
 
+import { databaseMachine } from "../../machine/database/database-machine.js";
 import { WrongRelease } from "../../machine/errors.js";
 import { hasFeature } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
@@ -78,9 +79,9 @@ export class Mistakes {
 /** Returns the earlier releases and the forgetful copies of this one that cannot continue the state. */
 function wrongReleases({ machine, definition, ledger, commandFormats }: TypedStateMachine): Machine[] {
   if (!hasFeature(ledger.format, "exactValues")) return [];
-  const { database: _, ...storage } = machine.storage;
+  const { database, ...storage } = machine.storage;
   if (ledger.isDatabase) return [machine.previous ?? new Machine({ commands: {} }, storage)];
-  if (machine.isDatabase) return [new Machine({ commands: {} }, machine.storage)];
+  if (database !== undefined) return [databaseMachine({ commands: {} }, database)];
   const version = commandFormats?.allowed ?? 1;
   const releases = [...new Set([1, machine.version])].map(
     (own) => new Machine({ version: own, commands: {} }, storage),

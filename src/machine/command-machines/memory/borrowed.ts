@@ -13,7 +13,7 @@ import {
   requireExact,
   shellOf,
 } from "../../../protocol/values/object-kinds.js";
-import { type Budget, Cost } from "../../budget.js";
+import { type Budget, Cost } from "../../handlers/budget.js";
 
 interface Saved {
   readonly object: object;

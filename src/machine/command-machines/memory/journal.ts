@@ -19,8 +19,8 @@ import {
 } from "../../../protocol/values/object-kinds.js";
 import { locate, type Place } from "../../../protocol/values/value-path.js";
 import { hash32 } from "../../../util/hash32.js";
-import { type Budget, Cost } from "../../budget.js";
 import { hasFeature } from "../../formats.js";
+import { type Budget, Cost } from "../../handlers/budget.js";
 import { Borrowed } from "./borrowed.js";
 import { originOf, proxyOf } from "./proxies.js";
 import { readOnlyError, type Scope, type Writer } from "./scope.js";

@@ -5,11 +5,11 @@ import { copyValue, decodeValue, encodeValue } from "../../../protocol/values/pl
 import type { LogIndex } from "../../../raft/core/types.js";
 import type { ContentRecord, StateContents } from "../../../raft/runtime/ports.js";
 import { runInBackground, type Work, type WorkClock } from "../../../util/work.js";
-import { Budget } from "../../budget.js";
 import type { ReadonlyState } from "../../definition.js";
 import type { ChangeHistory } from "../../feed/change-history.js";
 import { decodeHistory, StoredHistory } from "../../feed/stored-history.js";
 import { hasFeature } from "../../formats.js";
+import { Budget } from "../../handlers/budget.js";
 import { Ledger } from "../../ledger/ledger.js";
 import type { InitialRecorder, PinnedRecords, StateBackend } from "../../state/backend.js";
 import { formatOfValues, stateRecords } from "../../state/contents.js";

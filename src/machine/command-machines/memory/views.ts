@@ -2,8 +2,8 @@
 // costs far more than reading the object. A view is created once, stays with its object, and belongs to whichever query is running.
 
 import { type Fields, isObject } from "../../../protocol/values/object-kinds.js";
-import { Budget } from "../../budget.js";
 import { NEWEST_FORMAT } from "../../formats.js";
+import { Budget } from "../../handlers/budget.js";
 import { Journal } from "./journal.js";
 import { ARRAY_METHODS, HANDLER, handlerOf, type ObjectHandler } from "./proxies.js";
 
