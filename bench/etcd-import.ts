@@ -1,7 +1,6 @@
 // Measures `snapshot restore` of a large snapshot that the etcd on the PATH has written.
 
-import { spawn, spawnSync } from "node:child_process";
-import { once } from "node:events";
+import { spawnSync } from "node:child_process";
 import { mkdtemp, rm, stat } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -9,14 +8,13 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
 import { KV } from "../src/gen/etcd/rpc_pb.js";
 import { Cluster } from "./etcd/cluster.js";
-import { projectRoot, requireBuild } from "./placement/nodes.js";
-import { cpuSecondsOf, memoryOf } from "./process-usage.js";
+import { measureCommand } from "./measure-command.js";
+import { requireBuild } from "./placement/nodes.js";
 import type { Benchmark } from "./report.js";
 
 const MIB = 1024 * 1024;
 const VALUE = Buffer.alloc(256, "v");
 const KEYS_PER_TXN = 128;
-const SAMPLE_MS = 50;
 
 export const etcdImport: Benchmark = {
   title: "time and peak memory of restoring a snapshot of etcd",
@@ -47,7 +45,7 @@ export const etcdImport: Benchmark = {
         "--members=1=127.0.0.1:7001",
       ];
       for (const [name, ...flags] of [["verify"], ["restore", ...member]] as const) {
-        const { seconds, cpuSeconds, rssBytes, anonymousBytes } = await measure([
+        const { seconds, cpuSeconds, rssBytes, anonymousBytes } = await measureCommand([
           "snapshot",
           name,
           file,
@@ -79,22 +77,4 @@ async function fill(endpoint: string, keys: number): Promise<void> {
     await kv.txn({ success });
   }
   sessionManager.abort();
-}
-
-async function measure(
-  args: readonly string[],
-): Promise<Readonly<Record<"seconds" | "cpuSeconds" | "rssBytes" | "anonymousBytes", number>>> {
-  const startedMs = performance.now();
-  const main = join(projectRoot(), "dist", "cli", "main.js");
-  const child = spawn(process.execPath, [main, ...args], { stdio: ["ignore", "ignore", "inherit"] });
-  const peak = { cpuSeconds: 0, rssBytes: 0, anonymousBytes: 0 };
-  const sampler = setInterval(() => {
-    const { rssBytes, anonymousBytes } = memoryOf(child.pid);
-    peak.cpuSeconds = cpuSecondsOf(child.pid) || peak.cpuSeconds;
-    peak.rssBytes = Math.max(peak.rssBytes, rssBytes || 0);
-    peak.anonymousBytes = Math.max(peak.anonymousBytes, anonymousBytes || 0);
-  }, SAMPLE_MS);
-  const [status] = await once(child, "exit").finally(() => clearInterval(sampler));
-  if (status !== 0) throw new Error(`${args.join(" ")} exited with status ${status}`);
-  return { ...peak, seconds: (performance.now() - startedMs) / 1_000 };
 }

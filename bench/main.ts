@@ -15,6 +15,7 @@ import { resize } from "./resize.js";
 import { service } from "./service.js";
 import { storage } from "./storage.js";
 import { store } from "./store.js";
+import { tables } from "./tables.js";
 import { transport } from "./transport.js";
 
 // Entry points of the processes that benchmarks start from this bundle.
@@ -32,6 +33,7 @@ export { runServiceOnPostgres } from "./service/postgres-child.js";
 export { runReshapeNode } from "./service/reshape.js";
 export { runStorageOpen } from "./storage.js";
 export { runStoreNode } from "./store/child.js";
+export { runTableNode } from "./tables/child.js";
 export { runUnaryServer } from "./transport.js";
 
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
@@ -39,6 +41,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   storage,
   node,
   service,
+  tables,
   overload,
   groups,
   resize,
