@@ -1,6 +1,8 @@
 // Writes the rows of an import in small batches. One batch is in flight, so other commands never wait behind more than that.
 
 import { countOf } from "../../../admin/diagnosis/finding.js";
+import { PlacementError } from "../../../client/error.js";
+import type { WriteRowsResponse } from "../../../gen/service_pb.js";
 import { MAX_BATCH_LENGTH, MAX_BATCH_ROWS } from "../../../machine/database/operator/limits.js";
 import { shownKey } from "../row-text.js";
 import type { TableClient } from "../table-client.js";
@@ -54,12 +56,17 @@ export class BatchWriter {
   /** @throws Conflict after it has written the rows in front of the conflicting one; PlacementError */
   async write(batch: readonly ImportedRow[]): Promise<void> {
     const writes = batch.map(({ key, value }) => ({ key, change: { case: "value", value } }) as const);
-    const { conflict, created, replaced, unchanged } = await this.tables
-      .write(this.table, writes, { replace: this.replace })
-      .catch((error: unknown) => {
-        this.failedAt = batch[0]?.place;
-        throw error;
-      });
+    let response: WriteRowsResponse;
+    try {
+      response = await this.tables.write(this.table, writes, { replace: this.replace });
+    } catch (error) {
+      // Only the leader knows how much the indexes add to a batch.
+      if (batch.length > 1 && error instanceof PlacementError && error.reason === "tooLarge")
+        return this.#writeHalves(batch);
+      this.failedAt = batch[0]?.place;
+      throw error;
+    }
+    const { conflict, created, replaced, unchanged } = response;
     const refused = conflict === undefined ? undefined : batch[conflict];
     if (refused !== undefined) {
       if (conflict !== 0) await this.write(batch.slice(0, conflict));
@@ -71,5 +78,11 @@ export class BatchWriter {
     this.counts.created += created;
     this.counts.replaced += replaced;
     this.counts.unchanged += unchanged;
+  }
+
+  async #writeHalves(batch: readonly ImportedRow[]): Promise<void> {
+    const half = Math.floor(batch.length / 2);
+    await this.write(batch.slice(0, half));
+    await this.write(batch.slice(half));
   }
 }
