@@ -7,7 +7,7 @@ import { invalid } from "../../../raft/runtime/errors.js";
 import { SILENT } from "../../../raft/runtime/options.js";
 import { Lane } from "../../../util/lane.js";
 import { abridged, shown } from "../../../util/shown.js";
-import { Budget } from "../../budget.js";
+import { Budget } from "../../handlers/budget.js";
 import { BufferedRecords } from "../../state/buffered-records.js";
 import { DurableBackend } from "../../state/durable-backend.js";
 import type { RecordAccess, RecordTable } from "../../tables/table.js";
