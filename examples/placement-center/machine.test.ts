@@ -74,6 +74,31 @@ test("a new leader finishes a failover", async () => {
   assert.deepEqual(loadsAfter(await load(await cluster.leader())), { "one:9092": 3_000 });
 });
 
+test("a partition's epoch grows with every move, also back to an earlier owner and under a new leader", async () => {
+  const { cluster, leader, one } = await startCluster(balancePartitions);
+  const after = leader.raft.applied;
+  const first = (await load(leader)).flatMap(({ placements }) => placements);
+  await leader.commands.expireBroker(one);
+  await cluster.tick(20);
+  cluster.crash(leader.id);
+  const next = await cluster.leader();
+  await next.commands.registerBroker({ id: 1, address: "one:9092" });
+
+  const epochs = new Map(first.map(({ topic, partition, epoch }) => [`${topic}/${partition}`, epoch]));
+  let moves = 0;
+  const follow = async () => {
+    for await (const { placements } of watch(next, { after }, signal)) {
+      for (const { topic, partition, epoch } of placements) {
+        assert.ok(epoch > (epochs.get(`${topic}/${partition}`) ?? epoch));
+        epochs.set(`${topic}/${partition}`, epoch);
+      }
+      moves += placements.length;
+      if (moves === 3_000) return;
+    }
+  };
+  await cluster.run(follow());
+});
+
 test("brokers that return one after the other get their share, and the others learn what they have lost", async () => {
   const { cluster, leader, one, two } = await startCluster(balancePartitions);
   const received = await load(leader, { brokerId: 1 });

@@ -14,9 +14,14 @@ import {
   RegisterBrokerRequestSchema,
 } from "./gen/placement_pb.js";
 
-export interface Owner {
+interface Owner {
   brokerId: number;
   brokerAddress: string;
+}
+
+export interface Assignment extends Owner {
+  /** The log index of the command that assigned the partition, which is its fencing token. */
+  epoch: bigint;
 }
 
 const MAX_BROKERS = 1_000;
@@ -27,10 +32,10 @@ const BATCH_SIZE = 500;
 const tables = {
   brokers: table<number, { id: number; address: string; epoch: bigint }>(),
   /** `formerId` lets Watch tell a broker that it has lost the partition. */
-  partitions: table<[topic: string, partition: number], Owner & { formerId?: number }>().index("byOwner", [
-    "brokerId",
-    "brokerAddress",
-  ]),
+  partitions: table<[topic: string, partition: number], Assignment & { formerId?: number }>().index(
+    "byOwner",
+    ["brokerId", "brokerAddress"],
+  ),
   /** The number of partitions of each owner, including the brokers that have died or changed their address. */
   loads: table<[brokerId: number, brokerAddress: string], number>(),
 };
@@ -62,7 +67,7 @@ export const machine = defineDatabase({
     },
     createTopic: {
       input: CreateTopicRequestSchema,
-      apply(state, { name, partitions }, { reject }) {
+      apply(state, { name, partitions }, { index, reject }) {
         if (!isName(name))
           return reject(
             "invalidArgument",
@@ -73,14 +78,14 @@ export const machine = defineDatabase({
         if (state.partitions.has([name, 0])) return reject("alreadyExists", `topic ${name} already exists`);
         const live = liveLoads(state);
         if (live.length === 0) return reject("failedPrecondition", "no broker is alive");
-        const owners = Array.from({ length: partitions }, () => pickOwner(state, live));
-        for (const [partition, owner] of owners.entries()) state.partitions.put([name, partition], owner);
-        return owners;
+        const rows = Array.from({ length: partitions }, () => ({ ...pickOwner(state, live), epoch: index }));
+        for (const [partition, row] of rows.entries()) state.partitions.put([name, partition], row);
+        return rows;
       },
     },
     // The tables say what is due, so a new leader continues where the old one stopped, and an extra call is harmless.
     moveBatch: {
-      apply(state) {
+      apply(state, _, { index }) {
         const move = nextMove(state);
         if (move === undefined) return;
         const { brokerId, brokerAddress } = move.from;
@@ -91,7 +96,7 @@ export const machine = defineDatabase({
         ];
         addLoad(state, move.from, -batch.length);
         for (const [key] of batch)
-          state.partitions.put(key, { ...pickOwner(state, move.to), formerId: brokerId });
+          state.partitions.put(key, { ...pickOwner(state, move.to), epoch: index, formerId: brokerId });
       },
     },
   },

@@ -17,8 +17,8 @@ export function placementRoutes(
     router.service(PlacementService, {
       registerBroker: (broker, context) => commands.registerBroker(broker, commandOptions(context)),
       async createTopic(topic, context) {
-        const owners = await commands.createTopic(topic, commandOptions(context));
-        return { placements: owners.map((owner, partition) => ({ topic: topic.name, partition, ...owner })) };
+        const rows = await commands.createTopic(topic, commandOptions(context));
+        return { placements: rows.map((row, partition) => ({ topic: topic.name, partition, ...row })) };
       },
       async *watch(request, { signal }) {
         try {

@@ -2,11 +2,11 @@
 // up to its log index. A client therefore misses nothing, and never sees an older placement after a newer one.
 
 import { ChangesCompacted } from "raft-node";
-import type { Owner, PlacementReplica, Tables } from "./machine.js";
+import type { Assignment, PlacementReplica, Tables } from "./machine.js";
 
 const PAGE_SIZE = 500;
 
-export interface Placement extends Owner {
+export interface Placement extends Assignment {
   topic: string;
   partition: number;
 }
@@ -112,9 +112,9 @@ function readPage(
   return Array.from(rows, placementOf);
 }
 
-function placementOf([[topic, partition], { brokerId, brokerAddress }]: [
+function placementOf([[topic, partition], { brokerId, brokerAddress, epoch }]: [
   [string, number],
-  Owner,
+  Assignment,
 ]): Placement {
-  return { topic, partition, brokerId, brokerAddress };
+  return { topic, partition, brokerId, brokerAddress, epoch };
 }

@@ -91,7 +91,12 @@ test("a dead broker's partitions move exactly once even if the leader is killed"
   const resumed = one.watch({ after: seen.index })[Symbol.asyncIterator]();
   const moved = orders.placements
     .filter(({ brokerId }) => brokerId === 2)
-    .map((placement) => ({ ...placement, brokerId: 1, brokerAddress: "broker-1:9092" }));
+    .map((placement) => ({
+      ...placement,
+      brokerId: 1,
+      brokerAddress: "broker-1:9092",
+      epoch: expect.toSatisfy((epoch) => epoch > placement.epoch),
+    }));
   expect((await resumed.next()).value.placements).toEqual(moved);
   await expect(one.heartbeat(dead ?? {})).rejects.toMatchObject({ code: Code.NotFound });
   await one.heartbeat(survivor);
