@@ -10,6 +10,7 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 import { parseAllDocuments } from "yaml";
 import { OTHER_VARIABLES } from "../src/cli/config/configuration.js";
 import { environmentName, SETTING_NAMES, SETTINGS } from "../src/cli/config/settings.js";
+import { defineDatabase, embedRaftNode } from "../src/index.js";
 import { type PlacementCenter, startPlacementCenter } from "../src/store/server.js";
 import { runInProcess } from "./cli/recorded-output.js";
 import { freePorts } from "./support/ports.js";
@@ -232,6 +233,23 @@ describe("ports and probes", () => {
   });
 });
 
+async function scrapeDatabase(): Promise<string> {
+  const replica = await embedRaftNode({
+    id: 1,
+    clusterId: "deploy",
+    dataDir: join(folder, "database"),
+    members: [{ id: 1, address: "127.0.0.1:2" }],
+    listen: "127.0.0.1:0",
+    http: "127.0.0.1:0",
+    machine: defineDatabase({ tables: {}, commands: {} }),
+  });
+  try {
+    return await (await fetch(`http://127.0.0.1:${replica.httpAddress?.port}/metrics`)).text();
+  } finally {
+    await replica.close();
+  }
+}
+
 describe("alerts and dashboard", () => {
   /** The labels of each metric. The initial entries are exported only after a message from a peer, with TLS, or with many groups. */
   const exported = new Map<string, ReadonlySet<string>>([
@@ -254,7 +272,9 @@ describe("alerts and dashboard", () => {
       },
       { timeout: 20_000, interval: 50 },
     );
-    for (const [, name = "", labels = ""] of scrape.matchAll(/^(\w+)(?:\{(.*)\})? /gm)) {
+    for (const [, name = "", labels = ""] of `${scrape}${await scrapeDatabase()}`.matchAll(
+      /^(\w+)(?:\{(.*)\})? /gm,
+    )) {
       exported.set(name, new Set([...labels.matchAll(/(\w+)="/g)].map(([, label = ""]) => label)));
     }
   });

@@ -184,3 +184,23 @@ tests:
         values: "_ 4000 _ _ 16000 _ _ 28000 _ _ 40000 _ _ 52000 _ _ 64000 _ _ 76000 _ _ 88000 _ _ 100000 _ _ 112000 _"
     alert_rule_test:
       - { alertname: PlacementCenterReplicationLag, eval_time: 9m, exp_alerts: [] }
+
+  - name: a database has lasting problems on one node, and brief ones on another
+    interval: 1m
+    input_series:
+      - { series: 'up{job="placement-center",instance="a"}', values: "1x10" }
+      - { series: 'raftnode_server_proposals_refused_total{job="placement-center",instance="a"}', values: "0+600x10" }
+      - { series: 'raftnode_server_proposals_refused_total{job="placement-center",instance="b"}', values: "0x3 600x6" }
+      - { series: 'raftnode_machine_leader_tasks_failing{job="placement-center",instance="a"}', values: "1x10" }
+      - { series: 'raftnode_machine_leader_tasks_failing{job="placement-center",instance="b"}', values: "0x8 1 1" }
+      - series: 'raftnode_database_tasks{job="placement-center",instance="a",kind="backfill",state="paused"}'
+        values: "1x10"
+      - series: 'raftnode_database_tasks{job="placement-center",instance="b",kind="backfill",state="paused"}'
+        values: "1x10"
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="PlacementCenterCommandsRefused",instance="a"}', value: 1 }
+          - { labels: '{alertname="PlacementCenterLeaderTaskFailing",instance="a"}', value: 1 }
+          - { labels: '{alertname="PlacementCenterBackfillPaused"}', value: 1 }

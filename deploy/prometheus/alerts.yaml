@@ -215,3 +215,31 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reload its token file"
           description: "The node keeps using the previous tokens, and ignores additions and revocations. Its log gives the cause."
+
+      - alert: PlacementCenterCommandsRefused
+        expr: rate(raftnode_server_proposals_refused_total{job="placement-center"}[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} commands a second"
+          description: "The cluster is offered more writes than it can apply. See docs/operations.md, Overload."
+
+      # Every replica reports the backfills of its database, so the nodes share one alert.
+      - alert: PlacementCenterBackfillPaused
+        expr: max by (job) (raftnode_database_tasks{job="placement-center",kind="backfill",state="paused"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A backfill is paused, and later ones wait for it"
+          description: "It throws for one row. Run `raft-node doctor` to see the row and the error, and correct the row or the backfill."
+
+      - alert: PlacementCenterLeaderTaskFailing
+        expr: raftnode_machine_leader_tasks_failing{job="placement-center"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} whileLeader tasks keep failing on {{ $labels.instance }}"
+          description: "The node restarts them, and its log has the error. If only this node has the problem, transfer leadership."
