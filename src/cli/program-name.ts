@@ -1,6 +1,7 @@
 // The package installs the command under two names.
 
 import { basename } from "node:path";
+import type { Output } from "./output.js";
 
 /** Returns the name under which the command was run. */
 export function programName(): string {
@@ -10,4 +11,21 @@ export function programName(): string {
 /** Puts that name into help or a completion script. */
 export function withProgramName(help: string): string {
   return help.replaceAll("placement-center", programName());
+}
+
+/**
+ * Puts that name into advice, which may come from a node. Advice quotes its command lines in backticks, so a folder or a cluster
+ * that is called `placement-center` keeps its name.
+ */
+export function withNameInAdvice(text: string): string {
+  return text.replace(/(?<=`|\| )placement-center(?= [^`]*`)/g, programName());
+}
+
+/** Returns an output for a command that prints advice. It is not for stored data, which must not change. */
+export function advisingOutput(output: Output): Output {
+  return {
+    ...output,
+    line: (text, colour) => output.line(withNameInAdvice(text), colour),
+    note: (text) => output.note(withNameInAdvice(text)),
+  };
 }

@@ -34,7 +34,7 @@ import { watchCommand } from "./commands/watch.js";
 import { unknownVariables } from "./config/configuration.js";
 import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "./exit-status.js";
 import { type Output, OutputClosed, toJsonLine, withNodeAddresses } from "./output.js";
-import { programName, withProgramName } from "./program-name.js";
+import { advisingOutput, programName, withNameInAdvice, withProgramName } from "./program-name.js";
 
 /** Runs a command line and returns the exit status. `args` excludes the interpreter and the script. Never throws. */
 export async function runProgram(args: readonly string[], destination: Output): Promise<number> {
@@ -58,7 +58,7 @@ export async function runProgram(args: readonly string[], destination: Output): 
 export function createProgram(output: Output, end: (status: number) => void): Command {
   const program = new Command(programName())
     .description(
-      "A replicated metadata store on Raft: run its nodes, read and write keys, and change its members.",
+      "Operate a cluster of raft-node, which runs your own database or the built-in key-value store.",
     )
     .version(packageVersion(), "-V, --version", "print the version")
     .helpOption("-h, --help", "print help, also for one command: placement-center put --help")
@@ -77,9 +77,11 @@ export function createProgram(output: Output, end: (status: number) => void): Co
       }
     })
     .addHelpText("after", `\n${EXIT_STATUS_HELP}\n\n${FIRST_STEPS}`);
+  // The commands that print stored data get the plain output.
+  const advising = advisingOutput(output);
   program.commandsGroup("Run:");
   program.addCommand(clusterCommand(output));
-  program.addCommand(startCommand(output));
+  program.addCommand(startCommand(advising));
   program.addCommand(demoCommand(output));
   program.commandsGroup("Read and write:");
   program.addCommand(putCommand(output, end));
@@ -93,21 +95,21 @@ export function createProgram(output: Output, end: (status: number) => void): Co
   program.addCommand(lockCommand(output, end));
   program.addCommand(tableCommand(output, end));
   program.commandsGroup("Operate:");
-  program.addCommand(statusCommand(output));
-  program.addCommand(memberCommand(output));
-  program.addCommand(leaderCommand(output, end));
-  program.addCommand(groupCommand(output));
-  program.addCommand(logLevelCommand(output));
+  program.addCommand(statusCommand(advising));
+  program.addCommand(memberCommand(advising));
+  program.addCommand(leaderCommand(advising, end));
+  program.addCommand(groupCommand(advising));
+  program.addCommand(logLevelCommand(advising));
   program.addCommand(tokenCommand(output));
   program.addCommand(benchCommand(output, end));
-  program.addCommand(compactCommand(output, end));
-  program.addCommand(snapshotCommand(output, end));
+  program.addCommand(compactCommand(advising, end));
+  program.addCommand(snapshotCommand(advising, end));
   program.commandsGroup("Repair:");
-  program.addCommand(doctorCommand(output, end));
+  program.addCommand(doctorCommand(advising, end));
   program.addCommand(stateCommand(output, end));
   program.addCommand(logCommand(output, end));
-  program.addCommand(skipEntryCommand(output));
-  program.addCommand(recoverCommand(output));
+  program.addCommand(skipEntryCommand(advising));
+  program.addCommand(recoverCommand(advising));
   program.commandsGroup("Other:");
   program.addCommand(completionCommand(output));
   forEachCommand(program, (command) => {
@@ -132,11 +134,14 @@ function asksForVersion({ commands }: Command, [word = "", ...others]: readonly 
   return others.length === 0 && (word === "--version" || word === "-V");
 }
 
-const FIRST_STEPS = `First steps:
-  placement-center cluster               run a three-node cluster on this machine
-  placement-center put greeting hello    write, from another terminal
-  placement-center get greeting
-  placement-center status`;
+const FIRST_STEPS = `First steps with a database, whose nodes your own program runs:
+  placement-center status --endpoints HOST:PORT
+  placement-center table list --endpoints HOST:PORT
+
+First steps with the store:
+  placement-center cluster    # runs three nodes on this machine
+  placement-center put greeting hello
+  placement-center get greeting`;
 
 function explain(error: unknown, asJson: boolean, output: Output): ExitStatus {
   if (error instanceof CommanderError) {
@@ -172,7 +177,7 @@ function printError(
   asJson: boolean,
   output: Output,
 ): void {
-  output.note(asJson ? toJsonLine({ error }) : `error: ${error.message}`);
+  output.note(withNameInAdvice(asJson ? toJsonLine({ error }) : `error: ${error.message}`));
 }
 
 function forEachCommand(command: Command, visit: (command: Command) => void): void {

@@ -1,5 +1,7 @@
 // Behaviour shared by all commands: help, the version, and how each outcome maps to an exit status and a message.
 
+import { mkdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "../../src/cli/exit-status.js";
@@ -7,6 +9,7 @@ import { type Output, OutputClosed } from "../../src/cli/output.js";
 import { runProgram } from "../../src/cli/program.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { packageVersion } from "../../src/server/package-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
@@ -45,6 +48,25 @@ describe("help", () => {
       expect(lines.join() + notes).not.toContain("placement-center");
     },
   );
+
+  test.each([
+    ["a finding", "doctor FOLDER"],
+    ["a finding as JSON", "doctor FOLDER --json"],
+    ["an error", "snapshot verify FOLDER/backup.zst"],
+  ])("the advice in %s uses that name, and leaves the folder's name alone", async (_, line) => {
+    vi.spyOn(process, "argv", "get").mockReturnValue(["node", "/usr/bin/raft-node"]);
+    const folder = join(temporaryFolder(), "placement-center");
+    mkdirSync(join(folder, "log"), { recursive: true });
+    writeFileSync(join(folder, "log/raft.mdb"), "damaged".repeat(10_000));
+    writeFileSync(join(folder, "backup.zst"), Buffer.from("28b52ffd".repeat(100), "hex"));
+    const { lines, notes } = await runInProcess(
+      ...line.split(" ").map((word) => word.replace("FOLDER", folder)),
+    );
+    const text = lines.join() + notes;
+    expect(text).toMatch(/raft-node [^`]*`/);
+    expect(text).toContain(folder);
+    expect(text.replaceAll(folder, "")).not.toContain("placement-center");
+  });
 
   test("--help prints to standard output and lists the exit statuses", async () => {
     const { status, lines, notes } = await runInProcess("--help");

@@ -17,6 +17,7 @@ import {
   reportToText,
 } from "../log/format.js";
 import { type Output, toJsonLine } from "../output.js";
+import { withNameInAdvice } from "../program-name.js";
 import { progressOn } from "../progress.js";
 
 interface LogOptions extends Pick<InspectOptions, "group"> {
@@ -116,7 +117,7 @@ async function report(
   );
   const lines =
     options.json === true ? [reportToJson(inspector, found)] : reportToText(inspector, found, kind);
-  for (const line of lines) output.line(line);
+  for (const line of lines) output.line(withNameInAdvice(line));
   return found.problemCount === 0;
 }
 

@@ -69,7 +69,7 @@ export interface AuthenticatorOptions {
 
 const BEARER = /^Bearer +([\x21-\x7e]{1,512})$/i;
 export const HOW_TO_AUTHENTICATE =
-  "send the header `authorization: Bearer TOKEN` (placement-center: --token-file, or PLACEMENT_CENTER_TOKEN in the environment)";
+  "send the header `authorization: Bearer TOKEN` (on the command line: --token-file, or PLACEMENT_CENTER_TOKEN in the environment)";
 
 const PEER_ROLES: readonly AccessRole[] = ["peer"];
 const ANONYMOUS: Identity = { name: "a caller without a token", roles: ACCESS_ROLES };
