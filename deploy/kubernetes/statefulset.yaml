@@ -66,7 +66,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A node needs up to 32 seconds to transfer leadership and close its files.
+      # A node needs up to 35 seconds to transfer leadership and close its files.
       terminationGracePeriodSeconds: 45
       securityContext:
         runAsNonRoot: true

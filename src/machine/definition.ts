@@ -7,16 +7,17 @@ import type { InputOf, InputSchema, ParsedInputOf } from "./input/input.js";
 
 export type { Copied, MachineTypes } from "../protocol/typed/machine-types.js";
 
-/** The third argument of a command handler. Its values are the same on every node. */
+/** The third argument of a command handler. */
 export interface CommandContext {
   /**
-   * The time at which the command was submitted, in milliseconds since 1970. Use it instead of `Date.now()`. It does not decrease
-   * from one command to the next, unless most members' clocks are corrected by more than five minutes.
+   * The time at which the command was submitted, in milliseconds since 1970. It does not decrease from one command to the next,
+   * unless most members' clocks are corrected by more than five minutes. A database's handlers may also read the local clock. Those
+   * of a machine that replicates commands run on every node, and must use only this one.
    */
   readonly now: number;
   /** The command's index in the log. It increases with every command, so it can serve as an ID, an epoch or a fencing token. */
   readonly index: LogIndex;
-  /** The highest version of the machine that all members are known to run. See `MachineOptions.version`. */
+  /** The highest version of the machine that all members are known to run. A database has no use for it. See `MachineOptions.version`. */
   readonly version: number;
   /**
    * Creates a rejection for the handler to return. The handler's changes are rolled back, and the caller gets a `CommandRejected`

@@ -56,7 +56,7 @@ import type {
 import { RAFT_HOST_OPTION_NAMES } from "./raft-host.js";
 
 /**
- * Starts a node whose groups run a machine from `defineMachine` or `defineDurableMachine`, and opens the groups in its folder.
+ * Starts a node whose groups run a database or another typed machine, and opens the groups in its folder.
  * @throws the same errors as `embedRaftNode`, for problems that affect all groups. `groups()` reports the problems of single
  *   groups.
  */

@@ -27,7 +27,7 @@ export function watchHeap(logger: Logger, hasStateInMemory: () => boolean): Canc
     logger.warn(
       { usedBytes, limitBytes, needsAction: true },
       "the heap is more than half full, and a state in memory needs room for a copy when it is restored or migrated: " +
-        "raise --max-old-space-size on every node, and consider a durable machine",
+        "raise --max-old-space-size on every node, and consider moving the state into a database, whose tables are on disk",
     );
   });
   observer.observe({ entryTypes: ["gc"] });

@@ -10,7 +10,7 @@ import { typedDriver } from "./typed-driver.js";
 
 /** The options of `testCluster`. */
 export interface TestClusterOptions<M, N> extends ClusterSettings<N> {
-  /** The result of `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
+  /** The result of `defineDatabase`, `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
   readonly machine: M;
   /** The machine of an earlier release. Every node starts with it, until `cluster.upgrade(id)` restarts the node with `machine`. */
   readonly upgradeFrom?: Machine | MachineFactory | undefined;

@@ -6,7 +6,7 @@ import { preferredLeader } from "../../group/preferred-leader.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { isReady } from "./leader-balance.js";
 
-/** Leaves time for the rest of the shutdown within the 30 seconds that Kubernetes allows by default. */
+/** With the other steps of `close()`, this keeps a stop within the 35 seconds that the manual and the templates allow. */
 const DEADLINE_MS = 20_000;
 const PATIENCE_TIMEOUTS = 5;
 
