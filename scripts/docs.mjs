@@ -19,9 +19,6 @@ const TABLES = {
   "examples/database/expiry.ts": listing,
   "examples/database/new-shape.ts": listing,
   "examples/database/pages.ts": listing,
-  "examples/database/rename.ts": listing,
-  "examples/ready-loop.ts": listing,
-  "examples/retry.ts": listing,
 };
 /** The pages that may link to the repository's code. All others must work for someone who has only the package. */
 const FOR_CONTRIBUTORS = /^(CONTRIBUTING\.md|docs\/(architecture\.md|testing\.md|decisions\/))/;

@@ -70,6 +70,9 @@ function modulesOf(text, scope) {
     if (isFragment) add(`${index}-given.ts`, indices.groups.given, true);
     add(groups.file ?? `${index}.${groups.language[0]}s`, indices.groups.code, isFragment);
   }
+  // A page can continue with a file of another page in its folder.
+  for (const [, file, page] of text.matchAll(/\[`([\w.-]+\.mjs)`\]\(([\w-]+\.md)/g))
+    modules.set(file, `export * from "../${page}/${file}";`);
   // A page can tell its reader to copy a file.
   for (const [, from, to] of text.matchAll(/`cp (\S+) (\S+)`/g)) {
     if (modules.has(from)) modules.set(to, modules.get(from));

@@ -5,6 +5,7 @@ import { chmodSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { onTestFinished } from "vitest";
 import { freePorts } from "../support/ports.js";
+import { readText } from "../support/source-files.js";
 import { TestProcess } from "../support/test-process.js";
 import { MAIN } from "./support.js";
 
@@ -23,6 +24,14 @@ export function blocksOf(text: string): Block[] {
       commands,
     }));
   });
+}
+
+/** Saves the files that a guide shows. */
+export function saveFiles(page: string, folder: string, edit = (code: string): string => code): void {
+  for (const [, name = "", code = ""] of readText(page).matchAll(
+    /\sas\s+`([\w.-]+\.mjs)`[^\n]*\n\n```js\n(.*?)```/gs,
+  ))
+    writeFileSync(join(folder, name), edit(code));
 }
 
 /** Returns the leading digits shared by ten consecutive free ports. */

@@ -5,8 +5,9 @@ import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "nod
 import { join } from "node:path";
 import { buildSync } from "esbuild";
 import { describe, expect, test } from "vitest";
-import { PROJECT_ROOT, readText } from "../support/source-files.js";
+import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
+import { saveFiles } from "./script.js";
 
 function newProject(): string {
   const folder = temporaryFolder();
@@ -24,14 +25,6 @@ function runTests(cwd: string, ...words: string[]): string {
   const { status, stdout } = spawnSync(process.execPath, args, { cwd, env, encoding: "utf8" });
   if (status === 0) expect(stdout).not.toContain("Warning");
   return stdout;
-}
-
-/** Saves the files that a guide shows. */
-function saveFiles(page: string, folder: string, edit: (code: string) => string): void {
-  for (const [, name = "", code = ""] of readText(page).matchAll(
-    /\sas\s+`([\w.-]+\.mjs)`[^\n]*\n\n```js\n(.*?)```/gs,
-  ))
-    writeFileSync(join(folder, name), edit(code));
 }
 
 test("the tests in docs/upgrading-your-machine.md pass, and catch the page's planted change", () => {
@@ -86,7 +79,7 @@ describe("the placement center and its earlier releases", () => {
   }
 
   test("passes its own tests", () => {
-    expect(testExample(PLACEMENT)).toMatch(/# pass 8\n# fail 0\n/);
+    expect(testExample(PLACEMENT)).toMatch(/# pass 9\n# fail 0\n/);
   });
 
   test("passes the simulation of its upgrade, unless a deployed handler has changed", () => {
