@@ -1,7 +1,6 @@
 // Runs a machine definition as the runtime's StateMachine. It has what all engines share: batches, snapshots and change feeds.
 
-import { sharingOwnDefaults } from "../protocol/values/message-defaults.js";
-import { copyValue } from "../protocol/values/plain-data.js";
+import { copyResult } from "../protocol/values/plain-data.js";
 import type { LogIndex } from "../raft/core/types.js";
 import type {
   Command,
@@ -141,9 +140,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   /** Runs a query, and returns a copy of its result. */
   runQuery<Result>(query: (state: unknown) => Result): Result {
     const backend = this.#backend;
-    return backend.runQuery === undefined
-      ? copyValue(query(backend.state), sharingOwnDefaults())
-      : backend.runQuery(query);
+    return backend.runQuery === undefined ? copyResult(query(backend.state)) : backend.runQuery(query);
   }
 
   async snapshot(): Promise<StateMachineSnapshot> {

@@ -80,8 +80,9 @@ class IndexedTable extends RecordTable {
     );
   }
 
-  protected override encode(value: unknown, options: EncodeOptions): string {
-    return super.encode(value, { ...options, acceptsDefaults: true });
+  protected override encode(value: unknown, { isStrict, maxLength }: EncodeOptions): string {
+    // A spread would cost half as much as encoding a short row.
+    return super.encode(value, { isStrict, maxLength, acceptsDefaults: true });
   }
 
   #inIndex(name: string, fields: readonly string[], options: unknown): Rows {

@@ -4,7 +4,8 @@
 import { endOfString, parseJson } from "../../util/json.js";
 import { abridged } from "../../util/shown.js";
 import { contentsOf, type Fields, fill, isObject, kindOf, shellOf } from "./object-kinds.js";
-import { decodeValue, encodeValue, primitiveText } from "./plain-data.js";
+import { decodeValue, encodeValue } from "./plain-data.js";
+import { primitiveText } from "./primitive-text.js";
 import { ValueDecoder } from "./value-decoder.js";
 
 const REFERENCE = '{"$":"ref"';

@@ -38,7 +38,7 @@ export function kindOf(value: object): ObjectKind {
 /** The prototypes that the global `Date` has had. Fake timers replace it by a subclass, whose instances outlive them in a state. */
 const DATE_PROTOTYPES = new WeakSet<object>();
 
-function isGlobalDate(value: object): boolean {
+export function isGlobalDate(value: object): boolean {
   return types.isDate(value) && DATE_PROTOTYPES.add(Date.prototype).has(Object.getPrototypeOf(value));
 }
 

@@ -1,31 +1,25 @@
 // The stored form of inputs, results and states: JSON, with a tagged object `{"$": kind, "v": content}` for each value that JSON
 // would lose or change. An object that occurs twice is stored once, so a state behaves the same after a snapshot is restored.
-// Nothing here recurses, because a state may be deeper than the call stack.
+// Nothing here recurses without a bound, because a state may be deeper than the call stack.
 
 import { parseJson } from "../../util/json.js";
-import { withOwnDefaults } from "./message-defaults.js";
-import {
-  contentsOf,
-  type Fields,
-  fill,
-  isObject,
-  kindOf,
-  notPlainData,
-  type ObjectKind,
-  requireExact,
-  setField,
-  shellOf,
-} from "./object-kinds.js";
+import { sharingOwnDefaults, withOwnDefaults } from "./message-defaults.js";
+import { contentsOf, isObject, kindOf, type ObjectKind, requireExact } from "./object-kinds.js";
 import { isBuffer, toBase64 } from "./platform.js";
+import { primitiveText, tagged } from "./primitive-text.js";
+import { smallValueText } from "./small-value.js";
+import { type Unwrap, ValueCopier } from "./value-copier.js";
 import { ValueDecoder } from "./value-decoder.js";
-import { locate, messageWithPath, pathOfCulprit } from "./value-path.js";
+import { locate } from "./value-path.js";
+
+const DIRECT_LEVELS = 16;
 
 export interface EncodeOptions {
   readonly maxDepth?: number;
   /** The limit for the encoded text, in characters. */
-  readonly maxLength?: number;
+  readonly maxLength?: number | undefined;
   /** Refuses what the encoding would otherwise simplify, such as a getter or a gap in an array. */
-  readonly isStrict?: boolean;
+  readonly isStrict?: boolean | undefined;
   /** Accepts protobuf messages that inherit their defaults. Logged commands that have failed on one must fail again. */
   readonly acceptsDefaults?: boolean;
 }
@@ -33,6 +27,31 @@ export interface EncodeOptions {
 /** @throws TypeError if the value is not plain data, or exceeds a limit. Report it with `messageWithPath`. */
 export function encodeValue(value: unknown, options: EncodeOptions = {}): string {
   if (value === undefined) return "";
+  return encodeIfSmall(value, options) ?? encodeAnyValue(value, options);
+}
+
+export interface EncodedCopy {
+  readonly text: string;
+  /** What decoding the text gives. */
+  readonly copy: unknown;
+}
+
+/** Like `encodeValue` followed by `decodeValue`. A small value is copied instead, which is cheaper and shares its strings. */
+export function encodeAndCopy(value: unknown, options: EncodeOptions): EncodedCopy {
+  if (value === undefined) return { text: "", copy: undefined };
+  const small = encodeIfSmall(value, options);
+  const text = small ?? encodeAnyValue(value, options);
+  return { text, copy: small === undefined ? decodeValue(text) : copyResult(value) };
+}
+
+function encodeIfSmall(value: unknown, options: EncodeOptions): string | undefined {
+  const { isStrict = false, maxDepth, maxLength = Number.POSITIVE_INFINITY } = options;
+  const text = smallValueText(value, isStrict, maxDepth);
+  return text !== undefined && text.length <= maxLength ? text : undefined;
+}
+
+/** The general encoder, which defines the stored form and every refusal. */
+export function encodeAnyValue(value: unknown, options: EncodeOptions): string {
   try {
     return new Encoder(options).encode(value);
   } catch (error) {
@@ -52,42 +71,13 @@ export function decodeValue(text: string): unknown {
  * @param unwrap returns the object to read in place of a proxy
  * @throws TypeError if the value is not plain data
  */
-export function copyValue<T>(value: T, unwrap: (object: object) => object = (object) => object): T {
-  try {
-    return isObject(value) ? copyObject(value, unwrap) : value;
-  } catch (error) {
-    locate(error, [{ value }]);
-    throw pathOfCulprit(error) === undefined ? error : new TypeError(messageWithPath(error));
-  }
+export function copyValue<T>(value: T, unwrap: Unwrap = (object) => object): T {
+  return isObject(value) ? new ValueCopier(unwrap).copy(value) : value;
 }
 
-function copyObject<T>(value: T, unwrap: (object: object) => object): T {
-  const copies = new Map<object, object>();
-  /** The objects whose contents have not been copied yet. */
-  const pending: { readonly source: object; readonly copy: object; readonly kind: ObjectKind }[] = [];
-  const copyOf = (item: unknown): unknown => {
-    if (typeof item === "function" || typeof item === "symbol") throw notPlainData(`a ${typeof item}`, item);
-    if (!isObject(item)) return item;
-    const source = unwrap(item);
-    let copy = copies.get(source);
-    if (copy === undefined) {
-      const kind = kindOf(source);
-      // An array that is filled by `push` reserves several times the memory of a short one.
-      copy = kind === "array" ? contentsOf(source, kind) : shellOf(source, kind);
-      copies.set(source, copy);
-      pending.push({ source, copy, kind });
-    }
-    return copy;
-  };
-  const root = copyOf(value) as T;
-  for (let next = pending.pop(); next !== undefined; next = pending.pop()) {
-    const { source, copy, kind } = next;
-    if (Array.isArray(copy)) for (let at = 0; at < copy.length; at += 1) copy[at] = copyOf(copy[at]);
-    else if (kind === "object")
-      for (const key of Object.keys(source)) setField(copy, key, copyOf((source as Fields)[key]));
-    else fill(copy, kind, contentsOf(source, kind).map(copyOf));
-  }
-  return root;
+/** A faster `copyValue` for code that is not replicated. It also accepts protobuf messages that inherit their defaults. */
+export function copyResult<T>(value: T): T {
+  return isObject(value) ? new ValueCopier(sharingOwnDefaults(), DIRECT_LEVELS).copy(value) : value;
 }
 
 /** An object whose contents are being written. */
@@ -160,37 +150,6 @@ class Encoder {
     this.#open.push({ contents, afterKey: isFields ? ":" : ",", end, at: 0 });
     return tag !== undefined ? `{"$":"${tag}","v":[` : isFields ? "{" : "[";
   }
-}
-
-/** For a short string such as a key, this test is faster than a call of `JSON.stringify`. */
-const NEEDS_NO_ESCAPE = /^[ !#-[\]-~]*$/;
-const MAX_SHORT_LENGTH = 64;
-
-/** @throws TypeError for a function or a symbol */
-export function primitiveText(value: unknown): string {
-  switch (typeof value) {
-    case "string":
-      return value.length <= MAX_SHORT_LENGTH && NEEDS_NO_ESCAPE.test(value)
-        ? `"${value}"`
-        : JSON.stringify(value);
-    case "boolean":
-      return String(value);
-    case "number":
-      if (Object.is(value, -0)) return tagged("number", "-0");
-      return Number.isFinite(value) ? String(value) : tagged("number", String(value));
-    case "bigint":
-      return tagged("bigint", value.toString());
-    case "undefined":
-      return '{"$":"undefined"}';
-    case "object":
-      return "null";
-    default:
-      throw notPlainData(`a ${typeof value}`, value);
-  }
-}
-
-function tagged(kind: string, content: string): string {
-  return `{"$":"${kind}","v":"${content}"}`;
 }
 
 /** Returns undefined if JSON can express the object. */

@@ -8,7 +8,8 @@ import {
   type ObjectKind,
   requireExact,
 } from "../../../protocol/values/object-kinds.js";
-import { encodeValue, primitiveText } from "../../../protocol/values/plain-data.js";
+import { encodeValue } from "../../../protocol/values/plain-data.js";
+import { primitiveText } from "../../../protocol/values/primitive-text.js";
 import { locate } from "../../../protocol/values/value-path.js";
 import { ObjectMap } from "../../state/object-tables.js";
 import type { PinnedValues } from "../../state/pinned-values.js";
