@@ -123,11 +123,16 @@ function encodeNumber(value: number): string {
   scratchView.setFloat64(0, value + 0);
   const high = scratchView.getInt32(0) ^ (value < 0 ? ~0 : SIGN_BIT);
   const low = scratchView.getInt32(4) ^ (value < 0 ? ~0 : 0);
-  // biome-ignore format: one line for each word
   return String.fromCharCode(
     NUMBER.charCodeAt(0),
-    high >>> 24, (high >>> 16) & 0xff, (high >>> 8) & 0xff, high & 0xff,
-    low >>> 24, (low >>> 16) & 0xff, (low >>> 8) & 0xff, low & 0xff,
+    high >>> 24,
+    (high >>> 16) & 0xff,
+    (high >>> 8) & 0xff,
+    high & 0xff,
+    low >>> 24,
+    (low >>> 16) & 0xff,
+    (low >>> 8) & 0xff,
+    low & 0xff,
   );
 }
 
