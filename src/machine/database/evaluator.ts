@@ -22,7 +22,7 @@ import { HANDLER_RULES } from "./handler-rules.js";
 import { type Batch, isOperatorRequest } from "./operator/command.js";
 import { writeBatch } from "./operator/write-batch.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
-import { parseRequest } from "./request-input.js";
+import { type ParsedRequest, parseRequest } from "./request-input.js";
 import { Transaction } from "./transaction.js";
 import { isUpkeep, type UpkeepCommand } from "./upkeep/commands.js";
 import { runUpkeep } from "./upkeep/steps.js";
@@ -204,8 +204,9 @@ export class Evaluator {
 
 /** It neither throws nor rejects. */
 function validate(command: CompiledCommand, payload: Buffer): Validation | Promise<Validation> {
-  const valid = (encoded: Payload): Validation => {
+  const valid = (encoded: ParsedRequest): Validation => {
     if (typeof encoded === "string") return { input: decodeValue(encoded), text: encoded };
+    if ("text" in encoded) return { input: encoded.copy, text: encoded.text };
     const input = command.schema.decode(Buffer.from(encoded));
     return { input, text: encodeValue(input, { acceptsDefaults: true }) };
   };

@@ -4,7 +4,7 @@
 import { create, type DescField, type DescMessage } from "@bufbuild/protobuf";
 import { withOwnDefaults } from "../../protocol/values/message-defaults.js";
 import { type Fields, isObject, kindOf } from "../../protocol/values/object-kinds.js";
-import { decodeValue } from "../../protocol/values/plain-data.js";
+import { decodeValue, type EncodedCopy } from "../../protocol/values/plain-data.js";
 import { encodePlain, type InputCodec, type Payload, unvalidatedCodec } from "../input/input.js";
 import { encodeMessageInput } from "../input/protobuf-input.js";
 
@@ -19,7 +19,8 @@ export function requestCodec(command: string, message: DescMessage | undefined):
     ...unvalidatedCodec(command),
     encode(input) {
       const text = (message && messageText(command, message, input)) ?? encodePlain(command, input);
-      return (text === "" ? '{"$":"undefined"}' : text) + END;
+      // The request may wait in a queue. Unlike a concatenation, `join` lets go of the many pieces of the text.
+      return [text === "" ? '{"$":"undefined"}' : text, END].join("");
     },
   };
 }
@@ -51,13 +52,15 @@ export function withoutBinary(request: Payload): string | undefined {
   return OBJECT_START + request.slice(request.indexOf('"', BINARY_START.length) + 1);
 }
 
+export type ParsedRequest = Payload | EncodedCopy;
+
 /** Returns what the schema of this release makes of a request. @throws RaftNodeError `invalidArgument` */
 export function parseRequest(
   { schema, message }: { readonly schema: InputCodec; readonly message?: DescMessage | undefined },
   request: Buffer,
-): Payload | Promise<Payload> {
+): ParsedRequest | Promise<ParsedRequest> {
   const text = request.toString();
-  if (message === undefined) return schema.encode(decodeValue(text));
+  if (message === undefined) return (schema.encodeAndCopy ?? schema.encode)(decodeValue(text));
   if (!text.startsWith(BINARY_START)) return schema.encode(rebuilt(message, decodeValue(text), toMessage));
   return Buffer.from(text.slice(BINARY_START.length, text.indexOf('"', BINARY_START.length)), "base64");
 }

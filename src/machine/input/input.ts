@@ -2,7 +2,13 @@
 // later change to a schema does not affect entries that are replayed.
 
 import type { DescMessage, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
-import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
+import {
+  decodeValue,
+  type EncodedCopy,
+  type EncodeOptions,
+  encodeAndCopy,
+  encodeValue,
+} from "../../protocol/values/plain-data.js";
 import { messageWithPath } from "../../protocol/values/value-path.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { abridged } from "../../util/shown.js";
@@ -34,6 +40,8 @@ export type Payload = string | Uint8Array;
 export interface InputCodec {
   /** @throws RaftNodeError `invalidArgument` */
   encode(input: unknown): Payload | Promise<Payload>;
+  /** Like `encode`, for a caller that would decode the text at once. Only a codec of plain data has it. */
+  encodeAndCopy?(input: unknown): EncodedCopy | Promise<EncodedCopy>;
   /** @param isOrdered see the feature `orderedInput` */
   decode(payload: Buffer, isOrdered?: boolean): unknown;
 }
@@ -64,8 +72,14 @@ export function unvalidatedCodec(command: string): InputCodec {
 
 /** @throws RaftNodeError `invalidArgument` */
 export function encodePlain(command: string, input: unknown): string {
+  return encodeWith(encodeValue, command, input);
+}
+
+type Encode<Encoded> = (value: unknown, options: EncodeOptions) => Encoded;
+
+function encodeWith<Encoded>(encode: Encode<Encoded>, command: string, input: unknown): Encoded {
   try {
-    return encodeValue(input, { maxDepth: MAX_DEPTH, acceptsDefaults: true });
+    return encode(input, { maxDepth: MAX_DEPTH, acceptsDefaults: true });
   } catch (error) {
     throw invalidInput(command, messageWithPath(error), error);
   }
@@ -101,18 +115,22 @@ function protobufCodec(command: string, schema: DescMessage): InputCodec {
 }
 
 function standardCodec(command: string, schema: StandardSchema): InputCodec {
-  const encodeValid = (validation: Validation<unknown>): string => {
-    if (validation.issues !== undefined && validation.issues !== null) {
-      throw invalidInput(command, describeIssues(validation.issues), validation.issues);
-    }
-    return encodePlain(command, validation.value);
-  };
   const validate = validatorOf(schema);
-  return {
-    encode(input) {
+  const validating = <Encoded>(encode: Encode<Encoded>): ((input: unknown) => Encoded | Promise<Encoded>) => {
+    const encodeValid = (validation: Validation<unknown>): Encoded => {
+      if (validation.issues !== undefined && validation.issues !== null) {
+        throw invalidInput(command, describeIssues(validation.issues), validation.issues);
+      }
+      return encodeWith(encode, command, validation.value);
+    };
+    return (input) => {
       const validation = validate(input);
       return "then" in validation ? validation.then(encodeValid) : encodeValid(validation);
-    },
+    };
+  };
+  return {
+    encode: validating(encodeValue),
+    encodeAndCopy: validating(encodeAndCopy),
     decode: (payload) => decodeValue(payload.toString()),
   };
 }
