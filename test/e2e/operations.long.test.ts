@@ -1,12 +1,12 @@
-// Runs the commands of docs/operations.md from top to bottom, and then the examples of other pages that continue them, in one shell
-// and an empty folder, with real processes. Only the ports are replaced, with free ones.
+// Runs the commands of the manual's pages on operations from top to bottom, in one shell and an empty folder, with real processes.
+// Only the ports are replaced, with free ones.
 
-import { mkdirSync } from "node:fs";
+import { mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { readText } from "../support/source-files.js";
+import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { binFolder, blocksOf, freeDecade, runScript } from "./script.js";
+import { type Block, binFolder, blocksOf, freeDecade, runScript, saveFiles } from "./script.js";
 
 const DOCUMENT = readText("docs/operations.md");
 const CONTINUED: readonly (readonly [page: string, section: string])[] = [
@@ -18,32 +18,44 @@ const CONTINUED: readonly (readonly [page: string, section: string])[] = [
 const PORTS_IN_DOCUMENT = "710";
 const TIMEOUT_MS = 600_000;
 
+/** Returns the output. The script stops at the first command that fails. */
+async function run(blocks: readonly Block[], cwd: string): Promise<string> {
+  expect(blocks.length).toBeGreaterThan(0);
+  const path = binFolder(temporaryFolder(), { npx: 'shift; exec placement-center "$@"' });
+  const script = blocks
+    .map(({ commands }) => commands)
+    .join("\n")
+    .replaceAll(`127.0.0.1:${PORTS_IN_DOCUMENT}`, `127.0.0.1:${await freeDecade()}`);
+  const { status, output } = await runScript(script, { cwd, path, timeoutMs: TIMEOUT_MS - 10_000 });
+  expect(status, output.slice(-8_000)).toBe(0);
+  return output;
+}
+
 test(
-  "the commands of docs/operations.md succeed in order",
+  "the commands of docs/operations.md, and those of the pages that continue it, succeed in order",
   async () => {
-    const folder = temporaryFolder();
-    const path = binFolder(folder);
-    const decade = await freeDecade();
     const blocks = blocksOf(DOCUMENT);
-    expect(blocks.length).toBeGreaterThan(0);
     for (const [page, title] of CONTINUED) {
       const more = blocksOf(readText(page)).filter(({ section }) => section === title);
       expect(more, `${page}: ${title}`).not.toEqual([]);
       blocks.push(...more);
     }
-    const script = blocks
-      .map(({ commands }) => commands)
-      .join("\n")
-      .replaceAll(`127.0.0.1:${PORTS_IN_DOCUMENT}`, `127.0.0.1:${decade}`);
-    const work = join(folder, "work");
-    mkdirSync(work);
-    // The script stops at the first command that fails.
-    const { status, output } = await runScript(script, {
-      cwd: work,
-      path,
-      timeoutMs: TIMEOUT_MS - 10_000,
-    });
-    expect(status, output.slice(-8_000)).toBe(0);
+    await run(blocks, temporaryFolder());
+  },
+  TIMEOUT_MS,
+);
+
+test(
+  "the commands of docs/running.md take the guide's database from one node to a restored cluster",
+  async () => {
+    const project = temporaryFolder();
+    mkdirSync(join(project, "node_modules"));
+    symlinkSync(PROJECT_ROOT, join(project, "node_modules/raft-node"));
+    symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(project, "node_modules/zod"));
+    for (const page of ["docs/embedding.md", "docs/running.md"]) saveFiles(page, project);
+
+    const output = await run(blocksOf(readText("docs/running.md")), project);
+    expect(output.trimEnd().split("\n").at(-1)).toBe('{"name":"Ada"}');
   },
   TIMEOUT_MS,
 );
