@@ -20,8 +20,9 @@ const TABLES = {
   "examples/database/new-shape.ts": listing,
   "examples/database/pages.ts": listing,
 };
-/** The pages that may link to the repository's code. All others must work for someone who has only the package. */
-const FOR_CONTRIBUTORS = /^(CONTRIBUTING\.md|docs\/(architecture\.md|testing\.md|decisions\/))/;
+/** The only page that may link to the repository's code. The package leaves it out, so no page may link to it either. */
+const ARCHITECTURE = "docs/architecture.md";
+const NOT_PACKED = /^((src|test|scripts|api|bench)(\/|$)|docs\/architecture\.md$)/;
 
 function read(path) {
   return readFileSync(join(root, path), "utf8");
@@ -129,12 +130,18 @@ function brokenLinks(path, text, pages) {
 function misdirectedLinks(path, text, exported) {
   return [...text.matchAll(/\[([^[\]]*)\]\(([^):#\s]+)[^)]*\)/g)].flatMap(([, label, file]) => {
     const target = posix.join(posix.dirname(path), file);
-    if (/^(src|test|scripts|api)(\/|$)/.test(target) && !FOR_CONTRIBUTORS.test(path))
-      return `${path} links to ${target}, which users do not have: link a name to ${API_PAGE} instead`;
+    if (NOT_PACKED.test(target) && path !== ARCHITECTURE)
+      return `${path} links to ${target}, which users do not have: link a name to ${API_PAGE}, or write the path as code`;
     if (target === API_PAGE && label.includes("`") && !exported.has(/^`(.+)`$/.exec(label)?.[1]))
       return `${path} links ${label} to ${API_PAGE}, but that is not one exported name`;
     return [];
   });
+}
+
+function missingFiles(path, text) {
+  return [...text.matchAll(/`((?:src|test)\/[\w/.-]+\.tsx?)`/g)]
+    .filter(([, file]) => !existsSync(join(root, file)))
+    .map(([, file]) => `${path} mentions ${file}, which does not exist`);
 }
 
 function missingScripts(path, text) {
@@ -191,8 +198,8 @@ export async function checkDocs({ write = false } = {}) {
   const exported = exportedNames();
   for (const [path, text] of pages) {
     problems.push(...brokenLinks(path, text, pages), ...misdirectedLinks(path, text, exported));
-    // The changelog may mention scripts that no longer exist.
-    if (path !== "CHANGELOG.md") problems.push(...missingScripts(path, text));
+    // The changelog may mention scripts and files that no longer exist.
+    if (path !== "CHANGELOG.md") problems.push(...missingScripts(path, text), ...missingFiles(path, text));
   }
   problems.push(...snippetErrors(pages));
   const guides = [...pages].filter(([path]) => path.startsWith("docs/") && path !== API_PAGE);

@@ -90,11 +90,14 @@ function sidebar() {
   const tables = readFileSync(join(root, "docs", "README.md"), "utf8").matchAll(
     /^\| (\w.*) \| \|\n((?:\|.*\n)+)/gm,
   );
-  return [...tables].map(([, title, rows]) => ({
+  const sections = [...tables].map(([, title, rows]) => ({
     text: title,
     items: [...rows.matchAll(/^\| \[(.+?)\]\((.+?)\.md\)/gm)].map(([, text, path]) => ({
       text,
       link: posix.join("/docs", path),
     })),
   }));
+  // The index cannot link to this page, because the package leaves it out.
+  sections.at(-1).items.unshift({ text: "Architecture", link: "/docs/architecture" });
+  return sections;
 }

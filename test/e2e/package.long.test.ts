@@ -40,8 +40,6 @@ const MAIN_JOB = codeOf("docs/installing.md", "js");
 test("the package has the pages that its docs link to, and no build files", () => {
   const missing = packed.flatMap((path) =>
     linksOf(path)
-      // The pages for maintainers also link to the repository's code.
-      .filter((target) => !/^(src|test|scripts|api)\b/.test(target))
       .filter((target) => !packed.some((file) => file === target || file.startsWith(`${target}/`)))
       .map((target) => `${path} → ${target}`),
   );
