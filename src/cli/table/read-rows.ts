@@ -7,7 +7,7 @@ import type { ClientOptions } from "../arguments.js";
 import { ExitStatus } from "../exit-status.js";
 import type { SelectionOptions } from "../kv/key-selection.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
-import { keyAdvice } from "./key-advice.js";
+import { indexAdvice, keyAdvice } from "./key-advice.js";
 import { parseKeyArgument, parseKeyNotation, rowLine, shownKey } from "./row-text.js";
 import { withTables } from "./table-client.js";
 
@@ -85,9 +85,11 @@ export function scanRows(
         output.line(options.json ? rowLine(key, value) : `${shownKey(key)}\t${value}`);
       await output.drained?.();
     }
-    if (index !== "" || options.json) return;
+    if (options.json) return;
     for (const bound of bounds.filter((each) => each !== undefined)) {
-      const advice = await keyAdvice(tables, table, bound);
+      const advice = await (index === ""
+        ? keyAdvice(tables, table, bound)
+        : indexAdvice(tables, table, index, bound));
       if (advice !== undefined) output.note(`warning: ${advice}`);
     }
   });

@@ -12,6 +12,8 @@ const REFERENCE = '{"$":"ref"';
 /** A value keeps its references if it is circular, or if copies would make it this much deeper or longer. */
 const MAX_COPIED_DEPTH = 100;
 const MAX_ADDED_LENGTH = 65_536;
+/** An estimate, which ends the copying long before it takes much time. */
+const OBJECT_LENGTH = 16;
 const MAX_QUOTED_LENGTH = 80;
 
 /** Every number that a double cannot hold has one of these. */
@@ -143,16 +145,19 @@ function isStoredLeaf(kind: unknown, content: unknown): boolean {
 /** A reference is a position, which tools cannot follow, and which changes its meaning when they add or reorder fields. */
 function withoutReferences(stored: string): string {
   const maxLength = stored.length + MAX_ADDED_LENGTH;
-  let items = 0;
+  const seen = new Set<object>();
+  let added = 0;
   const copyOf = (value: unknown, depth: number): unknown => {
-    items += 1;
     if (!isObject(value)) return value;
     const kind = kindOf(value);
-    if (kind === "bytes") items += (value as Uint8Array).length;
-    if (depth > MAX_COPIED_DEPTH || items > maxLength) throw new RangeError("the copy is too large");
+    const contents = contentsOf(value, kind);
+    if (seen.has(value))
+      added += OBJECT_LENGTH + (kind === "bytes" ? (value as Uint8Array) : contents).length;
+    seen.add(value);
+    if (depth > MAX_COPIED_DEPTH || added > MAX_ADDED_LENGTH) throw new RangeError("the copy is too large");
     const copy = shellOf(value, kind);
-    const contents = contentsOf(value, kind).map((item) => copyOf(item, depth + 1));
-    fill(copy, kind, contents);
+    const copies = contents.map((item) => copyOf(item, depth + 1));
+    fill(copy, kind, copies);
     return copy;
   };
   try {

@@ -13,6 +13,7 @@ import { encodeCommand } from "../../../src/machine/ledger/entry-format.js";
 import { encodeKey, type TableKey } from "../../../src/machine/tables/table-keys.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { runAlone } from "../../e2e/support.js";
 import { first } from "../../machine/releases.js";
 import {
   addressesFor,
@@ -83,7 +84,7 @@ async function single<M extends Machine>(definition: M, options: object = {}) {
   const own = { members: [at], dataDir: temporaryFolder(), tickIntervalMs: 5, ...options };
   const node = await embed(at, definition, own);
   const restart = <Next extends Machine>(next: Next) => node.close().then(() => embed(at, next, own));
-  return { node, dataDir: own.dataDir, restart, ...callsTo(at) };
+  return { node, address: at.address, dataDir: own.dataDir, restart, ...callsTo(at) };
 }
 
 async function three(options: object = {}) {
@@ -197,8 +198,19 @@ test("every kind of key and value survives get and put", async () => {
   expect(await lines("get", "notes", "1")).toEqual(['{"$":"undefined"}']);
 });
 
+test("stored text cannot control a terminal", async () => {
+  const { node, address } = await single(machine);
+  const text = "\u001b[2J\u009b\u007f\u202e\r\n";
+  await node.commands.note([[text, { [text]: text }]]);
+  const scan = (...flags: string[]) =>
+    runAlone(["table", "scan", "notes", "-e", address, "--deadline-ms", "60000", ...flags]);
+  const [plain, json] = await Promise.all([scan(), scan("--json")]);
+  for (const { stdout } of [plain, json]) expect(stdout).toMatch(/^[ -~\t]+\n?$/);
+  expect(JSON.parse(json.stdout)).toEqual({ key: text, value: { [text]: text } });
+});
+
 test("a scan selects by prefix, bounds and index, over many pages", async () => {
-  const { service, lines } = await single(machine);
+  const { service, lines, run } = await single(machine);
   const names = Array.from({ length: 1_500 }, (_, at) => `${1_000 + at}`);
   const job = (at: number) =>
     `{"queue":"${at % 2 === 0 ? "even" : "odd"}","due":{"$":"date","v":"${-at - 1}"}}`;
@@ -218,6 +230,14 @@ test("a scan selects by prefix, bounds and index, over many pages", async () => 
   expect(await scan("jobs", "--index", "byDue", "--from", '{"$":"date","v":"-2"}')).toEqual(["1001", "1000"]);
   expect(await scan("jobs", "odd", "--index", "byQueue", "--limit", "2")).toEqual(["1001", "1003"]);
   expect(await lines("scan", "notes", '["eu"]')).toEqual(['["eu",1]\t0', '["eu",2]\t0']);
+  for (const args of [
+    ["notes", "eu"],
+    ["jobs", "--index", "byDue", "--from", "2024-01-01"],
+  ])
+    expect(await run("table", "scan", ...args)).toMatchObject({
+      lines: [],
+      notes: expect.stringMatching(/^warning: .* type/),
+    });
   expect((await lines("list")).slice(1)).toEqual([
     expect.stringMatching(/^jobs +yes +byQueue\(queue\), byDue\(due\)$/),
     "notes  yes",
