@@ -13,7 +13,7 @@ test("every value survives its text, also when a tool reformats it", () => {
     fc.bigInt(),
     fc.date(),
     fc.uint8Array({ maxLength: 4 }),
-    fc.constantFrom("", "\\", '"1234567890123456789', "\\ud800", undefined, null),
+    fc.constantFrom("", "\\", '"1234567890123456789', "\ud800", undefined, null),
   ];
   const anything = fc.anything({
     key,
