@@ -15,7 +15,7 @@ import type { Order, TableNodeCalls } from "./tables/child.js";
 const MIB = 1024 * 1024;
 
 export const tables: Benchmark = {
-  title: "rates and peak memory of importing and exporting an indexed table",
+  title: "rates and peak memory of importing and exporting a table",
   lists: { "table-rows": { text: "numbers of rows", default: [100_000, 1_000_000] } },
   async run(report, _note, _options, { "table-rows": sizes = [] }) {
     requireBuild();
@@ -42,9 +42,9 @@ async function roundTrip(processes: Processes, dir: string, rows: number, report
   };
   await pipeline(orderArray(rows), createWriteStream(file("orders")));
   await nodes[0]?.call("observe", {});
-  await step("import-array", "import", "orders", file("orders"), "--key=id", ...cluster);
+  await step("import", "import", "orders", file("orders"), "--key=id", ...cluster);
   await step("export", "export", "orders", "--output", file("first"), ...cluster);
-  await step("import-export", "import", "copies", file("first"), ...cluster);
+  await step("import-indexed", "import", "copies", file("first"), ...cluster);
   await measureCommand(["snapshot", "save", file("backup"), ...cluster]);
   const { elections = Number.NaN, writesMs = [] } = (await nodes[0]?.call("endObservation", {})) ?? {};
   await step("export-backup", "export", "copies", "--backup", file("backup"), "--output", file("second"));

@@ -26,10 +26,10 @@ export type TableNodeCalls = {
   readonly endObservation: { args: object; response: Disturbance };
 };
 
-const orders = table<number, Order>().index("byCustomer", ["customer"]);
+const orders = table<number, Order>();
 
 const machine = defineDatabase({
-  tables: { orders, copies: orders, counters: table<string, number>() },
+  tables: { orders, copies: orders.index("byCustomer", ["customer"]), counters: table<string, number>() },
   commands: { count: { apply: ({ counters }) => counters.put("calls", (counters.get("calls") ?? 0) + 1) } },
 });
 
