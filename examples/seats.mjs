@@ -7,7 +7,7 @@ import Fastify from "fastify";
 import { defineDatabase, embedRaftNode, RaftNodeError, table } from "raft-node";
 import { z } from "zod";
 
-const machine = defineDatabase({
+export const machine = defineDatabase({
   tables: { holders: table() },
   commands: {
     book: {
@@ -40,6 +40,8 @@ const replica = await embedRaftNode({
     : undefined,
   insecurePeers: INSECURE_PEERS === "true",
   machine,
+  // Programs that are no members, such as seats-client.mjs, can reach only what is listed here.
+  expose: { commands: ["book"], queries: { holders: {} }, changes: ["holders"] },
   logger: app.log,
 });
 

@@ -54,6 +54,7 @@ export { runUntilSignal } from "./server/run-until-signal.js";
 export type { AccessOptions } from "./server/security/access.js";
 export type { TlsOptions } from "./server/security/tls.js";
 export { clientRoutes } from "./server/services/client-service.js";
+export type { ExposeOptions } from "./server/services/exposed/exposure.js";
 export { forwardToLeader } from "./server/services/leader/forward-to-leader.js";
 export { leaderOnly } from "./server/services/leader/leader-only.js";
 export { parsePeers } from "./store/config.js";

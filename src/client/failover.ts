@@ -14,6 +14,8 @@ export interface CallPlan {
   /** Whether the call is a write. An attempt that may have been applied is not retried, unless `retryUnknown` is set. */
   readonly changes: boolean;
   readonly retryUnknown: boolean;
+  /** Stops retrying early, so that a timeout does not turn a certain "not applied" into "unknown". */
+  readonly keepsOutcome?: boolean | undefined;
   /** Makes a single attempt, with no retries. */
   readonly once?: boolean | undefined;
   /** Restricts the call to this node. */
@@ -194,7 +196,9 @@ class Retries {
 
   #requireTime(waitMs: number, latest: AttemptFailure): void {
     const { deadlineMs, deadlineAtMs } = this.limits;
-    if (performance.now() + waitMs + (isOneShot(this.plan) ? MIN_CHANGE_MS : 0) < deadlineAtMs) return;
+    const isCertain = this.plan.keepsOutcome === true && this.#attempts.outcome === "notApplied";
+    const neededMs = isOneShot(this.plan) || isCertain ? MIN_CHANGE_MS : 0;
+    if (performance.now() + waitMs + neededMs < deadlineAtMs) return;
     const { message, reason, endpoint, cause } = this.#explained ?? this.#fallback ?? latest;
     const problem = `the call did not succeed within ${deadlineMs} ms; last error: ${message}`;
     throw new RetriesExhausted(problem, reason, this.#attempts.outcome, endpoint, cause);

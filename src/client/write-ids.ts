@@ -1,13 +1,12 @@
-// Generates ids for a client's writes, so that the store applies each write once, however often it is sent.
+// Generates ids for a client's writes, so that the store or a database applies each write once, however often it is sent.
 
-import { randomBytes } from "node:crypto";
 import type { WriteId } from "../gen/service_pb.js";
 import { WriteSequence } from "../protocol/write-sequence.js";
 
 const CLIENT_ID_BYTES = 16;
 
 export class WriteIds {
-  readonly #clientId = randomBytes(CLIENT_ID_BYTES);
+  readonly #clientId = crypto.getRandomValues(new Uint8Array(CLIENT_ID_BYTES));
   readonly #sequence = new WriteSequence();
   #knownRevision = 0n;
 

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
+import { connectDatabase } from "../../src/client.js";
 import { RaftClientService } from "../../src/gen/service_pb.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
@@ -33,8 +34,8 @@ async function service() {
     running.set(id, node);
     await node.says(/Server listening/);
   };
-  const stop = async (id: number) => {
-    running.get(id)?.signal("SIGTERM");
+  const stop = async (id: number, signal: NodeJS.Signals = "SIGTERM") => {
+    running.get(id)?.signal(signal);
     return (await running.get(id)?.finished)?.status;
   };
   const request = async (id: number, path: string, name?: string): Promise<Reply> => {
@@ -51,7 +52,7 @@ async function service() {
     return { status: response.status, body, retryAfter: response.headers.get("retry-after") };
   };
   await Promise.all([1, 2, 3].map(start));
-  return { start, stop, request };
+  return { addresses, start, stop, request };
 }
 
 test("a node in a worker of node:cluster, as under pm2, serves its port", async () => {
@@ -99,4 +100,59 @@ test("the seats example keeps its data through the loss of the leader and of quo
   await Promise.all([start(leader), start(two)]);
   await expect.poll(async () => (await request(leader, "/seats/3", "Alan")).status).toBe(200);
   expect((await request(leader, "/seats")).body).toEqual({ "1": "Ada", "2": "Grace", "3": "Alan" });
+});
+
+test("while leaders are killed, 10,000 remote commands each apply once, and a remote feed misses none", async () => {
+  const [COMMANDS, CALLERS, KILLS] = [10_000, 50, 3];
+  const { addresses, start, stop, request } = await service();
+  const db = connectDatabase({ endpoints: addresses, clusterId: "seats", deadlineMs: 120_000 });
+  onTestFinished(() => db.close());
+  const book = (seat: string) => db.commands["book"]?.({ seat, name: "Ada" });
+  const followed: string[] = [];
+  const feed = db.changes();
+  const following = (async () => {
+    for await (const change of feed) {
+      followed.push(Object(change).input.seat);
+      if (followed.at(-1) === "last") return;
+    }
+  })();
+  const findLeader = async (): Promise<number> => {
+    for (;;) {
+      const statuses = await Promise.all([1, 2, 3].map(async (id) => (await request(id, "/status")).body));
+      const at = statuses.findIndex(({ id, leaderId }) => id === leaderId);
+      if (at >= 0) return at + 1;
+    }
+  };
+  // A node that has only just joined is a learner, and two voters do not survive a kill.
+  await expect
+    .poll(async () => Object((await request(1, "/status")).body["membership"]).voters)
+    .toHaveLength(3);
+  let sent = 0;
+  for (let round = 1; round <= KILLS + 1; round += 1) {
+    const [leader, end] = [await findLeader(), (round * COMMANDS) / (KILLS + 1)];
+    let restarted: Promise<void> | undefined;
+    const caller = async (): Promise<void> => {
+      while (sent < end) {
+        if (round <= KILLS && sent === end - 500)
+          restarted = stop(leader, "SIGKILL").then(() => start(leader));
+        await book(`${sent++}`);
+      }
+    };
+    await Promise.all(Array.from({ length: CALLERS }, caller));
+    await restarted;
+  }
+  await book("last");
+  await following;
+  const seats = Array.from({ length: COMMANDS }, (_, seat) => `${seat}`);
+  expect(followed.toSorted()).toEqual([...seats, "last"].toSorted());
+
+  const env = { ADDRESSES: addresses.join() };
+  const script = new TestProcess(process.execPath, ["examples/seats-client.mjs", "a", "Grace"], {
+    cwd: PROJECT_ROOT,
+    env,
+  });
+  onTestFinished(() => script.kill());
+  await script.says(/booked { seat: 'a', name: 'Grace' }\nholders/);
+  await book("b");
+  await script.says(/seat b: Ada/);
 });

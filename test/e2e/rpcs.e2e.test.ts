@@ -260,8 +260,12 @@ const SERVED_WITH_ADDRESSES = [
   "RaftDiscoveryService.Promote",
 ];
 
-/** Only a database serves these RPCs: see test/cli/table. */
+/** Only a database serves these RPCs: see test/cli/table and test/client/database. */
 const SERVED_BY_DATABASES = [
+  "DatabaseService.Command",
+  "DatabaseService.Query",
+  "DatabaseService.Changes",
+  "DatabaseService.Describe",
   "TableService.ListTables",
   "TableService.GetRow",
   "TableService.ScanRows",

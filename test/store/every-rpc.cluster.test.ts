@@ -12,6 +12,7 @@ import { PlacementClient } from "../../src/client/client.js";
 import { Auth, Watch } from "../../src/gen/etcd/rpc_pb.js";
 import {
   CallService,
+  DatabaseService,
   PlacementCenterService,
   RaftClientService,
   RaftDiscoveryService,
@@ -40,6 +41,7 @@ const NOT_SERVED: readonly DescService[] = [
   RaftHostService,
   RaftDiscoveryService,
   TableService,
+  DatabaseService,
   CallService,
 ];
 /** These RPCs do not identify the sending node. */

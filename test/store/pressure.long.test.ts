@@ -15,6 +15,7 @@ import { Election, file_etcd_election } from "../../src/gen/etcd/election_pb.js"
 import { file_etcd_rpc, KV, Lease, Maintenance, Watch } from "../../src/gen/etcd/rpc_pb.js";
 import {
   CallService,
+  DatabaseService,
   file_service,
   GetRequestSchema,
   KvService,
@@ -127,7 +128,8 @@ test("every RPC that streams responses is listed", () => {
   const all = [file_service, file_etcd_rpc, file_etcd_election]
     .flatMap(({ services }) => services.flatMap(({ methods }) => methods))
     .filter(({ methodKind }) => methodKind === "server_streaming" || methodKind === "bidi_streaming");
-  const listed = new Set<object>(UNREAD.map(({ method }) => method));
+  // The store does not serve this one: see test/client/database.
+  const listed = new Set<object>([...UNREAD.map(({ method }) => method), DatabaseService.method.changes]);
   expect(all.filter((method) => !listed.has(method)).map(String)).toEqual([]);
 });
 

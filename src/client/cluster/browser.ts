@@ -2,14 +2,20 @@
 
 import type { Interceptor } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
+import type { TypedMachine } from "../../protocol/typed/machine-types.js";
+import { type RemoteDatabase, remoteDatabase } from "../database/remote-database.js";
 import { TRANSPORT_OPTIONS, warnOfMisspeltOptions } from "../misspelt-options.js";
 import type { ClientDialer } from "../options.js";
 import { FailoverTransport } from "./failover-transport.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 
 export { ErrorDetail_Outcome } from "../../gen/service_pb.js";
+export { CommandRejected } from "../../protocol/command-rejected.js";
 export { errorDetail } from "../../protocol/connect-errors.js";
 export { rejectionOf } from "../../protocol/rejections.js";
+export { ChangesCompacted, CommandFailed } from "../../protocol/typed/errors.js";
+export { RaftNodeError } from "../../raft/runtime/errors.js";
+export type { RemoteChange, RemoteDatabase } from "../database/remote-database.js";
 export { resumeStream } from "./resume-stream.js";
 
 /** @throws TypeError for an invalid option */
@@ -38,4 +44,9 @@ export function clusterTransport(options: ClusterTransportOptions): ClusterTrans
     close: async () => {},
   };
   return new FailoverTransport({ endpoints, dialer, isBrowser: true }, options);
+}
+
+/** @throws TypeError for an invalid option */
+export function connectDatabase<M extends TypedMachine>(options: ClusterTransportOptions): RemoteDatabase<M> {
+  return remoteDatabase(clusterTransport(options), options);
 }

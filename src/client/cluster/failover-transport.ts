@@ -27,7 +27,12 @@ import {
   runUnaryCall,
 } from "@connectrpc/connect/protocol";
 import { RaftMetricsService } from "../../gen/service_pb.js";
-import { ensureIdempotencyKey, isIdempotent, mayBeRetry } from "../../protocol/retry-safety.js";
+import {
+  ensureIdempotencyKey,
+  hasSideEffects,
+  isIdempotent,
+  mayBeRetry,
+} from "../../protocol/retry-safety.js";
 import { GROUP_HEADER, parseGroupId } from "../../raft/transport/headers.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
@@ -38,7 +43,7 @@ import { type CallLimits, type CallPlan, Failover } from "../failover.js";
 import { clusterIdProblem } from "../known-cluster.js";
 import { KnownNodes, type KnownNodesOptions } from "../known-nodes.js";
 import type { ClientDialer } from "../options.js";
-import { attemptFailure, callError, invalidCall, NotSent } from "./failures.js";
+import { attemptFailure, callError, invalidCall, NotSent, statesOutcome } from "./failures.js";
 import { InterceptorDeadline, limitedForStream } from "./interceptor-deadline.js";
 import { NodeMonitor } from "./node-monitor.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
@@ -72,7 +77,7 @@ interface Attempt {
   readonly remainingMs: number | undefined;
 }
 
-const DEFAULT_DEADLINE_MS = 10_000;
+export const DEFAULT_DEADLINE_MS = 10_000;
 
 export class FailoverTransport implements ClusterTransport {
   readonly #isBrowser: boolean;
@@ -232,6 +237,7 @@ export class FailoverTransport implements ClusterTransport {
     const plan: CallPlan = {
       changes: true,
       retryUnknown: isRepeatable,
+      keepsOutcome: statesOutcome(method) && hasSideEffects(method),
       select: (candidates, remainingMs) => this.#monitor.select(candidates, remainingMs / 2),
       classify: (error, endpoint) => {
         ending?.abort();

@@ -2,7 +2,12 @@
 
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
+import {
+  DatabaseService,
+  type ErrorDetail,
+  ErrorDetail_Outcome,
+  ErrorDetailSchema,
+} from "../../gen/service_pb.js";
 import { errorDetail, NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
 import { rejectionOf } from "../../protocol/rejections.js";
 import { hasSideEffects, isIdempotent, wasNotStarted } from "../../protocol/retry-safety.js";
@@ -31,6 +36,11 @@ export function isResponse(error: unknown): boolean {
   return error.code === Code.Unimplemented || error.details.length > 0 || [...error.metadata].length > 0;
 }
 
+/** Whether the outcome in a method's errors covers the whole attempt, and another node may serve what one does not. */
+export function statesOutcome({ parent }: DescMethod): boolean {
+  return parent.typeName === DatabaseService.typeName;
+}
+
 export function attemptFailure(
   method: DescMethod,
   error: unknown,
@@ -43,6 +53,8 @@ export function attemptFailure(
     return { ...failureOf(cause, endpoint, false, neverSent), message: error.message, isTransient: false };
   }
   const failure = failureOf(error, endpoint, hasSideEffects(method), neverSent);
+  if (statesOutcome(method) && (errorDetail(error) !== undefined || failure.reason === "unimplemented"))
+    return failure;
   // Built-in calls share a stream, on which errors have no headers.
   const isNotStarted =
     wasNotStarted(error, method) || (isBuiltIn(method) && failure.reason === "otherCluster");
@@ -70,8 +82,9 @@ export function callError(
   const last = failures.at(-1);
   const code = codeOf(method, error, last);
   const detail = errorDetail(cause);
+  const deniesEffect = detail !== undefined || (statesOutcome(method) && cause.code === Code.Unimplemented);
   const hidesEarlierAttempt =
-    detail !== undefined && failures.slice(0, -1).some(({ outcome }) => outcome !== "notApplied");
+    deniesEffect && failures.slice(0, -1).some(({ outcome }) => outcome !== "notApplied");
   if (code === undefined && !hidesEarlierAttempt) return cause;
   const outcome = error.outcome === "notApplied" ? NOT_APPLIED : UNKNOWN;
   const isUnsafe = code === Code.Unavailable && outcome === UNKNOWN && !isIdempotent(method);

@@ -1,6 +1,8 @@
-// `clusterTransport` for Node.js, over HTTP/2.
+// `clusterTransport` and `connectDatabase` for Node.js, over HTTP/2.
 
+import type { TypedMachine } from "../../protocol/typed/machine-types.js";
 import { clientDialer } from "../client-dialer.js";
+import { type RemoteDatabase, remoteDatabase } from "../database/remote-database.js";
 import { parseEndpoints } from "../endpoints.js";
 import { TRANSPORT_OPTIONS, warnOfMisspeltOptions } from "../misspelt-options.js";
 import { warnOfSwitch } from "../switch-warning.js";
@@ -17,4 +19,18 @@ export function clusterTransport(options: ClusterTransportOptions): ClusterTrans
   const endpoints = parseEndpoints(options.endpoints);
   const dialer = clientDialer(options, { unref: true });
   return new FailoverTransport({ endpoints, dialer, isBrowser: false, onSwitch: warnOfSwitch }, options);
+}
+
+/**
+ * Creates a client for the commands, queries and changes that the nodes of a database list in their option `expose`. It needs only
+ * the machine's type, and connects at the first call.
+ *
+ * @example
+ * const db = connectDatabase<typeof machine>({ endpoints: ["127.0.0.1:7001"], clusterId: "seats" });
+ * await db.commands.book({ seat: 12, name: "Ada" });
+ *
+ * @throws PlacementConfigInvalid, TlsConfigInvalid or TypeError for an invalid option
+ */
+export function connectDatabase<M extends TypedMachine>(options: ClusterTransportOptions): RemoteDatabase<M> {
+  return remoteDatabase(clusterTransport(options), options);
 }

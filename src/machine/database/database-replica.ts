@@ -1,5 +1,6 @@
 // What the typed API adds for a database: the upkeep of its indexes and backfills, and stricter checks of a call.
 
+import { requireCommandOptions } from "../../protocol/typed/calls.js";
 import { isObject } from "../../protocol/values/object-kinds.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
@@ -28,13 +29,11 @@ export interface BackfillWaitOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-const COMMAND_OPTIONS: ReadonlySet<string> = new Set(["deadlineMs", "signal", "idempotencyKey"]);
-
 /** Refuses unknown options, and gives an input that the leader has refused the same `cause` on every node. */
 export function strictly(command: CompiledCommand, send: SendCommand): SendCommand {
   return (input, options) =>
     tryAsync(() => {
-      if (options !== undefined) requireKnown(options);
+      if (options !== undefined) requireCommandOptions(options);
       return send(input, options);
     }).catch(async (error: unknown) => {
       if (!(error instanceof RaftNodeError) || error.code !== "invalidArgument") throw error;
@@ -42,17 +41,6 @@ export function strictly(command: CompiledCommand, send: SendCommand): SendComma
       const own = refusalOf(command, input);
       throw own?.message === error.message && error.outcome === "notApplied" ? own : error;
     });
-}
-
-function requireKnown(options: unknown): void {
-  if (typeof options !== "object" || options === null)
-    throw invalid(`the options of a command must be an object, but are ${shown(options)}`);
-  for (const name in options) {
-    if (!COMMAND_OPTIONS.has(name))
-      throw invalid(
-        `a command has no option ${shown(name)}: its options are deadlineMs, signal and idempotencyKey`,
-      );
-  }
 }
 
 function refusalOf({ schema }: CompiledCommand, input: unknown): Error | undefined {

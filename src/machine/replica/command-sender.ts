@@ -19,7 +19,9 @@ import {
   SESSION_ID_BYTES,
   SKIPPED_OUTCOME,
 } from "../ledger/entry-format.js";
+import type { WriteId } from "../ledger/sessions.js";
 import type { Caller, CommandForm, EncodedCommand, SentCommand } from "./caller.js";
+import { CLIENT_ID, type OptionsWithId, SessionExpired } from "./client-id.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
 import type { GroupSetup } from "./group-setup.js";
 import type { ReplicaServices } from "./replica-port.js";
@@ -38,19 +40,23 @@ interface Contents {
 class NumberedCommand extends CommandRequest {
   #sequence: bigint | undefined;
   #knownRevision = 0n;
+  /** The ID that a remote client has chosen. */
+  readonly clientId: WriteId | undefined;
 
   constructor(
     port: ReplicaServices,
-    options: CommandOptions,
+    options: OptionsWithId,
     private readonly session: string,
     private readonly sequences: WriteSequence,
   ) {
     super(port, options);
+    this.clientId = options[CLIENT_ID];
   }
 
   /** @param knownIndex a committed index, after which the first attempt will be applied */
   id(knownIndex: bigint, fingerprint: string | undefined, parsedBy: number | undefined): CommandId {
-    const { session, sequences } = this;
+    const { session, sequences, clientId } = this;
+    if (clientId !== undefined) return { ...clientId, fingerprint, parsedBy };
     if (this.#sequence === undefined) {
       this.#sequence = sequences.begin();
       this.#knownRevision = knownIndex;
@@ -163,9 +169,12 @@ export class CommandSender {
     if (problem !== undefined) throw new RaftNodeError("proposalDropped", problem);
     request.releaseId();
     // After its session has expired, a command can start again under a new ID, unless an attempt may have been applied.
-    request.mayRetry = outcome === Outcome.expired && request.attempts.outcome === "notApplied";
+    request.mayRetry =
+      outcome === Outcome.expired &&
+      request.attempts.outcome === "notApplied" &&
+      request.clientId === undefined;
     if (outcome !== Outcome.expired) return resultOf(name, outcome, request.attempts.outcome);
-    throw new RaftNodeError("proposalDropped", `the session of command ${name} has expired`);
+    throw new SessionExpired(name);
   }
 }
 

@@ -1,6 +1,8 @@
 // The signatures of commands and queries, which are the same on a replica and on a remote client.
 
 import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import { shown } from "../../util/shown.js";
 import type { CommandRejected } from "../command-rejected.js";
 import type { Rejection } from "./errors.js";
 import type { CommandTypes, Copied } from "./machine-types.js";
@@ -14,6 +16,20 @@ export interface CommandOptions extends StateCallOptions {
    * results) are retained for at least 24 hours. Reusing a key with a different input fails with `invalidArgument`.
    */
   readonly idempotencyKey?: string | undefined;
+}
+
+const COMMAND_OPTIONS: ReadonlySet<string> = new Set(["deadlineMs", "signal", "idempotencyKey"]);
+
+/** @throws RaftNodeError `invalidArgument` for an unknown option */
+export function requireCommandOptions(options: unknown): void {
+  if (typeof options !== "object" || options === null)
+    throw invalid(`the options of a command must be an object, but are ${shown(options)}`);
+  for (const name in options) {
+    if (!COMMAND_OPTIONS.has(name))
+      throw invalid(
+        `a command has no option ${shown(name)}: its options are deadlineMs, signal and idempotencyKey`,
+      );
+  }
 }
 
 type Arguments<Input, Options> = undefined extends Input

@@ -14,6 +14,9 @@ export class Rejection<Code extends string = string, Details = unknown> {
   ) {}
 }
 
+/** The `ErrorDetail.reason` by which a remote caller learns that a handler or a query has thrown. */
+export const HANDLER_FAILED = "handlerFailed";
+
 /** A handler threw an exception, and the state is unchanged. This is a bug in the handler; the nodes log its stack trace. */
 export class CommandFailed extends Error {
   override readonly name = "CommandFailed";

@@ -50,6 +50,7 @@ export interface GroupOptions<M extends StateMachine> {
 
 export const GROUP_OPTION_NAMES: readonly string[] = Object.keys({
   machine: true,
+  expose: true,
   stateMachine: true,
   stateDir: true,
   routes: true,
@@ -63,7 +64,7 @@ export const GROUP_OPTION_NAMES: readonly string[] = Object.keys({
   comparison: true,
   callBudget: true,
   forwarding: true,
-} satisfies Record<keyof GroupOptions<StateMachine> | "machine", true>);
+} satisfies Record<keyof GroupOptions<StateMachine> | "machine" | "expose", true>);
 
 /** Additional options for a process with a single group. */
 export interface SoleGroupOptions<M extends StateMachine> {

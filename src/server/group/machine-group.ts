@@ -15,12 +15,15 @@ import { LeaderError } from "../../raft/routing/errors.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import { memberIds } from "../../raft/runtime/membership/membership.js";
+import { DEFAULT_LIMITS } from "../../raft/runtime/options.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { shown } from "../../util/shown.js";
 import { systemClock } from "../../util/system-clock.js";
 import type { RaftGroup } from "../embedded-node.js";
 import { memberReport, type PeerReports } from "../process/peers/peer-reports.js";
+import { databaseRoutes } from "../services/exposed/database-service.js";
+import { checkExposure, type ExposeOptions } from "../services/exposed/exposure.js";
 import {
   type ClusterView,
   GROUP_OPTION_NAMES,
@@ -42,6 +45,8 @@ export interface MachineGroupOptions<M extends Machine = Machine>
   extends Omit<GroupOptions<TypedStateMachine<M["types"]>>, "stateMachine" | "routes" | "onOpen"> {
   /** The result of `defineDatabase`, `defineMachine` or `defineDurableMachine`. */
   readonly machine: M;
+  /** The commands, queries and tables that other programs may reach with `connectDatabase`. Default: none. */
+  readonly expose?: NoInfer<ExposeOptions<M>> | undefined;
   /** Your own Connect services, which are served on the node's listeners. */
   readonly routes?: ((replica: MachineGroup<M>) => (router: ConnectRouter) => void) | undefined;
   /** Called each time the group has been opened in this process, for example to register `whileLeader` tasks. */
@@ -74,17 +79,36 @@ export function resolveMachine<Options extends object>(
       void group.stateMachine.needsSnapshot.then(() => saveState(group));
     },
   };
-  return { ...plainOptions(options, GROUP_OPTION_NAMES), ...resolved };
+  const plain = plainOptions(options, GROUP_OPTION_NAMES);
+  return { ...plain, ...resolved, ...(plain.expose !== undefined && { routes: withExposedRoutes(plain) }) };
 }
 
-/** Moves the `machine` option of a host into the options of each of its groups. */
+/** @throws RaftNodeError `invalidArgument` */
+function withExposedRoutes(options: MachineGroupOptions): MachineGroupOptions["routes"] {
+  const exposure = checkExposure(options.expose, options.machine);
+  const maxInputBytes = options.nodeLimits?.maxProposalBytes ?? DEFAULT_LIMITS.maxProposalBytes;
+  return (replica) => {
+    const exposed = databaseRoutes({ replica, exposure, maxInputBytes, clock: systemClock });
+    const own = options.routes?.(replica);
+    return (router) => {
+      exposed(router);
+      own?.(router);
+    };
+  };
+}
+
+/** Moves the options `machine` and `expose` of a host into the options of each of its groups. */
 export function withGroupMachine(options: { readonly group?: unknown }): object {
   const { group = () => ({}) } = options;
   if (!hasMachine(options) || typeof group !== "function") return options;
+  // A mistake must fail the start, although the host may have no group yet.
+  if (options.expose !== undefined && options.machine instanceof Machine)
+    checkExposure(options.expose, options.machine);
   return {
     ...options,
     group: (...args: unknown[]): object => ({
       machine: options.machine,
+      expose: options.expose,
       ...plainOptions(group(...args), GROUP_OPTION_NAMES),
     }),
   };

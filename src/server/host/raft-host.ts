@@ -47,6 +47,8 @@ export interface RaftHostOptions<M extends StateMachine> extends HostOptions {
 export interface MachineHostOptions<M extends Machine> extends Omit<RaftHostOptions<StateMachine>, "group"> {
   /** The machine that groups run. Each group has its own state. */
   readonly machine: M;
+  /** What each group serves to other programs, unless `group` returns another list. Default: nothing. */
+  readonly expose?: MachineGroupOptions<M>["expose"];
   /** Returns further options of a group, such as `onOpen` and `routes`. It is called each time the group is opened. */
   readonly group?:
     | NoInfer<(groupId: GroupId, host: MachineHost<M>) => Partial<MachineGroupOptions<M>>>
@@ -57,6 +59,7 @@ export const RAFT_HOST_OPTION_NAMES: readonly string[] = [
   ...HOST_OPTION_NAMES,
   ...Object.keys({
     machine: true,
+    expose: true,
     group: true,
     electionTimeoutMs: true,
     balanceLeaders: true,

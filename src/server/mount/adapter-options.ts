@@ -10,6 +10,7 @@ import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.js"
 import { ServerReflection as AlphaReflection } from "../../gen/grpc/reflection/v1alpha/reflection_pb.js";
 import {
   AccessService,
+  DatabaseService,
   PlacementCenterService,
   RaftAdminService,
   RaftClientService,
@@ -46,6 +47,7 @@ export interface AdapterOptions {
 
 /** The built-in services that a group may have. */
 export const GROUP_SERVICES: readonly DescService[] = [
+  DatabaseService,
   PlacementCenterService,
   RaftAdminService,
   RaftClientService,

@@ -1,14 +1,18 @@
-// Tests `clusterTransport` and `allowedOrigins` in Chromium, from a page of another origin.
+// Tests `clusterTransport`, `connectDatabase` and `allowedOrigins` in Chromium, from a page of another origin.
 
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { build } from "esbuild";
+import type { Page } from "playwright-core";
 import { expect, onTestFinished, test } from "vitest";
+import { startShopNode } from "../../client/database/shop.js";
+import { addressesFor } from "../../server/services/nodes.js";
 import { startWordCluster } from "../../server/services/word-cluster.js";
 import { freePorts } from "../../support/ports.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
+import type { ShopPage } from "./support/shop-page.js";
 import type { TopicsPage } from "./support/topics-page.js";
 
 const open = useBrowser();
@@ -22,6 +26,33 @@ async function openPage() {
   return { origin, page: await open(origin) };
 }
 
+async function addBundle(page: Page, script: string): Promise<void> {
+  const entryPoints = [join(PROJECT_ROOT, "test/web/browser/support", script)];
+  const { outputFiles } = await build({ entryPoints, bundle: true, write: false, tsconfigRaw: {} });
+  await page.addScriptTag({ content: outputFiles[0]?.text ?? "" });
+}
+
+test.runIf(hasBrowser)(
+  "a page calls a database, and follows its feed through the loss of the leader",
+  async () => {
+    const { origin, page } = await openPage();
+    const members = await addressesFor(3);
+    const options = { allowedOrigins: [origin], http: "127.0.0.1:0" };
+    const replicas = await Promise.all(members.map((at) => startShopNode(at, members, options)));
+    await addBundle(page, "shop-page.ts");
+    const urls = replicas.map(({ httpAddress }) => `http://127.0.0.1:${httpAddress?.port}`);
+    const shop = await page.evaluateHandle<ShopPage>(`connectTo(${JSON.stringify(urls)})`);
+    const nextResult = () => shop.evaluate(async ({ feed }) => (await feed.next()).value.result);
+    await shop.evaluate(({ db }) => db.commands.note([new Date(5), 7n, Uint8Array.of(1, 255)]));
+    expect(await nextResult()).toEqual([new Date(5), 7n, Uint8Array.of(1, 255)]);
+    const [leader, survivor] = replicas.toSorted((a, b) => Number(b.node.isLeader) - Number(a.node.isLeader));
+    await leader?.close();
+    await survivor?.commands.add({ item: "tea", count: 1 });
+    await shop.evaluate(({ db }) => db.commands.add({ item: "tea", count: 2 }));
+    expect([await nextResult(), await nextResult()]).toEqual([1, 3]);
+  },
+);
+
 test.runIf(hasBrowser).each(["cut", "freeze"] as const)(
   "a page's calls and stream move to another node (%s)",
   async (fault) => {
@@ -34,9 +65,7 @@ test.runIf(hasBrowser).each(["cut", "freeze"] as const)(
         if (cluster.runs.length === 2) cluster.nodes.find(({ id }) => id === node.id)?.link[fault]();
       },
     });
-    const entryPoints = [join(PROJECT_ROOT, "test/web/browser/support/topics-page.ts")];
-    const { outputFiles } = await build({ entryPoints, bundle: true, write: false, tsconfigRaw: {} });
-    await page.addScriptTag({ content: outputFiles[0]?.text ?? "" });
+    await addBundle(page, "topics-page.ts");
     const urls = cluster.endpoints.map((address) => `http://${address}`);
     const topics = await page.evaluateHandle<TopicsPage>(`connectTo(${JSON.stringify(urls)})`);
     const seen = await topics.evaluate(async ({ client, words, rejectionOf }) => {
@@ -56,6 +85,7 @@ test.runIf(hasBrowser).each(["cut", "freeze"] as const)(
 test.runIf(hasBrowser).each([
   ["an own service by default", () => [], "topics.Topics/Create"],
   ["an own service that allows another origin", () => ["http://127.0.0.1"], "topics.Topics/Create"],
+  ["the service for operators", (origin: string) => [origin], "raftnode.v1.TableService/ListTables"],
   ["a built-in service", (origin: string) => [origin], "raftnode.v1.RaftMetricsService/Metrics"],
 ])("a page cannot call %s", async (_, allowed, path) => {
   const { origin, page } = await openPage();

@@ -7,6 +7,7 @@ import { Auth, Cluster, KV, Lease, Maintenance, Watch } from "../../../gen/etcd/
 import { Health } from "../../../gen/grpc/health/v1/health_pb.js";
 import {
   AccessService,
+  DatabaseService,
   KvService,
   PlacementCenterService,
   RaftAdminService,
@@ -22,7 +23,7 @@ export const ACCESS_ROLES = ["client", "metrics", "admin", "peer"] as const;
 
 /**
  * A role that a token grants.
- * - `client`: reads and writes the store.
+ * - `client`: reads and writes the store, and calls what a database exposes.
  * - `metrics`: reads the metrics and status of nodes, and changes nothing.
  * - `admin`: does everything that clients and operators may do.
  * - `peer`: acts as a node of the cluster.
@@ -46,6 +47,7 @@ const BY_SERVICE: ServiceRoles = {
   [Lock.typeName]: STORE_ROLES,
   [Election.typeName]: STORE_ROLES,
   [RaftClientService.typeName]: ["client", "admin"],
+  [DatabaseService.typeName]: ["client", "admin"],
   // Nodes query each other before they change the membership.
   [RaftMetricsService.typeName]: ["metrics", "admin", "peer"],
   [RaftAdminService.typeName]: ["admin"],

@@ -4,6 +4,7 @@
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import type { ConnectError } from "@connectrpc/connect";
+import { DatabaseService } from "../../../gen/service_pb.js";
 import { NO_LEADER, reasonOf, toConnectError } from "../../../protocol/connect-errors.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
@@ -325,6 +326,8 @@ function missingRole(identity: Identity, resource: Resource): ServiceError | und
 
 /** Whether the caller was accepted only as a client of the store. */
 function isLimitedToKeys(resource: Resource, { roles }: Identity): boolean {
+  // A read-only token runs no command, whichever other roles `serviceRoles` admits.
+  if (resource.service === DatabaseService.typeName) return !roles.includes("admin");
   if (isOpenToAll(resource.roles)) return false;
   return !roles.some((role) => role !== "client" && resource.roles.includes(role));
 }

@@ -1,6 +1,8 @@
 // Checks tokens that are read-only or limited to some keys. The store reports which keys a request uses.
 
 import type { DescMethod, Message } from "@bufbuild/protobuf";
+import { DatabaseService } from "../../../gen/service_pb.js";
+import { hasSideEffects } from "../../../protocol/retry-safety.js";
 import type { TokenEntry } from "./access-tokens.js";
 
 /** A set of keys that a request reads or writes. */
@@ -36,8 +38,14 @@ export function tokenLimits(entry: TokenEntry, keyUses: KeyUses | undefined): Ca
     get text() {
       return JSON.stringify([prefixes, readOnly]);
     },
-    refusal: (method, request) => refusalOf(entry, keyUses?.(method, request)),
+    refusal: (method, request) => refusalOf(entry, databaseUses(entry, method) ?? keyUses?.(method, request)),
   };
+}
+
+/** A database has no keys that prefixes could select, but a token may be limited to reading it. */
+function databaseUses({ prefixes }: TokenEntry, method: DescMethod): readonly KeyUse[] | undefined {
+  if (method.parent !== DatabaseService || prefixes !== undefined) return undefined;
+  return [{ isWrite: hasSideEffects(method), isWithin: () => false }];
 }
 
 function refusalOf(

@@ -1,0 +1,47 @@
+// The deadline and the cancellation of a call, which all of its RPCs share.
+
+import type { CallOptions } from "@connectrpc/connect";
+import type { StateCallOptions } from "../../raft/routing/local-client.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import { delay } from "../../util/delay.js";
+import { checkedSignal } from "../../util/shared-signal.js";
+import { MAX_DELAY_MS, systemClock } from "../../util/system-clock.js";
+import { abortedWith } from "../abort.js";
+
+export class CallLimits {
+  readonly signal: AbortSignal | undefined;
+  readonly #deadlineMs: number;
+  readonly #startedMs = systemClock.nowMs();
+
+  /** @throws RaftNodeError `invalidArgument` */
+  constructor(options: StateCallOptions, defaultMs: number) {
+    const { deadlineMs = defaultMs } = options;
+    if (!(deadlineMs > 0)) throw invalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
+    this.#deadlineMs = Math.min(deadlineMs, MAX_DELAY_MS);
+    this.signal = checkedSignal(options.signal, invalid);
+  }
+
+  /** Returns the options of the next RPC. @throws RaftNodeError `aborted` or `deadlineExceeded` if there must be none */
+  next(): CallOptions {
+    const { signal } = this;
+    const outcome = "notApplied";
+    if (signal?.aborted === true)
+      throw new RaftNodeError("aborted", "the call was cancelled", { cause: signal.reason, outcome });
+    const timeoutMs = this.#remainingMs;
+    if (timeoutMs > 0) return { timeoutMs, ...(signal && { signal }) };
+    throw new RaftNodeError("deadlineExceeded", `no response within ${this.#deadlineMs} ms`, { outcome });
+  }
+
+  /** Resolves when the work has ended, or the call has. */
+  async waitFor(work: Promise<unknown>): Promise<void> {
+    const ending = abortedWith(this.signal);
+    const end = (): void => ending.abort();
+    work.then(end, end);
+    await delay(systemClock, this.#remainingMs, ending.signal);
+    end();
+  }
+
+  get #remainingMs(): number {
+    return Math.ceil(this.#deadlineMs - (systemClock.nowMs() - this.#startedMs));
+  }
+}

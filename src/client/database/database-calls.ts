@@ -1,0 +1,168 @@
+// Calls DatabaseService on a `clusterTransport`. The client numbers its commands, so the transport's retries take effect once.
+
+import { type CallOptions, type Client, createClient } from "@connectrpc/connect";
+import {
+  type DatabaseCommandRequest,
+  DatabaseService,
+  type DescribeDatabaseResponse,
+  ReadConsistency,
+} from "../../gen/service_pb.js";
+import { CommandRejected } from "../../protocol/command-rejected.js";
+import { type CommandOptions, requireCommandOptions } from "../../protocol/typed/calls.js";
+import { decodeValue } from "../../protocol/values/plain-data.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import { systemClock } from "../../util/system-clock.js";
+import { DEFAULT_DEADLINE_MS } from "../cluster/failover-transport.js";
+import type { ClusterTransport } from "../cluster/options.js";
+import { WriteIds } from "../write-ids.js";
+import { CallLimits } from "./call-limits.js";
+import { callerError, type FailedCall, mayRenumber, withKeyInDoubt } from "./remote-errors.js";
+
+export type Argument = DatabaseCommandRequest["argument"];
+
+/**
+ * The ledger refuses a command if it has forgotten a session since the index that the client knows. With a recent index, that
+ * needs a thousand other clients in this time.
+ */
+const MAX_INDEX_AGE_MS = 5_000;
+const MAX_UINT32 = 0xffff_ffff;
+
+export class DatabaseCalls {
+  readonly service: Client<typeof DatabaseService>;
+  #isClosed = false;
+  readonly #ids = new WriteIds();
+  /** When the client last learned a log index. */
+  #learnedMs = Number.NEGATIVE_INFINITY;
+  /** The requests for the positions of new feeds, which later calls must not overtake. */
+  readonly #positions = new Set<Promise<unknown>>();
+
+  constructor(
+    private readonly transport: ClusterTransport,
+    private readonly deadlineMs: number = DEFAULT_DEADLINE_MS,
+  ) {
+    this.service = createClient(DatabaseService, transport);
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.transport.close();
+  }
+
+  async command(name: string, argument: Argument, options: CommandOptions = {}): Promise<unknown> {
+    requireCommandOptions(options);
+    const { idempotencyKey } = options;
+    if (
+      idempotencyKey !== undefined &&
+      (typeof idempotencyKey !== "string" || !idempotencyKey.isWellFormed())
+    )
+      throw invalid("idempotencyKey must be a string of 1 to 255 bytes");
+    const limits = new CallLimits(options, this.deadlineMs);
+    const request = { name, argument, asText: true, ...(idempotencyKey !== undefined && { idempotencyKey }) };
+    try {
+      if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions));
+      for (;;) {
+        if (systemClock.nowMs() - this.#learnedMs > MAX_INDEX_AGE_MS)
+          await this.#describe(limits, ReadConsistency.LINEARIZABLE);
+        const response = await this.#numbered(request, limits);
+        if (response === undefined) continue;
+        if (response.rejectionText === "") return decodeValue(response.resultText);
+        const [code, message, details] = decodeValue(response.rejectionText) as [string, string, unknown];
+        throw new CommandRejected(name, code, message, details);
+      }
+    } catch (error) {
+      throw idempotencyKey === undefined ? error : withKeyInDoubt(error);
+    }
+  }
+
+  async query(name: string, argument: Argument, options: StateReadOptions = {}): Promise<unknown> {
+    const request = { name, argument, asText: true, ...levelOf(options) };
+    const limits = new CallLimits(options, this.deadlineMs);
+    if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions));
+    return decodeValue((await this.#read(limits, (call) => this.service.query(request, call))).resultText);
+  }
+
+  /** Returns what one of the nodes lists. It needs no leader. */
+  describe(options: StateCallOptions = {}): Promise<DescribeDatabaseResponse> {
+    return this.#describe(new CallLimits(options, this.deadlineMs), ReadConsistency.SERIALIZABLE);
+  }
+
+  /** Returns an index that is behind every acknowledged command, and before those that this client sends from now on. */
+  async position(signal: AbortSignal | undefined): Promise<LogIndex> {
+    const asked = this.#describe(new CallLimits({ signal }, this.deadlineMs), ReadConsistency.LINEARIZABLE);
+    this.#positions.add(asked);
+    try {
+      return (await asked).index;
+    } finally {
+      this.#positions.delete(asked);
+    }
+  }
+
+  /** Returns undefined if the command had no effect, and needs a new number. */
+  async #numbered(
+    request: Pick<DatabaseCommandRequest, "name" | "argument" | "asText" | "idempotencyKey">,
+    limits: CallLimits,
+  ): Promise<{ readonly resultText: string; readonly rejectionText: string } | undefined> {
+    const call = this.#next(limits);
+    const id = this.#ids.begin();
+    try {
+      const response = await this.service.command({ ...request, id }, call);
+      this.#ids.learnWriteRevision(id, response.knownIndex);
+      this.#learnedMs = systemClock.nowMs();
+      return response;
+    } catch (error) {
+      if (!mayRenumber(error)) throw callerError(error, this.#stateOf(limits, request.name));
+      this.#learnedMs = Number.NEGATIVE_INFINITY;
+      return undefined;
+    } finally {
+      this.#ids.end(id);
+    }
+  }
+
+  async #describe(limits: CallLimits, consistency: ReadConsistency): Promise<DescribeDatabaseResponse> {
+    const response = await this.#read(limits, (call) => this.service.describe({ consistency }, call));
+    this.#ids.learnRevision(response.index);
+    this.#learnedMs = systemClock.nowMs();
+    return response;
+  }
+
+  async #read<T>(limits: CallLimits, send: (call: CallOptions) => Promise<T>): Promise<T> {
+    const call = this.#next(limits);
+    try {
+      return await send(call);
+    } catch (error) {
+      throw callerError(error, this.#stateOf(limits));
+    }
+  }
+
+  #next(limits: CallLimits): CallOptions {
+    if (!this.#isClosed) return limits.next();
+    throw new RaftNodeError("nodeStopped", "the client was closed", { outcome: "notApplied" });
+  }
+
+  #stateOf({ signal }: CallLimits, command?: string): FailedCall {
+    return { command, signal, isClosed: this.#isClosed };
+  }
+}
+
+function levelOf({ consistency = "linearizable", maxStalenessMs }: StateReadOptions): {
+  readonly consistency: ReadConsistency;
+  readonly maxStalenessMs?: number;
+} {
+  if (consistency === "linearizable") return { consistency: ReadConsistency.LINEARIZABLE };
+  if (consistency === "leaderLease") return { consistency: ReadConsistency.LEADER_LEASE };
+  if (consistency !== "serializable")
+    throw invalid(`consistency must be one of linearizable, leaderLease, serializable, got ${consistency}`);
+  if (maxStalenessMs === undefined) return { consistency: ReadConsistency.SERIALIZABLE };
+  // On the wire, 0 means any age.
+  if (!(maxStalenessMs >= 1)) return { consistency: ReadConsistency.LINEARIZABLE };
+  return {
+    consistency: ReadConsistency.SERIALIZABLE,
+    maxStalenessMs: Math.min(Math.floor(maxStalenessMs), MAX_UINT32),
+  };
+}

@@ -1,0 +1,98 @@
+// The typed API of a database for a program that is no member. It has only the machine's type, so any name yields a function.
+
+import { CommandRejected } from "../../protocol/command-rejected.js";
+import type { CommandFunction, CommandOptions, QueryFunction } from "../../protocol/typed/calls.js";
+import type { Change, ChangesOptions } from "../../protocol/typed/changes.js";
+import type { TypedMachine } from "../../protocol/typed/machine-types.js";
+import { toJsonText } from "../../protocol/values/json-text.js";
+import { withOwnDefaults } from "../../protocol/values/message-defaults.js";
+import { copyValue } from "../../protocol/values/plain-data.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import type { StateReadOptions } from "../../raft/routing/local-client.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { messageOf } from "../../util/thrown.js";
+import type { ClusterTransport, ClusterTransportOptions } from "../cluster/options.js";
+import { type Argument, DatabaseCalls } from "./database-calls.js";
+import { remoteFeed } from "./remote-feed.js";
+
+/** A client of a database. Write its type as `RemoteDatabase<typeof machine>`. */
+export interface RemoteDatabase<M extends TypedMachine = TypedMachine> {
+  /** One function for each command, as on a replica. The nodes must list it in `expose.commands`. */
+  readonly commands: {
+    readonly [Name in keyof M["types"]["commands"]]: CommandFunction<M["types"]["commands"][Name]>;
+  };
+  /** One function for each query, as on a replica. The nodes must list it in `expose.queries`. */
+  readonly queries: {
+    readonly [Name in keyof M["types"]["queries"]]: QueryFunction<M["types"]["queries"][Name]>;
+  };
+  /**
+   * Iterates over the changes of the tables in `expose.changes`, and continues on another node when its own fails. Without `after`,
+   * it begins before every call that this client makes later.
+   * @throws ChangesCompacted during iteration, if the next changes are no longer retained
+   * @throws RaftNodeError `nodeStopped` during iteration, when the client is closed
+   */
+  changes(options?: ChangesOptions): AsyncIterableIterator<RemoteChange<M>>;
+  /** Cancels the calls in flight and closes the connections. An idle client does not keep the process alive. */
+  close(): void;
+}
+
+/** A change with the rows of exposed tables. It has no command if that is not exposed, or if a backfill or an operator wrote them. */
+export type RemoteChange<M extends TypedMachine = TypedMachine> = (
+  | Extract<Change<M>, { readonly command: PropertyKey }>
+  | { readonly index: LogIndex; readonly now: number; readonly command: undefined }
+) & { readonly rows: M["types"] extends { readonly rows: infer Rows } ? NonNullable<Rows> : unknown };
+
+export function remoteDatabase<M extends TypedMachine>(
+  transport: ClusterTransport,
+  options: ClusterTransportOptions,
+): RemoteDatabase<M>;
+export function remoteDatabase(transport: ClusterTransport, options: ClusterTransportOptions): object {
+  const calls = new DatabaseCalls(transport, options.deadlineMs);
+  return {
+    commands: byName((name) =>
+      Object.assign(
+        async (input: unknown, limits?: CommandOptions) =>
+          calls.command(name, argumentOf(`command ${name}`, input), limits),
+        { isRejection: (error: unknown) => error instanceof CommandRejected && error.command === name },
+      ),
+    ),
+    queries: byName(
+      (name) => async (input: unknown, limits?: StateReadOptions) =>
+        calls.query(name, argumentOf(`query ${name}`, input), limits),
+    ),
+    changes: (limits: ChangesOptions = {}) => remoteFeed(calls, limits),
+    close: () => calls.close(),
+  };
+}
+
+/** `await` and `JSON.stringify` look for these methods on every object, which must not send a command. */
+const HOOKS: ReadonlySet<string> = new Set(["then", "toJSON"]);
+
+function byName(create: (name: string) => unknown): object {
+  return new Proxy(
+    {},
+    {
+      get: (target, name) =>
+        typeof name === "symbol" || name in target || HOOKS.has(name)
+          ? Reflect.get(target, name)
+          : create(name),
+    },
+  );
+}
+
+function argumentOf(subject: string, input: unknown): Argument {
+  if (input === undefined) return { case: undefined };
+  /** The unset fields of a protobuf message must stay unset, so it loses the prototype that has their defaults. */
+  const messages = new Map<object, object>();
+  const ownFields = (object: object): object => {
+    if (!messages.has(object) && withOwnDefaults(object) !== object) messages.set(object, { ...object });
+    return messages.get(object) ?? object;
+  };
+  try {
+    return { case: "inputText", value: toJsonText(copyValue(input, ownFields)) };
+  } catch (cause) {
+    throw new RaftNodeError("invalidArgument", `invalid input for ${subject}: ${messageOf(cause)}`, {
+      cause,
+    });
+  }
+}

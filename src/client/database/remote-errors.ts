@@ -1,0 +1,99 @@
+// Turns the errors of DatabaseService into those that a replica throws.
+
+import { Code, ConnectError } from "@connectrpc/connect";
+import { type DatabaseErrorDetail, DatabaseErrorDetailSchema } from "../../gen/service_pb.js";
+import { errorDetail, statedOutcome } from "../../protocol/connect-errors.js";
+import { ChangesCompacted, CommandFailed, HANDLER_FAILED } from "../../protocol/typed/errors.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { codeOf } from "../../raft/routing/errors.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
+import { parseJson } from "../../util/json.js";
+
+export interface FailedCall {
+  /** Undefined for a call that only reads. */
+  readonly command?: string | undefined;
+  readonly signal?: AbortSignal | undefined;
+  readonly isClosed: boolean;
+}
+
+/** The reasons that a replica cannot have. No `RaftNodeError` describes them, and no retry helps. */
+const REFUSALS: ReadonlyMap<string, Code> = new Map([
+  ["unauthenticated", Code.Unauthenticated],
+  ["permissionDenied", Code.PermissionDenied],
+  ["unimplemented", Code.Unimplemented],
+  ["unknownGroup", Code.NotFound],
+  [HANDLER_FAILED, Code.Internal],
+]);
+
+/** The reasons of errors that have no ErrorDetail, such as those of a listener. */
+const REASON_OF_CODE: ReadonlyMap<Code, string> = new Map([
+  [Code.Unauthenticated, "unauthenticated"],
+  [Code.PermissionDenied, "permissionDenied"],
+  [Code.Unimplemented, "unimplemented"],
+  [Code.InvalidArgument, "invalidArgument"],
+  [Code.ResourceExhausted, "tooLarge"],
+  [Code.DeadlineExceeded, "deadlineExceeded"],
+]);
+
+const NOT_EXPOSED =
+  "a node serves only what its option expose lists, and raft-node 0.4.0 and older have no such option";
+
+/** Whether the session of a command has expired, and no attempt can have been applied. */
+export function mayRenumber(error: unknown): boolean {
+  const detail = errorDetail(error);
+  return detail?.reason === "sessionExpired" && statedOutcome(detail) === "notApplied";
+}
+
+export function callerError(thrown: unknown, { command, signal, isClosed }: FailedCall): Error {
+  const error = ConnectError.from(thrown);
+  const detail = errorDetail(error);
+  const reason = detail?.reason ?? REASON_OF_CODE.get(error.code) ?? "connectionLost";
+  if (reason === HANDLER_FAILED && command !== undefined)
+    return new CommandFailed(command, "the log of the leader has the reason");
+  const refusal = REFUSALS.get(reason);
+  const stated = (detail && statedOutcome(detail)) ?? (refusal === undefined ? "unknown" : "notApplied");
+  const outcome = command === undefined ? "notApplied" : stated;
+  if (signal?.aborted === true)
+    return new RaftNodeError("aborted", "the call was cancelled", { cause: signal.reason, outcome });
+  if (isClosed) return new RaftNodeError("nodeStopped", "the client was closed", { cause: error, outcome });
+  const message = reason === "unimplemented" ? `${error.rawMessage}; ${NOT_EXPOSED}` : error.rawMessage;
+  if (refusal !== undefined && outcome === "notApplied")
+    return Object.assign(new ConnectError(message, refusal, error.metadata), { details: error.details });
+  const issuesJson = databaseDetail(error)?.issuesJson;
+  return new RaftNodeError(replicaCode(reason, outcome === "notApplied"), message, {
+    cause: issuesJson ? parseJson(issuesJson) : error,
+    leaderHint: (reason === "notLeader" && detail?.leaderId) || undefined,
+    outcome,
+  });
+}
+
+/** @param after the position from which the feed could not continue */
+export function feedError(error: unknown, after: LogIndex, isClosed: boolean): Error {
+  if (!(error instanceof ConnectError) || errorDetail(error)?.reason !== "compacted")
+    return callerError(error, { isClosed });
+  const compactedIndex = databaseDetail(error)?.compactedIndex ?? after;
+  return Object.assign(new ChangesCompacted(after, compactedIndex), { message: error.rawMessage });
+}
+
+/** An earlier call with the same idempotency key may have been applied. Only a node's verdict on the input includes that. */
+export function withKeyInDoubt(error: unknown): unknown {
+  if (!(error instanceof RaftNodeError) || error.outcome !== "notApplied" || error.code === "invalidArgument")
+    return error;
+  const { code, message, cause, leaderHint } = error;
+  return new RaftNodeError(code, message, { cause, leaderHint, outcome: "unknown", mayBeApplied: false });
+}
+
+/** A cluster that cannot be reached has the same code as one without a majority. */
+function replicaCode(reason: string, isHarmless: boolean): RaftNodeErrorCode {
+  if (REFUSALS.has(reason)) return "outcomeUnknown";
+  const code = codeOf(reason);
+  if (isHarmless) return code === "outcomeUnknown" ? "noLeader" : code;
+  return code === "noLeader" ? "outcomeUnknown" : code;
+}
+
+/** The transport replaces the details of an error that has followed other attempts, and keeps that error as the cause. */
+function databaseDetail(error: unknown): DatabaseErrorDetail | undefined {
+  if (!(error instanceof ConnectError)) return undefined;
+  return error.findDetails(DatabaseErrorDetailSchema)[0] ?? databaseDetail(error.cause);
+}

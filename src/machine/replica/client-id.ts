@@ -1,0 +1,17 @@
+// Lets a remote client number its commands itself, so that its retries on other nodes carry the same ID.
+
+import type { CommandOptions } from "../../protocol/typed/calls.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { WriteId } from "../ledger/sessions.js";
+
+/** The property is a symbol, because it is no option for applications. */
+export const CLIENT_ID = Symbol("client ID");
+
+export type OptionsWithId = CommandOptions & { readonly [CLIENT_ID]?: WriteId | undefined };
+
+/** The ledger no longer shows whether a command with this ID was applied. Whoever has chosen the ID may choose another. */
+export class SessionExpired extends RaftNodeError {
+  constructor(command: string) {
+    super("proposalDropped", `the session of command ${command} has expired`);
+  }
+}

@@ -1,0 +1,180 @@
+// DatabaseService serves the commands, queries and changes that the option `expose` lists. It calls the replica as the application
+// does, so a remote call has the same guarantees.
+
+import { hash } from "node:crypto";
+import type { MessageInitShape } from "@bufbuild/protobuf";
+import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
+import {
+  type DatabaseCommandRequest,
+  type DatabaseCommandResponseSchema,
+  type DatabaseQueryRequest,
+  type DatabaseQueryResponseSchema,
+  DatabaseService,
+  ReadConsistency,
+  type WriteId,
+} from "../../../gen/service_pb.js";
+import { MAX_RESULT_LENGTH } from "../../../machine/handlers/budget.js";
+import { SESSION_ID_BYTES } from "../../../machine/ledger/entry-format.js";
+import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/replica/client-id.js";
+import { CommandRejected } from "../../../protocol/command-rejected.js";
+import { IDEMPOTENCY_KEY_HEADER } from "../../../protocol/retry-safety.js";
+import { CommandFailed } from "../../../protocol/typed/errors.js";
+import { encodeValue } from "../../../protocol/values/plain-data.js";
+import type { LogIndex } from "../../../raft/core/types.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import type { StateCallOptions, StateReadOptions } from "../../../raft/routing/local-client.js";
+import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { Clock, Logger } from "../../../raft/runtime/ports.js";
+import type { LeaderCalls } from "../leader/leader-calls.js";
+import { StreamLimit } from "../stream-limit.js";
+import { exposedChanges, type FeedSource } from "./exposed-feed.js";
+import type { Exposure } from "./exposure.js";
+import { queryArgument, remoteInput } from "./remote-input.js";
+import { handlerFailed, notExposed, sessionExpired, toValue, withIssues } from "./remote-output.js";
+
+/** The part of a group that this service uses. */
+export interface ExposedReplica extends FeedSource {
+  readonly commands: object;
+  readonly queries: object;
+  readonly node: { readonly commit: LogIndex };
+  readonly calls: Pick<LeaderCalls, "read" | "stream" | "requireMember">;
+  readonly logger: Logger;
+}
+
+export interface DatabaseRoutesOptions {
+  readonly replica: ExposedReplica;
+  readonly exposure: Exposure;
+  /** The largest input, which is that of a log entry. */
+  readonly maxInputBytes: number;
+  readonly clock: Clock;
+}
+
+/** Each feed decodes and encodes every change for itself. */
+const MAX_FEEDS = 1_000;
+/** The replica gives up this much earlier than the caller, who then learns the reason and the outcome. */
+const MAX_MARGIN_MS = 100;
+
+export function databaseRoutes(options: DatabaseRoutesOptions): (router: ConnectRouter) => void {
+  const { replica, exposure, clock } = options;
+  const { calls } = replica;
+  const feeds = new StreamLimit(
+    MAX_FEEDS,
+    () => new RaftNodeError("inboxFull", `this replica already serves ${MAX_FEEDS} feeds: use another node`),
+  );
+  return (router) =>
+    router.service(DatabaseService, {
+      command: (request, context) => runCommand(options, request, context),
+      query: (request, context) => runQuery(options, request, context),
+      changes: (request, context) =>
+        calls.stream(context, (signal) => {
+          calls.requireMember();
+          return feeds.run(exposedChanges(replica, exposure, request, { clock, signal }));
+        }),
+      describe: (request, context) =>
+        calls.read(context, request, () => ({
+          commands: [...exposure.commands.keys()],
+          queries: [...exposure.queries.keys()],
+          tables: [...exposure.tables],
+          index: replica.stateMachine.appliedIndex,
+        })),
+    });
+}
+
+async function runCommand(
+  { replica, exposure, maxInputBytes }: DatabaseRoutesOptions,
+  { name, argument, asText, id, idempotencyKey: ownKey }: DatabaseCommandRequest,
+  context: HandlerContext,
+): Promise<MessageInitShape<typeof DatabaseCommandResponseSchema>> {
+  const command = exposure.commands.get(name);
+  if (command === undefined) throw notExposed("command", name);
+  const subject = `command ${name}`;
+  const input = remoteInput(argument, { subject, message: command.message, maxLength: maxInputBytes });
+  // `clusterTransport` adds a random header to every call. Storing those would displace the application's own keys.
+  const headerKey = id === undefined ? context.requestHeader.get(IDEMPOTENCY_KEY_HEADER) : undefined;
+  const options: OptionsWithId = {
+    ...limitsOf(context),
+    idempotencyKey: ownKey ?? headerKey ?? undefined,
+    [CLIENT_ID]: id && clientIdOf(id),
+  };
+  try {
+    const result = await call(replica.commands, name, input, options);
+    const knownIndex = replica.node.commit;
+    if (asText) return { resultText: encodeValue(result), knownIndex };
+    const value = toValue(result, (problem) => new ServiceError("answerLost", problem));
+    return { ...(value && { result: value }), knownIndex };
+  } catch (error) {
+    if (error instanceof CommandRejected && asText) {
+      const rejectionText = encodeValue([error.code, error.message, error.details]);
+      return { rejectionText, knownIndex: replica.node.commit };
+    }
+    if (error instanceof CommandFailed) throw handlerFailed(subject);
+    if (error instanceof SessionExpired) throw sessionExpired(error);
+    throw error instanceof RaftNodeError ? withIssues(error, "write") : error;
+  }
+}
+
+async function runQuery(
+  { replica, exposure, maxInputBytes }: DatabaseRoutesOptions,
+  request: DatabaseQueryRequest,
+  context: HandlerContext,
+): Promise<MessageInitShape<typeof DatabaseQueryResponseSchema>> {
+  const { name, argument, asText } = request;
+  if (!exposure.queries.has(name)) throw notExposed("query", name);
+  const query = exposure.queries.get(name);
+  const subject = `query ${name}`;
+  const input = remoteInput(argument, { subject, message: query?.message, maxLength: maxInputBytes });
+  try {
+    const parsed = await queryArgument(name, query, input);
+    const result = await call(replica.queries, name, parsed, { ...limitsOf(context), ...levelOf(request) });
+    const resultText = encodeValue(result);
+    const refuse = (problem: string): Error => new RaftNodeError("tooLarge", problem);
+    if (resultText.length > MAX_RESULT_LENGTH)
+      throw refuse(`the result of ${subject} is too large: read it in pages`);
+    if (asText) return { resultText };
+    const value = toValue(result, refuse);
+    return { ...(value && { result: value }) };
+  } catch (error) {
+    if (error instanceof RaftNodeError) throw withIssues(error, "read");
+    replica.logger.error({ query: name, error }, "a query of a remote caller threw");
+    throw handlerFailed(subject);
+  }
+}
+
+/** The name must be listed. */
+function call(
+  functions: object,
+  name: string,
+  input: unknown,
+  options: OptionsWithId | StateReadOptions,
+): Promise<unknown> {
+  return Reflect.get(functions, name)(input, options);
+}
+
+/** Every replica applies these numbers, so they must be those of a real session. */
+function clientIdOf({
+  clientId,
+  sequence,
+  finishedBelow,
+  knownRevision,
+}: WriteId): OptionsWithId[typeof CLIENT_ID] {
+  if (clientId.length !== SESSION_ID_BYTES || sequence === 0n || finishedBelow > sequence)
+    throw invalid(
+      `id needs a client_id of ${SESSION_ID_BYTES} bytes, a sequence from 1 on, and a finished_below that does not exceed it`,
+    );
+  // The hash keeps a caller out of the sessions of nodes, which hold the results of unlisted commands.
+  const session = hash("sha256", clientId, "buffer").toString("latin1", 0, SESSION_ID_BYTES);
+  return { session, sequence, finishedBelow, knownRevision };
+}
+
+function limitsOf(context: HandlerContext): StateCallOptions {
+  const timeoutMs = context.timeoutMs();
+  const deadlineMs =
+    timeoutMs === undefined ? undefined : Math.max(1, timeoutMs - Math.min(MAX_MARGIN_MS, timeoutMs / 10));
+  return { signal: context.signal, deadlineMs };
+}
+
+function levelOf({ consistency, maxStalenessMs }: DatabaseQueryRequest): StateReadOptions {
+  if (consistency === ReadConsistency.LEADER_LEASE) return { consistency: "leaderLease" };
+  if (consistency !== ReadConsistency.SERIALIZABLE) return {};
+  return { consistency: "serializable", maxStalenessMs: maxStalenessMs || undefined };
+}

@@ -1,0 +1,106 @@
+// The change feed as remote callers see it: only the rows of listed tables, and only the inputs and results of listed commands.
+
+import type { MessageInitShape } from "@bufbuild/protobuf";
+import { Code, ConnectError } from "@connectrpc/connect";
+import type { DatabaseChangesRequest, DatabaseChangesResponseSchema } from "../../../gen/service_pb.js";
+import type { Row } from "../../../machine/database/changes.js";
+import type { ChangesOptions } from "../../../protocol/typed/changes.js";
+import { ChangesCompacted } from "../../../protocol/typed/errors.js";
+import { encodeValue } from "../../../protocol/values/plain-data.js";
+import type { LogIndex } from "../../../raft/core/types.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { Clock } from "../../../raft/runtime/ports.js";
+import { endsWithin } from "../../../util/delay.js";
+import type { Exposure } from "./exposure.js";
+import { compacted, notExposed, toValue } from "./remote-output.js";
+
+type Response = MessageInitShape<typeof DatabaseChangesResponseSchema>;
+
+/** A change of any release. */
+interface AnyChange {
+  readonly index: LogIndex;
+  readonly now: number;
+  readonly command: string | number | undefined;
+  readonly input?: unknown;
+  readonly result?: unknown;
+  readonly rows?: readonly Row[] | undefined;
+}
+
+type VisibleChange = Pick<AnyChange, "command" | "input" | "result"> & { readonly rows: readonly Row[] };
+
+export interface FeedSource {
+  readonly stateMachine: { readonly appliedIndex: LogIndex };
+  changes(options: ChangesOptions): AsyncIterableIterator<AnyChange>;
+}
+
+/** A reader learns the position behind hidden changes this soon. Otherwise its own could leave the history while it is up to date. */
+const PROGRESS_MS = 100;
+
+/** It takes the next change only when the last one has been sent, so a slow reader holds one change, and delays no command. */
+export async function* exposedChanges(
+  source: FeedSource,
+  exposure: Exposure,
+  request: DatabaseChangesRequest,
+  { clock, signal }: { readonly clock: Clock; readonly signal: AbortSignal },
+): AsyncGenerator<Response> {
+  const tables = selectedTables(exposure, request.tables);
+  const { after: index = source.stateMachine.appliedIndex, until, asText } = request;
+  const now = request.after === undefined ? undefined : request.afterNow;
+  const feed = source.changes({ after: now === undefined ? index : { index, now }, until, signal });
+  try {
+    yield { index, ...(now !== undefined && { now }), tables: [...tables] };
+    let hidden: { readonly position: Response; readonly dueMs: number } | undefined;
+    for (;;) {
+      if (hidden !== undefined && clock.nowMs() >= hidden.dueMs) {
+        yield hidden.position;
+        hidden = undefined;
+      }
+      const next = feed.next();
+      if (hidden !== undefined && !(await endsWithin(clock, hidden.dueMs - clock.nowMs(), next))) {
+        yield hidden.position;
+        hidden = undefined;
+      }
+      const { done, value: change } = await next;
+      if (done === true) return;
+      const position = { index: change.index, now: change.now };
+      const visible = visiblePart(change, exposure.commands, tables);
+      hidden = visible ? undefined : { position, dueMs: hidden?.dueMs ?? clock.nowMs() + PROGRESS_MS };
+      if (visible !== undefined) yield { ...position, ...encoded(visible, asText) };
+    }
+  } catch (error) {
+    throw error instanceof ChangesCompacted ? compacted(error) : error;
+  } finally {
+    await feed.return?.();
+  }
+}
+
+function selectedTables({ tables }: Exposure, requested: readonly string[]): ReadonlySet<string> {
+  const unlisted = requested.find((table) => !tables.has(table));
+  if (unlisted !== undefined) throw notExposed("table", unlisted);
+  if (tables.size === 0)
+    throw new ConnectError("this node exposes the changes of no table", Code.Unimplemented);
+  return requested.length === 0 ? tables : new Set(requested);
+}
+
+/** It copies the fields one by one, so that any other field of a change stays private. */
+function visiblePart(
+  { command, input, result, rows: written = [] }: AnyChange,
+  commands: Exposure["commands"],
+  tables: ReadonlySet<string>,
+): VisibleChange | undefined {
+  const rows = written.filter(({ table }) => tables.has(table));
+  if (rows.length === 0) return undefined;
+  const isListed = typeof command === "string" && commands.has(command);
+  return isListed ? { command, input, result, rows } : { command: undefined, rows };
+}
+
+function encoded(change: VisibleChange, asText: boolean): Response {
+  if (asText) return { changeText: encodeValue(change) };
+  const json = definedFields({ ...change, rows: change.rows.map(definedFields) });
+  const value = toValue(json, (problem) => new RaftNodeError("tooLarge", problem));
+  return { ...(value && { change: value }) };
+}
+
+function definedFields(object: object): object {
+  return Object.fromEntries(Object.entries(object).filter(([, value]) => value !== undefined));
+}

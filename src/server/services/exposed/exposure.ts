@@ -1,0 +1,113 @@
+// The option `expose`: the commands, queries and tables that a node serves to other programs.
+
+import type { DescMessage } from "@bufbuild/protobuf";
+import {
+  type InputCodec,
+  type InputSchema,
+  inputCodec,
+  isInputSchema,
+} from "../../../machine/input/input.js";
+import type { StandardSchema } from "../../../machine/input/standard-schema.js";
+import type { Machine } from "../../../machine/machine.js";
+import { isObject } from "../../../protocol/values/object-kinds.js";
+import { plainOptions } from "../../../raft/core/plain-options.js";
+import { invalid } from "../../../raft/runtime/errors.js";
+import { shown } from "../../../util/shown.js";
+
+/** What a node serves to `connectDatabase`, `raft-node call` and other clients of `DatabaseService`. The rest stays private. */
+export interface ExposeOptions<M extends Machine = Machine> {
+  /** The names of the commands. Default: none. */
+  readonly commands?: readonly (keyof M["types"]["commands"])[] | undefined;
+  /** The queries by name, each with the schema of its argument, as in `{ seat: { input: z.number() }, count: {} }`. Default: none. */
+  readonly queries?:
+    | { readonly [Name in keyof M["types"]["queries"]]?: ExposedQuery<M["types"]["queries"][Name]> }
+    | undefined;
+  /** The tables of a database whose rows the change feed shows. Default: none. */
+  readonly changes?: readonly TableName<M["types"]>[] | undefined;
+}
+
+type TableName<Types> = Types extends { readonly rows: readonly { readonly table: infer Name }[] | undefined }
+  ? Name
+  : string;
+
+type ExposedQuery<Query> = Query extends (state: never, ...input: infer Input) => unknown
+  ? undefined extends Input[0]
+    ? { readonly input?: SchemaOf<Input[0]> | undefined }
+    : { readonly input: SchemaOf<Input[0]> }
+  : never;
+
+/** A parameter without a type is inferred as `never`. */
+type SchemaOf<Value> = [Value] extends [never] ? InputSchema : DescMessage | StandardSchema<unknown, Value>;
+
+/** How a query's argument is validated. */
+export interface QuerySchema {
+  readonly schema: InputCodec;
+  readonly message: DescMessage | undefined;
+}
+
+/** A checked `expose`. Callers choose the names, so they are looked up only in maps and sets. */
+export interface Exposure {
+  readonly commands: ReadonlyMap<string, { readonly message?: DescMessage | undefined }>;
+  /** A query without a schema takes no argument. */
+  readonly queries: ReadonlyMap<string, QuerySchema | undefined>;
+  readonly tables: ReadonlySet<string>;
+}
+
+/** @throws RaftNodeError `invalidArgument` */
+export function checkExposure(expose: unknown, machine: Machine): Exposure {
+  const example = '{ commands: ["book"], queries: { seats: {} }, changes: ["seats"] }';
+  const options = optionsOf(expose, "expose", ["commands", "queries", "changes"], example);
+  const { commands = [], queries = {}, changes = [] } = options;
+  const tables = machine.isDatabase ? (machine.storage.tables ?? []) : [];
+  const commandNames = namesOf(
+    commands,
+    "expose.commands",
+    "command of the machine",
+    machine.commands.keys(),
+  );
+  if (!isObject(queries) || Array.isArray(queries))
+    throw invalid(
+      `expose.queries must give each query's schema, as in { seat: { input: z.number() }, count: {} }, but is ${shown(queries)}`,
+    );
+  namesOf(Object.keys(queries), "expose.queries", "query of the machine", machine.queries.keys());
+  return {
+    commands: new Map([...machine.commands].filter(([name]) => commandNames.has(name))),
+    queries: new Map(Object.entries(queries).map(([name, query]) => [name, querySchema(name, query)])),
+    tables: namesOf(changes, "expose.changes", "table of a database", tables),
+  };
+}
+
+function querySchema(name: string, query: unknown): QuerySchema | undefined {
+  const path = `expose.queries.${name}`;
+  const example = "{ input: z.number() }, or {} for a query without an argument";
+  if (isInputSchema(query)) throw invalid(`${path} is a schema: write { input: SCHEMA }`);
+  const { input } = optionsOf(query, path, ["input"], example);
+  if (input === undefined) return undefined;
+  if (!isInputSchema(input))
+    throw invalid(`${path}.input must be a protobuf message schema or a Standard Schema, such as z.number()`);
+  return { schema: inputCodec(name, input), message: "~standard" in input ? undefined : input };
+}
+
+function optionsOf(
+  value: unknown,
+  path: string,
+  names: readonly string[],
+  example: string,
+): Readonly<Record<string, unknown>> {
+  if (!isObject(value) || Array.isArray(value))
+    throw invalid(`${path} must be an object such as ${example}, but is ${shown(value)}`);
+  const options = { ...plainOptions(value, names) };
+  const unknown = Object.keys(options).find((name) => !names.includes(name));
+  if (unknown !== undefined) throw invalid(`${path}.${unknown} is not an option: use ${names.join(", ")}`);
+  return options;
+}
+
+function namesOf(value: unknown, path: string, kind: string, declared: Iterable<string>): Set<string> {
+  if (!Array.isArray(value)) throw invalid(`${path} must be a list of names, but is ${shown(value)}`);
+  const known = [...declared];
+  for (const name of value) {
+    if (!known.includes(name))
+      throw invalid(`${path} has ${shown(name)}, which is no ${kind}: the choices are ${shown(known)}`);
+  }
+  return new Set(value);
+}

@@ -1,0 +1,81 @@
+// Turns the input of a remote call into plain data. It comes from outside, so the cost of validating it is bounded first.
+
+import { type DescMessage, fromJson, toJson } from "@bufbuild/protobuf";
+import { ValueSchema } from "@bufbuild/protobuf/wkt";
+import type { DatabaseCommandRequest } from "../../../gen/service_pb.js";
+import { parseRequest, requestCodec } from "../../../machine/database/request-input.js";
+import { parseJsonText } from "../../../protocol/values/json-text.js";
+import { contentsOf, isObject, kindOf } from "../../../protocol/values/object-kinds.js";
+import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
+import { abridged } from "../../../util/shown.js";
+import { messageOf } from "../../../util/thrown.js";
+import type { QuerySchema } from "./exposure.js";
+
+type Argument = DatabaseCommandRequest["argument"];
+
+const MAX_DEPTH = 100;
+const MAX_PROBLEM_LENGTH = 500;
+
+export interface InputRules {
+  /** Names the call in errors, as in "command book". */
+  readonly subject: string;
+  /** It is set if the schema is that of a protobuf message. */
+  readonly message: DescMessage | undefined;
+  readonly maxLength: number;
+}
+
+/** @throws RaftNodeError `invalidArgument` or `tooLarge` */
+export function remoteInput(argument: Argument, { subject, message, maxLength }: InputRules): unknown {
+  if (argument.case === undefined) return undefined;
+  try {
+    const json = argument.case === "input" ? toJson(ValueSchema, argument.value) : null;
+    const text = argument.case === "input" ? JSON.stringify(json) : argument.value;
+    if (text.length <= maxLength) {
+      if (message !== undefined && argument.case === "input") return fromJson(message, json);
+      const input = parseJsonText(text);
+      if (expandedSize(input, new Map(), 0) <= maxLength) return input;
+    }
+  } catch (error) {
+    throw invalid(`invalid input for ${subject}: ${abridged(messageOf(error), MAX_PROBLEM_LENGTH)}`);
+  }
+  throw new RaftNodeError("tooLarge", `the input of ${subject} exceeds ${maxLength} bytes: send less data`);
+}
+
+/**
+ * A schema visits a shared object once for each reference, so a short text could stand for billions of values.
+ * @param sizes has undefined for the objects that contain the value
+ */
+function expandedSize(value: unknown, sizes: Map<object, number | undefined>, depth: number): number {
+  if (!isObject(value)) return typeof value === "string" ? 1 + value.length : 1;
+  const known = sizes.get(value);
+  if (known !== undefined) return known;
+  if (sizes.has(value)) throw new TypeError("the input of a remote call cannot contain itself");
+  if (depth >= MAX_DEPTH) throw new TypeError(`the value is nested more than ${MAX_DEPTH} levels deep`);
+  sizes.set(value, undefined);
+  let size = ArrayBuffer.isView(value) ? 1 + value.byteLength : 1;
+  for (const item of contentsOf(value, kindOf(value))) size += expandedSize(item, sizes, depth + 1);
+  sizes.set(value, size);
+  return size;
+}
+
+/** Validates the argument of a query as the leader does the input of a command. @throws RaftNodeError `invalidArgument` */
+export async function queryArgument(
+  name: string,
+  query: QuerySchema | undefined,
+  input: unknown,
+): Promise<unknown> {
+  if (query === undefined) {
+    if (input === undefined) return undefined;
+    throw invalid(`query ${name} takes no input, unless the node's option expose gives it a schema`);
+  }
+  try {
+    const request = await requestCodec(name, query.message).encode(input);
+    const parsed = await parseRequest(query, Buffer.from(request));
+    return typeof parsed === "object" && "text" in parsed
+      ? parsed.copy
+      : query.schema.decode(Buffer.from(parsed));
+  } catch (error) {
+    if (!(error instanceof RaftNodeError)) throw error;
+    throw new RaftNodeError(error.code, error.message.replace("command", "query"), { cause: error.cause });
+  }
+}

@@ -1,0 +1,87 @@
+// The values and errors that remote callers of a database receive.
+
+import { fromJson, type JsonValue, type MessageInitShape } from "@bufbuild/protobuf";
+import { type Value, ValueSchema } from "@bufbuild/protobuf/wkt";
+import { Code, ConnectError } from "@connectrpc/connect";
+import {
+  DatabaseErrorDetailSchema,
+  ErrorDetail_Outcome,
+  ErrorDetailSchema,
+} from "../../../gen/service_pb.js";
+import type { Issue } from "../../../machine/input/standard-schema.js";
+import { NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
+import { type ChangesCompacted, HANDLER_FAILED } from "../../../protocol/typed/errors.js";
+import { toJsonText } from "../../../protocol/values/json-text.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import type { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { parseJson } from "../../../util/json.js";
+import { abridged, shown } from "../../../util/shown.js";
+
+const MAX_NAME_LENGTH = 300;
+const MAX_ISSUES = 10;
+const MAX_ISSUE_LENGTH = 200;
+/** gRPC sends the details in a trailer, beside the message, and many clients accept only 8 KiB of trailers. */
+const MAX_ISSUES_BYTES = 2 * 1024;
+
+/** @param refuse creates the error for a value that protobuf cannot hold */
+export function toValue(data: unknown, refuse: (problem: string) => Error): Value | undefined {
+  if (data === undefined) return undefined;
+  const json = parseJson(toJsonText(data)) as JsonValue;
+  try {
+    return fromJson(ValueSchema, json);
+  } catch {
+    throw refuse("the response does not fit into a google.protobuf.Value: set as_text in the request");
+  }
+}
+
+/** It is the same whether or not the machine has the name. Without an ErrorDetail, a client tries the other nodes. */
+export function notExposed(kind: "command" | "query" | "table", name: string): ConnectError {
+  const problem = `this node does not expose the ${kind} ${shown(abridged(name, MAX_NAME_LENGTH))}`;
+  return new ConnectError(problem, Code.Unimplemented);
+}
+
+/** The message of the exception may quote anything that the handler has read, so only the log has it. */
+export function handlerFailed(subject: string): ConnectError {
+  return withoutEffect(
+    HANDLER_FAILED,
+    `${subject} failed, and the log of a node has the reason`,
+    Code.Internal,
+  );
+}
+
+/** The outcome is that of this attempt. Only the client knows whether there were others. */
+export function sessionExpired({ message }: RaftNodeError): ConnectError {
+  return withoutEffect("sessionExpired", message, Code.FailedPrecondition);
+}
+
+export function compacted({ message, compactedIndex }: ChangesCompacted): ConnectError {
+  const error = toConnectError(new ServiceError("compacted", message), "read", NO_LEADER);
+  return withDetail(error, { compactedIndex });
+}
+
+/** Adds the issues of the schema that has refused an input. Returns any other error unchanged. */
+export function withIssues(error: RaftNodeError, purpose: "read" | "write"): Error {
+  if (error.code !== "invalidArgument" || !Array.isArray(error.cause)) return error;
+  const issues = error.cause.slice(0, MAX_ISSUES).map(({ message, path = [] }: Issue) => ({
+    message: abridged(String(message), MAX_ISSUE_LENGTH),
+    path: path.map((segment) => {
+      const key = typeof segment === "object" ? segment.key : segment;
+      return typeof key === "number" ? key : abridged(String(key), MAX_ISSUE_LENGTH);
+    }),
+  }));
+  while (Buffer.byteLength(JSON.stringify(issues)) > MAX_ISSUES_BYTES) issues.pop();
+  return withDetail(toConnectError(error, purpose, NO_LEADER), { issuesJson: JSON.stringify(issues) });
+}
+
+function withoutEffect(reason: string, message: string, code: Code): ConnectError {
+  const value = { reason, outcome: ErrorDetail_Outcome.NOT_APPLIED };
+  return new ConnectError(message, code, undefined, [{ desc: ErrorDetailSchema, value }]);
+}
+
+function withDetail(
+  error: ConnectError,
+  value: MessageInitShape<typeof DatabaseErrorDetailSchema>,
+): ConnectError {
+  error.details.push({ desc: DatabaseErrorDetailSchema, value });
+  return error;
+}

@@ -1,0 +1,199 @@
+// What callers of DatabaseService can and cannot reach, with any role and protocol.
+
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
+import {
+  createConnectTransport,
+  createGrpcTransport,
+  createGrpcWebTransport,
+} from "@connectrpc/connect-node";
+import { expect, onTestFinished, test } from "vitest";
+import { z } from "zod";
+import { clusterTransport } from "../../../src/client.js";
+import { DatabaseService } from "../../../src/gen/service_pb.js";
+import { formatAddress } from "../../../src/rpc/dialing/address.js";
+import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { runInProcess } from "../../cli/recorded-output.js";
+import { failureOf } from "../../support/failure.js";
+import { SERVERS } from "../../support/own-servers.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { collect, connectShop, PATIENT, startShop } from "./shop.js";
+
+const TEA = { item: "tea", count: 1 };
+const TOKENS = {
+  admin: createToken("admin", ["admin"]),
+  client: createToken("client", ["client"]),
+  reader: createToken("reader", ["client"], { readOnly: true }),
+  prefixed: createToken("prefixed", ["client"], { prefixes: ["stock"] }),
+  metrics: createToken("metrics", ["metrics"]),
+  peer: createToken("peer", ["peer"]),
+};
+
+function tokensFile(): string {
+  const path = join(temporaryFolder(), "tokens.toml");
+  writeFileSync(path, Object.values(TOKENS).flatMap(tokenLines).join("\n"));
+  return path;
+}
+
+function transportsTo(address: string): Transport[] {
+  const options = { baseUrl: `http://${address}`, httpVersion: "2" } as const;
+  const shared = clusterTransport({ endpoints: [address], ...PATIENT });
+  onTestFinished(() => shared.close());
+  return [
+    createConnectTransport(options),
+    createConnectTransport({ ...options, useBinaryFormat: false, useHttpGet: true }),
+    createGrpcTransport(options),
+    createGrpcWebTransport(options),
+    shared,
+  ];
+}
+
+const textOf = (value: unknown): string =>
+  JSON.stringify(value, (_, item) => (typeof item === "bigint" ? `${item}` : item));
+
+test.each(["own", "mounted"])(
+  "no role or protocol reaches an unlisted name, on a listener that is %s",
+  async (kind) => {
+    const mounting = kind === "mounted" && ({ listen: false } as const);
+    const { replica, address } = await startShop({ access: { tokensFile: tokensFile() }, ...mounting });
+    if (mounting) {
+      const server = await SERVERS.connectNodeAdapter(replica.adapterOptions(), replica.address.port);
+      onTestFinished(() => server.close());
+    }
+    await replica.waitForBackfill("secretFill");
+    const after = replica.node.commit;
+    await replica.commands.add(TEA);
+    await replica.commands.secretOnly("secret text");
+    await replica.commands.secretRestock({ item: "tea", password: "secret password" });
+    const until = replica.node.commit;
+    const inherited = ["__proto__", "constructor", "toString", ""];
+    const names = [
+      "secretOnly",
+      "secrets",
+      "(declare)",
+      "(operator)",
+      "(format 6 of a newer raft-node)",
+      "Add",
+      ...inherited,
+    ];
+    const argument = { case: "inputText", value: '"x"' } as const;
+    for (const transport of transportsTo(address)) {
+      const client = createClient(DatabaseService, transport);
+      for (const { token, name: holder } of Object.values(TOKENS)) {
+        const options = { headers: { authorization: `Bearer ${token}` } };
+        const mayRead = ["admin", "client", "reader"].includes(holder);
+        const tried = holder === "admin" ? names : ["secrets"];
+      const calls = tried.flatMap((name) => [
+          client.command({ name, argument }, options),
+          client.query({ name }, options),
+          collect(client.changes({ after, until, tables: [name] }, options)),
+        ]);
+        const errors = await Promise.all(calls.map((call) => failureOf(call, ConnectError)));
+        const refused = errors
+          .filter(({ code }) => code !== Code.Unimplemented)
+          .map(({ code }) => Code[code]);
+        const expected = holder === "reader" ? 1 : mayRead ? 0 : calls.length;
+        expect(refused, holder).toEqual(Array(expected).fill("PermissionDenied"));
+        if (!mayRead) continue;
+        const seen = await Promise.all([
+          ...[true, false].map((asText) => collect(client.changes({ after, until, asText }, options))),
+          client.describe({}, options),
+          failureOf(client.query({ name: "broken" }, options), ConnectError).then((error) => [
+            error.stack,
+            error.details,
+          ]),
+        ]);
+        expect(textOf(seen)).toContain("stock");
+        expect(textOf(seen)).not.toMatch(/secret/i);
+      }
+      await expect(client.describe({})).rejects.toMatchObject({ code: Code.Unauthenticated });
+    }
+    expect(await collect(replica.changes({ after: until, until: replica.node.commit }))).toEqual([]);
+  },
+);
+
+test("a read-only token runs queries and follows the feed, but runs no command, whatever the service's roles", async () => {
+  const serviceRoles = { [DatabaseService.typeName]: ["client", "metrics", "admin", "peer"] } as const;
+  const { address } = await startShop({ access: { tokensFile: tokensFile(), serviceRoles } });
+  const [writer, reader] = [TOKENS.metrics, TOKENS.reader].map(({ token }) =>
+    connectShop([address], { token }),
+  );
+  const feed = reader?.changes();
+  await expect(reader?.commands.add(TEA)).rejects.toMatchObject({ code: Code.PermissionDenied });
+  await writer?.commands.add(TEA);
+  expect([await reader?.queries.count("tea"), (await feed?.next())?.value.result]).toEqual([1, 1]);
+});
+
+test("the feed has the listed rows of unlisted commands and of operators, without their names, inputs and results", async () => {
+  const { db, replica, address } = await startShop();
+  await replica.commands.add(TEA);
+  await replica.commands.secretRestock({ item: "tea", password: "secret password" });
+  for (const table of ["secrets", "stock"])
+    expect(await runInProcess("table", "put", table, "tea", "7", "-e", address)).toMatchObject({ status: 0 });
+  const position = { index: expect.any(BigInt), now: expect.any(Number) };
+  const rowsWith = (value: number) => [{ table: "stock", key: "tea", deleted: false, value }];
+  const changes = await collect(db.changes({ after: 0n, until: replica.node.commit }));
+  expect(changes).toStrictEqual([
+    { ...position, command: "add", input: TEA, result: 1, rows: rowsWith(1) },
+    { ...position, command: undefined, rows: rowsWith(100) },
+    { ...position, command: undefined, rows: rowsWith(7) },
+  ]);
+});
+
+test("curl calls the service with ordinary JSON, and bad input gets a clear error", async () => {
+  const { replica } = await startShop({ http: "127.0.0.1:0" });
+  const post = async (method: string, body: string, headers = {}): Promise<unknown> => {
+    const url = `http://${formatAddress(replica.httpAddress ?? expect.fail())}/raftnode.v1.DatabaseService/${method}`;
+    const init = { method: "POST", body, headers: { "content-type": "application/json", ...headers } };
+    return (await fetch(url, init)).json();
+  };
+  const add = '{"name":"add","input":{"item":"tea","count":2}}';
+  for (const _ of [1, 2])
+    expect(await post("Command", add, { "idempotency-key": "a" })).toMatchObject({ result: 2 });
+  expect(await post("Query", '{"name":"count","input":"tea"}')).toEqual({ result: 2 });
+  const note = (input: string): string => `{"name":"note","input":${input}}`;
+  const id = (fields: string): string => `{"name":"note","id":{"clientId":"${"A".repeat(22)}",${fields}}}`;
+  const tenTimes = (position: number): string => `[${Array(10).fill(`{"$":"ref","v":${position}}`)}]`;
+  const billions = `[[],${Array.from({ length: 12 }, (_, at) => tenTimes(at + 1))}]`;
+  const refusal = (code: string, text: string) => ({ code, message: expect.stringContaining(text) });
+  const cases: readonly (readonly [string, object])[] = [
+    [note('{ "v": "7", "$": "bigint" }'), { result: { $: "bigint", v: "7" } }],
+    [note("null"), { result: null }],
+    ['{"name":"option","input":{"positive_int_value":"7"}}', { result: { positiveIntValue: { v: "7" } } }],
+    ['{"name":"option","input":{"misspelt":1}}', refusal("invalid_argument", "misspelt")],
+    [add.replace("2", "-9"), { message: "tea is sold out", details: [{ debug: { code: "soldOut" } }] }],
+    [
+      '{"name":"crash"}',
+      { code: "internal", message: "command crash failed, and the log of a node has the reason" },
+    ],
+    [note('{"$":"class"}'), refusal("invalid_argument", "is reserved")],
+    [note('[{"$":"ref","v":0}]'), refusal("invalid_argument", "cannot contain itself")],
+    [note(billions), refusal("resource_exhausted", "exceeds")],
+    [
+      `{"name":"note","inputText":"${"[".repeat(1e4) + "]".repeat(1e4)}"}`,
+      refusal("invalid_argument", "nested"),
+    ],
+    [id('"sequence":0'), refusal("invalid_argument", "sequence")],
+    [id('"sequence":1,"finishedBelow":2'), refusal("invalid_argument", "finished_below")],
+  ];
+  for (const [body, response] of cases)
+    expect(await post("Command", body), body.slice(0, 80)).toMatchObject(response);
+  expect(await post("Query", note("1"))).toMatchObject(refusal("invalid_argument", "takes no input"));
+  await post("Command", note('{"__proto__":{"isPolluted":true}}'));
+  expect(Reflect.get({}, "isPolluted")).toBe(undefined);
+});
+
+test.each([
+  [true, "expose must be an object"],
+  [{ tables: ["stock"] }, "expose.tables is not an option"],
+  [{ commands: "add" }, "expose.commands must be a list"],
+  [{ commands: ["constructor"] }, '"constructor", which is no command'],
+  [{ queries: ["count"] }, "expose.queries must give each query's schema"],
+  [{ queries: { add: {} } }, '"add", which is no query'],
+  [{ queries: { count: z.string() } }, "write { input: SCHEMA }"],
+  [{ queries: { count: { input: String } } }, "expose.queries.count.input must be"],
+  [{ changes: ["Stock"] }, '"Stock", which is no table'],
+])("a node does not start with a wrong list (%#)", async (expose, message) => {
+  await expect(startShop(Object({ expose }))).rejects.toThrow(message);
+});

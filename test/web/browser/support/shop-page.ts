@@ -1,0 +1,13 @@
+// The script of a page that calls a database, bundled as its author would.
+
+import { connectDatabase } from "raft-node/client";
+import type { shop } from "../../../client/database/shop.js";
+
+function connectTo(endpoints: string[]) {
+  const db = connectDatabase<typeof shop>({ endpoints, clusterId: "shop", deadlineMs: 60_000 });
+  return { db, feed: db.changes() };
+}
+
+export type ShopPage = ReturnType<typeof connectTo>;
+
+Object.assign(globalThis, { connectTo });
