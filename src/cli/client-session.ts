@@ -3,6 +3,8 @@
 import { ClientChannel } from "../client/channel.js";
 import { PlacementClient, type PlacementClientOptions } from "../client/client.js";
 import { authorizationHeader } from "../client/client-dialer.js";
+import { clusterTransport } from "../client/cluster/node.js";
+import { DatabaseCalls } from "../client/database/database-calls.js";
 import { PlacementConfigInvalid } from "../client/endpoints.js";
 import { PlacementError } from "../client/error.js";
 import { ConnectDialer } from "../protocol/connect-dialer.js";
@@ -20,7 +22,7 @@ export async function withClient<Result>(
   options: ClientOptions,
   work: (client: PlacementClient) => Promise<Result>,
 ): Promise<Result> {
-  const client = open(PlacementClient, options);
+  const client = open((settings) => new PlacementClient(settings), options);
   try {
     return await work(client);
   } catch (error) {
@@ -35,13 +37,28 @@ export async function withChannel<Result>(
   options: ClientOptions,
   work: (channel: ClientChannel) => Promise<Result>,
 ): Promise<Result> {
-  const channel = open(ClientChannel, options);
+  const channel = open((settings) => new ClientChannel(settings), options);
   try {
     return await work(channel);
   } catch (error) {
     throw describeFailure(error, options);
   } finally {
     await channel.nodes.close();
+  }
+}
+
+/** Like `withClient`, for the commands and queries that a database exposes. */
+export async function withDatabase<Result>(
+  options: ClientOptions,
+  work: (calls: DatabaseCalls) => Promise<Result>,
+): Promise<Result> {
+  const calls = new DatabaseCalls(open(clusterTransport, options), options.deadlineMs);
+  try {
+    return await work(calls);
+  } catch (error) {
+    throw describeFailure(error, options);
+  } finally {
+    calls.close();
   }
 }
 
@@ -73,14 +90,11 @@ export async function withDialer<Result>(
 }
 
 /** @throws CommandError if the TLS files cannot be used */
-function open<Client>(
-  Client: new (options: PlacementClientOptions) => Client,
-  options: ClientOptions,
-): Client {
+function open<Client>(create: (settings: PlacementClientOptions) => Client, options: ClientOptions): Client {
   const { endpoints, deadlineMs, group } = options;
   try {
     const tls = readAgain(() => readClientTls(options));
-    return new Client({
+    return create({
       endpoints,
       deadlineMs,
       group,

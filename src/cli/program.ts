@@ -4,6 +4,7 @@ import { Command, CommanderError } from "commander";
 import type { Remedy } from "../raft/remedies/remedy.js";
 import { packageVersion } from "../server/package-files.js";
 import { benchCommand } from "./commands/bench.js";
+import { callCommand } from "./commands/call.js";
 import { clusterCommand } from "./commands/cluster.js";
 import { compactCommand } from "./commands/compact.js";
 import { completionCommand } from "./commands/completion.js";
@@ -94,6 +95,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
   program.addCommand(leaseCommand(output, end));
   program.addCommand(lockCommand(output, end));
   program.addCommand(tableCommand(output, end));
+  program.addCommand(callCommand(output, end));
   program.commandsGroup("Operate:");
   program.addCommand(statusCommand(advising));
   program.addCommand(memberCommand(advising));

@@ -82,6 +82,7 @@ const ELSEWHERE = [
   "member drain",
   "member rebalance",
   "member rebuild",
+  "call",
   ...["list", "get", "scan", "put", "delete", "export", "import"].map((name) => `table ${name}`),
 ];
 
