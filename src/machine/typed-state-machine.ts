@@ -20,6 +20,7 @@ import { RuntimeLimitExceeded } from "./errors.js";
 import type { ChangeHistory } from "./feed/change-history.js";
 import { OpenFeeds } from "./feed/open-feeds.js";
 import { hasFeature } from "./formats.js";
+import type { CommandMetrics } from "./inspection/command-metrics.js";
 import { decodeEntry } from "./ledger/entry-format.js";
 import type { Ledger } from "./ledger/ledger.js";
 import type { Machine } from "./machine.js";
@@ -31,6 +32,7 @@ import { readRecords, writeRecords } from "./state/snapshot-body.js";
 
 /** The state of a machine on one node. */
 export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implements StateMachine {
+  readonly machine: Machine<Types>;
   readonly reuseRestoreBuffer = true;
   readonly usesEvaluateHook = true;
   readonly evaluatesWhenFull = true;
@@ -49,12 +51,9 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   readonly #context: EngineContext;
   readonly #program: ProgramRecord;
 
-  constructor(
-    readonly machine: Machine<Types>,
-    engine: Engine,
-    context: EngineContext,
-    program: ProgramRecord,
-  ) {
+  /** @internal */
+  constructor(machine: Machine<Types>, engine: Engine, context: EngineContext, program: ProgramRecord) {
+    this.machine = machine;
     this.engine = engine;
     this.#context = context;
     this.#program = program;
@@ -217,11 +216,11 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   /** An embedded node sets it. Without it, applying a command reads no clock. */
-  get commandMetrics(): EngineContext["metrics"] {
+  get commandMetrics(): Pick<CommandMetrics, "measure" | "record"> | undefined {
     return this.#context.metrics;
   }
 
-  set commandMetrics(metrics: EngineContext["metrics"]) {
+  set commandMetrics(metrics: Pick<CommandMetrics, "measure" | "record"> | undefined) {
     this.#context.metrics = metrics;
   }
 
