@@ -1,8 +1,11 @@
-// A node of a database that prints its change feed. It runs on any built checkout. Its argument is a JSON object:
-// { checkout, id, members, dataDir }.
+// A node of a database with an index, on any built checkout. Its argument is a JSON object: { checkout, id, members, dataDir }. It
+// reads lines such as "put 0 100" or "read", and prints each one again with its result.
 
 import { join } from "node:path";
+import { createInterface } from "node:readline";
 import { pathToFileURL } from "node:url";
+import { inspect } from "node:util";
+import { z } from "zod";
 
 const { checkout, ...options } = JSON.parse(process.argv[2]);
 const { defineDatabase, embedRaftNode, table } = await import(
@@ -10,12 +13,44 @@ const { defineDatabase, embedRaftNode, table } = await import(
 );
 
 const machine = defineDatabase({
-  tables: { seats: table().index("byName", ["name"]) },
-  commands: {},
-  queries: { byName: ({ seats }) => Array.from(seats.index("byName").range(), ([seat]) => seat) },
+  tables: { rows: table().index("byZone", ["zone", "at"]) },
+  commands: {
+    put: {
+      input: z.object({ n: z.number(), tags: z.array(z.string()).default(["é"]) }),
+      apply({ rows }, { n, tags }) {
+        rows.put([n % 40, -0.5], { zone: `zone ${n % 7}`, at: new Date(n), epoch: BigInt(n), tags });
+        return rows.delete([(n + 30) % 40, -0.5]);
+      },
+    },
+  },
+  queries: { byZone: ({ rows }) => [...rows.index("byZone").range()] },
 });
-const replica = await embedRaftNode({ ...options, clusterId: "seats", machine, tickIntervalMs: 50 });
-for await (const { command, rows } of replica.changes({ after: 0n })) {
-  const byName = await replica.queries.byName(undefined, { deadlineMs: 60_000 });
-  console.log(command, JSON.stringify(rows), `by name: ${byName}`);
+
+const ignore = () => {};
+const print = (level) => (_, message) => console.log(`${level} ${message}`);
+const replica = await embedRaftNode({
+  ...options,
+  clusterId: "feeds",
+  machine,
+  compaction: { afterEntries: 20, keepEntries: 5 },
+  callBudget: { defaultDeadlineMs: 60_000 },
+  logger: { debug: ignore, info: print("info"), warn: ignore, error: print("alarm") },
+});
+
+const calls = {
+  async put(from, to) {
+    for (let n = from; n < to; n += 1) await replica.commands.put({ n });
+  },
+  async read() {
+    const rows = await replica.queries.byZone();
+    const changes = [];
+    for await (const change of replica.changes({ after: 0n, until: replica.stateMachine.appliedIndex }))
+      changes.push(inspect(change, { depth: null }));
+    return { rows: inspect(rows, { depth: null }), changes };
+  },
+};
+for await (const line of createInterface(process.stdin)) {
+  const [name, ...numbers] = line.split(" ");
+  console.log(`${line} ${JSON.stringify((await calls[name](...numbers.map(Number))) ?? null)}`);
 }
+process.exit();

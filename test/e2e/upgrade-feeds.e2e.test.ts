@@ -1,0 +1,65 @@
+// Tests a database's change feed beside real nodes of an earlier version. See upgrade.e2e.test.ts for OLDER_CHECKOUT.
+
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { freePorts } from "../support/ports.js";
+import { PROJECT_ROOT } from "../support/source-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { TestProcess } from "../support/test-process.js";
+import { retryUntilOk, runOk } from "./support.js";
+
+const { OLDER_CHECKOUT = "" } = process.env;
+const hasDatabases = OLDER_CHECKOUT !== "" && existsSync(join(OLDER_CHECKOUT, "dist", "machine", "database"));
+const FEED_NODE = join(PROJECT_ROOT, "test", "e2e", "feed-node.mjs");
+
+async function cluster() {
+  const folder = temporaryFolder();
+  const members = (await freePorts(3)).map((port, at) => ({ id: at + 1, address: `127.0.0.1:${port}` }));
+  const env = { PLACEMENT_ENDPOINTS: members.map(({ address }) => address).join(",") };
+  const start = (id: number, checkout: string): TestProcess => {
+    const options = JSON.stringify({ checkout, id, members, dataDir: join(folder, `${id}`) });
+    const node = new TestProcess(process.execPath, [FEED_NODE, options], { stdin: true });
+    onTestFinished(() => node.kill());
+    return node;
+  };
+  return { env, start };
+}
+
+/** @param line must differ from the earlier ones of the node */
+async function call(node: TestProcess, line: string): Promise<unknown> {
+  node.child.stdin?.write(`${line}\n`);
+  return JSON.parse((await node.says(new RegExp(`^${line} (.*)\\n`, "m")))[1] ?? "");
+}
+
+test.skipIf(!hasDatabases).each([
+  { direction: "to the older version", sender: PROJECT_ROOT, receiver: OLDER_CHECKOUT },
+  { direction: "from the older version", sender: OLDER_CHECKOUT, receiver: PROJECT_ROOT },
+])(
+  "feeds, indexes and states stay equal when a snapshot and folders go $direction",
+  { timeout: 240_000 },
+  async ({ sender, receiver }) => {
+    const { env, start } = await cluster();
+    const expectEqual = async (nodes: readonly TestProcess[], count: number): Promise<void> => {
+      const [first, ...others] = await Promise.all(nodes.map((node) => call(node, `read ${count}`)));
+      expect(first).toHaveProperty("changes.length", count);
+      expect(others).toEqual([first, first]);
+      expect(await runOk(["state", "diff"], env)).toMatch(/^equal at index \d+: nodes 1, 2, 3/);
+      expect(nodes.flatMap(({ stdout }) => stdout.match(/^alarm .*/gm) ?? [])).toEqual([]);
+    };
+    const [one, two, early] = [start(1, sender), start(2, sender), start(3, receiver)];
+    await call(early, "put 0 10");
+    await expectEqual([one, two, early], 10);
+
+    await early.stop("SIGKILL");
+    await call(one, "put 10 150");
+    const late = start(3, receiver);
+    await late.says(/^info installed a snapshot/m);
+    await retryUntilOk(["leader", "transfer", "3"], env);
+    await call(two, "put 150 200");
+    await expectEqual([one, two, late], 200);
+
+    await Promise.all([one, two, late].map((node) => node.stop("SIGKILL")));
+    await expectEqual([start(1, receiver), start(2, receiver), start(3, sender)], 200);
+  },
+);
