@@ -6,6 +6,9 @@ import { RecordKind, type StateRecord } from "../../machine/state/records.js";
 import { parseProgram } from "../../machine/state/required-program.js";
 import { readRecords, startsAsRecords } from "../../machine/state/snapshot-body.js";
 
+/** The rows of a larger slice outlive the young generation of the heap, which doubles the memory in use. */
+const SLICE_BYTES = 64 * 1024;
+
 export interface DatabaseContents {
   /** The time of the latest command. Undefined if there has been none. */
   readonly time: Date | undefined;
@@ -40,7 +43,7 @@ export class DatabaseScan {
    */
   async *rows(body: AsyncIterable<Uint8Array>, table?: string): AsyncGenerator<StateRecord[]> {
     let isFirst = true;
-    for await (const records of readRecords(requireRecords(body))) {
+    for await (const records of readRecords(slicesOf(body))) {
       const rows: StateRecord[] = [];
       for (const record of records) {
         if (isFirst) requireDatabase(record);
@@ -57,12 +60,13 @@ export class DatabaseScan {
   }
 }
 
-async function* requireRecords(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+/** @throws NoDatabase unless a typed machine has written the body */
+async function* slicesOf(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let hasBegun = false;
   for await (const chunk of body) {
     if (!hasBegun && !startsAsRecords(chunk)) break;
     hasBegun = true;
-    yield chunk;
+    for (let at = 0; at < chunk.length; at += SLICE_BYTES) yield chunk.subarray(at, at + SLICE_BYTES);
   }
   if (!hasBegun) throw new NoDatabase();
 }

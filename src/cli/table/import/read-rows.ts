@@ -52,8 +52,8 @@ class RowReader {
     try {
       const { fields, longNumbers } = parseRow(text);
       this.#copyDetector?.check(text);
-      for (const literal of longNumbers) this.#checkNumber(literal, place);
       const [key, value] = keyFields === undefined ? exportedRow(fields) : [keyOf(fields, keyFields), fields];
+      for (const literal of longNumbers) this.#checkNumber(literal, place);
       encodeKey(key);
       return { key: toJsonText(key), value: toJsonText(value), place };
     } catch (error) {
