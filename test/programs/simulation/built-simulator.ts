@@ -4,13 +4,14 @@ import { rmSync } from "node:fs";
 import { pathToFileURL } from "node:url";
 import { afterAll, beforeAll, expect } from "vitest";
 import { bundleSimulator } from "../../../scripts/simulator-bundle.mjs";
-import type { main } from "./main.js";
+import type { main, simulateDatabase } from "./main.js";
 import type { Outcome, simulate } from "./simulation.js";
 
 export const SEED_TIMEOUT_MS = 600_000;
 
 export interface Simulator {
   readonly simulate: typeof simulate;
+  readonly simulateDatabase: typeof simulateDatabase;
   readonly main: typeof main;
 }
 

@@ -15,7 +15,7 @@ import { PODS_THEME, simulatePods } from "./pods/simulation.js";
 import { type Outcome, simulate } from "./simulation.js";
 import { THEME_NAMES } from "./swarm.js";
 
-export { simulate };
+export { simulate, simulateDatabase };
 export const MUTANTS = [...STORE_MUTANTS, ...DATABASE_MUTANTS, ...PODS_MUTANTS];
 
 const THEMES = [...THEME_NAMES, DATABASE_THEME, PODS_THEME];

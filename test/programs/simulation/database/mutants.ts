@@ -37,7 +37,7 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "repeated call runs after its first copy was applied",
     why: "the ledger ignores the second entry, and those behind it are stale",
-    find: "|| this.parts.backend.ledger.knows(request)",
+    find: "|| this.backend.ledger.knows(request)",
     replace: "",
   },
   {
