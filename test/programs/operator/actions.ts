@@ -7,8 +7,9 @@ import { Backups } from "./backups.js";
 import { type Cluster, Violation } from "./cluster.js";
 import { AdviceFollower } from "./follow-advice.js";
 import type { Ledger } from "./ledger.js";
-import type { Machine, Replica } from "./machine.js";
+import type { Machine } from "./machine.js";
 import type { Disturbance, Operator, Result } from "./operator.js";
+import type { Replica } from "./replica.js";
 
 type Action = readonly [weight: number, run: () => Promise<unknown>];
 
@@ -81,7 +82,7 @@ export class Actions {
       [deletable.length > 1 ? 1.5 : 0, () => this.#delete(this.#random.pick(deletable))],
       [this.#backups.groups.length > 0 ? 5 : 0, () => this.#restoreGroup()],
       [mayGrow ? 2 : 0, () => this.#create()],
-      [mayGrow ? 2 : 0, () => this.#split()],
+      [mayGrow && !this.#cluster.isDatabase ? 2 : 0, () => this.#split()],
     ];
   }
 
@@ -217,7 +218,7 @@ export class Actions {
 
   async #split(): Promise<void> {
     const replicas = this.#ledger.writable();
-    if (replicas.length === 0) return;
+    if (replicas.length === 0 || this.#cluster.isDatabase) return;
     const parent = this.#random.pick(replicas);
     this.#lastGroup += 1n;
     this.operator.note(`split group ${parent.groupId} into ${this.#lastGroup}`);
@@ -270,7 +271,7 @@ export class Actions {
   async #lose(): Promise<void> {
     const machine = this.#anyNode();
     const others = this.#cluster.machines.filter((other) => other !== machine && other.isEndpoint);
-    if (this.#cluster.membersOn(others).some(({ stateMachine }) => stateMachine.state.words.length > 0))
+    if (this.#cluster.membersOn(others).some((replica) => replica.words().length > 0))
       await this.operator.lose(machine);
   }
 

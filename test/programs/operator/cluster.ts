@@ -6,7 +6,8 @@ import { NodeRemoved } from "../../../src/raft/runtime/errors.js";
 import { isMember, type Membership } from "../../../src/raft/runtime/membership/membership.js";
 import type { Logger } from "../../../src/raft/runtime/ports.js";
 import type { Random } from "../../../src/testing/time/random.js";
-import { Machine, type Replica, type Surroundings } from "./machine.js";
+import { Machine, type Surroundings } from "./machine.js";
+import type { Replica } from "./replica.js";
 
 /** A broken promise of the product, as opposed to a bug of the search. */
 export class Violation extends Error {
@@ -19,6 +20,7 @@ export interface ClusterOptions {
   readonly ports: readonly number[];
   readonly random: Random;
   readonly isSingleGroup: boolean;
+  readonly isDatabase: boolean;
   readonly note: (line: string) => void;
   readonly loggerOf: (id: NodeId) => Logger | undefined;
 }
@@ -26,6 +28,7 @@ export interface ClusterOptions {
 export class Cluster implements Surroundings {
   clusterId = "cluster-1";
   readonly isSingleGroup: boolean;
+  readonly isDatabase: boolean;
   readonly loggerOf: Surroundings["loggerOf"];
   onTraffic = (): void => {};
   /** The first fatal error of a node. No fault of the search should cause one. */
@@ -35,6 +38,7 @@ export class Cluster implements Surroundings {
 
   constructor(private readonly options: ClusterOptions) {
     this.isSingleGroup = options.isSingleGroup;
+    this.isDatabase = options.isDatabase;
     this.loggerOf = options.loggerOf;
   }
 

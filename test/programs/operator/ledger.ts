@@ -4,7 +4,8 @@ import type { GroupId } from "../../../src/raft/core/types.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { type Cluster, Violation } from "./cluster.js";
 import { sleep } from "./idle-time.js";
-import type { Machine, Replica } from "./machine.js";
+import type { Machine } from "./machine.js";
+import type { Replica } from "./replica.js";
 
 const READ_ATTEMPTS = 4;
 /** A node that returns learns of a deletion within seconds. */
@@ -55,7 +56,7 @@ export class Ledger {
 
   /** Returns the words that members on these machines have applied. */
   heldBy(machines: readonly Machine[]): Set<string> {
-    return new Set(this.cluster.membersOn(machines).flatMap(({ stateMachine }) => stateMachine.state.words));
+    return new Set(this.cluster.membersOn(machines).flatMap((replica) => replica.words()));
   }
 
   /** Accepts the loss of the words that none of these machines has. */
@@ -69,7 +70,7 @@ export class Ledger {
     this.doomed.add(id);
     this.keepOnlyWhatIsOn(this.cluster.machines);
     for (const machine of this.cluster.machines)
-      for (const word of machine.replicaOf(id)?.stateMachine.state.words ?? []) this.#words.delete(word);
+      for (const word of machine.replicaOf(id)?.words() ?? []) this.#words.delete(word);
   }
 
   /** Starts over with a new cluster. */
@@ -88,7 +89,7 @@ export class Ledger {
     const replicas = this.cluster
       .membersOn(this.cluster.machines)
       .sort((a, b) => Number(a.node.applied - b.node.applied));
-    const newest = new Map(replicas.map(({ groupId, stateMachine }) => [groupId, stateMachine.state.words]));
+    const newest = new Map(replicas.map((replica) => [replica.groupId, replica.words()]));
     return new Map([...newest].flatMap(([group, words]) => words.map((word) => [word, group] as const)));
   }
 
@@ -118,7 +119,7 @@ export class Ledger {
     for (let attempt = 0; attempt < READ_ATTEMPTS; attempt += 1) {
       const replica = this.random.pick(this.writable().filter(({ groupId }) => groupId === group));
       try {
-        return await replica.read(({ state }) => [...state.words]);
+        return await replica.read();
       } catch (error) {
         failure = error;
         await sleep(1_000);

@@ -2,24 +2,27 @@
 
 import type { GroupId, NodeId } from "../../../src/raft/core/types.js";
 import { MemoryStateMachine } from "../../../src/raft/runtime/memory-state-machine.js";
-import type { Logger } from "../../../src/raft/runtime/ports.js";
+import type { Logger, StateMachine } from "../../../src/raft/runtime/ports.js";
 import { embedRaftNode } from "../../../src/server/embed-raft-node.js";
-import type { EmbeddedNode, RaftGroup } from "../../../src/server/embedded-node.js";
+import type { EmbeddedNode } from "../../../src/server/embedded-node.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
+import type { MachineGroupOptions } from "../../../src/server/group/machine-group.js";
 import type { RaftHost } from "../../../src/server/host/raft-host.js";
 import { startRaftHost } from "../../../src/server/host/start-raft-host.js";
 import type { MembersOption } from "../../../src/server/process/node-options.js";
 import { HOST, Link } from "./link.js";
+import { databaseReplica, type Replica, shardReplica, WORD_DATABASE } from "./replica.js";
 import { Shard } from "./shard.js";
 
 type ShardMachine = MemoryStateMachine<Shard>;
-export type Replica = RaftGroup<ShardMachine>;
 
 /** What a machine needs from its cluster. */
 export interface Surroundings {
   readonly clusterId: string;
   /** Whether the nodes run `embedRaftNode` instead of `startRaftHost`. */
   readonly isSingleGroup: boolean;
+  /** Whether the groups run a database, which cannot split. */
+  readonly isDatabase: boolean;
   loggerOf(id: NodeId): Logger | undefined;
   onTraffic(): void;
   onFatal(id: NodeId, error: Error): void;
@@ -28,6 +31,11 @@ export interface Surroundings {
 /** Time is simulated, so long ticks cost nothing, and need the fewest messages. */
 const TICK_MS = 400;
 const ELECTION_TIMEOUT_MS = 2_000;
+const TIMING = {
+  tickIntervalMs: TICK_MS,
+  raft: { electionTick: ELECTION_TIMEOUT_MS / TICK_MS, heartbeatTick: 1 },
+  callBudget: { defaultDeadlineMs: 5_000 },
+};
 
 export class Machine {
   /** Set once the node is lost or was given up. It never runs again. */
@@ -36,9 +44,11 @@ export class Machine {
   isEndpoint = false;
   /** Whether it has been down or slow since this was last reset. */
   wasTroubled = false;
-  host: RaftHost<ShardMachine> | undefined;
+  host: RaftHost<StateMachine> | undefined;
   link: Link | undefined;
-  #single: EmbeddedNode<ShardMachine> | undefined;
+  #single: EmbeddedNode<StateMachine> | undefined;
+  /** The latest replica of each group that this node has opened. */
+  readonly #opened = new Map<GroupId, Replica>();
   #lastReplicas: readonly Replica[] = [];
 
   constructor(
@@ -59,8 +69,9 @@ export class Machine {
   /** The open replicas, or those that were open when the node stopped. */
   get replicas(): readonly Replica[] {
     const { host } = this;
-    if (host !== undefined) return host.groups().flatMap(({ id }) => host.group(id) ?? []);
-    return this.#single === undefined ? this.#lastReplicas : [this.#single];
+    if (host !== undefined)
+      return host.groups().flatMap(({ id }) => (host.group(id) && this.#opened.get(id)) ?? []);
+    return this.#single === undefined ? this.#lastReplicas : [...this.#opened.values()];
   }
 
   replicaOf(group: GroupId): Replica | undefined {
@@ -79,18 +90,32 @@ export class Machine {
       logger: around.loggerOf(id),
       log: { freeBytes: async () => Number.MAX_SAFE_INTEGER },
     };
-    let running: RaftHost<ShardMachine> | EmbeddedNode<ShardMachine>;
+    const open = (replica: Replica): void => void this.#opened.set(replica.groupId, replica);
+    const database: MachineGroupOptions<typeof WORD_DATABASE> = {
+      ...TIMING,
+      machine: WORD_DATABASE,
+      onOpen: (group) => open(databaseReplica(group)),
+    };
+    const shard = (splitOff: (id: GroupId, state: Buffer) => void): GroupOptions<ShardMachine> => ({
+      ...TIMING,
+      stateMachine: () => new MemoryStateMachine(new Shard(splitOff)),
+      onOpen: (group) => open(shardReplica(group)),
+    });
+    let running: RaftHost<StateMachine> | EmbeddedNode<StateMachine>;
     if (around.isSingleGroup) {
-      this.#single = await embedRaftNode({ ...common, ...groupOptions(() => {}), members });
+      this.#single = await (around.isDatabase
+        ? embedRaftNode({ ...common, ...database, members })
+        : embedRaftNode({ ...common, ...shard(() => {}), members }));
       running = this.#single;
     } else {
-      this.host = await startRaftHost<ShardMachine>({
-        ...common,
-        peers: members,
-        electionTimeoutMs: ELECTION_TIMEOUT_MS,
-        group: (parent, host) =>
-          groupOptions((child, state) => void host.splitGroup({ parent, id: child, state })),
-      });
+      const options = { ...common, peers: members, electionTimeoutMs: ELECTION_TIMEOUT_MS };
+      this.host = await (around.isDatabase
+        ? startRaftHost({ ...options, machine: WORD_DATABASE, group: () => database })
+        : startRaftHost<ShardMachine>({
+            ...options,
+            group: (parent, host) =>
+              shard((child, state) => void host.splitGroup({ parent, id: child, state })),
+          }));
       running = this.host;
     }
     void ("fatal" in running ? running : running.node).fatal.then((error) => around.onFatal(id, error));
@@ -110,13 +135,4 @@ export class Machine {
     await running?.close();
     link?.close();
   }
-}
-
-function groupOptions(splitOff: (id: GroupId, state: Buffer) => void): GroupOptions<ShardMachine> {
-  return {
-    stateMachine: () => new MemoryStateMachine(new Shard(splitOff)),
-    tickIntervalMs: TICK_MS,
-    raft: { electionTick: ELECTION_TIMEOUT_MS / TICK_MS, heartbeatTick: 1 },
-    callBudget: { defaultDeadlineMs: 5_000 },
-  };
 }

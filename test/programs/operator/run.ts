@@ -13,6 +13,7 @@ import { Ledger } from "./ledger.js";
 import { Operator } from "./operator.js";
 
 export interface RunOptions {
+  /** With an even seed, the groups run a database. */
   readonly seed: number;
   readonly steps: number;
   readonly ports: readonly number[];
@@ -46,7 +47,9 @@ export async function runOnce({ seed, steps, ports, trace }: RunOptions): Promis
   };
   const loggerOf = (id: NodeId): Logger | undefined =>
     trace && loggerTo((line) => trace(stamped(`    node ${id}: ${line}`)));
-  const cluster = new Cluster({ dir, ports, random, note, loggerOf, isSingleGroup: random.chance(0.15) });
+  const isDatabase = seed % 2 === 0;
+  const isSingleGroup = random.chance(isDatabase ? 0.4 : 0.15);
+  const cluster = new Cluster({ dir, ports, random, note, loggerOf, isSingleGroup, isDatabase });
   const ledger = new Ledger(cluster, random.fork("writes"));
   const operator = new Operator(cluster, ledger, random, note);
   const actions = new Actions(operator, dir);
@@ -90,6 +93,7 @@ async function form({ cluster, ledger, random, note, replicas }: Operator): Prom
   }
   await Promise.all(ledger.writable().map((replica) => ledger.write(replica)));
   note(cluster.isSingleGroup ? "nodes with a single group" : "nodes with many groups");
+  if (cluster.isDatabase) note("each group runs a database");
   for (const line of cluster.describe()) note(line);
 }
 
