@@ -1,4 +1,4 @@
-// Kills, pauses, partitions and reconfigures five real processes for a minute under client load. The history must be
+// Kills, pauses, partitions and reconfigures five real processes under client load. The history must be
 // linearizable, no acknowledged write may be lost, and watches must see every change once and in order. Needs Linux, where /proc
 // shows which node opened a connection. `npm run test:jepsen` runs longer, with any seed.
 
@@ -8,25 +8,27 @@ import { canFindOwners } from "../programs/jepsen/socket-owner.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { MAIN } from "./support.js";
 
-const SECONDS = Number(process.env["JEPSEN_SECONDS"] ?? "60");
-const SEED = Number(process.env["JEPSEN_SEED"] ?? "1");
+const { JEPSEN_SEED, JEPSEN_SECONDS } = process.env;
+/** An even seed runs a database. */
+const SEEDS = JEPSEN_SEED === undefined ? [1, 2] : [Number(JEPSEN_SEED)];
+const secondsOf = (seed: number): number => Number(JEPSEN_SECONDS ?? (seed % 2 === 0 ? 25 : 60));
 const RECOVERY_MS = 240_000;
 
-test.skipIf(!canFindOwners())(
-  "a cluster of real processes stays linearizable under faults",
-  async () => {
+test.skipIf(!canFindOwners()).each(SEEDS)(
+  "a cluster of real processes stays linearizable under faults (seed %i)",
+  async (seed) => {
     const story: string[] = [];
     const report = await runOnce({
-      seed: SEED,
-      seconds: SECONDS,
+      seed,
+      seconds: secondsOf(seed),
       size: 5,
       main: MAIN,
       dir: temporaryFolder(),
       log: (line) => story.push(line),
     });
-    expect(report.problems, `seed ${SEED}:\n${story.join("\n")}`).toEqual([]);
+    expect(report.problems, `seed ${seed}:\n${story.join("\n")}`).toEqual([]);
     expect(report.undecided).toBe(0);
     expect(report.acknowledged, JSON.stringify(report, null, 1)).toBeGreaterThan(0);
   },
-  SECONDS * 1_000 + RECOVERY_MS,
+  Math.max(...SEEDS.map(secondsOf)) * 1_000 + RECOVERY_MS,
 );

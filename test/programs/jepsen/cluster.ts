@@ -20,6 +20,7 @@ const COMPACT_KEEP_ENTRIES = 50;
 export interface ClusterOptions {
   /** The path of the built command. */
   readonly main: string;
+  readonly isDatabase: boolean;
   readonly dir: string;
   readonly random: Random;
 }
@@ -118,7 +119,8 @@ export class Cluster {
       ...words`--compact-keep-entries ${COMPACT_KEEP_ENTRIES}`,
       ...how,
     ];
-    const member = new Member({ ...place, main: this.#options.main, dir, args, namesFile: this.names.file });
+    const { main, isDatabase } = this.#options;
+    const member = new Member({ ...place, main, isDatabase, dir, args, namesFile: this.names.file });
     this.members.set(place.id, member);
     return member;
   }

@@ -9,6 +9,8 @@ export interface MemberOptions {
   readonly id: number;
   /** The path of the built command. */
   readonly main: string;
+  /** Whether the node runs database-node.mjs instead of that command. */
+  readonly isDatabase: boolean;
   readonly dir: string;
   readonly args: readonly string[];
   readonly listenPort: number;
@@ -61,12 +63,14 @@ export class Member {
   /** With `freeBytes`, no file may exceed the largest existing one by more than that many bytes, which simulates a nearly full disk. */
   start(freeBytes?: number): void {
     if (this.state !== "down") return;
-    const { dir, main, args, namesFile } = this.#options;
+    const { dir, main, isDatabase, args, namesFile } = this.#options;
     mkdirSync(dir, { recursive: true });
     rmSync(this.#pipe, { force: true });
     execFileSync("mkfifo", [this.#pipe]);
-    const guest = pathToFileURL(join(main, "../../../test/programs/jepsen/guest.mjs"));
-    const command = [process.execPath, `--import=${guest}`, main, "start", ...args];
+    const folder = join(main, "../../../test/programs/jepsen");
+    const guest = pathToFileURL(join(folder, "guest.mjs"));
+    const script = isDatabase ? [join(folder, "database-node.mjs")] : [main, "start"];
+    const command = [process.execPath, `--import=${guest}`, ...script, ...args];
     // SIGXFSZ is ignored, so the limit causes a write error like a full disk instead of killing the process.
     const limited = [
       "sh",

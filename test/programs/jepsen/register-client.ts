@@ -124,7 +124,7 @@ export class GrpcRegister implements RegisterClient {
   }
 }
 
-class JsonCallFailed extends Error {
+export class JsonCallFailed extends Error {
   constructor(
     readonly reason: string,
     readonly conclusion: Conclusion,
@@ -167,28 +167,35 @@ export class JsonRegister implements RegisterClient {
   }
 
   async #call(method: string, body: Json): Promise<Json> {
-    let response: Response;
-    let reply: Json;
-    try {
-      response = await fetch(`http://127.0.0.1:${this.port()}/raftnode.v1.KvService/${method}`, {
-        method: "POST",
-        headers: { "content-type": "application/json", "connect-timeout-ms": String(this.deadlineMs) },
-        body: JSON.stringify(body),
-        signal: AbortSignal.timeout(this.deadlineMs + 500),
-      });
-      reply = asJson(await response.json());
-    } catch (error) {
-      if (error instanceof Error && wasRefused(error.cause)) {
-        throw new JsonCallFailed("connection refused", "notApplied");
-      }
-      throw new JsonCallFailed(`fetch ${error instanceof Error ? error.name : ""}`, "unknown");
-    }
+    const url = `http://127.0.0.1:${this.port()}/raftnode.v1.KvService/${method}`;
+    const { response, reply } = await postJson(url, body, this.deadlineMs);
     if (response.ok) return reply;
     const details: unknown = reply["details"];
     const [detail] = Array.isArray(details) ? details.map(asJson) : [];
     if (detail === undefined) throw new JsonCallFailed(`HTTP ${response.status}`, "unknown");
     const { reason, outcome } = fromBinary(ErrorDetailSchema, Buffer.from(String(detail["value"]), "base64"));
     throw new JsonCallFailed(reason, conclusionFromOutcome(outcome));
+  }
+}
+
+/** @throws JsonCallFailed if there is no response */
+export async function postJson(
+  url: string,
+  body: Json,
+  deadlineMs: number,
+): Promise<{ response: Response; reply: Json }> {
+  try {
+    const response = await fetch(url, {
+      method: "POST",
+      headers: { "content-type": "application/json", "connect-timeout-ms": String(deadlineMs) },
+      body: JSON.stringify(body),
+      signal: AbortSignal.timeout(deadlineMs + 500),
+    });
+    return { response, reply: asJson(await response.json()) };
+  } catch (error) {
+    if (error instanceof Error && wasRefused(error.cause))
+      throw new JsonCallFailed("connection refused", "notApplied");
+    throw new JsonCallFailed(`fetch ${error instanceof Error ? error.name : ""}`, "unknown");
   }
 }
 

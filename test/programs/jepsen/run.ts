@@ -5,26 +5,20 @@ import { setMaxListeners } from "node:events";
 import { mkdirSync, readFileSync } from "node:fs";
 import { createClient } from "@connectrpc/connect";
 import { PlacementClient } from "../../../src/client/client.js";
-import { KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { Random } from "../../../src/testing/time/random.js";
 import { type CheckResult, checkRecord, type FinalState } from "./checker.js";
 import { Cluster } from "./cluster.js";
-import { holdLocks, LockBook } from "./lock-holders.js";
-import type { Member } from "./member.js";
+import { DatabaseWorkload } from "./database-workload.js";
 import { Nemesis } from "./nemesis.js";
 import { Record } from "./record.js";
-import { GrpcRegister, JsonRegister, type RegisterClient, SdkRegister } from "./register-client.js";
-import {
-  Keys,
-  moveMoney,
-  openAccounts,
-  type WorkerContext,
-  watchEverything,
-  workOnRegisters,
-} from "./workers.js";
+import { StoreWorkload } from "./store-workload.js";
+import type { WorkerContext } from "./workers.js";
+import { CALL_DEADLINE_MS, type Workload } from "./workload.js";
 
 export interface RunOptions {
+  /** With an even seed, the nodes run a database instead of the key-value store. */
   readonly seed: number;
   /** The duration of fault injection, excluding startup, repair and checking. */
   readonly seconds: number;
@@ -48,7 +42,6 @@ export interface Report extends CheckResult {
   readonly latencyMs: { readonly p50: number; readonly p99: number; readonly max: number };
 }
 
-const CALL_DEADLINE_MS = 3_000;
 const CONVERGE_MS = 60_000;
 const RETRY_MS = 250;
 
@@ -58,13 +51,12 @@ export async function runOnce(options: RunOptions): Promise<Report> {
   mkdirSync(dir, { recursive: true });
   const record = new Record();
   const faults = new Map<string, number>();
-  const cluster = new Cluster({ main: options.main, dir, random: random.fork("cluster") });
-  const clients: PlacementClient[] = [];
-  const newClient = (deadlineMs = CALL_DEADLINE_MS): PlacementClient => {
-    const client = cluster.client(deadlineMs);
-    clients.push(client);
-    return client;
-  };
+  const isDatabase = seed % 2 === 0;
+  const cluster = new Cluster({ main: options.main, isDatabase, dir, random: random.fork("cluster") });
+  const workload: Workload = isDatabase
+    ? new DatabaseWorkload(cluster, random.fork("nodes to ask"), record)
+    : new StoreWorkload(cluster, random.fork("nodes to ask"));
+  let administrator: PlacementClient | undefined;
   const workOver = new AbortController();
   // Every worker waits on it.
   setMaxListeners(0, workOver.signal);
@@ -72,8 +64,10 @@ export async function runOnce(options: RunOptions): Promise<Report> {
   const beganMs = performance.now();
   try {
     await cluster.start(size);
-    await openAccounts(newClient());
-    log(`${size} nodes are serving; injecting faults for ${seconds} s, seed ${seed}`);
+    await workload.open();
+    log(
+      `${size} nodes are serving ${isDatabase ? "a database" : "the store"}; injecting faults for ${seconds} s, seed ${seed}`,
+    );
 
     const contextFor = (name: string, stop: AbortSignal): WorkerContext => ({
       record,
@@ -81,26 +75,16 @@ export async function runOnce(options: RunOptions): Promise<Report> {
       stop,
       pause: (ms) => pause(ms, stop),
     });
-    const keys = new Keys();
-    const lockBook = new LockBook();
     const watchers = [1, 2, 3].map((number) => {
       const name = `watcher-${number}`;
-      return watchEverything(name, newClient(), contextFor(name, watchOver.signal));
+      return workload.watch(name, contextFor(name, watchOver.signal));
     });
-    const work = [
-      ...registersOf(cluster, random.fork("nodes to ask"), newClient).map((client, at) =>
-        workOnRegisters(`client-${at + 1}`, client, keys, contextFor(`client-${at}`, workOver.signal)),
-      ),
-      ...[1, 2].map((number) => moveMoney(newClient(), contextFor(`bank-${number}`, workOver.signal))),
-      ...[1, 2, 3].map((number) => {
-        const name = `holder-${number}`;
-        return holdLocks(name, newClient(), lockBook, contextFor(name, workOver.signal));
-      }),
-    ];
+    const work = workload.work((name) => contextFor(name, workOver.signal));
+    administrator = cluster.client(CALL_DEADLINE_MS);
     const nemesisOver = AbortSignal.timeout(seconds * 1_000);
     const nemesis = new Nemesis({
       cluster,
-      client: newClient(),
+      client: administrator,
       random: random.fork("nemesis"),
       stop: nemesisOver,
       pause: (ms) => pause(ms, nemesisOver),
@@ -113,13 +97,13 @@ export async function runOnce(options: RunOptions): Promise<Report> {
     if (options.onlySurroundings !== true) await nemesis.run();
     await cluster.listening();
     const recoveriesMs: number[] = [];
-    await nemesis.disturbSurroundings(async () => void recoveriesMs.push(await untilWhole(cluster, record)));
+    await nemesis.disturbSurroundings(
+      async () => void recoveriesMs.push(await untilWhole(cluster, workload, record)),
+    );
     log("all faults have ended; waiting for the members to converge");
-    // The workers continue briefly on the repaired cluster, which must serve again.
-    await serveAgain(newClient(), record);
     workOver.abort();
     await Promise.all(work);
-    const finals = await finalStates(cluster, record);
+    const finals = await finalStates(cluster, workload, record);
     if (finals.length > 0) await checkDigests(cluster, finals, record);
     await watchersArrive(record, finals);
     watchOver.abort();
@@ -139,61 +123,18 @@ export async function runOnce(options: RunOptions): Promise<Report> {
   } finally {
     workOver.abort();
     watchOver.abort();
-    await Promise.all(clients.map((client) => client.close()));
+    await Promise.all([workload.close(), administrator?.close()]);
     await cluster.close();
   }
 }
 
-function registersOf(
-  cluster: Cluster,
-  random: Random,
-  newClient: () => PlacementClient,
-): readonly RegisterClient[] {
-  // Mostly calls the same node, to test its view of the cluster. Switches when that node has left.
-  const sticky = (portOf: (member: Member) => number) => {
-    let member: Member | undefined;
-    return () => {
-      if (member === undefined || !cluster.members.has(member.id) || random.chance(0.02)) {
-        member = random.pick(cluster.all);
-      }
-      return portOf(member);
-    };
-  };
-  return [
-    new SdkRegister(newClient()),
-    new SdkRegister(newClient()),
-    new GrpcRegister(
-      sticky(({ listenPort }) => listenPort),
-      CALL_DEADLINE_MS,
-    ),
-    new GrpcRegister(
-      sticky(({ listenPort }) => listenPort),
-      CALL_DEADLINE_MS,
-    ),
-    new JsonRegister(
-      sticky(({ httpPort }) => httpPort),
-      CALL_DEADLINE_MS,
-    ),
-    new JsonRegister(
-      sticky(({ httpPort }) => httpPort),
-      CALL_DEADLINE_MS,
-    ),
-  ];
-}
-
 /** Waits until every member accepts a write, which a follower must forward, and a linearizable read. Returns how long that took. */
-async function untilWhole(cluster: Cluster, record: Record): Promise<number> {
+async function untilWhole(cluster: Cluster, workload: Workload, record: Record): Promise<number> {
   const startedMs = performance.now();
   const deadline = AbortSignal.timeout(CONVERGE_MS);
-  const dialer = new ConnectDialer({});
-  const serve = async (address: string): Promise<void> => {
-    const store = createClient(KvService, dialer.dial(address));
-    await store.set({ key: "end/whole" }, { timeoutMs: CALL_DEADLINE_MS });
-    await store.get({ key: "end/whole" }, { timeoutMs: CALL_DEADLINE_MS });
-  };
   for (; ; await pause(RETRY_MS, deadline)) {
     try {
-      await Promise.all((await currentMembers(cluster)).map(serve));
+      await Promise.all((await currentMembers(cluster)).map((address) => workload.serve(address)));
       break;
     } catch (error) {
       if (!deadline.aborted) continue;
@@ -203,28 +144,21 @@ async function untilWhole(cluster: Cluster, record: Record): Promise<number> {
       break;
     }
   }
-  await dialer.close();
   return Math.round(performance.now() - startedMs);
 }
 
-/** Checks that a write and a read succeed within the deadline. */
-async function serveAgain(client: PlacementClient, record: Record): Promise<void> {
-  try {
-    await client.set("end/served", "yes", { deadlineMs: CONVERGE_MS });
-    await client.get("end/served", { deadlineMs: CONVERGE_MS });
-  } catch (error) {
-    record.problem(
-      `the cluster is still unavailable ${CONVERGE_MS} ms after the last fault: ${String(error)}`,
-    );
-  }
-}
-
 /** Reads each member's local state once all have reached the same revision. */
-async function finalStates(cluster: Cluster, record: Record): Promise<readonly FinalState[]> {
+async function finalStates(
+  cluster: Cluster,
+  workload: Workload,
+  record: Record,
+): Promise<readonly FinalState[]> {
   const deadline = AbortSignal.timeout(CONVERGE_MS);
   for (;;) {
     try {
-      const states = await Promise.all((await currentMembers(cluster)).map(stateOf));
+      const states = await Promise.all(
+        (await currentMembers(cluster)).map((address) => workload.stateOf(address)),
+      );
       const revisions = new Set(states.map(({ revision }) => revision));
       if (revisions.size === 1 || deadline.aborted) return states;
     } catch (error) {
@@ -247,24 +181,6 @@ async function currentMembers(cluster: Cluster): Promise<readonly string[]> {
   );
   const [newest] = views.toSorted((a, b) => Number(b.index - a.index));
   return (newest?.members ?? []).map(({ address }) => address);
-}
-
-async function stateOf(address: string): Promise<FinalState> {
-  const client = new PlacementClient({ endpoints: [address], deadlineMs: CALL_DEADLINE_MS });
-  try {
-    // One page holds all that a run writes. A further page could come from another endpoint.
-    const { entries, revision } = await client.range(
-      { prefix: "" },
-      { consistency: "serializable", limit: 10_000 },
-    );
-    return {
-      member: address,
-      revision,
-      entries: new Map(entries.map(({ key, value }) => [key, Buffer.from(value).toString("utf8")])),
-    };
-  } finally {
-    await client.close();
-  }
 }
 
 /** The members must agree now, and none may have raised an alarm during the faults. */
