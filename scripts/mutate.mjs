@@ -1,7 +1,7 @@
-// `npm run mutate [-- [--again] FILE|FOLDER ...]` runs mutation tests: it makes thousands of small changes to the code, one at a
+// `npm run mutate [-- [--again | --every N] FILE|FOLDER ...]` runs mutation tests: it makes thousands of small changes to the code, one at a
 // time, and checks that each makes a test fail. Prints the surviving mutants and the score of each folder. `--report` only prints
-// the scores from each file's last run. `--again` runs only new mutants and previous survivors. Exits with 1 if a part misses its
-// requirement in mutation/parts.mjs.
+// the scores from each file's last run. `--again` runs only new mutants and previous survivors. `--every N` runs a sample, which is
+// neither recorded nor judged. Exits with 1 if a part misses its requirement in mutation/parts.mjs.
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join, relative, resolve, sep } from "node:path";
@@ -22,7 +22,13 @@ process.exitCode = await main(process.argv.slice(2));
 async function main(args) {
   if (args[0] === "--report") return conclude(readReport(), new Set(PARTS.flatMap(mutableFiles)));
   const again = args[0] === "--again";
-  const named = again ? args.slice(1) : args;
+  const isSample = args[0] === "--every";
+  const every = isSample ? Number(args[1]) : 1;
+  if (!Number.isInteger(every) || every < 1) {
+    console.error("--every needs a positive integer");
+    return 2;
+  }
+  const named = args.slice(isSample ? 2 : Number(again));
   const targets = named.length > 0 ? named.map(targetFiles) : PARTS.map(mutableFiles);
   if (targets.some((files) => files.length === 0)) return 2;
   const chosen = new Set(targets.flat());
@@ -30,22 +36,27 @@ async function main(args) {
   const results = [];
   for (const part of PARTS) {
     const mutated = new Set(mutableFiles(part).filter((file) => chosen.has(file)));
-    const ofPart = mutated.size === 0 ? [] : await mutate(part, mutated, again);
+    const ofPart = mutated.size === 0 ? [] : await mutate(part, mutated, { again, every });
     if (ofPart === undefined) return 1;
     results.push(...ofPart);
   }
   const seconds = Math.round((performance.now() - startedAt) / 1000);
+  if (every > 1) {
+    console.log(`\n${seconds} s\n\n${renderSummary(results, [])}`);
+    return 0;
+  }
   console.log(`\n${seconds} s; see also ${REPORT}\n`);
   return conclude(results, chosen);
 }
 
 /** @returns the result of each mutant, or undefined if tests fail on the unmutated code */
-async function mutate(part, mutated, again) {
+async function mutate(part, mutated, { again, every }) {
   const sources = mutableFiles(part);
   const tests = part.tests
     .flatMap((folder) => filesUnder(folder, ".test.ts"))
     .filter((file) => !isAmong(part.notRun, file) && !file.endsWith(".long.test.ts"));
-  const { contents, mutants } = await instrument(root, sources, mutated);
+  const { contents, mutants: all } = await instrument(root, sources, mutated);
+  const mutants = all.filter((_, at) => at % every === 0);
   const bundle = (replaced) => bundleTests(root, sources, tests, replaced);
 
   const bench = new Bench({ ...part.env, ...process.env });
@@ -59,12 +70,13 @@ async function mutate(part, mutated, again) {
     const results = [];
     for (const file of mutated) {
       const ofFile = mutants.filter((mutant) => mutant.file === file);
+      if (every > 1 && ofFile.length === 0) continue;
       const noticed = new Map(again ? noticedBefore(file) : []);
       // Instruments only this file, because the switches in other files would slow the tests down.
       await bench.use(await bundle(new Map([[file, contents.get(file)]])));
       const fresh = await runMutants(bench, ofFile, noticed);
       results.push(...fresh);
-      writeReport(file, fresh);
+      if (every === 1) writeReport(file, fresh);
       console.log(`${file}: done, ${results.length} of ${mutants.length}`);
     }
     return results;

@@ -40,10 +40,13 @@ export async function bundleTests(root, sourceFiles, testFiles, contents) {
 function replaceFiles(plugin, root, contents) {
   plugin.onResolve({ filter: /^vitest$/ }, () => ({ path: TEST_API }));
   // Third-party code is loaded once, not for every mutant.
-  plugin.onResolve({ filter: /^(@vitest|@sinonjs|@bufbuild|@connectrpc|fast-check|lmdb$)/ }, ({ path }) => ({
-    path,
-    external: true,
-  }));
+  plugin.onResolve(
+    { filter: /^(@vitest|@sinonjs|@bufbuild|@connectrpc|fast-check|zod|lmdb$)/ },
+    ({ path }) => ({
+      path,
+      external: true,
+    }),
+  );
   plugin.onLoad({ filter: /\.ts$/ }, ({ path }) => {
     const file = relative(root, path).split(sep).join("/");
     const code = contents.get(file) ?? readFileSync(path, "utf8");

@@ -53,4 +53,25 @@ export const PARTS = [
     env: { PROPERTY_RUNS: "15" },
     minScore: 0.86,
   },
+  {
+    sources: "src/machine/database",
+    // The tests of the first reload modules, and those of the second need real nodes.
+    notMutated: ["src/machine/database/caller-context.ts", "src/machine/database/operator"],
+    tests: [
+      "test/machine/changes.test.ts",
+      "test/machine/commands.test.ts",
+      "test/machine/database.test.ts",
+      "test/machine/database-indexes.costly.test.ts",
+      "test/machine/database-protobuf.costly.test.ts",
+      "test/machine/database-recipes.test.ts",
+      "test/machine/database-upkeep.costly.test.ts",
+      "test/machine/move-in.test.ts",
+      "test/machine/retries.test.ts",
+      "test/machine/rows.test.ts",
+      "test/machine/shared-time.costly.test.ts",
+    ],
+    notRun: [],
+    env: { PROPERTY_RUNS: "3" },
+    minScore: 0.7,
+  },
 ];

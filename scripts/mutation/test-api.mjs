@@ -102,6 +102,9 @@ Object.assign(expect, chai.expect, { soft: expect, poll });
 setState({ assertionCalls: 0, isExpectingAssertions: false, expectedAssertionsNumber: null }, expect);
 chai.expect.extend(expect, customMatchers);
 
+/** Only the compiler checks types, so every call and property of this chain does nothing. */
+export const expectTypeOf = new Proxy(() => {}, { get: () => expectTypeOf, apply: () => expectTypeOf });
+
 /** Has no timeout, because the bench terminates tests that take too long. */
 function poll(read) {
   const until =

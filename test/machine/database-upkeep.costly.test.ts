@@ -146,7 +146,11 @@ test.each([
     key,
     Object({ queue: "a", due: pattern.replace("?", `${key}`) }),
   ];
-  await commands.write([rowOf(1), rowOf(2), [1, Object({ queue: "a", due: new Date("2030-01-01") })]]);
+  const converted = (key: number): [number, Job] => [
+    key,
+    Object({ queue: "a", due: new Date(`2030-01-0${key}`) }),
+  ];
+  await commands.write([rowOf(1), rowOf(2), converted(1), converted(3)]);
   await queries.keysIn("a");
   for (const _ of [1, 2])
     expect([...machine.state.jobs.index("byQueue").range({ after: rowOf(1) })]).toEqual([rowOf(2)]);

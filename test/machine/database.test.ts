@@ -6,55 +6,21 @@ import { ConfStateSchema } from "../../src/gen/eraftpb_pb.js";
 import type { StrictCommands } from "../../src/machine/database/definition.js";
 import { encodeBeginning } from "../../src/machine/database/proposals.js";
 import { decodeWrites } from "../../src/machine/database/writes-entry.js";
-import { DATABASE_VERSION, formatWith } from "../../src/machine/formats.js";
 import {
   type Change,
   CommandFailed,
   type DatabaseTransaction,
   defineDatabase,
   defineDurableMachine,
-  defineMachine,
-  type Machine,
   table,
 } from "../../src/machine/index.js";
 import type { StandardSchema } from "../../src/machine/input/standard-schema.js";
-import { encodeCommand, encodeSetup } from "../../src/machine/ledger/entry-format.js";
+import { CommandMetrics } from "../../src/machine/inspection/command-metrics.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { SpaceState } from "../../src/raft/runtime/ports.js";
-import { TestCluster } from "../../src/testing/cluster/test-cluster.js";
-import { typedDriver } from "../../src/testing/cluster/typed-driver.js";
 import { testCluster } from "../../src/testing.js";
 import { delay } from "../../src/util/delay.js";
-
-const tables = { accounts: table<string, number>() };
-const deposit = z.object({ name: z.string(), amount: z.number() });
-const queries = {
-  all: ({ accounts }: { accounts: { range(): Iterable<[string, number]> } }) => [...accounts.range()],
-};
-
-function bank(fee: number, onRun: () => void = () => {}) {
-  return defineDatabase({
-    tables,
-    commands: {
-      deposit: {
-        input: deposit,
-        apply({ accounts }, { name, amount }, { reject, index }) {
-          onRun();
-          const balance = (accounts.get(name) ?? 0) + amount - fee;
-          accounts.put(name, balance);
-          return balance < 0 ? reject("overdrawn") : { balance, index };
-        },
-      },
-      takeFirst: {
-        apply({ accounts }) {
-          for (const [name] of accounts.range({ limit: 1 })) return accounts.delete(name) && name;
-          return undefined;
-        },
-      },
-    },
-    queries,
-  });
-}
+import { bank, deposit, queries, request, tables } from "./bank.js";
 
 function setSpace(log: object, state: SpaceState): void {
   Object.assign(log, { space: { state } });
@@ -375,6 +341,7 @@ test.each<[object, string]>([
   [{ version: 2 }, "version is not an option"],
   [{ tables: { a: table } }, "result of table()"],
   [{ backfills: { fill: { table: "other", apply() {} } } }, "a declared table"],
+  [{ backfills: { fill: { table: "accounts", async apply() {} } } }, "must not be async"],
   [{ previous: bank(0) }, "needs no migration"],
 ])("a definition with a mistake is refused: %#", (mistake, message) => {
   expect(() => defineDatabase({ tables, commands: {}, ...mistake })).toThrow(message);
@@ -422,20 +389,41 @@ test("a change lists its input, its result and its rows, also for a protobuf inp
   expectTypeOf<Change<typeof machine>["rows"][number]["value"]>().toEqualTypeOf<number | undefined>();
 });
 
+test("a handler sees the entries in flight, but not one that the log has refused", async () => {
+  await using cluster = await testCluster({ machine: bank(0), size: 1 });
+  const { commands, machine, raft } = await cluster.leader();
+  await commands.deposit({ name: "ada", amount: 1 });
+  const outcomes = [1n, 2n, 2n].map((offset, at) => {
+    const position = { index: machine.appliedIndex + offset, term: raft.term, maxBytes: 1_000 };
+    return decodeWrites(machine.evaluate?.(request(BigInt(at)), position) as Uint8Array)?.outcome;
+  });
+  expect(outcomes).toEqual([11, 21, 21].map((balance) => expect.stringContaining(`"balance":${balance}`)));
+});
+
+test("the metrics count the commands of a database, and not its upkeep", async () => {
+  const backfills = { visit: { table: "accounts", apply() {} } } as const;
+  const machine = defineDatabase({ tables, commands: { ping: { apply() {} } }, backfills });
+  await using cluster = await testCluster({ machine, upgradeFrom: bank(0), size: 1 });
+  const node = await cluster.upgrade(1);
+  const metrics = new CommandMetrics();
+  node.machine.commandMetrics = metrics;
+  await Promise.all([node.commands.ping(), node.waitForBackfill("visit")]);
+  expect([...metrics.byName.keys()]).toEqual(["ping"]);
+});
+
+test("a database decodes the command of a log entry, and no other entry", () => {
+  const decoded = [request(1n), encodeBeginning(), Buffer.from("text")].map((data) =>
+    bank(0).decodeCommand(data),
+  );
+  expect(decoded).toEqual([{ name: "deposit", input: { name: "ada", amount: 10 } }, undefined, undefined]);
+});
+
 test("an entry has no effect on another state than its own, and cannot be proposed", async () => {
   await using cluster = await testCluster({ machine: bank(0), size: 1 });
   const { commands, machine, raft } = await cluster.leader();
   await commands.deposit({ name: "ada", amount: 1 });
   const evaluateAt = (offset: bigint, request: Uint8Array) =>
     machine.evaluate?.(request, { index: machine.appliedIndex + offset, term: raft.term, maxBytes: 1_000 });
-  const request = (sequence: bigint) =>
-    encodeCommand(
-      { session: "s".repeat(16), sequence, finishedBelow: 0n, knownRevision: 0n, parsedBy: DATABASE_VERSION },
-      0,
-      "",
-      "deposit",
-      '{"name":"ada","amount":10}',
-    );
   // The leader believes that an entry is in flight, while a membership change takes its index.
   const phantom = evaluateAt(1n, request(1n));
   await cluster.run(raft.addLearner(2n, "node-2:1", { force: true }));
@@ -455,119 +443,8 @@ test("an entry has no effect on another state than its own, and cannot be propos
   ]);
 });
 
-const durable = defineDurableMachine({
-  tables,
-  commands: {
-    deposit: {
-      input: deposit,
-      apply: ({ accounts }, { name, amount }) => accounts.put(name, (accounts.get(name) ?? 0) + amount),
-    },
-  },
-  queries,
-});
-
-const inMemory = defineMachine({
-  initial: () => ({ accounts: new Map<string, number>() }),
-  commands: {
-    deposit: {
-      input: deposit,
-      apply: ({ accounts }, { name, amount }) => void accounts.set(name, (accounts.get(name) ?? 0) + amount),
-    },
-  },
-  queries: { all: ({ accounts }) => [...accounts] },
-});
-
-const moved = {
-  tables,
-  commands: {
-    deposit: {
-      input: deposit,
-      apply: ({ accounts }: DatabaseTransaction<typeof tables>, { name, amount }: z.infer<typeof deposit>) =>
-        accounts.put(name, (accounts.get(name) ?? 0) + amount),
-    },
-  },
-  queries,
-};
-
-const movesIn: [string, Machine, Machine][] = [
-  ["durable machine", durable, defineDatabase({ ...moved, previous: durable })],
-  [
-    "machine in memory",
-    inMemory,
-    defineDatabase({
-      ...moved,
-      previous: inMemory,
-      migrate({ accounts }, old) {
-        for (const [name, balance] of old.accounts) accounts.put(name, balance);
-      },
-    }),
-  ],
-];
-
-test.each(movesIn)(
-  "a %s becomes a database under writes, and keeps its idempotency keys",
-  async (_, upgradeFrom, machine) => {
-    await using cluster = await testCluster({ machine, upgradeFrom });
-    const add = (id: number, options?: object) =>
-      cluster.node(id).commands["deposit"]?.({ name: "ada", amount: 1 }, { deadlineMs: 60_000, ...options });
-    await add(1, { idempotencyKey: "k" });
-    for (const id of [1, 2, 3]) await cluster.upgrade(id);
-    let count = 1;
-    for (; !cluster.nodes.every((node) => node.machine.ledger.isDatabase); count += 3)
-      await Promise.all([add(1), add(2), add(3), cluster.tick()]);
-    await Promise.all([add(2, { idempotencyKey: "k" }), add(3)]);
-    expect(await Object((await cluster.restart(1)).queries).all()).toEqual([["ada", count + 1]]);
-    await expect(cluster.downgrade(2)).rejects.toThrow("cannot go back");
-  },
-);
-
-test.each(movesIn)(
-  "after a %s has moved in, a new member and a restarted one need no previous",
-  async (_, deployed, movingIn) => {
-    let release = deployed;
-    const next = typedDriver(deployed, SILENT);
-    await using cluster = await TestCluster.start(
-      { next: { ...next, open: (context) => typedDriver(release, SILENT).open(context) } },
-      {},
-    );
-    const add = () => cluster.node(1).commands["deposit"]?.({ name: "ada", amount: 1 });
-    await add();
-    release = movingIn;
-    for (const id of [1, 2, 3]) await cluster.restart(id);
-    await cluster.until(() => cluster.nodes.every(({ machine }) => !machine.database?.needsPrevious));
-    release = defineDatabase(moved);
-    await cluster.restart(1);
-    await add();
-    expect(await Object((await cluster.add()).queries).all()).toEqual([["ada", 2]]);
-  },
-);
-
-test.each<[string, Machine]>([
-  ["durable machine", durable],
-  ["machine in memory", inMemory],
-])("a database without previous refuses the data of a %s", async (_, upgradeFrom) => {
-  await using cluster = await testCluster({ machine: bank(0), upgradeFrom });
-  await cluster.node(1).commands.deposit({ name: "ada", amount: 1 });
-  await cluster.tick(3);
-  await expect(cluster.upgrade(1)).rejects.toThrow("as `previous`");
-  expect(await (await cluster.downgrade(1)).queries.all()).toEqual([["ada", 1]]);
-});
-
 test("a new database takes commands while a member has never started", async () => {
   await using cluster = await testCluster({ machine: bank(0) });
   cluster.crash(followerOf((await cluster.leader()).id));
   expect((await (await cluster.leader()).commands.deposit({ name: "ada", amount: 1 })).balance).toBe(1);
-});
-
-test("a state that previous is about to write does not begin as a database", async () => {
-  await using cluster = await testCluster({
-    machine: defineDatabase({ tables, commands: {}, previous: durable }),
-    upgradeFrom: durable,
-  });
-  const { id } = await cluster.leader();
-  const { raft } = await cluster.upgrade(id);
-  await cluster.run((await cluster.leader()).raft.transferLeadership(id));
-  const inFlight = raft.propose(encodeSetup(formatWith("splitState"), ""));
-  await expect(cluster.run(raft.propose(encodeBeginning()))).rejects.toThrow("not a database yet");
-  await cluster.run(inFlight);
 });
