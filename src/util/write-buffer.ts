@@ -79,7 +79,8 @@ class WriteBuffer<Row extends BufferedRow<string | Uint8Array> = BufferedRow> {
   }
 
   get(key: string): Row | undefined {
-    return this.#rows.get(key);
+    // A lookup would hash the key first.
+    return this.#rows.size === 0 ? undefined : this.#rows.get(key);
   }
 
   /** Keeps the object, and modifies it when its key is set again. */
