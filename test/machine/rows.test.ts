@@ -5,12 +5,14 @@ import { expect, onTestFinished, test } from "vitest";
 import { decodeWrites, encodeWrites } from "../../src/machine/database/writes-entry.js";
 import { ChangeHistory } from "../../src/machine/feed/change-history.js";
 import { decodeHistory, StoredHistory } from "../../src/machine/feed/stored-history.js";
+import { defineDatabase, table } from "../../src/machine/index.js";
 import { encodeCommand } from "../../src/machine/ledger/entry-format.js";
 import { LmdbRecordStore } from "../../src/machine/state/lmdb-record-store.js";
 import type { RecordChange } from "../../src/machine/state/record-store.js";
 import { RecordKind, type StateRecord } from "../../src/machine/state/records.js";
 import { bytesToDecode, stepsToEncode } from "../../src/machine/tables/row-cost.js";
 import { decodeKey, encodeKey } from "../../src/machine/tables/table-keys.js";
+import { testCluster } from "../../src/testing.js";
 import { finish } from "../../src/util/work.js";
 import { propertyRuns } from "../support/property.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -80,4 +82,22 @@ test("the stored history of a database has each entry without the records that a
     }),
     propertyRuns(100),
   );
+});
+
+test("an index has the stored value of a field, although the row that was put shows another one later", async () => {
+  const machine = defineDatabase({
+    tables: { rows: table<string, { n: number }>().index("byN", ["n"]) },
+    commands: {
+      put: {
+        apply({ rows }) {
+          let reads = 0;
+          rows.put("a", new Proxy({ n: 0 }, { get: (_, key) => (key === "n" ? ++reads : undefined) }));
+        },
+      },
+    },
+    queries: { ones: ({ rows }) => [...rows.index("byN").range({ prefix: [1] })] },
+  });
+  await using cluster = await testCluster({ machine, size: 1 });
+  await cluster.node(1).commands.put();
+  expect(await cluster.node(1).queries.ones()).toEqual([["a", { n: 1 }]]);
 });
