@@ -28,6 +28,7 @@ test("call prints the results of commands and queries, and its exit status tells
     [["count", '"tea"', "--idempotency-key", "k"], 2, /is a query/],
     [["crash"], 1, /^error: command crash failed and was rolled back: the log of the leader has the reason$/],
     [["broken"], 1, /^error: query broken failed/],
+    [["count", '"tea"', "--group", "7"], 1, /group 7/],
     [["secrets"], 1, /does not list secrets .* its commands are: add, /],
     [["secretOnly", "--kind", "command"], 1, /does not expose the command "secretOnly"/],
   ];

@@ -15,7 +15,7 @@ import { requireExactNumbers, toJsonText } from "../../protocol/values/json-text
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { parseJson } from "../../util/json.js";
 import { messageOf } from "../../util/thrown.js";
-import { addClientOptions, type ClientOptions } from "../arguments.js";
+import { addClientOptions, type ClientOptions, groupOption } from "../arguments.js";
 import { withDatabase } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import type { Output } from "../output.js";
@@ -38,6 +38,7 @@ export function callCommand(output: Output, end: (status: ExitStatus) => void): 
       .argument("<name>", "the name of the command or query")
       .argument("[input]", `JSON, as in '{"seat":12}' or '"Ada"'; after \`--\` it may begin with a dash`)
       .option("--idempotency-key <key>", "a command that repeats this key gets the first result")
+      .addOption(groupOption("the group to call, on nodes with several groups"))
       .addOption(
         new Option("--kind <kind>", "needed only if a command and a query have this name").choices([
           "command",
