@@ -69,6 +69,11 @@ function filesOf(response: Awaited<ReturnType<typeof reflect>>[number] | undefin
   return result.value.fileDescriptorProto.map((bytes) => fromBinary(FileDescriptorProtoSchema, bytes));
 }
 
+/** A response begins with the requested file, but a registry needs its imports first. */
+function importsFirst(response: Parameters<typeof filesOf>[0]): FileDescriptorProto[] {
+  return filesOf(response).reverse();
+}
+
 /** Returns the symbols that a client finds in a file's descriptors: every type and its members. */
 function symbolsOf(file: DescFile): string[] {
   return [...nestedTypes(file)].flatMap((type) => [type.typeName, ...declaredBy(type)]);
@@ -129,7 +134,7 @@ describe("server reflection", () => {
         protocol,
         names.map((value) => ({ case: "fileContainingSymbol" as const, value })),
       );
-      const files = new Map(described.flatMap(filesOf).map((file) => [file.name, file]));
+      const files = new Map(described.flatMap(importsFirst).map((file) => [file.name, file]));
       for (const response of described) expect(filesOf(response)).not.toEqual([]);
       const registry = createFileRegistry({
         $typeName: FileDescriptorSetSchema.typeName,
@@ -162,7 +167,7 @@ describe("server reflection", () => {
     );
     const registry = createFileRegistry({
       $typeName: FileDescriptorSetSchema.typeName,
-      file: described.flatMap(filesOf),
+      file: described.flatMap(importsFirst),
     });
     const expected = [...registry.files].flatMap((file) =>
       symbolsOf(file).map((symbol) => ({ symbol, file: file.proto.name })),
