@@ -13,7 +13,6 @@ import { snippetErrors } from "./snippets.mjs";
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 /** The generated tables, by the name in their markers. Each can be on any page. */
 const TABLES = {
-  settings: settingsTable,
   remedies: remediesTable,
   commands,
   "examples/database/expiry.ts": listing,
@@ -65,15 +64,6 @@ async function namesToExplain() {
 
 function listing(path) {
   return `\`\`\`ts\n${read(path)}\`\`\``;
-}
-
-async function settingsTable() {
-  const { SETTING_NAMES, SETTINGS } = await load("cli/config/settings.js");
-  const rows = SETTING_NAMES.map((name) => {
-    const { key, defaultText, whenAbsent, description } = SETTINGS[name];
-    return `| \`${key}\` | ${defaultText === undefined ? whenAbsent : `\`${defaultText}\``} | ${description} |`;
-  });
-  return ["| setting | default | meaning |", "| --- | --- | --- |", ...rows].join("\n");
 }
 
 async function commands() {
