@@ -15,7 +15,7 @@ import {
 } from "../../../src/index.js";
 import { replay } from "../../../src/testing.js";
 import { runInProcess } from "../../cli/recorded-output.js";
-import { durableFromTheStart, first, inCents, inTables } from "../../machine/releases.js";
+import { asDatabase, durableFromTheStart, first, inCents, inTables } from "../../machine/releases.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { addressesFor } from "../services/nodes.js";
@@ -124,7 +124,10 @@ test("each group of a host has its own typed state, also after a restart", async
   expect(opened.toSorted()).toEqual([1n, 1n, 2n, 2n]);
 });
 
-test("a group that has commands moves to a node without group 0", async () => {
+test.each<[number, string, Machine]>([
+  [7, "a machine in memory", first],
+  [0, "a database", asDatabase()],
+])("group %i with the commands of %s moves to a node without group 0", async (groupId, _, machine) => {
   const peers = await addressesFor(2);
   const [from, to] = await Promise.all(
     peers.map(async ({ id, address: listen }) => {
@@ -134,8 +137,8 @@ test("a group that has commands moves to a node without group 0", async () => {
       return host;
     }),
   );
-  const group = await from?.createGroup({ id: 7, members: peers.slice(0, 1) });
-  await group?.commands.add({ amount: 5 });
+  const group = await from?.createGroup({ id: groupId, members: peers.slice(0, 1) });
+  await group?.commands["deposit"]?.({ name: "ada", amount: 5 });
   const endpoints = peers.map(({ address }) => address).join();
   const { status, notes } = await runInProcess(
     "member",
@@ -147,7 +150,7 @@ test("a group that has commands moves to a node without group 0", async () => {
     "30000",
   );
   expect(status, notes).toBe(0);
-  expect(await to?.group(7)?.queries.total()).toBe(5);
+  expect(await Object(to?.group(groupId)?.queries).balance("ada")).toBe(5);
 });
 
 test("closing a node ends its change feeds and aborts its leader tasks", async () => {

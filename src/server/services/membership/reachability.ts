@@ -2,7 +2,7 @@
 // fixed by another change.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
-import { RaftMetricsService } from "../../../gen/service_pb.js";
+import { type MetricsResponse, RaftMetricsService } from "../../../gen/service_pb.js";
 import { errorDetail } from "../../../protocol/connect-errors.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
@@ -73,12 +73,10 @@ export async function idAt(
   return found.id;
 }
 
-interface FoundNode {
-  readonly id: NodeId;
-  readonly clusterId: string;
-  readonly commandFormat: number;
-  readonly typedMachineFormat: number;
-}
+type FoundNode = Pick<
+  MetricsResponse,
+  "id" | "clusterId" | "commandFormat" | "typedMachineFormat" | "membership"
+>;
 
 /** @param expected names the expected node in messages */
 async function nodeAt(
@@ -101,7 +99,9 @@ async function nodeAt(
 }
 
 function requireKnownFormat(found: FoundNode, address: string, options: ReachabilityOptions): void {
-  const readsCommands = Math.max(found.commandFormat, 1) >= (options.commandFormat?.() ?? 1);
+  // A node with many groups has no state machine to ask until it has a replica of group 0.
+  const lacksReplica = found.membership === undefined && found.commandFormat === 0;
+  const readsCommands = lacksReplica || Math.max(found.commandFormat, 1) >= (options.commandFormat?.() ?? 1);
   if (readsCommands && Math.max(found.typedMachineFormat, 1) >= (options.typedMachineFormat?.() ?? 1)) return;
   throw new RaftNodeError(
     "membershipRefused",
