@@ -189,10 +189,22 @@ tests:
     interval: 1m
     input_series:
       - { series: 'up{job="placement-center",instance="a"}', values: "1x10" }
-      - { series: 'raftnode_server_proposals_refused_total{job="placement-center",instance="a"}', values: "0+600x10" }
-      - { series: 'raftnode_server_proposals_refused_total{job="placement-center",instance="b"}', values: "0x3 600x6" }
-      - { series: 'raftnode_machine_leader_tasks_failing{job="placement-center",instance="a"}', values: "1x10" }
-      - { series: 'raftnode_machine_leader_tasks_failing{job="placement-center",instance="b"}', values: "0x8 1 1" }
+      - {
+          series: 'raftnode_server_proposals_refused_total{job="placement-center",instance="a"}',
+          values: "0+600x10",
+        }
+      - {
+          series: 'raftnode_server_proposals_refused_total{job="placement-center",instance="b"}',
+          values: "0x3 600x6",
+        }
+      - {
+          series: 'raftnode_machine_leader_tasks_failing{job="placement-center",instance="a"}',
+          values: "1x10",
+        }
+      - {
+          series: 'raftnode_machine_leader_tasks_failing{job="placement-center",instance="b"}',
+          values: "0x8 1 1",
+        }
       - series: 'raftnode_database_tasks{job="placement-center",instance="a",kind="backfill",state="paused"}'
         values: "1x10"
       - series: 'raftnode_database_tasks{job="placement-center",instance="b",kind="backfill",state="paused"}'

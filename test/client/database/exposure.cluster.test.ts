@@ -84,7 +84,7 @@ test.each(["own", "mounted"])(
         const options = { headers: { authorization: `Bearer ${token}` } };
         const mayRead = ["admin", "client", "reader"].includes(holder);
         const tried = holder === "admin" ? names : ["secrets"];
-      const calls = tried.flatMap((name) => [
+        const calls = tried.flatMap((name) => [
           client.command({ name, argument }, options),
           client.query({ name }, options),
           collect(client.changes({ after, until, tables: [name] }, options)),
