@@ -1,4 +1,4 @@
-// Tests a database's change feed beside real nodes of an earlier version. See upgrade.e2e.test.ts for OLDER_CHECKOUT.
+// Tests a database's change feed and the table commands beside real nodes of an earlier version. See upgrade.e2e.test.ts for OLDER_CHECKOUT.
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -7,23 +7,26 @@ import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
-import { retryUntilOk, runOk } from "./support.js";
+import { retryUntilOk, run, runOk } from "./support.js";
 
 const { OLDER_CHECKOUT = "" } = process.env;
-const hasDatabases = OLDER_CHECKOUT !== "" && existsSync(join(OLDER_CHECKOUT, "dist", "machine", "database"));
+const olderHas = (folder: string): boolean =>
+  OLDER_CHECKOUT !== "" && existsSync(join(OLDER_CHECKOUT, "dist", "machine", folder));
+const hasDatabases = olderHas("database");
 const FEED_NODE = join(PROJECT_ROOT, "test", "e2e", "feed-node.mjs");
 
 async function cluster() {
   const folder = temporaryFolder();
   const members = (await freePorts(3)).map((port, at) => ({ id: at + 1, address: `127.0.0.1:${port}` }));
-  const env = { PLACEMENT_ENDPOINTS: members.map(({ address }) => address).join(",") };
+  const endpoints = members.map(({ address }) => address);
+  const env = { PLACEMENT_ENDPOINTS: endpoints.join(","), PLACEMENT_DEADLINE_MS: "30000" };
   const start = (id: number, checkout: string): TestProcess => {
     const options = JSON.stringify({ checkout, id, members, dataDir: join(folder, `${id}`) });
     const node = new TestProcess(process.execPath, [FEED_NODE, options], { stdin: true });
     onTestFinished(() => node.kill());
     return node;
   };
-  return { env, start };
+  return { endpoints, env, start };
 }
 
 /** @param line must differ from the earlier ones of the node */
@@ -61,5 +64,38 @@ test.skipIf(!hasDatabases).each([
 
     await Promise.all([one, two, late].map((node) => node.stop("SIGKILL")));
     await expectEqual([start(1, receiver), start(2, receiver), start(3, sender)], 200);
+  },
+);
+
+test.runIf(hasDatabases && !olderHas("database/operator"))(
+  "beside a node without TableService, the table commands work or say why not",
+  async () => {
+    const { endpoints, env, start } = await cluster();
+    const [older, newer] = [start(1, OLDER_CHECKOUT), start(2, PROJECT_ROOT), start(3, PROJECT_ROOT)];
+    const put = (key: string, zone: string) => ["table", "put", "rows", key, JSON.stringify({ zone, at: 0 })];
+
+    await call(older, "put 0 1");
+    await retryUntilOk(["leader", "transfer", "2"], env);
+    await runOk(put("[1]", "west"), env);
+    await runOk(put("[2]", "east"), env);
+    const seen = await call(older, "read");
+    expect(seen).toEqual(await call(newer, "read"));
+    expect(seen).toEqual({
+      rows: expect.stringMatching(/east.*west/s),
+      changes: [/'put'/, /\(operator\).*west/s, /\(operator\).*east/s].map((text) =>
+        expect.stringMatching(text),
+      ),
+    });
+    expect(await run(["table", "list", "-e", endpoints[0] ?? ""], env)).toMatchObject({
+      status: 1,
+      stderr: expect.stringContaining("0.4.0 or earlier: upgrade it"),
+    });
+
+    await retryUntilOk(["leader", "transfer", "1"], env);
+    expect(await runOk(["table", "get", "rows", "[2]"], env)).toContain("east");
+    expect(await run(put("[3]", "north"), env)).toMatchObject({
+      status: 1,
+      stderr: expect.stringMatching(/the leader cannot write rows.*leader transfer/),
+    });
   },
 );
