@@ -40,7 +40,7 @@ export class DatabaseCalls {
 
   constructor(
     private readonly transport: ClusterTransport,
-    private readonly deadlineMs: number = DEFAULT_DEADLINE_MS,
+    readonly deadlineMs: number = DEFAULT_DEADLINE_MS,
   ) {
     this.service = createClient(DatabaseService, transport);
   }

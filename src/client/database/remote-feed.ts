@@ -1,7 +1,9 @@
 // Follows the change feed of a cluster, and continues on another node from the last position that it has received.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
+import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
 import type { DatabaseChangesRequestSchema, DatabaseChangesResponse } from "../../gen/service_pb.js";
+import { errorDetail } from "../../protocol/connect-errors.js";
 import {
   type ChangesOptions,
   checkedPosition,
@@ -11,6 +13,7 @@ import {
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import { checkedSignal } from "../../util/shared-signal.js";
+import { systemClock } from "../../util/system-clock.js";
 import { cancellable } from "../abort.js";
 import { resumeStream } from "../cluster/resume-stream.js";
 import type { DatabaseCalls } from "./database-calls.js";
@@ -58,7 +61,7 @@ async function* follow(
     return resume(response);
   };
   try {
-    for await (const { now, changeText } of resumeStream(calls.service.changes, request, advance, {
+    for await (const { now, changeText } of resumeStream(awaitingGroup(calls), request, advance, {
       signal,
     })) {
       if (signal.aborted) return;
@@ -67,4 +70,30 @@ async function* follow(
   } catch (error) {
     throw feedError(error, index, calls.isClosed);
   }
+}
+
+/**
+ * A node that restarts listens before it has opened its groups, and reports them as unknown meanwhile. So a feed that has been
+ * served waits for its group, but only for the client's deadline, because the group may have been deleted.
+ */
+function awaitingGroup(
+  calls: DatabaseCalls,
+): (request: Request, options?: CallOptions) => AsyncGenerator<DatabaseChangesResponse> {
+  let wasServed = false;
+  let missingSinceMs: number | undefined;
+  return async function* (request, options) {
+    try {
+      for await (const response of calls.service.changes(request, options)) {
+        wasServed = true;
+        missingSinceMs = undefined;
+        yield response;
+      }
+    } catch (error) {
+      const isMissing = wasServed && errorDetail(error)?.reason === "unknownGroup";
+      missingSinceMs = isMissing ? (missingSinceMs ?? systemClock.nowMs()) : undefined;
+      if (missingSinceMs === undefined || systemClock.nowMs() - missingSinceMs >= calls.deadlineMs)
+        throw error;
+      throw new ConnectError("the group is not open yet", Code.Unavailable);
+    }
+  };
 }

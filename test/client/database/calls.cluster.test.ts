@@ -9,6 +9,7 @@ import { ChangesCompacted, CommandFailed, clusterTransport, RaftNodeError } from
 import { DatabaseService } from "../../../src/gen/service_pb.js";
 import { type Replica, startRaftHost } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
+import { unknownGroup } from "../../../src/raft/transport/group-routing.js";
 import { addressesFor } from "../../server/services/nodes.js";
 import { failureOf } from "../../support/failure.js";
 import { SERVERS } from "../../support/own-servers.js";
@@ -279,3 +280,33 @@ test.each(["own", "mounted"])(
     await expect(three?.commands.add(TEA)).rejects.toThrow('does not expose the command "add"');
   },
 );
+
+test("a feed waits for a restarted node to open its group, but not for a group that is gone", async () => {
+  const { replica, address } = await startShop();
+  /** What happens to the next calls of Changes. A lost one ends after its first response. */
+  let fates: ("lost" | "missing")[] = [];
+  const restarting: Interceptor = (next) => async (request) => {
+    const fate = request.stream ? fates.shift() : undefined;
+    if (fate === "missing") throw unknownGroup(7n);
+    const response = await next(request);
+    if (fate === undefined || !response.stream) return response;
+    const message = (async function* () {
+      for await (const first of response.message) {
+        yield first;
+        throw new ConnectError("the node has stopped", Code.Unavailable);
+      }
+    })();
+    return { ...response, message };
+  };
+  await replica.commands.add(TEA);
+  const follow = (deadlineMs: number): Promise<unknown[]> => {
+    const db = connectShop([address], { interceptors: [restarting], deadlineMs });
+    return collect(db.changes({ after: 0n, until: replica.node.commit }));
+  };
+  fates = ["lost", "missing", "missing"];
+  expect(await follow(PATIENT.deadlineMs)).toMatchObject([{ result: 1 }]);
+  fates = ["missing"];
+  await expect(follow(PATIENT.deadlineMs)).rejects.toMatchObject({ code: Code.NotFound });
+  fates = ["lost", ...Array<"missing">(1_000).fill("missing")];
+  await expect(follow(200)).rejects.toMatchObject({ code: Code.NotFound });
+});
