@@ -42,7 +42,7 @@ export class ChangesCompacted extends Error {
     problem = `this node retains only the changes after index ${compactedIndex}`,
   ) {
     super(
-      `cannot resume after index ${after}: ${problem}. Read the state again, and resume from its appliedIndex`,
+      `cannot resume after index ${after}: ${problem}. Read the state again, and resume from its appliedIndex. With connectDatabase, open a new feed first, and then query the state`,
     );
   }
 }
