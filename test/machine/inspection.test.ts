@@ -56,7 +56,8 @@ test("long, deep and circular values are cut", async () => {
 });
 
 test("a slow page lets other work run, and is still complete", async () => {
-  let nowMs = 0;
+  // The clock must not go back, because the slice of an earlier test may still be open.
+  let nowMs = performance.now();
   const clock = vi.spyOn(performance, "now").mockImplementation(() => (nowMs += 100));
   onTestFinished(() => clock.mockRestore());
   const otherWork = vi.fn();
