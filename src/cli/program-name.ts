@@ -21,11 +21,12 @@ export function withNameInAdvice(text: string): string {
   return text.replace(/(?<=`|\| )placement-center(?= [^`]*`)/g, programName());
 }
 
-/** Returns an output for a command that prints advice. It is not for stored data, which must not change. */
-export function advisingOutput(output: Output): Output {
+/** Returns an output for a command that prints advice, but no stored data. JSON is the same under both names. */
+export function advisingOutput(output: Output, isJson: () => boolean): Output {
+  const shown = (text: string): string => (isJson() ? text : withNameInAdvice(text));
   return {
     ...output,
-    line: (text, colour) => output.line(withNameInAdvice(text), colour),
-    note: (text) => output.note(withNameInAdvice(text)),
+    line: (text, colour) => output.line(shown(text), colour),
+    note: (text) => output.note(shown(text)),
   };
 }

@@ -57,6 +57,7 @@ export async function runProgram(args: readonly string[], destination: Output): 
 
 /** @param end receives the exit status of a command that completes with a status other than 0 */
 export function createProgram(output: Output, end: (status: number) => void): Command {
+  let isJson = false;
   const program = new Command(programName())
     .description(
       "Operate a cluster of raft-node, which runs your own database or the built-in key-value store.",
@@ -71,6 +72,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
       if (command.name() === "start") rejectEtcdFlags(parent.args);
     })
     .hook("preAction", (_, command) => {
+      isJson = command.opts()["json"] === true;
       // `start` rejects unknown variables itself.
       if (command.name() === "start") return;
       for (const { problem, isMisspelt } of unknownVariables(process.env)) {
@@ -79,7 +81,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
     })
     .addHelpText("after", `\n${EXIT_STATUS_HELP}\n\n${FIRST_STEPS}`);
   // The commands that print stored data get the plain output.
-  const advising = advisingOutput(output);
+  const advising = advisingOutput(output, () => isJson);
   program.commandsGroup("Run:");
   program.addCommand(clusterCommand(output));
   program.addCommand(startCommand(advising));
@@ -97,7 +99,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
   program.addCommand(tableCommand(output, end));
   program.addCommand(callCommand(output, end));
   program.commandsGroup("Operate:");
-  program.addCommand(statusCommand(advising));
+  program.addCommand(statusCommand(output));
   program.addCommand(memberCommand(advising));
   program.addCommand(leaderCommand(advising, end));
   program.addCommand(groupCommand(advising));
@@ -107,7 +109,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
   program.addCommand(compactCommand(advising, end));
   program.addCommand(snapshotCommand(advising, end));
   program.commandsGroup("Repair:");
-  program.addCommand(doctorCommand(advising, end));
+  program.addCommand(doctorCommand(output, end));
   program.addCommand(stateCommand(output, end));
   program.addCommand(logCommand(output, end));
   program.addCommand(skipEntryCommand(advising));
@@ -155,9 +157,11 @@ function explain(error: unknown, asJson: boolean, output: Output): ExitStatus {
     return ExitStatus.usage;
   }
   if (error instanceof CommandError) {
-    const { reason, message, remedy } = error;
+    const { reason, remedy, exitStatus } = error;
+    const quotesKey = exitStatus === ExitStatus.notFound || exitStatus === ExitStatus.refused;
+    const message = asJson || quotesKey ? error.message : withNameInAdvice(error.message);
     printError({ reason, message, remedy }, asJson, output);
-    return error.exitStatus;
+    return exitStatus;
   }
   if (isFileError(error)) {
     printError({ reason: error.code ?? "failed", message: error.message }, asJson, output);
@@ -179,7 +183,7 @@ function printError(
   asJson: boolean,
   output: Output,
 ): void {
-  output.note(withNameInAdvice(asJson ? toJsonLine({ error }) : `error: ${error.message}`));
+  output.note(asJson ? toJsonLine({ error }) : `error: ${error.message}`);
 }
 
 function forEachCommand(command: Command, visit: (command: Command) => void): void {

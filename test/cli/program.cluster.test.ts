@@ -51,17 +51,18 @@ describe("help", () => {
 
   test.each([
     ["a finding", "doctor FOLDER"],
-    ["a finding as JSON", "doctor FOLDER --json"],
+
     ["an error", "snapshot verify FOLDER/backup.zst"],
-  ])("the advice in %s uses that name, and leaves the folder's name alone", async (_, line) => {
-    vi.spyOn(process, "argv", "get").mockReturnValue(["node", "/usr/bin/raft-node"]);
+  ])("the advice in %s uses that name, but JSON and the folder's name stay the same", async (_, line) => {
     const folder = join(temporaryFolder(), "placement-center");
     mkdirSync(join(folder, "log"), { recursive: true });
     writeFileSync(join(folder, "log/raft.mdb"), "damaged".repeat(10_000));
     writeFileSync(join(folder, "backup.zst"), Buffer.from("28b52ffd".repeat(100), "hex"));
-    const { lines, notes } = await runInProcess(
-      ...line.split(" ").map((word) => word.replace("FOLDER", folder)),
-    );
+    const args = line.split(" ").map((word) => word.replace("FOLDER", folder));
+    const json = await runInProcess(...args, "--json");
+    vi.spyOn(process, "argv", "get").mockReturnValue(["node", "/usr/bin/raft-node"]);
+    expect(await runInProcess(...args, "--json")).toEqual(json);
+    const { lines, notes } = await runInProcess(...args);
     const text = lines.join() + notes;
     expect(text).toMatch(/raft-node [^`]*`/);
     expect(text).toContain(folder);

@@ -33,7 +33,7 @@ export function checkClusterIds(responses: readonly NodeResponse[]): Finding | u
 function describeWrites(cluster: readonly NodeResponse[]): string {
   const nodes = cluster.map(({ metrics }) => metrics);
   if (nodes.some(({ identity }) => identity?.manyGroups))
-    return "has its own writes in the groups that `placement-center status` lists for its endpoints";
+    return "has its own writes in the groups that `status` lists for its endpoints";
   const { commit, term } = nodes.reduce((newest, node) => (node.commit > newest.commit ? node : newest));
   if (commit <= BOOTSTRAP_INDEX) return "reports no writes";
   const isRestored = nodes.some(({ identity }) => identity?.restoredFrom || identity?.rehearsal);

@@ -116,8 +116,10 @@ async function report(
     progress.clear(),
   );
   const lines =
-    options.json === true ? [reportToJson(inspector, found)] : reportToText(inspector, found, kind);
-  for (const line of lines) output.line(withNameInAdvice(line));
+    options.json === true
+      ? [reportToJson(inspector, found)]
+      : reportToText(inspector, found, kind).map(withNameInAdvice);
+  for (const line of lines) output.line(line);
   return found.problemCount === 0;
 }
 

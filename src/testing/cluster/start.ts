@@ -61,6 +61,6 @@ function driverOf(
   if (machine instanceof Machine) return typedDriver(machine, logger);
   if (typeof machine === "function") return factoryDriver(machine);
   throw new TypeError(
-    `${option} must be the result of defineMachine, or a function that creates a StateMachine`,
+    `${option} must be the result of defineDatabase, defineMachine or defineDurableMachine, or a function that creates a StateMachine`,
   );
 }

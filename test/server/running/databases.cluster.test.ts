@@ -2,7 +2,7 @@
 
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import {
   type DatabaseTransaction,
@@ -296,6 +296,17 @@ test("a folder of format 5 keeps its index, and its backfill continues where it 
   expect(await replica.queries.keysIn("x".repeat(1_000))).toEqual(["c"]);
   const seen = await replica.read(({ state }) => Array.from(state.jobs.range(), ([, job]) => job.isSeen));
   expect(seen).toEqual([true, true, true, undefined]);
+});
+
+test("status and doctor quote a row's key unchanged, even if it looks like advice", async () => {
+  const key = "`placement-center status`";
+  const nodes = await nodesOf(1);
+  await (await nodes.embed(1, withoutIndex)).commands.add({ [key]: "bad" });
+  await nodes.embed(1, withIndex("bad"));
+  const argv = vi.spyOn(process, "argv", "get").mockReturnValue(["node", "/usr/bin/raft-node"]);
+  onTestFinished(() => argv.mockRestore());
+  for (const args of [["status"], ["status", "--json"], ["doctor"], ["doctor", "--json"]])
+    await expect.poll(() => nodes.output(...args)).toContain(key);
 });
 
 test("status and doctor name an unfinished backfill that the release does not declare", async () => {
