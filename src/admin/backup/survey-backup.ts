@@ -11,48 +11,50 @@ import { BackupFile } from "./file/backup-file.js";
 import { withUnpacked } from "./file/stored-forms.js";
 import { type OnProgress, progressOf } from "./state-format.js";
 
-/** @throws BackupError */
-export function surveyBackup(
-  file: string,
-  onProgress: OnProgress,
-): Promise<{ readonly backup: BackupDescription; readonly database: DatabaseContents | undefined }> {
+export interface Survey {
+  readonly backup: BackupDescription;
+  /** Undefined for another kind of state, and if the body is damaged. */
+  readonly database?: DatabaseContents;
+  /** What is wrong with the body. The description has a checksum of its own, so it is still valid. */
+  readonly damage?: string;
+}
+
+/** @throws BackupError if the description cannot be read */
+export function surveyBackup(file: string, onProgress: OnProgress): Promise<Survey> {
   return withUnpacked(file, onProgress, async (path) => {
     const backup = await describeBackup(path, { onProgress });
-    return {
-      backup,
-      database: backup.store === undefined ? await surveyDatabase(path, onProgress) : undefined,
-    };
+    if (backup.store !== undefined) return { backup };
+    try {
+      return { backup, database: await surveyDatabase(path, onProgress) };
+    } catch (error) {
+      if (error instanceof NoDatabase) return { backup };
+      const { message } = error instanceof BackupError ? error : damagedBackup(path, messageOf(error));
+      return { backup, damage: message.replace(path, () => file) };
+    }
   });
 }
 
-/** Returns the databases among the groups of a backup. @throws BackupError */
+/** @throws BackupError */
 export async function surveyGroups(
   folder: string,
   groups: readonly GroupId[],
   { onProgress }: ClusterBackupOptions,
-): Promise<ReadonlyMap<GroupId, DatabaseContents>> {
-  const databases = new Map<GroupId, DatabaseContents>();
-  for (const [at, id] of groups.entries()) {
-    const { database } = await surveyBackup(groupFile(folder, id), () => {});
-    if (database !== undefined) databases.set(id, database);
-    onProgress?.({ step: "checked", doneGroups: at + 1, totalGroups: groups.length });
+): Promise<ReadonlyMap<GroupId, Survey>> {
+  const surveys = new Map<GroupId, Survey>();
+  for (const id of groups) {
+    surveys.set(id, await surveyBackup(groupFile(folder, id), () => {}));
+    onProgress?.({ step: "checked", doneGroups: surveys.size, totalGroups: groups.length });
   }
-  return databases;
+  return surveys;
 }
 
-/**
- * Counts the rows in a backup file. Returns undefined for another kind of state, of which it reads only the start.
- * @throws BackupError
- */
-async function surveyDatabase(path: string, onProgress: OnProgress): Promise<DatabaseContents | undefined> {
+/** Counts the rows in a backup file. @throws NoDatabase for another kind of state, of which it reads only the start */
+async function surveyDatabase(path: string, onProgress: OnProgress): Promise<DatabaseContents> {
   const backup = await BackupFile.open(path);
   try {
     const scan = new DatabaseScan();
     for await (const _none of scan.rows(backup.body(progressOf("checked", backup.info, onProgress))));
     return scan.contents;
-  } catch (error) {
-    if (error instanceof NoDatabase) return undefined;
-    throw error instanceof BackupError ? error : damagedBackup(path, messageOf(error));
   } finally {
     await backup.close();
   }

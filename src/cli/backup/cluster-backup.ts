@@ -11,8 +11,7 @@ import {
   verifyClusterBackup,
 } from "../../admin/backup/cluster/cluster-backup.js";
 import type { ClusterBackupPlan } from "../../admin/backup/cluster/save-groups.js";
-import type { DatabaseContents } from "../../admin/backup/database-rows.js";
-import { surveyGroups } from "../../admin/backup/survey-backup.js";
+import { type Survey, surveyGroups } from "../../admin/backup/survey-backup.js";
 import { countOf } from "../../admin/diagnosis/finding.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { someOf } from "../../admin/diagnosis/group-view.js";
@@ -22,7 +21,7 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 import { announce, scopeOf } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
 import { clusterAccess, runBackupTask } from "./backup-task.js";
-import { databaseJson, databaseLines } from "./database-status.js";
+import { databaseJson, databaseLines, warnOfDamage } from "./database-status.js";
 
 interface Format {
   readonly json?: boolean;
@@ -86,18 +85,17 @@ export async function saveCluster(
 
 export async function describeCluster(folder: string, { json }: Format, output: Output): Promise<void> {
   const backup = await runBackupTask(() => describeClusterBackup(folder));
-  const databases = await withProgress((progress) =>
-    surveyGroups(folder, [...backup.groups.keys()], progress),
-  );
+  const surveys = await withProgress((progress) => surveyGroups(folder, [...backup.groups.keys()], progress));
   const lines = [
     `cluster   ${backup.clusterId}`,
     `saved     from ${backup.startedAt.toISOString()} to ${backup.completedAt.toISOString()}`,
     `holds     ${summary(backup)}`,
     `groups    ${someOf([...backup.groups.keys()])}`,
-    ...databaseLines([...databases.values()]),
+    ...databaseLines([...surveys.values()]),
   ];
-  for (const line of json === true ? [toJsonLine(backupJson(folder, backup, databases))] : lines)
+  for (const line of json === true ? [toJsonLine(backupJson(folder, backup, surveys))] : lines)
     output.line(line);
+  warnOfDamage([...surveys.values()], output);
 }
 
 export async function verifyCluster(folder: string, { json }: Format, output: Output): Promise<void> {
@@ -153,14 +151,14 @@ function summary({ groups }: ClusterBackup): string {
 function backupJson(
   file: string,
   { clusterId, startedAt, completedAt, groups }: ClusterBackup,
-  databases?: ReadonlyMap<GroupId, DatabaseContents>,
+  surveys?: ReadonlyMap<GroupId, Survey>,
 ): object {
   const listed = [...groups].map(([id, { index, term, sizeBytes }]) => ({
     id,
     index,
     term,
     sizeBytes,
-    ...databaseJson(databases?.get(id)),
+    ...databaseJson(surveys?.get(id)?.database),
   }));
   return { file, clusterId, startedAt, completedAt, groups: listed };
 }

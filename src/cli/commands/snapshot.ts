@@ -21,7 +21,7 @@ import {
 } from "../arguments.js";
 import { runBackupTask, showBytes } from "../backup/backup-task.js";
 import type * as ClusterCommands from "../backup/cluster-backup.js";
-import { databaseJson, databaseLines } from "../backup/database-status.js";
+import { databaseJson, databaseLines, warnOfDamage } from "../backup/database-status.js";
 import { etcdNotes, etcdRestoreAdvice, etcdStatusLines } from "../backup/etcd-snapshot.js";
 import { withClient } from "../client-session.js";
 import { callEachEndpoint } from "../each-endpoint.js";
@@ -136,15 +136,14 @@ function statusCommand(output: Output): Command {
     .action(async (file: string, options: FileOptions) => {
       if (isFolder(file)) return (await clusterCommands()).describeCluster(file, options, output);
       const { surveyBackup } = await import("../../admin/backup/survey-backup.js");
-      const { backup, database } = await runBackupTask((progress) => surveyBackup(file, showBytes(progress)));
+      const survey = await runBackupTask((progress) => surveyBackup(file, showBytes(progress)));
+      const { backup, database } = survey;
       const lines =
         options.json === true
           ? [toJsonLine({ file, ...describe(backup), ...databaseJson(database) })]
-          : (etcdStatusLines(backup) ?? [
-              ...statusLines(backup),
-              ...databaseLines(database ? [database] : []),
-            ]);
+          : (etcdStatusLines(backup) ?? [...statusLines(backup), ...databaseLines([survey])]);
       for (const line of lines) output.line(line);
+      warnOfDamage([survey], output);
     });
 }
 

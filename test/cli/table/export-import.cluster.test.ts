@@ -17,6 +17,8 @@ import { inFolder, temporaryFolder } from "../../support/temporary-folder.js";
 import { replace } from "../surroundings.js";
 
 const GROUP = { callBudget: { defaultDeadlineMs: 60_000 }, tickIntervalMs: TICK_MS };
+/** The description of a backup includes a look at its first MiB, which checks the checksum of a smaller one. */
+const LARGE_ROWS = lines(12, { text: "x".repeat(100_000) });
 const SPECIAL = {
   name: "\u001b[2J\u009b\u202e",
   since: new Date(5),
@@ -147,7 +149,6 @@ test("an export refuses a damaged backup, another kind of state, an unknown tabl
     ["table export users --backup truncated", ExitStatus.failed, /incomplete/],
     ["table export users --backup damaged", ExitStatus.failed, /checksum does not match/],
     ["table export users --backup damaged -o out", ExitStatus.failed, /checksum does not match/],
-    ["snapshot status damaged", ExitStatus.failed, /checksum does not match/],
     [`table export users --backup ${store.file}`, ExitStatus.failed, /holds no database/],
     [`table export users --backup ${other.file} -o out`, ExitStatus.failed, /holds no database/],
     ["table export user --backup backup -o out", ExitStatus.notFound, /Tables with rows: users$/],
@@ -157,6 +158,26 @@ test("an export refuses a damaged backup, another kind of state, an unknown tabl
   ] as const)
     expect(await run(line), line).toEqual({ status, stdout: "", stderr: expect.stringMatching(message) });
   expect(readdirSync(".").sort()).toEqual(["backup", "damaged", "truncated"]);
+});
+
+test("the status of a backup with a damaged body has its description, and a warning", async () => {
+  const { cluster, importRows } = await startNode();
+  await importRows(LARGE_ROWS);
+  await run(`snapshot save backup ${cluster}`);
+  const { stdout } = await run("snapshot status backup");
+  const damaged = readFileSync("backup").fill("X", 5_000, 5_001);
+  writeFileSync("damaged", damaged);
+  writeFileSync("damaged.gz", gzipSync(damaged));
+  for (const file of ["damaged", "damaged.gz"]) {
+    const stderr = expect.stringMatching(`^warning: ${file}: its checksum does not match.* snapshot verify`);
+    expect(await run(`snapshot status ${file}`)).toEqual({
+      status: ExitStatus.ok,
+      stdout: stdout.replace(/^(time|table) .*\n/gm, ""),
+      stderr,
+    });
+    const json = await run(`snapshot status ${file} --json`);
+    expect(json).toEqual({ status: ExitStatus.ok, stdout: expect.not.stringContaining("tables"), stderr });
+  }
 });
 
 test("an import stops at a bad or conflicting row, with all rows before it imported", async () => {
@@ -217,4 +238,13 @@ test("with many groups, an export needs --group, and the status of a backup adds
     expect((await run(`table export users ${source}`)).stderr).toMatch(/choose one with --group/);
     expect((await run(`table export users --group 2 ${source}`)).stdout.match(/\n/g)).toHaveLength(3);
   }
+  writeFileSync("input", LARGE_ROWS);
+  await run(`table import copies input --key id --group 2 ${cluster}`);
+  await run(`snapshot save large ${cluster}`);
+  writeFileSync("large/group-2.backup", readFileSync("large/group-2.backup").fill("X", 5_000, 5_001));
+  expect(await run("snapshot status large")).toEqual({
+    status: ExitStatus.ok,
+    stdout: expect.stringMatching(/\ngroups +1, 2\n$/),
+    stderr: expect.stringMatching(/group-2.backup: its checksum does not match.* snapshot verify/),
+  });
 });
