@@ -43,6 +43,11 @@ const TAGS = new Map<unknown, readonly [example: string, accepts?: (content: unk
   ["ref", ['"v":0, the position of an earlier object', Number.isInteger]],
 ]);
 
+export interface TextLimits {
+  /** The time to convert a bigint grows faster than its length. */
+  readonly maxBigintLength: number;
+}
+
 /** Returns the text of a value. @throws TypeError if it is not plain data */
 export function toJsonText(value: unknown): string {
   return storedToJsonText(encodeValue(value));
@@ -57,15 +62,15 @@ export function storedToJsonText(stored: string): string {
 }
 
 /** @throws SyntaxError if the text is not JSON, has a malformed tag, or has a number that JavaScript would round */
-export function parseJsonText(text: string): unknown {
+export function parseJsonText(text: string, limits?: TextLimits): unknown {
   const json = parseJson(text);
   requireExactNumbers(text);
-  return fromJson(json);
+  return fromJson(json, limits);
 }
 
 /** Converts parsed JSON in place. @throws SyntaxError if it has a malformed tag */
-export function fromJson(json: unknown): unknown {
-  let references = checkTags(json);
+export function fromJson(json: unknown, limits?: TextLimits): unknown {
+  let references = checkTags(json, limits);
   const value = new ValueDecoder(() => {
     references -= 1;
   }).decode(json);
@@ -110,19 +115,23 @@ function replaceLargeNumbers(text: string, replace: (number: string) => string):
 }
 
 /** Returns the number of references. */
-function checkTags(json: unknown): number {
+function checkTags(json: unknown, limits: TextLimits | undefined): number {
   let references = 0;
   for (const pending = [json]; pending.length > 0; ) {
     const item = pending.pop();
     if (!isObject(item)) continue;
-    if (Object.hasOwn(item, "$") && checkTag({ ...item }) === "ref") references += 1;
+    if (Object.hasOwn(item, "$") && checkTag({ ...item }, limits) === "ref") references += 1;
     for (const inner of Object.values(item)) if (isObject(inner)) pending.push(inner);
   }
   return references;
 }
 
 /** Returns the kind. */
-function checkTag({ $: kind, v: content, ...others }: Fields): unknown {
+function checkTag({ $: kind, v: content, ...others }: Fields, limits: TextLimits | undefined): unknown {
+  if (limits && kind === "bigint" && typeof content === "string" && content.length > limits.maxBigintLength)
+    throw new SyntaxError(
+      `a bigint may have ${limits.maxBigintLength} characters: send a larger one as bytes`,
+    );
   const [example, accepts = () => isStoredLeaf(kind, content)] = TAGS.get(kind) ?? [];
   if (example === undefined)
     throw new SyntaxError(

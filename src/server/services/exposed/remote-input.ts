@@ -14,6 +14,7 @@ import type { QuerySchema } from "./exposure.js";
 type Argument = DatabaseCommandRequest["argument"];
 
 const MAX_DEPTH = 100;
+const MAX_BIGINT_LENGTH = 5_000;
 const MAX_PROBLEM_LENGTH = 500;
 
 export interface InputRules {
@@ -32,7 +33,7 @@ export function remoteInput(argument: Argument, { subject, message, maxLength }:
     const text = argument.case === "input" ? JSON.stringify(json) : argument.value;
     if (text.length <= maxLength) {
       if (message !== undefined && argument.case === "input") return fromJson(message, json);
-      const input = parseJsonText(text);
+      const input = parseJsonText(text, { maxBigintLength: MAX_BIGINT_LENGTH });
       if (expandedSize(input, new Map(), 0) <= maxLength) return input;
     }
   } catch (error) {
@@ -46,7 +47,8 @@ export function remoteInput(argument: Argument, { subject, message, maxLength }:
  * @param sizes has undefined for the objects that contain the value
  */
 function expandedSize(value: unknown, sizes: Map<object, number | undefined>, depth: number): number {
-  if (!isObject(value)) return typeof value === "string" ? 1 + value.length : 1;
+  if (typeof value === "string" || typeof value === "bigint") return 1 + String(value).length;
+  if (!isObject(value)) return 1;
   const known = sizes.get(value);
   if (known !== undefined) return known;
   if (sizes.has(value)) throw new TypeError("the input of a remote call cannot contain itself");
