@@ -107,7 +107,7 @@ describe("sessions", () => {
     onTestFinished(() => transport.close());
     const client = createClient(DatabaseService, transport);
     const argument = { case: "inputText", value: '"none"' } as const;
-    const id = () => ({ clientId: randomBytes(16), sequence: 1n, knownRevision });
+    const id = () => ({ clientId: randomBytes(16), sequence: 1n, finishedBelow: 1n, knownRevision });
     await Promise.all(
       Array.from({ length: 1_000 }, () => client.command({ name: "drop", argument, id: id() })),
     );

@@ -10,15 +10,17 @@ import {
 } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
-import { clusterTransport } from "../../../src/client.js";
+import { ChangesCompacted, clusterTransport } from "../../../src/client.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
+import { defineDatabase, defineDurableMachine, table } from "../../../src/index.js";
 import { formatAddress } from "../../../src/rpc/dialing/address.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
+import { addressesFor } from "../../server/services/nodes.js";
 import { failureOf } from "../../support/failure.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { collect, connectShop, PATIENT, startShop } from "./shop.js";
+import { collect, connectShop, PATIENT, startShop, startShopNode } from "./shop.js";
 
 const TEA = { item: "tea", count: 1 };
 const TOKENS = {
@@ -141,6 +143,39 @@ test("the feed has the listed rows of unlisted commands and of operators, withou
   ]);
 });
 
+test("feeds that ask for other tables or another form get their own view of the same change", async () => {
+  const { replica, address } = await startShop();
+  await replica.commands.add(TEA);
+  await replica.commands.note("hello");
+  const range = { after: 0n, until: replica.node.commit };
+  const client = createClient(DatabaseService, transportsTo(address)[0] ?? expect.fail());
+  for (const tables of [["stock"], ["notes"], [], ["stock"]]) {
+    for (const asText of [true, false]) {
+      const responses = await collect(client.changes({ ...range, tables, asText }));
+      const changes = responses.filter(({ change, changeText }) => (asText ? changeText : change));
+      expect(changes).toHaveLength(tables.length || 2);
+    }
+  }
+});
+
+test("the feed does not skip the change of a handler of previous, which has no rows", async () => {
+  const tables = { stock: table<string, number>() };
+  const previous = defineDurableMachine({
+    tables,
+    commands: { drop: { input: z.string(), apply: ({ stock }, item) => void stock.delete(item) } },
+  });
+  const machine = defineDatabase({ previous, tables, commands: { drop: { input: z.string(), apply() {} } } });
+  const releases = [
+    { machine, expose: { changes: ["stock"] } },
+    { machine: previous, expose: undefined },
+  ];
+  const members = await addressesFor(2);
+  const [, old] = await Promise.all(members.map((at, i) => startShopNode(at, members, Object(releases[i]))));
+  await old?.commands.drop("tea");
+  const feed = connectShop([members[0]?.address ?? ""]).changes({ after: 0n });
+  await expect(feed.next()).rejects.toThrow(ChangesCompacted);
+});
+
 test("curl calls the service with ordinary JSON, and bad input gets a clear error", async () => {
   const { replica } = await startShop({ http: "127.0.0.1:0" });
   const post = async (method: string, body: string, headers = {}): Promise<unknown> => {
@@ -156,6 +191,7 @@ test("curl calls the service with ordinary JSON, and bad input gets a clear erro
   const id = (fields: string): string => `{"name":"note","id":{"clientId":"${"A".repeat(22)}",${fields}}}`;
   const tenTimes = (position: number): string => `[${Array(10).fill(`{"$":"ref","v":${position}}`)}]`;
   const billions = `[[],${Array.from({ length: 12 }, (_, at) => tenTimes(at + 1))}]`;
+  const bigint = (digits: number): string => `{"$":"bigint","v":"${"9".repeat(digits)}"}`;
   const refusal = (code: string, text: string) => ({ code, message: expect.stringContaining(text) });
   const cases: readonly (readonly [string, object])[] = [
     [note('{ "v": "7", "$": "bigint" }'), { result: { $: "bigint", v: "7" } }],
@@ -174,6 +210,10 @@ test("curl calls the service with ordinary JSON, and bad input gets a clear erro
       `{"name":"note","inputText":"${"[".repeat(1e4) + "]".repeat(1e4)}"}`,
       refusal("invalid_argument", "nested"),
     ],
+    [note(bigint(5_000)), { result: { $: "bigint" } }],
+    [note(bigint(5_001)), refusal("invalid_argument", "a bigint may have")],
+    [note(`[[${bigint(5_000)}],${Array(200).fill(tenTimes(1))}]`), refusal("resource_exhausted", "exceeds")],
+    [id('"sequence":1'), refusal("invalid_argument", "finished_below")],
     [id('"sequence":0'), refusal("invalid_argument", "sequence")],
     [id('"sequence":1,"finishedBelow":2'), refusal("invalid_argument", "finished_below")],
   ];

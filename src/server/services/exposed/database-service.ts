@@ -31,6 +31,7 @@ import { exposedChanges, type FeedSource } from "./exposed-feed.js";
 import type { Exposure } from "./exposure.js";
 import { queryArgument, remoteInput } from "./remote-input.js";
 import { handlerFailed, notExposed, sessionExpired, toValue, withIssues } from "./remote-output.js";
+import { SharedResponses } from "./shared-responses.js";
 
 /** The part of a group that this service uses. */
 export interface ExposedReplica extends FeedSource {
@@ -49,7 +50,7 @@ export interface DatabaseRoutesOptions {
   readonly clock: Clock;
 }
 
-/** Each feed decodes and encodes every change for itself. */
+/** Each feed decodes and sends every change for itself. */
 const MAX_FEEDS = 1_000;
 /** The replica gives up this much earlier than the caller, who then learns the reason and the outcome. */
 const MAX_MARGIN_MS = 100;
@@ -61,6 +62,7 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
     MAX_FEEDS,
     () => new RaftNodeError("inboxFull", `this replica already serves ${MAX_FEEDS} feeds: use another node`),
   );
+  const shared = new SharedResponses();
   return (router) =>
     router.service(DatabaseService, {
       command: (request, context) => runCommand(options, request, context),
@@ -68,7 +70,7 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
       changes: (request, context) =>
         calls.stream(context, (signal) => {
           calls.requireMember();
-          return feeds.run(exposedChanges(replica, exposure, request, { clock, signal }));
+          return feeds.run(exposedChanges(replica, exposure, request, { clock, signal, shared }));
         }),
       describe: (request, context) =>
         calls.read(context, request, () => ({
@@ -150,16 +152,19 @@ function call(
   return Reflect.get(functions, name)(input, options);
 }
 
-/** Every replica applies these numbers, so they must be those of a real session. */
+/**
+ * Every replica applies these numbers, so they must be those of a real session. If a client omitted `finishedBelow`, every replica
+ * would keep all of its results, and write them again with each flush.
+ */
 function clientIdOf({
   clientId,
   sequence,
   finishedBelow,
   knownRevision,
 }: WriteId): OptionsWithId[typeof CLIENT_ID] {
-  if (clientId.length !== SESSION_ID_BYTES || sequence === 0n || finishedBelow > sequence)
+  if (clientId.length !== SESSION_ID_BYTES || finishedBelow === 0n || finishedBelow > sequence)
     throw invalid(
-      `id needs a client_id of ${SESSION_ID_BYTES} bytes, a sequence from 1 on, and a finished_below that does not exceed it`,
+      `id needs a client_id of ${SESSION_ID_BYTES} bytes, a sequence from 1 on, and a finished_below from 1 to that sequence`,
     );
   // The hash keeps a caller out of the sessions of nodes, which hold the results of unlisted commands.
   const session = hash("sha256", clientId, "buffer").toString("latin1", 0, SESSION_ID_BYTES);

@@ -1,8 +1,7 @@
 // The change feed as remote callers see it: only the rows of listed tables, and only the inputs and results of listed commands.
 
-import type { MessageInitShape } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { DatabaseChangesRequest, DatabaseChangesResponseSchema } from "../../../gen/service_pb.js";
+import type { DatabaseChangesRequest } from "../../../gen/service_pb.js";
 import type { Row } from "../../../machine/database/changes.js";
 import type { ChangesOptions } from "../../../protocol/typed/changes.js";
 import { ChangesCompacted } from "../../../protocol/typed/errors.js";
@@ -13,8 +12,7 @@ import type { Clock } from "../../../raft/runtime/ports.js";
 import { endsWithin } from "../../../util/delay.js";
 import type { Exposure } from "./exposure.js";
 import { compacted, notExposed, toValue } from "./remote-output.js";
-
-type Response = MessageInitShape<typeof DatabaseChangesResponseSchema>;
+import type { FeedResponse, SharedResponses } from "./shared-responses.js";
 
 /** A change of any release. */
 interface AnyChange {
@@ -33,6 +31,12 @@ export interface FeedSource {
   changes(options: ChangesOptions): AsyncIterableIterator<AnyChange>;
 }
 
+interface FeedContext {
+  readonly clock: Clock;
+  readonly signal: AbortSignal;
+  readonly shared: SharedResponses;
+}
+
 /** A reader learns the position behind hidden changes this soon. Otherwise its own could leave the history while it is up to date. */
 const PROGRESS_MS = 100;
 
@@ -41,31 +45,41 @@ export async function* exposedChanges(
   source: FeedSource,
   exposure: Exposure,
   request: DatabaseChangesRequest,
-  { clock, signal }: { readonly clock: Clock; readonly signal: AbortSignal },
-): AsyncGenerator<Response> {
+  { clock, signal, shared }: FeedContext,
+): AsyncGenerator<FeedResponse> {
   const tables = selectedTables(exposure, request.tables);
   const { after: index = source.stateMachine.appliedIndex, until, asText } = request;
   const now = request.after === undefined ? undefined : request.afterNow;
   const feed = source.changes({ after: now === undefined ? index : { index, now }, until, signal });
+  const form = JSON.stringify([asText, ...tables]);
+  // The decoded change stays in this function, so that a feed that waits for its reader does not hold it.
+  const nextResponse = async (): Promise<{ response: FeedResponse; isHidden: boolean } | undefined> => {
+    const { done, value: change } = await feed.next();
+    if (done === true) return undefined;
+    const position = { index: change.index, now: change.now };
+    const visible = visiblePart(change, exposure.commands, tables);
+    if (visible === undefined) return { response: position, isHidden: true };
+    const encode = (): FeedResponse => ({ ...position, ...encoded(visible, asText) });
+    return { response: shared.get(`${change.index} ${form}`, encode), isHidden: false };
+  };
   try {
     yield { index, ...(now !== undefined && { now }), tables: [...tables] };
-    let hidden: { readonly position: Response; readonly dueMs: number } | undefined;
+    let hidden: { readonly position: FeedResponse; readonly dueMs: number } | undefined;
     for (;;) {
       if (hidden !== undefined && clock.nowMs() >= hidden.dueMs) {
         yield hidden.position;
         hidden = undefined;
       }
-      const next = feed.next();
+      const next = nextResponse();
       if (hidden !== undefined && !(await endsWithin(clock, hidden.dueMs - clock.nowMs(), next))) {
         yield hidden.position;
         hidden = undefined;
       }
-      const { done, value: change } = await next;
-      if (done === true) return;
-      const position = { index: change.index, now: change.now };
-      const visible = visiblePart(change, exposure.commands, tables);
-      hidden = visible ? undefined : { position, dueMs: hidden?.dueMs ?? clock.nowMs() + PROGRESS_MS };
-      if (visible !== undefined) yield { ...position, ...encoded(visible, asText) };
+      const { response, isHidden } = (await next) ?? {};
+      if (response === undefined) return;
+      const dueMs = hidden?.dueMs ?? clock.nowMs() + PROGRESS_MS;
+      hidden = isHidden ? { position: response, dueMs } : undefined;
+      if (!isHidden) yield response;
     }
   } catch (error) {
     throw error instanceof ChangesCompacted ? compacted(error) : error;
@@ -82,19 +96,26 @@ function selectedTables({ tables }: Exposure, requested: readonly string[]): Rea
   return requested.length === 0 ? tables : new Set(requested);
 }
 
-/** It copies the fields one by one, so that any other field of a change stays private. */
+/** It copies the fields one by one, so that any other field of a change stays private. @throws ChangesCompacted */
 function visiblePart(
-  { command, input, result, rows: written = [] }: AnyChange,
+  { index, command, input, result, rows: written }: AnyChange,
   commands: Exposure["commands"],
   tables: ReadonlySet<string>,
 ): VisibleChange | undefined {
+  // A handler of `previous` may have written the listed tables, so skipping its change would leave a gap.
+  if (written === undefined)
+    throw new ChangesCompacted(
+      index - 1n,
+      index,
+      "the next change is from before the state became a database",
+    );
   const rows = written.filter(({ table }) => tables.has(table));
   if (rows.length === 0) return undefined;
   const isListed = typeof command === "string" && commands.has(command);
   return isListed ? { command, input, result, rows } : { command: undefined, rows };
 }
 
-function encoded(change: VisibleChange, asText: boolean): Response {
+function encoded(change: VisibleChange, asText: boolean): FeedResponse {
   if (asText) return { changeText: encodeValue(change) };
   const json = definedFields({ ...change, rows: change.rows.map(definedFields) });
   const value = toValue(json, (problem) => new RaftNodeError("tooLarge", problem));

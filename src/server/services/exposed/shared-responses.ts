@@ -1,0 +1,25 @@
+// Lets the feeds of a replica share the response for a change. Encoding it is most of a feed's work, and a slow reader holds it
+// for long: as a google.protobuf.Value, it can take thirty times the size of its text.
+
+import type { MessageInitShape } from "@bufbuild/protobuf";
+import type { DatabaseChangesResponseSchema } from "../../../gen/service_pb.js";
+
+export type FeedResponse = MessageInitShape<typeof DatabaseChangesResponseSchema>;
+
+const MAX_RESPONSES = 1_000;
+
+export class SharedResponses {
+  /** The oldest comes first. The references are weak, so a response takes memory only while a feed needs it. */
+  readonly #recent = new Map<string, WeakRef<FeedResponse>>();
+
+  /** @param key identifies the change, and everything in a request that affects the response */
+  get(key: string, encode: () => FeedResponse): FeedResponse {
+    const known = this.#recent.get(key)?.deref();
+    if (known !== undefined) return known;
+    const response = encode();
+    this.#recent.set(key, new WeakRef(response));
+    const [oldest = key] = this.#recent.keys();
+    if (this.#recent.size > MAX_RESPONSES) this.#recent.delete(oldest);
+    return response;
+  }
+}
