@@ -1,4 +1,4 @@
-// Ordered records, overlaid with changes that they do not contain yet. A durable machine's store is overlaid with the changes that
+// Ordered records, overlaid with changes that they do not contain yet. The record store is overlaid with the changes that
 // wait for the disk, and on the leader of a database, that in turn with the writes of the entries in flight.
 
 import type { LogIndex } from "../../raft/core/types.js";

@@ -1,4 +1,5 @@
-// The records of a durable machine in one LMDB file. Every record has a checksum, and the file is verified before LMDB opens it.
+// The records of a database or a durable machine in one LMDB file. Every record has a checksum, and the file is verified before
+// LMDB opens it.
 
 import { randomUUID } from "node:crypto";
 import { copyFile, rm } from "node:fs/promises";

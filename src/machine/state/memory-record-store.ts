@@ -1,4 +1,4 @@
-// A record store without a disk, on which tests and simulations run durable machines.
+// A record store without a disk, on which tests and simulations run databases and durable machines.
 
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Bounds } from "../../util/rows.js";

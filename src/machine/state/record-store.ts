@@ -1,4 +1,4 @@
-// The ordered store under a durable machine. It is an LMDB file in production, and memory in the test cluster and the simulator.
+// The ordered store under a database or a durable machine. It is an LMDB file in production, and memory in tests and simulations.
 
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateOwner } from "../../raft/runtime/ports.js";
