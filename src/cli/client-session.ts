@@ -120,7 +120,8 @@ function withAdvice(error: unknown, known: string | undefined): unknown {
       ? error
       : new CommandError(exitStatus, `${message}; ${known}`, reason, remedy("renewCertificate"));
   const usual = REMEDIES.get(reason);
-  return usual === undefined
+  // A command that has added its own text to a failure has already described it.
+  return usual === undefined || message.includes(adviceOf(usual))
     ? error
     : new CommandError(exitStatus, `${message}; ${adviceOf(usual)}`, reason, usual);
 }

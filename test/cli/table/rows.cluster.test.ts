@@ -428,3 +428,21 @@ test.each(["its own listener", "a mounted listener"])(
     expect((await run("table", "list")).notes).toContain("select a group with --group");
   },
 );
+
+test("an import that reaches no node gives its advice once", async () => {
+  const [{ address } = expect.fail()] = await addressesFor(1);
+  const file = join(temporaryFolder(), "rows.jsonl");
+  writeFileSync(file, '{"key":1,"value":1}');
+  const { notes } = await runInProcess(
+    "table",
+    "import",
+    "notes",
+    file,
+    "-e",
+    address,
+    "--deadline-ms",
+    "100",
+  );
+  expect(notes).toContain("Nothing was imported");
+  expect(notes.split("start a node there").length).toBeLessThan(3);
+});
