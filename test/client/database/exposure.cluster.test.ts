@@ -196,6 +196,12 @@ test("curl calls the service with ordinary JSON, and bad input gets a clear erro
   const cases: readonly (readonly [string, object])[] = [
     [note('{ "v": "7", "$": "bigint" }'), { result: { $: "bigint", v: "7" } }],
     [note("null"), { result: null }],
+    [note("[9007199254740991,1.5e300]"), { result: [Number.MAX_SAFE_INTEGER, 1.5e300] }],
+    [note("[9007199254740993]"), refusal("invalid_argument", "rounded")],
+    [
+      '{"name":"option","input":{"negativeIntValue":-9007199254740993}}',
+      refusal("invalid_argument", "rounded"),
+    ],
     ['{"name":"option","input":{"positive_int_value":"7"}}', { result: { positiveIntValue: { v: "7" } } }],
     ['{"name":"option","input":{"misspelt":1}}', refusal("invalid_argument", "misspelt")],
     [add.replace("2", "-9"), { message: "tea is sold out", details: [{ debug: { code: "soldOut" } }] }],

@@ -30,7 +30,7 @@ export function remoteInput(argument: Argument, { subject, message, maxLength }:
   if (argument.case === undefined) return undefined;
   try {
     const json = argument.case === "input" ? toJson(ValueSchema, argument.value) : null;
-    const text = argument.case === "input" ? JSON.stringify(json) : argument.value;
+    const text = argument.case === "input" ? JSON.stringify(json, refuseUnsafeInteger) : argument.value;
     if (text.length <= maxLength) {
       if (message !== undefined && argument.case === "input") return fromJson(message, json);
       const input = parseJsonText(text, { maxBigintLength: MAX_BIGINT_LENGTH });
@@ -58,6 +58,15 @@ function expandedSize(value: unknown, sizes: Map<object, number | undefined>, de
   for (const item of contentsOf(value, kindOf(value))) size += expandedSize(item, sizes, depth + 1);
   sizes.set(value, size);
   return size;
+}
+
+/** `input` arrives as doubles, so the digits of a 64-bit id are already lost. Larger numbers are taken for floats. */
+function refuseUnsafeInteger(_: string, value: unknown): unknown {
+  if (typeof value !== "number" || Math.abs(value) <= Number.MAX_SAFE_INTEGER || Math.abs(value) >= 1e21)
+    return value;
+  throw new RangeError(
+    `a number of about ${value} may have been rounded: write it as a string, or as a bigint such as {"$":"bigint","v":"7"}`,
+  );
 }
 
 /** Validates the argument of a query as the leader does the input of a command. @throws RaftNodeError `invalidArgument` */
