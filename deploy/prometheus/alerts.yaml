@@ -20,7 +20,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is not scraped"
-          description: "The process, its machine or the network is down. If the machine is permanently lost, see docs/operations.md, Replace a node."
+          description: "The process, its machine or the network is down. If its data is lost, see docs/running.md, Lose a disk, or for a node with an id docs/operations.md, Replace a node."
 
       - alert: PlacementCenterQuorumAtRisk
         expr: sum by (job) (up{job="placement-center"}) <= floor(count by (job) (up{job="placement-center"}) / 2) + 1 and count by (job) (up{job="placement-center"}) > sum by (job) (up{job="placement-center"})

@@ -52,7 +52,9 @@ test(
     mkdirSync(join(project, "node_modules"));
     symlinkSync(PROJECT_ROOT, join(project, "node_modules/raft-node"));
     symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(project, "node_modules/zod"));
-    for (const page of ["docs/embedding.md", "docs/running.md"]) saveFiles(page, project);
+    saveFiles("docs/embedding.md", project);
+    // The timer stands in for the reader's own server, which also keeps the process alive.
+    saveFiles("docs/running.md", project, (code) => `setInterval(() => {}, 60_000);\n${code}`);
 
     const output = await run(blocksOf(readText("docs/running.md")), project);
     expect(output.trimEnd().split("\n").at(-1)).toBe('{"name":"Ada"}');
