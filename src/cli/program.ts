@@ -86,7 +86,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
   program.addCommand(clusterCommand(output));
   program.addCommand(startCommand(advising));
   program.addCommand(demoCommand(output));
-  program.commandsGroup("Read and write:");
+  program.commandsGroup("Read and write the store:");
   program.addCommand(putCommand(output, end));
   program.addCommand(getCommand(output, end));
   program.addCommand(deleteCommand(output, end));
@@ -96,6 +96,7 @@ export function createProgram(output: Output, end: (status: number) => void): Co
   program.addCommand(watchCommand(output, end));
   program.addCommand(leaseCommand(output, end));
   program.addCommand(lockCommand(output, end));
+  program.commandsGroup("Read and write a database:");
   program.addCommand(tableCommand(output, end));
   program.addCommand(callCommand(output, end));
   program.commandsGroup("Operate:");

@@ -29,7 +29,7 @@ interface ClusterOptions {
 
 export function clusterCommand(output: Output): Command {
   return new Command("cluster")
-    .summary("run a three-node cluster on this machine")
+    .summary("run three nodes of the store on this machine")
     .description(
       "Run three nodes as three processes and show their status until Ctrl-C. The data is kept for the next start.",
     )
@@ -119,7 +119,7 @@ function textReporter(output: Output, shownFolder: string, file: ClusterFile): R
     },
     write: (text) => void process.stdout.write(text),
   });
-  display.print(`placement center: cluster ${file.clusterId}, data in ${shownFolder}`, "");
+  display.print(`the store: cluster ${file.clusterId}, data in ${shownFolder}`, "");
   return {
     nodes: (nodes) => display.show(nodes, performance.now()),
     leaderFound: () =>

@@ -34,7 +34,7 @@ export function compactCommand(output: Output, end: (status: ExitStatus) => void
     )
     .addOption(groupOption("the group to compact, on nodes with several groups"))
     .addOption(allGroupsOption().conflicts("upTo"))
-    .option("--file", "also rewrite the files of the log and the store without their free pages");
+    .option("--file", "also rewrite the files of the log and the state without their free pages");
   return addClientOptions(command, LONG_DEADLINE_MS).action(async (options: CompactOptions) => {
     const scope = await scopeOf(
       { ...options, deadlineMs: Math.min(options.deadlineMs, SCOPE_DEADLINE_MS) },

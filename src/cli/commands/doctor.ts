@@ -49,7 +49,7 @@ export function doctorCommand(output: Output, end: (status: ExitStatus) => void)
       .addOption(
         new Option(
           "--wait-ms <milliseconds>",
-          "wait at most this long until there are no problems and every voter is ready",
+          "wait at most this long until there are no problems and every voter is ready; a new node counts only once it runs, or another node lists it",
         )
           .default(0)
           .argParser((text: string) => parseCount(text, 0, MAX_WAIT_MS)),

@@ -82,7 +82,7 @@ export function recoverCommand(output: Output): Command {
     )
     .option(
       "--new-cluster-id <name>",
-      "a new id for the cluster and all its groups, which keeps the lost nodes out; use it with `start` as well",
+      "a new id for the cluster and all its groups, which keeps the lost nodes out; start the nodes with it",
       parseClusterId,
     )
     .addOption(jsonOption())

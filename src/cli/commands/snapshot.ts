@@ -166,16 +166,12 @@ function verifyCommand(output: Output): Command {
 function restoreCommand(output: Output): Command {
   return new Command("restore")
     .description(
-      "Create the data folder of a node of a new cluster from a backup. Run it once for each member, with the same file and --members, then start them all. Writes after the backup are lost.",
+      "Create the data folder of a node of a new cluster from a backup. Run it once for each member, with the same file and --members, then start them all. Nodes with `addresses` need it only for the first: the others join it. Writes after the backup are lost.",
     )
     .argument("[file]", `${FILE_ARGUMENT}; required without --group`)
     .requiredOption("--data <folder>", "the node's data folder, which must be missing or empty")
     .requiredOption("--id <number>", "the node's id", parseNodeId)
-    .requiredOption(
-      "--cluster-id <name>",
-      "the new cluster's id; use it with `start` as well",
-      parseClusterId,
-    )
+    .requiredOption("--cluster-id <name>", "the new cluster's id; start the nodes with it", parseClusterId)
     .addOption(
       new Option("--members <id=host:port,...>", "all nodes of the new cluster")
         .argParser(parseMembers)

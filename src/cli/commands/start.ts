@@ -13,7 +13,7 @@ import type { Output } from "../output.js";
 
 export function startCommand(output: Output): Command {
   const command = new Command("start")
-    .summary("run one node")
+    .summary("run one node of the store")
     .description(
       "Run one node until Ctrl-C or SIGTERM. SIGHUP reloads certificates and tokens; in a terminal, the node exits " +
         "when the terminal closes. Logs go to standard output: as readable lines in a terminal, and as JSON elsewhere " +
