@@ -18,12 +18,19 @@ import { memberIds } from "../../raft/runtime/membership/membership.js";
 import { DEFAULT_LIMITS } from "../../raft/runtime/options.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import { safeLogger } from "../../raft/runtime/safe-logger.js";
+import { DEFAULT_LOGGER } from "../../raft/shared/default-logger.js";
 import { shown } from "../../util/shown.js";
 import { systemClock } from "../../util/system-clock.js";
 import type { RaftGroup } from "../embedded-node.js";
 import { memberReport, type PeerReports } from "../process/peers/peer-reports.js";
 import { databaseRoutes } from "../services/exposed/database-service.js";
-import { checkExposure, type ExposeOptions } from "../services/exposed/exposure.js";
+import {
+  checkExposure,
+  EXPOSE_IS_IGNORED,
+  type ExposeOptions,
+  isExposeOption,
+} from "../services/exposed/exposure.js";
 import {
   type ClusterView,
   GROUP_OPTION_NAMES,
@@ -80,7 +87,9 @@ export function resolveMachine<Options extends object>(
     },
   };
   const plain = plainOptions(options, GROUP_OPTION_NAMES);
-  return { ...plain, ...resolved, ...(plain.expose !== undefined && { routes: withExposedRoutes(plain) }) };
+  if (isExposeOption(plain.expose)) return { ...plain, ...resolved, routes: withExposedRoutes(plain) };
+  if (plain.expose) safeLogger(logger ?? DEFAULT_LOGGER).warn({ needsAction: true }, EXPOSE_IS_IGNORED);
+  return { ...plain, ...resolved };
 }
 
 /** @throws RaftNodeError `invalidArgument` */
@@ -102,7 +111,7 @@ export function withGroupMachine(options: { readonly group?: unknown }): object 
   const { group = () => ({}) } = options;
   if (!hasMachine(options) || typeof group !== "function") return options;
   // A mistake must fail the start, although the host may have no group yet.
-  if (options.expose !== undefined && options.machine instanceof Machine)
+  if (isExposeOption(options.expose) && options.machine instanceof Machine)
     checkExposure(options.expose, options.machine);
   return {
     ...options,

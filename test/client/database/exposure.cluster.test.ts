@@ -8,11 +8,12 @@ import {
   createGrpcTransport,
   createGrpcWebTransport,
 } from "@connectrpc/connect-node";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { ChangesCompacted, clusterTransport } from "../../../src/client.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
 import { defineDatabase, defineDurableMachine, table } from "../../../src/index.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
 import { formatAddress } from "../../../src/rpc/dialing/address.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
@@ -231,7 +232,6 @@ test("curl calls the service with ordinary JSON, and bad input gets a clear erro
 });
 
 test.each([
-  [true, "expose must be an object"],
   [{ tables: ["stock"] }, "expose.tables is not an option"],
   [{ commands: "add" }, "expose.commands must be a list"],
   [{ commands: ["constructor"] }, '"constructor", which is no command'],
@@ -243,3 +243,13 @@ test.each([
 ])("a node does not start with a wrong list (%#)", async (expose, message) => {
   await expect(startShop(Object({ expose }))).rejects.toThrow(message);
 });
+
+test.each([[true], [8080], [["add"]]])(
+  "a node whose expose is %j starts, warns, and serves nothing",
+  async (expose) => {
+    const warn = vi.fn();
+    const { db } = await startShop(Object({ expose, logger: { ...SILENT, warn } }));
+    expect(warn).toHaveBeenCalledWith(expect.anything(), expect.stringContaining("expose is ignored"));
+    await expect(db.commands.add(TEA)).rejects.toMatchObject({ code: Code.Unimplemented });
+  },
+);

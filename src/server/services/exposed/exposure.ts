@@ -53,10 +53,18 @@ export interface Exposure {
   readonly tables: ReadonlySet<string>;
 }
 
+const EXAMPLE = '{ commands: ["book"], queries: { seats: {} }, changes: ["seats"] }';
+
+export const EXPOSE_IS_IGNORED = `the option expose is ignored, and nothing is served: it must be an object such as ${EXAMPLE}`;
+
+/** Any other value may be a program's own setting, which it has spread into the options since before they had this one. */
+export function isExposeOption(expose: unknown): expose is object {
+  return isObject(expose) && !Array.isArray(expose);
+}
+
 /** @throws RaftNodeError `invalidArgument` */
 export function checkExposure(expose: unknown, machine: Machine): Exposure {
-  const example = '{ commands: ["book"], queries: { seats: {} }, changes: ["seats"] }';
-  const options = optionsOf(expose, "expose", ["commands", "queries", "changes"], example);
+  const options = optionsOf(expose, "expose", ["commands", "queries", "changes"], EXAMPLE);
   const { commands = [], queries = {}, changes = [] } = options;
   const tables = machine.isDatabase ? (machine.storage.tables ?? []) : [];
   const commandNames = namesOf(
