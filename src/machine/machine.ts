@@ -1,6 +1,8 @@
 // A checked machine definition. It holds no state, so any number of nodes and groups can share it.
 
+import { isDeepStrictEqual, types } from "node:util";
 import type { DescMessage } from "@bufbuild/protobuf";
+import { useNodeUtil } from "../protocol/values/platform.js";
 import { plainOptions } from "../raft/core/plain-options.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
 import type { DatabaseSchema } from "./database/schema.js";
@@ -12,6 +14,9 @@ import type { StateBackend } from "./state/backend.js";
 import { DurableBackend } from "./state/durable-backend.js";
 import type { RecordStore } from "./state/record-store.js";
 import { openTables } from "./tables/table.js";
+
+// Every handler belongs to a machine, so this runs before any of them.
+useNodeUtil({ isDeepStrictEqual, types });
 
 const TABLE_NAME = /^[\w$-]{1,64}$/;
 

@@ -1,7 +1,8 @@
 // Compares the fast paths of encoding and copying with the general ones, on plain data and on everything that only resembles it.
 
+import { runInNewContext } from "node:vm";
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { sharingOwnDefaults } from "../../src/protocol/values/message-defaults.js";
 import { isObject } from "../../src/protocol/values/object-kinds.js";
 import {
@@ -129,6 +130,26 @@ test("the copy that comes with a text is what decoding that text gives", () => {
     }),
     propertyRuns(300),
   );
+});
+
+test("an input is copied even if Object.prototype protects one of its keys", () => {
+  // This is what `Object.freeze(Object.prototype)` does to each property.
+  Object.defineProperty(Object.prototype, "toLocaleString", { writable: false });
+  onTestFinished(() => void Object.defineProperty(Object.prototype, "toLocaleString", { writable: true }));
+  expect(Object.entries(Object(encodeAndCopy({ toLocaleString: 1 }, {}).copy))).toEqual([
+    ["toLocaleString", 1],
+  ]);
+});
+
+test("a machine recognizes proxies and other realms on a Node.js without getBuiltinModule", async () => {
+  const missing = vi.spyOn(process, "getBuiltinModule").mockReturnValue(undefined);
+  onTestFinished(() => missing.mockRestore());
+  vi.resetModules();
+  await import("../../src/machine/machine.js");
+  const fresh = await import("../../src/protocol/values/plain-data.js");
+  const values: unknown[] = [runInNewContext("Uint8Array.of(1)"), ODDITIES["proxy"]?.({ a: 1 }, {})];
+  for (const value of values)
+    expect(outcomeOf(() => fresh.encodeValue(value))).toEqual(outcomeOf(() => encodeValue(value)));
 });
 
 test("an ordinary row takes the fast path", () => {

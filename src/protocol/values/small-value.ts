@@ -31,9 +31,13 @@ interface Labels {
 /** The rows of a table repeat the same few keys. */
 const knownLabels = new Map<string, Labels>();
 
-function labelsOf(key: string): Labels {
+/** Returns undefined for a key that needs the general encoder. */
+function labelsOf(key: string): Labels | undefined {
+  if (key.length > MAX_KEY_LENGTH) return undefined;
   const known = knownLabels.get(key);
   if (known !== undefined) return known;
+  // `encodeAndCopy` could not assign a key of `Object.prototype` if the program has frozen that.
+  if (key === "$" || key === "__proto__" || key in Object.prototype) return undefined;
   if (knownLabels.size >= MAX_LABELS) knownLabels.clear();
   // Unlike a concatenation, `join` gives a string in one piece.
   const after = (separator: string): string => [separator, primitiveText(key), ":"].join("");
@@ -96,11 +100,11 @@ class Writer {
     for (const key of keys) {
       const field = Object.getOwnPropertyDescriptor(object, key);
       if (field?.enumerable !== true || !("value" in field)) return undefined;
-      if (key === "$" || key === "__proto__" || key.length > MAX_KEY_LENGTH) return undefined;
+      const labels = labelsOf(key);
+      if (labels === undefined) return undefined;
       const fieldText = this.textOf(field.value, levels);
       if (fieldText === undefined) return undefined;
-      const { first, later } = labelsOf(key);
-      text += (text === "" ? first : later) + fieldText;
+      text += (text === "" ? labels.first : labels.later) + fieldText;
     }
     return text === "" ? "{}" : `${text}}`;
   }
