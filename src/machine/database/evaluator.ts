@@ -1,6 +1,5 @@
 // Runs the commands of a database on the leader, and turns each into the entry that carries its writes.
 
-import { DATABASE_VERSION } from "../../protocol/machine-version.js";
 import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { AppendPosition } from "../../raft/runtime/ports.js";
@@ -8,7 +7,6 @@ import type { CommandContext } from "../definition.js";
 import type { EngineContext } from "../engine.js";
 import { NotYetReadable } from "../errors.js";
 import { MAX_MESSAGE_LENGTH, reportFailure } from "../handlers/handler-failure.js";
-import { runHandler } from "../handlers/run-handler.js";
 import type { Payload } from "../input/input.js";
 import { type CommandEntry, encodeCommand, Outcome } from "../ledger/entry-format.js";
 import { timeAfter } from "../ledger/ledger.js";
@@ -18,7 +16,7 @@ import type { RecordChange } from "../state/record-store.js";
 import type { Database } from "./database.js";
 import { openDatabaseTables } from "./database-table.js";
 import { addsData, DatabaseFull } from "./full-disk.js";
-import { HANDLER_RULES } from "./handler-rules.js";
+import { outcomeOf } from "./handler-rules.js";
 import { type Batch, isOperatorRequest } from "./operator/command.js";
 import { writeBatch } from "./operator/write-batch.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
@@ -109,10 +107,7 @@ export class Evaluator {
   #batch({ payload }: CommandEntry, { index }: AppendPosition): Job {
     const batch: Batch = JSON.parse(payload.toString());
     const handler = (context: CommandContext): unknown => writeBatch(batch, this.#transaction, context);
-    return {
-      input: encodeValue({ table: batch.table }),
-      run: (now) => runHandler(handler, { now, index, version: DATABASE_VERSION }, HANDLER_RULES),
-    };
+    return { input: encodeValue({ table: batch.table }), run: (now) => outcomeOf(handler, now, index) };
   }
 
   /** @throws RaftNodeError if this release lacks the command, or its schema refuses the input */
@@ -131,10 +126,7 @@ export class Evaluator {
       const { input, text } = validation;
       const handler = (context: CommandContext): unknown =>
         this.#transaction.run(() => command.apply(this.#tables, input, context));
-      return {
-        input: text,
-        run: (now) => runHandler(handler, { now, index, version: DATABASE_VERSION }, HANDLER_RULES),
-      };
+      return { input: text, run: (now) => outcomeOf(handler, now, index) };
     }
     const { error } = validation;
     if (error instanceof RaftNodeError) throw error;

@@ -1,11 +1,14 @@
 // What the handlers of a database may return. Only the leader runs them, so a release can refuse more than an earlier one did.
 
 import { types } from "node:util";
+import { DATABASE_VERSION } from "../../protocol/machine-version.js";
 import { encodeValue } from "../../protocol/values/plain-data.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import type { CommandContext } from "../definition.js";
 import { MAX_RESULT_LENGTH } from "../handlers/budget.js";
-import type { HandlerRules } from "../handlers/run-handler.js";
+import { type HandlerRules, runHandler } from "../handlers/run-handler.js";
 
-export const HANDLER_RULES: HandlerRules = {
+const RULES: HandlerRules = {
   encode: (result) => encodeValue(result, { maxLength: MAX_RESULT_LENGTH, acceptsDefaults: true }),
   checkResult(result, unused) {
     requireNoPromise(result);
@@ -13,6 +16,15 @@ export const HANDLER_RULES: HandlerRules = {
       throw new TypeError(`the handler called reject("${unused.code}"), but neither returned nor threw it`);
   },
 };
+
+/** Returns the outcome of a result or a rejection. @throws what the handler throws, or a TypeError that names its mistake */
+export function outcomeOf(
+  handler: (context: CommandContext) => unknown,
+  now: number,
+  index: LogIndex,
+): string {
+  return runHandler(handler, { now, index, version: DATABASE_VERSION }, RULES);
+}
 
 export function requireNoPromise(result: unknown): void {
   if (!types.isPromise(result)) return;
