@@ -37,7 +37,7 @@ const REASON_OF_CODE: ReadonlyMap<Code, string> = new Map([
 ]);
 
 const NOT_EXPOSED =
-  "a node serves only what its option expose lists, and raft-node 0.4.0 and older have no such option";
+  "no node serves this call: list it in their option expose, which needs raft-node 0.5.0 or later";
 
 /** Whether the session of a command has expired, and no attempt can have been applied. */
 export function mayRenumber(error: unknown): boolean {
@@ -57,7 +57,7 @@ export function callerError(thrown: unknown, { command, signal, isClosed }: Fail
   if (signal?.aborted === true)
     return new RaftNodeError("aborted", "the call was cancelled", { cause: signal.reason, outcome });
   if (isClosed) return new RaftNodeError("nodeStopped", "the client was closed", { cause: error, outcome });
-  const message = reason === "unimplemented" ? `${error.rawMessage}; ${NOT_EXPOSED}` : error.rawMessage;
+  const message = reason === "unimplemented" ? `${NOT_EXPOSED} (${error.rawMessage})` : error.rawMessage;
   if (refusal !== undefined && outcome === "notApplied")
     return Object.assign(new ConnectError(message, refusal, error.metadata), { details: error.details });
   const issuesJson = databaseDetail(error)?.issuesJson;
