@@ -99,7 +99,7 @@ class Writer {
     let text = "";
     for (const key of keys) {
       const field = Object.getOwnPropertyDescriptor(object, key);
-      if (field?.enumerable !== true || !("value" in field)) return undefined;
+      if (field?.enumerable !== true || !Object.hasOwn(field, "value")) return undefined;
       const labels = labelsOf(key);
       if (labels === undefined) return undefined;
       const fieldText = this.textOf(field.value, levels);
