@@ -13,12 +13,11 @@ const MODULE_ONLY = /^(p-queue|p-timeout|eventemitter3)$/;
 
 /**
  * Jest gives each test file its own globals, so errors from Node.js itself are not `instanceof Error` there. `moduleUrl` is one
- * folder below dist/, like the module that locates the package's files.
+ * folder below dist/, like the module that locates the package's files. The bundler does not know these names, so the source must not use them.
  */
 const HEAD = `"use strict";
-const { types } = require("node:util");
 const moduleUrl = new URL("folder/module.js", require("node:url").pathToFileURL(__filename)).href;
-const AnyError = { [Symbol.hasInstance]: (value) => value instanceof Error || types.isNativeError(value) };`;
+const AnyError = { [Symbol.hasInstance]: (value) => value instanceof Error || require("node:util").types.isNativeError(value) };`;
 
 /** @param {string} root the project root, with dist/ built */
 export async function writeCommonJs(root) {
