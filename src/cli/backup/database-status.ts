@@ -5,7 +5,7 @@ import type { Survey } from "../../admin/backup/survey-backup.js";
 import { countOf } from "../../admin/diagnosis/finding.js";
 import type { Output } from "../output.js";
 
-/** For several groups, it shows the latest time, and the rows of all groups together. Damage would make that sum wrong. */
+/** Returns the latest time and the total rows of all groups. A damaged group would make the totals wrong, so it then returns nothing. */
 export function databaseLines(surveys: readonly Survey[]): string[] {
   const databases = surveys.flatMap(({ database }) => database ?? []);
   if (databases.length === 0 || surveys.some(({ damage }) => damage !== undefined)) return [];

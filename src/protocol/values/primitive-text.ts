@@ -2,7 +2,7 @@
 
 import { notPlainData } from "./object-kinds.js";
 
-/** For a short string such as a key, this test is faster than a call of `JSON.stringify`. */
+/** This test is faster than `JSON.stringify` for a short string, such as a key. */
 const NEEDS_NO_ESCAPE = /^[ !#-[\]-~]*$/;
 const MAX_SHORT_LENGTH = 64;
 

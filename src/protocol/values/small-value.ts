@@ -14,7 +14,7 @@ const MAX_KEY_LENGTH = 64;
 const MAX_LABELS = 1_024;
 
 const isEnumerable = Object.prototype.propertyIsEnumerable;
-/** For an element of an array, it is several times faster than `Object.getOwnPropertyDescriptor`. */
+/** This method is several times faster than `Object.getOwnPropertyDescriptor` for an array's element. */
 const lookUpGetter: (key: number) => unknown = Reflect.get(Object.prototype, "__lookupGetter__");
 
 /** Returns the stored form, or undefined if the value needs the general encoder. */
