@@ -53,7 +53,7 @@ export interface Proposal {
 
 export interface LocalClientOptions {
   readonly router: LeaderRouter;
-  readonly node: Pick<RaftNode, "propose" | "isLeader" | "leaderId"> & Sender;
+  readonly node: Pick<RaftNode, "propose" | "isLeader" | "leaderId"> & Sender & { requireCapacity(): void };
   /** The queues of the process, if it has other groups. */
   readonly queues?: ForwardQueues;
   readonly logger: Logger;
@@ -149,7 +149,10 @@ export class LocalClient {
   /** Calls `send`, which makes one attempt, as soon as this node may have another command in flight. It may throw synchronously. */
   inTurn<T>(request: RoutedRequest, send: () => Promise<T>): Promise<T> {
     const { node } = this.options;
-    if (node.isLeader) return send();
+    if (node.isLeader) {
+      node.requireCapacity();
+      return send();
+    }
     return this.#queues.to(node.leaderId).run(request, node, () => {
       if (this.retrier.isDrained) throw new ShuttingDown();
       return send();

@@ -245,6 +245,11 @@ export class RaftNode implements AsyncDisposable {
     this.#runtime.metrics.count("proposalsRefused");
   }
 
+  /** @internal Lets a caller skip the work of encoding a command. @throws RaftNodeError `inboxFull` if too many are pending */
+  requireCapacity(): void {
+    this.#runtime.requests.proposals.requireCapacity(0);
+  }
+
   /** @internal See `NodeStatus.waitingFor`. */
   get waitingFor(): string | undefined {
     return this.#waitingFor;

@@ -23,7 +23,7 @@ test.each([
   const warnings: string[] = [];
   const client = new LocalClient({
     router: new LeaderRouter({ node: new FakeNode().lead(1n), clock }),
-    node: { isLeader: true, leaderId: 1n, propose: cancelLater, countRefusal() {} },
+    node: { isLeader: true, leaderId: 1n, propose: cancelLater, countRefusal() {}, requireCapacity() {} },
     logger: { ...SILENT, warn: (_, message) => void warnings.push(message) },
     forward: cancelLater,
   });

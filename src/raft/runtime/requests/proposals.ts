@@ -124,17 +124,20 @@ export class Proposals {
     return this.#queuedWeight > 0 && this.#queuedWeight < FULL_BATCH_WEIGHT && this.count >= BUSY_PROPOSALS;
   }
 
+  requireCapacity(bytes: number): void {
+    if (this.count >= this.options.maxPending || this.#bytes + bytes > this.options.maxPendingBytes)
+      throw this.#refusal(tooManyWaiting(this.count, "proposals"));
+  }
+
   submit(data: Uint8Array, callOptions: ProposeOptions | undefined): Promise<ProposeResult> {
-    const { maxPending, maxPendingBytes, traceProposal } = this.options;
+    const { traceProposal } = this.options;
     const { calls, space } = this.context;
     this.#validate(data);
     this.options.check?.(data);
     const mustNotGrow = space === "full" && callOptions?.essential !== true;
     if (space === "exhausted" || (mustNotGrow && this.options.evaluatesWhenFull !== true))
       throw noSpace(space);
-    if (this.count >= maxPending || this.#bytes + data.length > maxPendingBytes) {
-      throw this.#refusal(tooManyWaiting(this.count, "proposals"));
-    }
+    this.requireCapacity(data.length);
     const proposal = new Proposal(data, this, calls, callOptions);
     proposal.mustNotGrow = mustNotGrow;
     this.#bytes += data.length;
