@@ -1,58 +1,53 @@
 // The protection against overload costs a workload that fits nothing, and keeps an overloaded group at its capacity.
 
 import { expect, test, vi } from "vitest";
-import { Proposals } from "../../../../src/raft/runtime/requests/proposals.js";
+import { AppendWindow } from "../../../../src/raft/runtime/requests/append-window.js";
 import { Random } from "../../../../src/testing/time/random.js";
 import { drawWorkload } from "./drawn-workloads.js";
 import { type Caller, type Ended, runWorkload, type Workload } from "./workloads.js";
 
-/**
- * A known limit: this workload mixes cheap commands with ones that are awaited for a thousand times as long. The window moves the end
- * of one batch, whose cheap commands then also wait for the slow ones behind them.
- */
-const DELAYED_BY_THE_WINDOW = 22;
-const SEEDS = [...Array(Number(process.env["WORKLOAD_SEEDS"] ?? 30)).keys()].filter(
-  (seed) => seed !== DELAYED_BY_THE_WINDOW,
-);
-const DEADLINES_MS = [500, 1_000, 2_000, 3_000, 5_000, 10_000, 30_000, 60_000];
+const SEEDS = [...Array(Number(process.env["WORKLOAD_SEEDS"] ?? 80)).keys()];
 
 /** Runs a workload without the window. Nothing is refused either, because its calls have no deadlines. */
 async function runUnprotected(workload: Workload): Promise<Ended[][]> {
-  const { flush } = Proposals.prototype;
-  const spy = vi.spyOn(Proposals.prototype, "flush").mockImplementation(function (this: Proposals, node) {
-    flush.call(this, node, false);
-  });
-  try {
-    return await runWorkload(workload);
-  } finally {
-    spy.mockRestore();
-  }
+  const spy = vi.spyOn(AppendWindow.prototype, "size", "get").mockReturnValue(Number.POSITIVE_INFINITY);
+  return runWorkload(workload).finally(() => spy.mockRestore());
 }
 
-/** Gives a caller the shortest usual deadline that has left each of its calls a tenth to spare. */
-function withDeadline(caller: Caller, calls: readonly Ended[] = []): Caller {
-  const deadlineMs = DEADLINES_MS.find((ms) => calls.every(({ tookMs }) => tookMs <= 0.9 * ms));
-  return { ...caller, deadlineMs: deadlineMs ?? caller.deadlineMs };
+/** Draws a workload. Without the protection, the slowest call of each caller has exactly this share of its deadline to spare. */
+async function drawFitting(seed: number, spareShare: number): Promise<Workload> {
+  const drawn = drawWorkload(new Random(seed));
+  const unprotected = await runUnprotected(drawn);
+  expect(failuresOf(unprotected.flat())).toBe(0);
+  const slowestMs = unprotected.map((calls) => Math.max(...calls.map(({ tookMs }) => tookMs)));
+  const callers = drawn.callers.map((each, at) => ({
+    ...each,
+    deadlineMs: (slowestMs[at] ?? 0) / (1 - spareShare),
+  }));
+  return { ...drawn, callers };
 }
 
 function countOf(calls: readonly Ended[], outcome: Ended["outcome"]): number {
   return calls.filter((call) => call.outcome === outcome).length;
 }
 
-test.each(SEEDS)(
-  "a workload that fits its deadlines loses no call to the protection: seed %i",
-  async (seed) => {
-    const drawn = drawWorkload(new Random(seed));
-    const unprotected = await runUnprotected(drawn);
-    expect(countOf(unprotected.flat(), "applied")).toBe(unprotected.flat().length);
-    const workload = {
-      ...drawn,
-      callers: drawn.callers.map((each, at) => withDeadline(each, unprotected[at])),
-    };
-    const calls = (await runWorkload(workload)).flat();
-    expect(countOf(calls, "applied"), JSON.stringify(workload)).toBe(calls.length);
-  },
-);
+function failuresOf(calls: readonly Ended[]): number {
+  return calls.length - countOf(calls, "applied");
+}
+
+test.each(SEEDS)("a workload with a third of its deadlines to spare loses no call: seed %i", async (seed) => {
+  const workload = await drawFitting(seed, 1 / 3);
+  expect(failuresOf((await runWorkload(workload)).flat()), JSON.stringify(workload)).toBe(0);
+});
+
+// Any window can delay a call by a commit, a batch or a stall of the disks. See docs/decisions/0046.
+test("at most one in twenty workloads with only a tenth of their deadlines to spare loses a call", async () => {
+  const losing: number[] = [];
+  for (const seed of SEEDS) {
+    if (failuresOf((await runWorkload(await drawFitting(seed, 0.1))).flat()) > 0) losing.push(seed);
+  }
+  expect(losing.length, `seeds ${losing.join(", ")}`).toBeLessThanOrEqual(SEEDS.length / 20);
+});
 
 test.each([
   { machine: "blocking", on: "leader", roundTripMs: 2, deadlineMs: 500 },
