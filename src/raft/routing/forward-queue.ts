@@ -46,7 +46,7 @@ export class ForwardQueues {
 
 export class ForwardQueue {
   readonly #calls: Calls;
-  readonly #margin = new DeadlineMargin(SPARE_SHARE);
+  readonly #margin: DeadlineMargin;
   /** The keys are consecutive from `#front` to `#back`, except for calls that have ended. */
   readonly #waiting = new RingMap<Waiter>(MAX_WAITING);
   #front = 0;
@@ -55,6 +55,7 @@ export class ForwardQueue {
 
   constructor(private readonly clock: Clock) {
     this.#calls = new Calls(clock, Number.POSITIVE_INFINITY, { count() {} });
+    this.#margin = new DeadlineMargin(clock, SPARE_SHARE);
   }
 
   /** Calls `send` when it is the request's turn. It may throw synchronously. */
@@ -91,7 +92,7 @@ export class ForwardQueue {
     const sentMs = this.clock.nowMs();
     const response = tryAsync(send);
     const ended = (): void => {
-      this.#margin.ended(sentMs, this.clock.nowMs(), request.remainingMs <= 0);
+      this.#margin.ended(request, sentMs);
       this.#inFlight -= 1;
       this.#advance();
     };
@@ -106,7 +107,7 @@ export class ForwardQueue {
       const waiter = this.#waiting.get(this.#front);
       if (waiter === undefined) continue;
       const { request, sender, call } = waiter;
-      if (this.#margin.refuses(request.remainingMs, request.deadlineMs)) {
+      if (this.#margin.refuses(request)) {
         sender.countRefusal();
         call.reject(overloaded("the leader is overloaded: the command has waited too long to be sent"));
       } else {

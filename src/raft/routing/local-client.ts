@@ -49,6 +49,7 @@ export interface GroupWriteOptions extends StateCallOptions {
 export interface Proposal {
   readonly command: Uint8Array;
   readonly essential: boolean;
+  readonly hasSignal: boolean;
 }
 
 export interface LocalClientOptions {
@@ -109,7 +110,6 @@ const NO_OPTIONS = {};
 export class LocalClient {
   readonly retrier: Retrier;
   readonly #queues: ForwardQueues;
-  #hasWarnedOfTimeout = false;
 
   constructor(private readonly options: LocalClientOptions) {
     const { retrier, clock } = options.router;
@@ -136,14 +136,12 @@ export class LocalClient {
   ): Promise<ProposeResult> {
     const { router, node, forward } = this.options;
     const { essential = false } = options;
-    const { signal, ending } = request;
-    const response = router.attempt(request, {
+    const { signal, ending, hasSignal } = request;
+    return router.attempt(request, {
       mayForward: this.#mayForward(options),
       here: () => node.propose(command, { essential, signal, ending, deadlineMs: request.requireTime() }),
-      there: (address) => forward(address, { command, essential }, request),
+      there: (address) => forward(address, { command, essential, hasSignal }, request),
     });
-    if (signal !== undefined) response.catch(() => this.#warnOfTimeout(signal, request));
-    return response;
   }
 
   /** Calls `send`, which makes one attempt, as soon as this node may have another command in flight. It may throw synchronously. */
@@ -169,18 +167,6 @@ export class LocalClient {
         return reader();
       });
     });
-  }
-
-  /** A timer that the leader cannot see defeats its protection against overload, and nothing else would tell the user why. */
-  #warnOfTimeout({ reason }: AbortSignal, { remainingMs, deadlineMs }: RoutedRequest): void {
-    const isTimeout = reason instanceof DOMException && reason.name === "TimeoutError";
-    // A signal that fires near the deadline hides little from the leader.
-    if (!isTimeout || remainingMs < deadlineMs / 4 || this.#hasWarnedOfTimeout) return;
-    this.#hasWarnedOfTimeout = true;
-    this.options.logger.warn(
-      { deadlineMs, needsAction: true },
-      "a write was cancelled by AbortSignal.timeout before its deadline. Set the timeout with deadlineMs, or an overloaded leader will spend its time on writes that are then cancelled",
-    );
   }
 
   #mayForward({ alwaysForward }: GroupWriteOptions): boolean {

@@ -49,6 +49,10 @@ export abstract class RoutedRequest {
     return this.#deadlineAtMs - this.#clock.nowMs();
   }
 
+  get hasSignal(): boolean {
+    return this.signal !== undefined;
+  }
+
   get isCancelled(): boolean {
     return this.ending?.hasEnded ?? this.signal?.aborted === true;
   }

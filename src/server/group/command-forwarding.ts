@@ -51,13 +51,13 @@ export function commandForwarder(
 export function takeCommand(
   node: RaftNode,
   calls: LeaderCalls,
-  { command, essential }: WriteRequest,
+  { command, essential, hasSignal }: WriteRequest,
   context: HandlerContext,
 ): Promise<WriteResponse> {
   return calls.write(context, {
-    withoutSignal: true,
+    withoutSignal: !hasSignal,
     here: (call) => node.propose(command, { essential, ...call }).then(toResponse),
-    there: (transport, call) => sendCommand(transport, node, { command, essential }, call),
+    there: (transport, call) => sendCommand(transport, node, { command, essential, hasSignal }, call),
   });
 }
 

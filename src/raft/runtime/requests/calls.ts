@@ -54,6 +54,8 @@ const NOTHING = (): void => {};
 // Allocates as little as possible per call, because a busy node opens tens of thousands per second.
 export class Call<T> implements TrackedRequest {
   readonly promise: Promise<T>;
+  readonly hasSignal: boolean = false;
+  isCancelled = false;
   #resolve: (value: T) => void = NOTHING;
   #reject: (error: Error) => void = NOTHING;
   #settled = false;
@@ -72,13 +74,27 @@ export class Call<T> implements TrackedRequest {
       this.#resolve = resolve;
       this.#reject = reject;
     });
-    const onAbort = () => this.reject(this.#abandoned("aborted", "the call was cancelled"));
+    const onAbort = (): void => {
+      this.isCancelled = true;
+      this.reject(this.#abandoned("aborted", "the call was cancelled"));
+    };
     if (options?.ending !== undefined) this.#unlink = options.ending.onEnd(onAbort);
-    else if (options?.signal) this.#unlink = onAbortOf(options.signal, onAbort);
+    else if (options?.signal) {
+      this.hasSignal = true;
+      this.#unlink = onAbortOf(options.signal, onAbort);
+    }
   }
 
   get settled(): boolean {
     return this.#settled;
+  }
+
+  get deadlineMs(): number {
+    return this.deadlineAtMs - this.startedMs;
+  }
+
+  get remainingMs(): number {
+    return this.deadlineAtMs - this.calls.clock.nowMs();
   }
 
   get isNotApplied(): boolean {
@@ -120,7 +136,7 @@ export class Calls {
   #timerAtMs = Number.POSITIVE_INFINITY;
 
   constructor(
-    private readonly clock: Clock,
+    readonly clock: Clock,
     private readonly defaultDeadlineMs: number,
     private readonly metrics: Pick<NodeMetrics, "count">,
   ) {}

@@ -1,7 +1,9 @@
-// Decides whether the call at the front of a queue has too little time left to finish. Nothing is refused until a call that left the
-// queue has really missed its deadline, so a backlog that fits loses nothing. Refusals are not recorded, and cause no others.
+// Decides whether the call at the front of a queue has too little time left to finish. Nothing is refused until calls that left the
+// queue have really ended too late, so a backlog that fits loses nothing. Refusals are not recorded, and cause no others.
 
 import { Latency } from "../../../util/latency.js";
+import type { Clock } from "../ports.js";
+import { CallerTimeout, type TimedCall } from "./caller-timeout.js";
 
 /** A call may always wait for this share of its deadline. Otherwise refusals could empty the queue, which ends an overload. */
 const MIN_WAIT_SHARE = 0.25;
@@ -9,36 +11,48 @@ const MIN_WAIT_SHARE = 0.25;
 export class DeadlineMargin {
   /** The time from leaving the queue to the end of a call. */
   readonly #latency = new Latency();
-  #hasBacklog = false;
+  /** Defined while there is a backlog. */
+  #timeout: CallerTimeout | undefined;
   #isOverloaded = false;
 
   /** @param spareShare under overload, a call must be able to finish with this share of its deadline to spare */
-  constructor(private readonly spareShare = 0.1) {}
+  constructor(
+    private readonly clock: Pick<Clock, "nowMs">,
+    private readonly spareShare = 0.1,
+  ) {}
 
   /** Whether calls are waiting. The owner of the queue keeps it up to date. */
   get hasBacklog(): boolean {
-    return this.#hasBacklog;
+    return this.#timeout !== undefined;
   }
 
   set hasBacklog(hasBacklog: boolean) {
-    this.#hasBacklog = hasBacklog;
+    this.#timeout = hasBacklog ? (this.#timeout ?? new CallerTimeout()) : undefined;
     this.#isOverloaded &&= hasBacklog;
   }
 
-  /** Whether a call has missed its deadline in the current backlog. */
+  /** Whether calls have ended too late in the current backlog. */
   get isOverloaded(): boolean {
     return this.#isOverloaded;
   }
 
-  refuses(remainingMs: number, deadlineMs: number): boolean {
-    if (!this.#isOverloaded || deadlineMs - remainingMs < MIN_WAIT_SHARE * deadlineMs) return false;
+  refuses(call: TimedCall): boolean {
+    if (!this.#isOverloaded) return false;
+    const earlyMs = this.#timeout?.earlyMs(call, this.clock.nowMs()) ?? 0;
+    const deadlineMs = call.deadlineMs - earlyMs;
+    const remainingMs = call.remainingMs - earlyMs;
+    if (deadlineMs - remainingMs < MIN_WAIT_SHARE * deadlineMs) return false;
     // The latency counts twice because it varies, and because the response may have to reach a remote caller.
     return remainingMs < 2 * this.#latency.ms + this.spareShare * deadlineMs;
   }
 
   /** Records the end of a call that left the queue at `sentMs`. */
-  ended(sentMs: number, nowMs: number, hasMissed: boolean): void {
-    this.#latency.record(sentMs, nowMs);
-    this.#isOverloaded ||= hasMissed && this.#hasBacklog;
+  ended(call: TimedCall, sentMs: number): void {
+    const nowMs = this.clock.nowMs();
+    // A cancelled call would have taken longer.
+    if (!call.isCancelled || nowMs - sentMs > this.#latency.ms) this.#latency.record(sentMs, nowMs);
+    if (this.#timeout === undefined) return;
+    this.#timeout.ended(call, sentMs, nowMs);
+    this.#isOverloaded ||= call.remainingMs <= 0 || this.#timeout.wasNoticed;
   }
 }

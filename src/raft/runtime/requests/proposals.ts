@@ -93,7 +93,7 @@ class Proposal implements CallHooks {
 export class Proposals {
   readonly #entries: EntryCalls<Proposal>;
   readonly #window: AppendWindow;
-  readonly #margin = new DeadlineMargin();
+  readonly #margin: DeadlineMargin;
   /** The groups of a process share the time for evaluating. */
   readonly #lane: Lane;
   #isInLane = false;
@@ -107,6 +107,7 @@ export class Proposals {
   ) {
     this.#entries = new EntryCalls(context, "the command");
     this.#window = new AppendWindow(context.clock, options.appliedIndex);
+    this.#margin = new DeadlineMargin(context.clock);
     this.#lane = Lane.of(context.clock, "commands");
   }
 
@@ -228,10 +229,7 @@ export class Proposals {
         this.#waitInLane();
         return false;
       }
-      const nowMs = this.context.clock.nowMs();
-      const { call } = proposal;
-      if (this.#margin.refuses(call.deadlineAtMs - nowMs, call.deadlineAtMs - call.startedMs))
-        this.#refuse(call, nowMs);
+      if (this.#margin.refuses(proposal.call)) this.#refuse(proposal.call);
       else if (unapplied + taken.length >= size) return false;
       else if (evaluation === undefined || this.#evaluate(proposal, evaluation)) taken.push(proposal);
       hasTime = !isSliceOver();
@@ -264,9 +262,9 @@ export class Proposals {
     return isBytes(result);
   }
 
-  #refuse(call: Call<ProposeResult>, nowMs: number): void {
-    const waitedMs = Math.round(nowMs - call.startedMs);
-    const problem = `the leader is overloaded: after ${waitedMs} ms in its queue, the command would miss its deadline`;
+  #refuse(call: Call<ProposeResult>): void {
+    const waitedMs = Math.round(this.context.clock.nowMs() - call.startedMs);
+    const problem = `the leader is overloaded: after ${waitedMs} ms in its queue, the command would not finish in time`;
     call.reject(this.#refusal(overloaded(problem)));
   }
 
@@ -340,9 +338,7 @@ export class Proposals {
   ended(proposal: Proposal): void {
     this.#bytes -= proposal.command.length;
     this.#entries.ended(proposal);
-    if (proposal.entryId === undefined) return;
-    const nowMs = this.context.clock.nowMs();
-    this.#margin.ended(proposal.appendedMs, nowMs, nowMs >= proposal.call.deadlineAtMs);
+    if (proposal.entryId !== undefined) this.#margin.ended(proposal.call, proposal.appendedMs);
   }
 }
 

@@ -76,3 +76,113 @@ test("a pool that fits its deadlines recovers from a stall in which its calls ti
   expect(countOf(calls, "unknown")).toBeGreaterThan(0);
   expect(countOf(later, "applied")).toBe(later.length);
 });
+
+/** Offers three times the capacity for 15 seconds. Its calls have signals that fire long before their deadlines. */
+function impatient(on: Caller["on"], cancelsAfterMs: number, commandMs = 10): Caller {
+  const pattern = { kind: "steady", perSecond: 3_000 / commandMs, forMs: 15_000 } as const;
+  return { on, startMs: 0, pattern, commandMs, deadlineMs: 5_000, cancelsAfterMs };
+}
+
+test.each([
+  { machine: "blocking", caller: impatient("leader", 3_000) },
+  { machine: "awaiting", caller: impatient("leader", 500) },
+  { machine: "blocking", caller: impatient("follower", 1_000) },
+  { machine: "evaluating", caller: impatient("follower", 2_000) },
+  // Most of these calls wait on the follower.
+  { machine: "blocking", caller: impatient("follower", 3_000, 1) },
+] as const)(
+  "an overloaded group completes its capacity for callers that time out by signal: %j",
+  async ({ machine, caller }) => {
+    const calls = (await runWorkload({ machine, flushMs: 10, callers: [caller] })).flat();
+    const lastSeconds = calls.filter(({ sentMs, tookMs }) => Math.abs(sentMs + tookMs - 12_000) < 3_000);
+    expect(countOf(lastSeconds, "applied") * caller.commandMs).toBeGreaterThan(0.8 * 6_000);
+  },
+);
+
+test.each<Partial<Caller>>([
+  { on: "leader", deadlineMs: 5_000 },
+  { on: "leader", deadlineMs: 3_000, cancelsAfterMs: 60_000 },
+  { on: "leader", deadlineMs: 10_000, cancelsAfterMs: 60_000 },
+  { on: "follower", deadlineMs: 5_000 },
+])("callers that time out by signal cause no refusal of a patient burst: %j", async (options) => {
+  const pattern = { kind: "burst", calls: 150 } as const;
+  const patient: Caller = { on: "leader", startMs: 4_000, pattern, commandMs: 10, deadlineMs: 0, ...options };
+  const callers = [impatient("leader", 1_000), patient];
+  const [, calls = []] = await runWorkload({ machine: "blocking", flushMs: 10, callers });
+  expect(countOf(calls, "applied")).toBe(150);
+});
+
+/** Its calls take 3 seconds, and have signals that do not fire. */
+const PATIENT_POOL: Caller = {
+  on: "leader",
+  startMs: 0,
+  pattern: { kind: "pool", workers: 300, forMs: 24_000 },
+  commandMs: 10,
+  deadlineMs: 5_000,
+  cancelsAfterMs: 60_000,
+};
+
+const JOB: Caller = { ...PATIENT_POOL, startMs: 6_000, pattern: { kind: "burst", calls: 60 } };
+const TRICKLE: Caller = { ...PATIENT_POOL, pattern: { kind: "steady", perSecond: 10, forMs: 12_000 } };
+
+test.each<[string, Workload]>([
+  [
+    "two jobs are cancelled one after the other",
+    {
+      machine: "blocking",
+      callers: [PATIENT_POOL, { ...JOB, cancelsAfterMs: 3_000 }, { ...JOB, cancelsAfterMs: 3_300 }],
+    },
+  ],
+  [
+    "a few calls keep timing out as they leave the queue",
+    { machine: "blocking", callers: [PATIENT_POOL, { ...TRICKLE, cancelsAfterMs: 2_800 }] },
+  ],
+  [
+    "a few calls keep timing out during long batches",
+    {
+      machine: "awaiting",
+      callers: [
+        { ...PATIENT_POOL, pattern: { kind: "pool", workers: 50, forMs: 10_000 }, commandMs: 5 },
+        { ...TRICKLE, commandMs: 0.02, cancelsAfterMs: 100 },
+      ],
+    },
+  ],
+])("a pool that fits its deadlines loses nothing when %s", async (_, workload) => {
+  const [pool = [], ...others] = await runWorkload({ ...workload, flushMs: 10 });
+  expect(countOf(others.flat(), "unknown")).toBeGreaterThan(0);
+  expect(failuresOf(pool)).toBe(0);
+});
+
+const SPIKE: Caller = {
+  ...impatient("leader", 1_000),
+  startMs: 2_000,
+  pattern: { kind: "steady", perSecond: 300, forMs: 4_000 },
+};
+
+/** A light load that outlasts the spike. */
+function light(perSecond: number, commandMs: number, cancelsAfterMs: number): Caller {
+  return { ...TRICKLE, pattern: { kind: "steady", perSecond, forMs: 24_000 }, commandMs, cancelsAfterMs };
+}
+
+test.each<[string, Caller[]]>([
+  [
+    "with long deadlines",
+    [
+      { ...PATIENT_POOL, startMs: 5_000, deadlineMs: 60_000 },
+      { ...SPIKE, deadlineMs: 60_000 },
+    ],
+  ],
+  [
+    "beside calls that keep timing out",
+    [
+      { ...PATIENT_POOL, on: "follower", pattern: { kind: "pool", workers: 44, forMs: 24_000 } },
+      SPIKE,
+      light(10, 0.02, 500),
+      light(50, 1, 250),
+    ],
+  ],
+])("a pool recovers from a spike of callers that time out by signal, %s", async (_, callers) => {
+  const [pool = []] = await runWorkload({ machine: "blocking", flushMs: 20, callers });
+  expect(countOf(pool, "notApplied")).toBeGreaterThan(0);
+  expect(failuresOf(pool.filter(({ sentMs }) => sentMs > 13_000))).toBe(0);
+});

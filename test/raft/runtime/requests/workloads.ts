@@ -6,6 +6,7 @@ import type { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import type { StateMachine } from "../../../../src/raft/runtime/ports.js";
 import { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
+import type { ProposeResult } from "../../../../src/raft/runtime/requests/proposals.js";
 import { MemoryLog } from "../../../../src/testing/memory-log.js";
 import { MemoryNetwork } from "../../../../src/testing/memory-network.js";
 import { MemorySnapshots } from "../../../../src/testing/memory-snapshots.js";
@@ -25,6 +26,8 @@ export interface Caller {
   /** The time that each of its commands takes on the leader. */
   readonly commandMs: number;
   readonly deadlineMs: number;
+  /** Each call has a signal, which fires after this time. */
+  readonly cancelsAfterMs?: number | undefined;
 }
 
 export interface Period {
@@ -64,12 +67,13 @@ export function runWorkload(workload: Workload): Promise<Ended[][]> {
     const originMs = clock.nowMs();
     slowDown(clock, logs, workload);
     return Promise.all(
-      workload.callers.map(async ({ on, startMs, pattern, commandMs, deadlineMs }) => {
+      workload.callers.map(async ({ on, startMs, pattern, commandMs, deadlineMs, cancelsAfterMs }) => {
         const calls: Ended[] = [];
         await delay(clock, startMs);
         await follow(clock, pattern, async () => {
           const sentMs = clock.nowMs();
-          const outcome = await clients[on].write(Buffer.from(`${commandMs}`), { deadlineMs }).then(
+          const signal = cancelsAfterMs === undefined ? undefined : timeoutOf(clock, cancelsAfterMs);
+          const outcome = await clients[on].write(Buffer.from(`${commandMs}`), { deadlineMs, signal }).then(
             () => "applied" as const,
             (error: RaftNodeError) => error.outcome,
           );
@@ -81,6 +85,12 @@ export function runWorkload(workload: Workload): Promise<Ended[][]> {
     );
   };
   return clock.run(run());
+}
+
+function timeoutOf(clock: EventLoopClock, delayMs: number): AbortSignal {
+  const controller = new AbortController();
+  clock.after(delayMs, () => controller.abort("the caller gave up"));
+  return controller.signal;
 }
 
 async function follow(clock: EventLoopClock, pattern: Pattern, call: () => Promise<void>): Promise<unknown> {
@@ -148,12 +158,26 @@ async function startGroup(clock: EventLoopClock, workload: Workload) {
   const follower = nodes.find(({ isLeader }) => !isLeader);
   if (leader === undefined || follower === undefined) throw new Error("no leader was elected");
   await leader.propose(Buffer.from("0"));
-  const forward: LocalClientOptions["forward"] = async (address, { command }, request) => {
+  const forward: LocalClientOptions["forward"] = async (address, { command, hasSignal }, request) => {
     const deadlineMs = request.requireTime();
-    await delay(clock, roundTripMs / 2);
-    const result = await leader.propose(command, { deadlineMs }).finally(() => delay(clock, roundTripMs / 2));
-    if (request.remainingMs < 0) throw request.lost(address, undefined);
-    return result;
+    const cancellation = new AbortController();
+    const send = async (): Promise<ProposeResult> => {
+      await delay(clock, roundTripMs / 2);
+      const response = leader.propose(command, {
+        deadlineMs,
+        signal: hasSignal ? cancellation.signal : undefined,
+      });
+      const result = await response.finally(() => delay(clock, roundTripMs / 2));
+      if (request.remainingMs < 0) throw request.lost(address, undefined);
+      return result;
+    };
+    return new Promise((resolve, reject) => {
+      send().then(resolve, reject);
+      request.onCancel(() => {
+        clock.after(roundTripMs / 2, () => cancellation.abort("the follower cancelled the call"));
+        reject(request.lost(address, undefined));
+      });
+    });
   };
   const clientOf = (node: RaftNode): LocalClient => {
     const budget = { maxDeadlineMs: Number.POSITIVE_INFINITY };

@@ -1,0 +1,47 @@
+// Notices that the callers of a queue cancel their calls before the deadlines, as AbortSignal.timeout does. No call then misses its
+// deadline, but in a backlog each one leaves the queue just before it is cancelled, and the work on it is wasted.
+
+export interface TimedCall {
+  readonly deadlineMs: number;
+  readonly remainingMs: number;
+  readonly hasSignal: boolean;
+  readonly isCancelled: boolean;
+}
+
+/** A noticed timeout is forgotten after this many times its length, because the refusals hide whether the callers still have it. */
+const MEMORY_FACTOR = 5;
+
+/** Each backlog has its own instance. */
+export class CallerTimeout {
+  /** The wasted calls have outnumbered the others by this many, without a break since `#sinceMs`. */
+  #excess = 0;
+  #sinceMs = 0;
+  /** How long before their deadlines the callers cancel, and when and for how long that was noted. */
+  #early: { readonly ms: number; readonly atMs: number; readonly forMs: number } | undefined;
+
+  get wasNoticed(): boolean {
+    return this.#early !== undefined;
+  }
+
+  /** The time at the end of a call's deadline that its caller is not expected to wait for. */
+  earlyMs(call: TimedCall, nowMs: number): number {
+    const early = this.#early;
+    if (early === undefined || nowMs >= early.atMs + early.forMs || !call.hasSignal) return 0;
+    // A call that is past that point has shown that its caller waits longer.
+    return call.remainingMs > early.ms ? early.ms : 0;
+  }
+
+  /** Records the end of a call that left the queue at `sentMs`. */
+  ended({ hasSignal, isCancelled, deadlineMs, remainingMs }: TimedCall, sentMs: number, nowMs: number): void {
+    const startedMs = nowMs + remainingMs - deadlineMs;
+    // A shorter queue would only have saved a call that spent most of its time there.
+    const isWasted = hasSignal && isCancelled && sentMs - startedMs > nowMs - sentMs;
+    if (this.#excess === 0) this.#sinceMs = nowMs;
+    this.#excess = Math.max(0, this.#excess + (isWasted ? 1 : -1));
+    const isRelapse = this.#early !== undefined && nowMs < this.#early.atMs + 2 * this.#early.forMs;
+    // Callers also cancel whole jobs, so the waste must have lasted for all of this call's time. A relapse needs less proof.
+    if (!isWasted || this.#sinceMs >= (isRelapse ? sentMs : startedMs)) return;
+    const forMs = Math.min(deadlineMs, MEMORY_FACTOR * (nowMs - startedMs));
+    this.#early = { ms: remainingMs, atMs: nowMs, forMs };
+  }
+}
