@@ -75,7 +75,8 @@ export class Failover {
         const candidates = [endpoint, ...(retries?.untried ?? nodes.endpoints)];
         endpoint = await plan.select(candidates, deadlineAtMs - performance.now());
       }
-      const timeoutMs = attemptMs(plan, deadlineAtMs - performance.now());
+      const sentMs = performance.now();
+      const timeoutMs = attemptMs(plan, deadlineAtMs - sentMs);
       try {
         const response = await send(
           nodes.dial(endpoint),
@@ -96,7 +97,7 @@ export class Failover {
           plan.classify?.(error, endpoint) ?? failureOf(error, endpoint, plan.changes, nodes.neverSent);
         nodes.noteFailure(failure.reason);
         retries ??= new Retries(nodes, plan, { deadlineMs, deadlineAtMs, signal });
-        endpoint = await retries.next(failure, timeoutMs);
+        endpoint = await retries.next(failure, timeoutMs, performance.now() - sentMs);
       }
     }
   }
@@ -127,6 +128,8 @@ class Retries {
   #explained: AttemptFailure | undefined;
   /** The last failure of an attempt that the deadline did not cut short, or else the first. */
   #fallback: AttemptFailure | undefined;
+  /** How long an overloaded node took to refuse the last attempt. A retry would wait in the same queue. */
+  #queuedMs = 0;
 
   constructor(
     private readonly nodes: KnownNodes,
@@ -149,8 +152,9 @@ class Retries {
    * @param timeoutMs the timeout of the attempt that has failed
    * @throws PlacementError if there will be none
    */
-  async next(failure: AttemptFailure, timeoutMs: number): Promise<string> {
+  async next(failure: AttemptFailure, timeoutMs: number, tookMs: number): Promise<string> {
     const { nodes, plan } = this;
+    this.#queuedMs = failure.reason === "inboxFull" ? tookMs : 0;
     const mayRetry = this.#attempts.add(failure) && plan.once !== true;
     if (failure.isPermanentThere || !NO_RESPONSE.has(failure.reason)) this.#explained = failure;
     const isCutShort = failure.reason === "deadlineExceeded" && timeoutMs < MIN_ATTEMPT_MS;
@@ -197,7 +201,8 @@ class Retries {
   #requireTime(waitMs: number, latest: AttemptFailure): void {
     const { deadlineMs, deadlineAtMs } = this.limits;
     const isCertain = this.plan.keepsOutcome === true && this.#attempts.outcome === "notApplied";
-    const neededMs = isOneShot(this.plan) || isCertain ? MIN_CHANGE_MS : 0;
+    const minMs = isOneShot(this.plan) ? MIN_CHANGE_MS : 0;
+    const neededMs = isCertain ? Math.max(MIN_CHANGE_MS, this.#queuedMs) : minMs;
     if (performance.now() + waitMs + neededMs < deadlineAtMs) return;
     const { message, reason, endpoint, cause } = this.#explained ?? this.#fallback ?? latest;
     const problem = `the call did not succeed within ${deadlineMs} ms; last error: ${message}`;

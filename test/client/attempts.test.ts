@@ -1,12 +1,25 @@
 // Tests the client's deadlines and backoff, and which calls it must not retry.
 
-import { Code, ConnectError, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
+import {
+  Code,
+  ConnectError,
+  createClient,
+  createRouterTransport,
+  type HandlerContext,
+} from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
+import { FailoverTransport } from "../../src/client/cluster/failover-transport.js";
 import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
-import { ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
-import { ERROR_TABLE, toConnectError } from "../../src/protocol/connect-errors.js";
+import { DatabaseService, ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
+import {
+  ERROR_TABLE,
+  errorDetail,
+  statedOutcome,
+  toConnectError,
+} from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
+import { overloaded } from "../../src/raft/runtime/requests/request-errors.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 
@@ -87,6 +100,33 @@ test("a rejected write is not retried when too little time is left to learn the 
   const { client } = start(forgetfulNode());
   const written = client.set("k", "v", { deadlineMs: 1_000 });
   await expect(inTime(written)).rejects.toMatchObject({ reason: "sessionExpired", outcome: "notApplied" });
+});
+
+test.each([
+  { refusesAfterMs: 100, succeedsAt: 3, expected: "applied" },
+  { refusesAfterMs: 1_400, succeedsAt: 2, expected: "notApplied" },
+])("a refused command is retried only if it has time for the queue: %j", async (node) => {
+  let attempts = 0;
+  const transport = createRouterTransport((router) =>
+    router.service(DatabaseService, {
+      command: async () => {
+        attempts += 1;
+        await pause(node.refusesAfterMs);
+        if (attempts === node.succeedsAt) return {};
+        throw toConnectError(overloaded("the leader is overloaded"), "write", NOBODY);
+      },
+    }),
+  );
+  const dialer = { dial: () => transport, neverSent: () => false, close: async () => {} };
+  const cluster = new FailoverTransport({ endpoints: [AT], dialer, isBrowser: false }, { endpoints: [AT] });
+  onTestFinished(() => cluster.close());
+  const outcome = createClient(DatabaseService, cluster)
+    .command({}, { timeoutMs: 2_000 })
+    .then(
+      () => "applied",
+      (error: unknown) => statedOutcome(errorDetail(error) ?? expect.fail()),
+    );
+  expect(await inTime(outcome)).toBe(node.expected);
 });
 
 test("a write with an expired session ends at its deadline while refetching the revision", async () => {
