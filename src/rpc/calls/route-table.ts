@@ -5,12 +5,11 @@ import {
   type ConnectError,
   type ConnectRouter,
   createConnectRouter,
-  createMethodImplSpec,
-  createServiceImplSpec,
   type MethodImplSpec,
 } from "@connectrpc/connect";
 import { createMethodUrl, type UniversalHandlerOptions } from "@connectrpc/connect/protocol";
 import type { CallContext } from "./call-context.js";
+import { eachRoute } from "./each-route.js";
 
 /** Receives the events of one call. Sizes are those of the uncompressed messages. */
 export interface CallObserver {
@@ -47,22 +46,13 @@ export function routeTable(routes: (router: ConnectRouter) => void): RouteTable 
   const add = (spec: MethodImplSpec, options: RouteOptions = {}): void => {
     table.set(createMethodUrl("/", spec.method), { spec, options });
   };
-  const recorder: ConnectRouter = {
+  const target = {
     get handlers() {
       const router = createConnectRouter();
       for (const { spec, options } of table.values()) router.rpc(spec.method, spec.impl, options);
       return router.handlers;
     },
-    service: (service, implementation, options) => {
-      const { methods } = createServiceImplSpec(service, implementation);
-      for (const spec of Object.values(methods)) add(spec, options);
-      return recorder;
-    },
-    rpc: (method, implementation, options) => {
-      add(createMethodImplSpec(method, implementation), options);
-      return recorder;
-    },
   };
-  routes(recorder);
+  eachRoute(routes, add, target);
   return table;
 }

@@ -12,11 +12,11 @@ import {
 import { codeToString, parseTimeout } from "@connectrpc/connect/protocol-connect";
 import { parseTimeout as parseGrpcTimeout } from "@connectrpc/connect/protocol-grpc";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
+import { eachRoute } from "../../rpc/calls/each-route.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import type { Cleanup } from "../../util/cleanup.js";
 import { Histogram } from "../../util/histogram.js";
 import { onAbortOf } from "../../util/shared-signal.js";
-import { eachRoute } from "../services/each-route.js";
 import { FORWARDED_HEADER, isForwarded } from "../services/leader/forwarding.js";
 import { lazyContextOf } from "../services/leader/lazy-call-context.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";

@@ -28,10 +28,10 @@ import { unknownGroup } from "../../raft/transport/group-routing.js";
 import { GROUP_HEADER, parseGroupId } from "../../raft/transport/headers.js";
 import type { CallGuard } from "../../rpc/calls/call-guard.js";
 import { type Connection, connectionKey } from "../../rpc/calls/connection.js";
+import { eachRoute, type RouteOptions } from "../../rpc/calls/each-route.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { guardedCall, guardInterceptor } from "../security/guard-interceptor.js";
 import type { TlsOptions } from "../security/tls.js";
-import { eachRoute, type RouteOptions } from "../services/each-route.js";
 
 export interface MountedRoutesOptions {
   /** The routes of the process, which serve calls that name no group or group 0. */

@@ -3,7 +3,7 @@
 import type { Message } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext, MethodImplSpec } from "@connectrpc/connect";
 import type { TracePropagation } from "../../raft/runtime/tracing.js";
-import { eachRoute } from "./each-route.js";
+import { eachRoute } from "../../rpc/calls/each-route.js";
 import { isTraced } from "./leader/forwarding.js";
 
 type Routes = (router: ConnectRouter) => void;
