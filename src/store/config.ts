@@ -284,9 +284,9 @@ function readEtcdAddress(given: AddressOption): HostAndPort {
 }
 
 /** Parses `host:port`, or a host alone with etcd's default port. @throws PlacementConfigInvalid */
-export function parseEtcdAddress(text: string, name = "etcd"): HostAndPort {
+export function parseEtcdAddress(text: string): HostAndPort {
   const isHost = !text.includes(":") || text.endsWith("]");
-  return readAddress(isHost ? `${text}:${ETCD_PORT}` : text, name, invalidConfig);
+  return readAddress(isHost ? `${text}:${ETCD_PORT}` : text, "etcd", invalidConfig);
 }
 
 function checkLimits(limits: PlacementLimits): PlacementLimits {

@@ -298,7 +298,7 @@ test("the etcd address defaults to port 2379", () => {
     { host: "::1", port: 2379 },
     { host: "::1", port: 0 },
   ]);
-  expect(() => parseEtcdAddress(":2379", "--etcd")).toThrow(/--etcd ":2379" has no valid host/);
+  expect(() => parseEtcdAddress(":2379")).toThrow(/etcd ":2379" has no valid host/);
 });
 
 /** Requires every option, so that a new one must be added to the test. */

@@ -11,7 +11,7 @@ import { CommandRejected } from "../../protocol/command-rejected.js";
 import { type CommandOptions, requireCommandOptions } from "../../protocol/typed/calls.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
-import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
+import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import { systemClock } from "../../util/system-clock.js";
 import { DEFAULT_DEADLINE_MS } from "../cluster/failover-transport.js";
@@ -88,8 +88,8 @@ export class DatabaseCalls {
   }
 
   /** Returns what one of the nodes lists. It needs no leader. */
-  describe(options: StateCallOptions = {}): Promise<DescribeDatabaseResponse> {
-    return this.#describe(new CallLimits(options, this.deadlineMs), ReadConsistency.SERIALIZABLE);
+  describe(): Promise<DescribeDatabaseResponse> {
+    return this.#describe(new CallLimits({}, this.deadlineMs), ReadConsistency.SERIALIZABLE);
   }
 
   /** Returns an index that is behind every acknowledged command, and before those that this client sends from now on. */

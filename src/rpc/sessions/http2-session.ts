@@ -25,7 +25,7 @@ import type { Cancel } from "../../util/clock.js";
 import type { RpcLimits } from "../limits.js";
 import { classifyFailure, describeError, EarlierFailure, TransportError } from "../transport-errors.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
-import { type Proof, type Resolver, sharedResolver } from "./resolver.js";
+import { type Proof, sharedResolver } from "./resolver.js";
 
 export type Http2SessionLimits = Pick<
   RpcLimits,
@@ -51,8 +51,6 @@ export interface Http2SessionOptions extends KeepAliveOptions {
   readonly onDisconnect?: (() => void) | undefined;
   /** The connection does not keep the process alive. Default false. */
   readonly unref?: boolean | undefined;
-  /** Default: the resolver of the process. */
-  readonly resolver?: Resolver | undefined;
 }
 
 export type Http2SessionState = State["kind"];
@@ -108,7 +106,6 @@ export class Http2Session {
   #state: State = IDLE;
   #failuresInARow = 0;
   readonly #options: Http2SessionOptions;
-  readonly #resolver: Resolver;
   /** The host name, once it has been looked up. An IP address never is. */
   #name: string | undefined;
   #proofAtDial: Proof | undefined;
@@ -117,7 +114,6 @@ export class Http2Session {
   constructor(options: Http2SessionOptions) {
     this.authority = new URL(options.authority).origin;
     this.#options = options;
-    this.#resolver = options.resolver ?? sharedResolver;
   }
 
   get state(): Http2SessionState {
@@ -187,7 +183,7 @@ export class Http2Session {
 
   /** Looks the name up again, because a response suggests that it may lead elsewhere by now. */
   recheckName(): void {
-    if (this.#name !== undefined) this.#resolver.recheck(this.#name);
+    if (this.#name !== undefined) sharedResolver.recheck(this.#name);
   }
 
   /** Records that the intended peer has accepted a call. */
@@ -196,7 +192,7 @@ export class Http2Session {
     if (state.kind !== "ready" || state.unprovenSinceMs === undefined) return;
     state.hasAccepted = true;
     state.unprovenSinceMs = undefined;
-    if (this.#name !== undefined) this.#resolver.prove(this.#name, state.remoteAddress);
+    if (this.#name !== undefined) sharedResolver.prove(this.#name, state.remoteAddress);
   }
 
   /**
@@ -211,7 +207,7 @@ export class Http2Session {
     if (!state.hasAccepted) this.recheckName();
     state.unprovenSinceMs ??= clock.nowMs();
     if (clock.nowMs() - state.unprovenSinceMs < limits.backoffMaxMs) return false;
-    this.#resolver.suspect(this.#name, state.remoteAddress);
+    sharedResolver.suspect(this.#name, state.remoteAddress);
     this.#retire(state, IDLE);
     return true;
   }
@@ -220,7 +216,7 @@ export class Http2Session {
   reject(reason: TransportError): void {
     const state = this.#state;
     if (state.kind !== "ready") return;
-    if (this.#name !== undefined) this.#resolver.suspect(this.#name, state.remoteAddress);
+    if (this.#name !== undefined) sharedResolver.suspect(this.#name, state.remoteAddress);
     this.#failuresInARow = Number.POSITIVE_INFINITY;
     this.#retire(state, this.#backOff(reason));
   }
@@ -272,7 +268,7 @@ export class Http2Session {
 
   #hasMoved({ remoteAddress, hasAccepted }: Ready): boolean {
     if (this.#name === undefined || hasAccepted) return false;
-    return this.#resolver.hasMoved(this.#name, remoteAddress, this.#proofAtDial);
+    return sharedResolver.hasMoved(this.#name, remoteAddress, this.#proofAtDial);
   }
 
   /** Closes a session once its open streams have ended. */
@@ -301,9 +297,9 @@ export class Http2Session {
     let isResolving = false;
     const lookup: LookupFunction = (name, { all }, done) => {
       this.#name = name;
-      this.#proofAtDial = this.#resolver.proofOf(name);
+      this.#proofAtDial = sharedResolver.proofOf(name);
       isResolving = true;
-      this.#resolver.resolve(name).then(
+      sharedResolver.resolve(name).then(
         (addresses) => {
           isResolving = false;
           if (all === true) done(null, [...addresses]);

@@ -78,12 +78,14 @@ export function encodeGrantLease(leaseId: bigint, ttlMs: number, writeId?: Write
   return encode({ case: "grantLease", value: { leaseId, ttlMs: BigInt(ttlMs) } }, writeId);
 }
 
-/** @param expiredInTerm the term of the leader that found the lease expired. Omit it when a client revokes the lease. */
-export function encodeRevokeLease(leaseId: bigint, writeId?: WriteId, expiredInTerm = 0n): Uint8Array {
-  return encode({ case: "revokeLease", value: { leaseId, expiredInTerm } }, writeId);
+export function encodeRevokeLease(leaseId: bigint, writeId?: WriteId): Uint8Array {
+  return encode({ case: "revokeLease", value: { leaseId, expiredInTerm: 0n } }, writeId);
 }
 
-/** @param grantedIndex undefined before format 5 */
+/**
+ * @param term the term of the leader that found the lease expired
+ * @param grantedIndex undefined before format 5
+ */
 export function encodeExpireLease(
   leaseId: bigint,
   term: bigint,

@@ -9,6 +9,7 @@ import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import type { CallOptions } from "../../../../src/raft/runtime/requests/calls.js";
 import {
   encodeAllowFormat,
+  encodeExpireLease,
   encodeGrantLease,
   encodeRevokeLease,
   encodeSet,
@@ -166,7 +167,7 @@ test("an expiry is proposed once, even while the disk is nearly full", async () 
   world.first.roundMs = 1_000;
   await world.clock.advance(2 * SLACK_MS);
   expect(propose.mock.calls).toEqual([
-    [encodeRevokeLease(1n, undefined, world.term), { essential: true, deadlineMs: Number.POSITIVE_INFINITY }],
+    [encodeExpireLease(1n, world.term, undefined), { essential: true, deadlineMs: Number.POSITIVE_INFINITY }],
   ]);
 });
 
