@@ -5,7 +5,7 @@ import type { CommandOptions } from "../../protocol/typed/calls.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import { WriteSequence } from "../../protocol/write-sequence.js";
 import { maxOf } from "../../raft/core/types.js";
-import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../raft/runtime/outcomes.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
 import { tryAsync } from "../../util/try-async.js";
@@ -182,10 +182,7 @@ function checkKey(key: unknown): string {
   if (key === undefined) return "";
   const isText = typeof key === "string" && key !== "" && key.isWellFormed();
   if (isText && Buffer.byteLength(key) <= MAX_NAME_BYTES) return key;
-  throw new RaftNodeError(
-    "invalidArgument",
-    `idempotencyKey must be a string of 1 to ${MAX_NAME_BYTES} bytes`,
-  );
+  throw invalid(`idempotencyKey must be a string of 1 to ${MAX_NAME_BYTES} bytes`);
 }
 
 /** @param earlier the outcome of the attempts that got no result */

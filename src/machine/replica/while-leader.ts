@@ -1,7 +1,7 @@
 // Runs a task only while this node is the leader.
 
 import type { Term } from "../../raft/core/types.js";
-import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import { currentContext } from "../../util/async-context.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
@@ -47,10 +47,7 @@ export function commandsInFlight({ signal }: LeaderContext): number {
 
 export function whileLeader(port: Port, health: TaskHealth, sender: Sender, work: LeaderWork): LeaderTask {
   if (typeof work !== "function") {
-    throw new RaftNodeError(
-      "invalidArgument",
-      "whileLeader needs a function, as in whileLeader(async ({ signal }) => { … })",
-    );
+    throw invalid("whileLeader needs a function, as in whileLeader(async ({ signal }) => { … })");
   }
   const { node } = port;
   let current: { readonly term: Term; readonly controller: AbortController } | undefined;

@@ -100,3 +100,8 @@ export class RaftNodeError extends Error {
 export function invalid(message: string): RaftNodeError {
   return new RaftNodeError("invalidArgument", message);
 }
+
+/** @throws RaftNodeError `invalidArgument` if a check has found a problem */
+export function refuseIf(problem: string | undefined): void {
+  if (problem !== undefined) throw invalid(problem);
+}

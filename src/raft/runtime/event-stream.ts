@@ -51,10 +51,7 @@ export class BufferedEvents<T> implements EventStream<T> {
     const { capacity = DEFAULT_CAPACITY } = options;
     const signal = checkedSignal(options.signal, invalid);
     if (!Number.isSafeInteger(capacity) || capacity < 1 || capacity > MAX_CAPACITY) {
-      throw new RaftNodeError(
-        "invalidArgument",
-        `capacity must be an integer in [1, ${MAX_CAPACITY}], got ${capacity}`,
-      );
+      throw invalid(`capacity must be an integer in [1, ${MAX_CAPACITY}], got ${capacity}`);
     }
     this.#capacity = capacity;
     this.#signal = signal;

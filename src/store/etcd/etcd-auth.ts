@@ -5,7 +5,7 @@ import type { DescMessage, DescMethodUnary, MessageShape } from "@bufbuild/proto
 import { Code, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import { Auth, type AuthenticateRequest, type AuthenticateResponse } from "../../gen/etcd/rpc_pb.js";
 import type { AuthCommand } from "../../gen/records/store_pb.js";
-import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { invalid, refuseIf } from "../../raft/runtime/errors.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import type { AuthorizedOptions } from "../../server/services/leader/current-rules.js";
@@ -63,8 +63,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
             await node.readIndex(call);
             await proposals.add(() => {
               reauthorize(context, request);
-              const problem = auth.spaceProblem(change);
-              if (problem !== undefined) throw new RaftNodeError("invalidArgument", problem);
+              refuseIf(auth.spaceProblem(change));
               return propose(change, {
                 ...call,
                 authorized: { context, rulesRevision: authRevisionOf(auth) },
@@ -81,7 +80,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
 
   /** Returns the fields that replace the password in the log. */
   const hashed = async (password: string, context: HandlerContext) => {
-    if (password === "") throw new RaftNodeError("invalidArgument", "the password is empty: specify one");
+    if (password === "") throw invalid("the password is empty: specify one");
     return { password: "", hashedPassword: await passwords.hash(password, addressOf(context)) };
   };
 
@@ -201,7 +200,7 @@ function addressOf({ values }: HandlerContext): string {
 
 function found<T>(item: T | undefined, problem: "userNotFound" | "roleNotFound"): T {
   if (item !== undefined) return item;
-  throw new RaftNodeError("invalidArgument", AUTH_PROBLEMS[problem]);
+  throw invalid(AUTH_PROBLEMS[problem]);
 }
 
 function notEnabled() {

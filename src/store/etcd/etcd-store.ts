@@ -29,7 +29,7 @@ import {
 import { ReadConsistency } from "../../gen/service_pb.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import { ServiceError } from "../../raft/routing/errors.js";
-import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { RaftNodeError, refuseIf } from "../../raft/runtime/errors.js";
 import type { ProposeOptions } from "../../raft/runtime/requests/proposals.js";
 import { CallContext } from "../../rpc/calls/call-context.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
@@ -87,7 +87,7 @@ export class EtcdStore {
     isEncodedOnly = false,
   ): Promise<RangeResponse> {
     const { calls, machine, reauthorize, clock } = this.parts;
-    calls.local("read", context, () => refuse(etcdRangeProblem(request)));
+    calls.local("read", context, () => refuseIf(etcdRangeProblem(request)));
     if (machine.revision === 0n) {
       await this.begin(request, context);
       // Authentication may have been enabled meanwhile, or this node may only now have applied that.
@@ -395,9 +395,9 @@ function isPlainPut(request: PutRequest, maxValueBytes: number): boolean {
 }
 
 function checkTxn(txn: TxnRequest, operations: readonly Operation[], maxValueBytes: number): void {
-  refuse(etcdTxnProblem(txn) ?? etcdNestingProblem(txn));
+  refuseIf(etcdTxnProblem(txn) ?? etcdNestingProblem(txn));
   for (const request of operations) {
-    if (request.case === "requestRange") refuse(etcdRangeProblem(request.value));
+    if (request.case === "requestRange") refuseIf(etcdRangeProblem(request.value));
     if (request.case === "requestPut" && request.value.value.length > maxValueBytes) {
       throw requestTooLarge();
     }
@@ -421,8 +421,4 @@ export function isReadOnly({ success, failure }: TxnRequest): boolean {
 
 function namesRevision(operation: Operation): boolean {
   return operation.case === "requestRange" && operation.value.revision > 0n;
-}
-
-function refuse(problem: string | undefined): void {
-  if (problem !== undefined) throw new RaftNodeError("invalidArgument", problem);
 }

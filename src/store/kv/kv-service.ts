@@ -18,7 +18,7 @@ import {
 } from "../../gen/service_pb.js";
 import { reasonOf } from "../../protocol/connect-errors.js";
 import { ServiceError } from "../../raft/routing/errors.js";
-import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { invalid, RaftNodeError, refuseIf } from "../../raft/runtime/errors.js";
 import type { Clock } from "../../raft/runtime/ports.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import { responseMemoryOf } from "../../rpc/memory/reservation.js";
@@ -140,7 +140,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
         });
       },
       deleteRange: async (request, context) => {
-        calls.local("write", context, () => refuse(keyRangeProblem(request.range)));
+        calls.local("write", context, () => refuseIf(keyRangeProblem(request.range)));
         const { range, previousEntries, limit } = request;
         const deleted = { span: keySpan(range), limit: limit || Number.POSITIVE_INFINITY, keysOnly: false };
         return writeReturning(context, previousEntries ? [deleted] : [], {
@@ -312,10 +312,10 @@ class Watches {
 }
 
 function checkWatch({ range: watched, progressIntervalMs }: WatchRequest): number {
-  refuse(keyRangeProblem(watched));
+  refuseIf(keyRangeProblem(watched));
   if (progressIntervalMs === 0) return DEFAULT_PROGRESS_MS;
   if (progressIntervalMs < MIN_PROGRESS_MS || progressIntervalMs > MAX_PROGRESS_MS) {
-    refuse(
+    throw invalid(
       `progress_interval_ms is ${progressIntervalMs}: give ${MIN_PROGRESS_MS} to ${MAX_PROGRESS_MS}, or 0 for ${DEFAULT_PROGRESS_MS}`,
     );
   }
@@ -323,7 +323,7 @@ function checkWatch({ range: watched, progressIntervalMs }: WatchRequest): numbe
 }
 
 function checkTxn(request: TxnRequest, maxValueBytes: number): void {
-  refuse(txnProblem(request));
+  refuseIf(txnProblem(request));
   for (const { operation } of [...request.success, ...request.failure]) {
     if (operation.case === "set") checkValue(operation.value.value, maxValueBytes);
   }
@@ -357,7 +357,7 @@ function deletesRanges({ success, failure }: TxnRequest): boolean {
 }
 
 function checkKey(key: string): void {
-  refuse(keyProblem(key));
+  refuseIf(keyProblem(key));
 }
 
 function checkValue(value: Uint8Array, maxValueBytes: number): void {
@@ -378,8 +378,4 @@ function ifModRevisionOf({ condition }: SetRequest): bigint | undefined {
     case undefined:
       return undefined;
   }
-}
-
-function refuse(problem: string | undefined): void {
-  if (problem !== undefined) throw new RaftNodeError("invalidArgument", problem);
 }

@@ -7,7 +7,7 @@ import { create } from "@bufbuild/protobuf";
 import { MembershipRecordSchema } from "../../../gen/records/raft_pb.js";
 import { newHardState } from "../../../raft/core/messages.js";
 import { type GroupId, sortedIds } from "../../../raft/core/types.js";
-import { NodeRemoved, RaftNodeError } from "../../../raft/runtime/errors.js";
+import { invalid, NodeRemoved, RaftNodeError } from "../../../raft/runtime/errors.js";
 import { awaitsInitialState, hasInitialState } from "../../../raft/runtime/membership/bootstrap-id.js";
 import {
   acceptInvitation,
@@ -94,8 +94,7 @@ export class HostedGroups<M extends StateMachine> {
     const open = await this.#openOnce(id, begin, reason);
     const { bootstrapId } = open.started.node.membership;
     if (begin.state === undefined || bootstrapId === undefined || hasInitialState(bootstrapId)) return open;
-    throw new RaftNodeError(
-      "invalidArgument",
+    throw invalid(
       `group ${id} has already started without an initial state, so the given state would be lost: use an id that is not in use`,
     );
   }
@@ -113,8 +112,7 @@ export class HostedGroups<M extends StateMachine> {
       if (this.#isClosing || this.#removing.has(id) || this.#places.get(id) !== known)
         return this.#openOnce(id, begin, reason);
     }
-    if (this.isDeleted(id))
-      throw new RaftNodeError("invalidArgument", `group ${id} was deleted: use a new id`);
+    if (this.isDeleted(id)) throw invalid(`group ${id} was deleted: use a new id`);
     const opening = this.#open(id, begin, known, reason);
     const place: Place<M> = { id, state: "opening", error: undefined, open: undefined, opening };
     this.#places.set(id, place);
@@ -318,10 +316,7 @@ export class HostedGroups<M extends StateMachine> {
   async #remove(id: GroupId): Promise<void> {
     this.requireOpen();
     if (id === 0n) {
-      throw new RaftNodeError(
-        "invalidArgument",
-        "group 0 cannot be removed: delete the data folder of the node instead",
-      );
+      throw invalid("group 0 cannot be removed: delete the data folder of the node instead");
     }
     const { logs, options } = this.#host;
     // A group whose opening started earlier in this turn is only registered after a microtask.

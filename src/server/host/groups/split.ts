@@ -4,7 +4,7 @@ import { createHash } from "node:crypto";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
-import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
+import { invalid } from "../../../raft/runtime/errors.js";
 import { bootstrapIdOf, splitStateId } from "../../../raft/runtime/membership/bootstrap-id.js";
 import type { InitialMember } from "../../../raft/runtime/membership/initialize.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
@@ -54,10 +54,7 @@ export function splitGroup<M extends StateMachine>(
 ): Promise<void> {
   const { parent, id } = split;
   if (id === parent || id === 0n)
-    throw new RaftNodeError(
-      "invalidArgument",
-      `group ${parent} cannot be split into group ${id}: choose an unused id`,
-    );
+    throw invalid(`group ${parent} cannot be split into group ${id}: choose an unused id`);
   const started = groups.find(parent)?.open?.started;
   if (started === undefined) throw invalid(`group ${parent} is not open on this node`);
   return started.node.extendApply(async () => {

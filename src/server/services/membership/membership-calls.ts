@@ -15,7 +15,7 @@ import {
   type UpdateAddressRequest,
 } from "../../../gen/service_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
-import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { invalid } from "../../../raft/runtime/errors.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
 import type { TargetMember } from "../../../raft/runtime/membership/membership-target.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
@@ -143,25 +143,25 @@ function requireMember({ nodeId, address }: Pick<AddLearnerRequest, "nodeId" | "
 
 export function requireId(id: NodeId): NodeId {
   if (id > 0n) return id;
-  throw new RaftNodeError("invalidArgument", "node_id is missing: give the id of a node, 1 or higher");
+  throw invalid("node_id is missing: give the id of a node, 1 or higher");
 }
 
 export function requireAddress(address: string): string {
   const problem = addressProblem(address);
   if (problem === undefined) return address;
-  throw new RaftNodeError("invalidArgument", `address ${problem}`);
+  throw invalid(`address ${problem}`);
 }
 
 function requireMembers(members: readonly Member[], moving: readonly MemberAddress[]): void {
-  if (members.length === 0) throw new RaftNodeError("invalidArgument", "members is empty: list all members");
+  if (members.length === 0) throw invalid("members is empty: list all members");
   if (members.some(({ id }) => id === 0n)) {
-    throw new RaftNodeError("invalidArgument", "a member has no id: ids are 1 or higher");
+    throw invalid("a member has no id: ids are 1 or higher");
   }
   // Only new addresses are checked, because an earlier version may have accepted addresses that are invalid now.
   for (const { id, address } of moving) {
     const problem = addressProblem(address);
     if (problem !== undefined) {
-      throw new RaftNodeError("invalidArgument", `the address of node ${id}, ${problem}`);
+      throw invalid(`the address of node ${id}, ${problem}`);
     }
   }
 }

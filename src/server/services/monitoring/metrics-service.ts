@@ -15,7 +15,7 @@ import {
 import type { DatabaseStatus } from "../../../protocol/database-report.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
-import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
 import type { NodeRole, NodeStatus } from "../../../raft/runtime/status.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
@@ -150,8 +150,7 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
 function requireInterval(intervalMs: number): number {
   if (intervalMs === 0) return DEFAULT_INTERVAL_MS;
   if (intervalMs >= MIN_INTERVAL_MS && intervalMs <= MAX_INTERVAL_MS) return intervalMs;
-  throw new RaftNodeError(
-    "invalidArgument",
+  throw invalid(
     `interval_ms is ${intervalMs}: give ${MIN_INTERVAL_MS} to ${MAX_INTERVAL_MS}, or 0 for ${DEFAULT_INTERVAL_MS}`,
   );
 }

@@ -22,7 +22,7 @@ import {
   RevokeLeaseResponseSchema,
 } from "../../../gen/service_pb.js";
 import { durationMs, longMs, shortMs } from "../../../protocol/long-duration.js";
-import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { refuseIf } from "../../../raft/runtime/errors.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
 import { callUnary } from "../../../rpc/dialing/unary.js";
 import type { LeaderCalls } from "../../../server/services/leader/leader-calls.js";
@@ -55,10 +55,7 @@ export function leaseHandlers({ calls, writer, machine, clock }: LeaseHandlersOp
   return {
     grantLease: async (request, context) => {
       const ttlMs = durationMs(request.ttlMs, request.longTtlMs);
-      calls.local("write", context, () => {
-        const problem = ttlProblem(ttlMs);
-        if (problem !== undefined) throw new RaftNodeError("invalidArgument", problem);
-      });
+      calls.local("write", context, () => refuseIf(ttlProblem(ttlMs)));
       return calls.write(context, {
         withoutSignal: true,
         repeatable: request.writeId !== undefined,

@@ -2,7 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type RangeRequest, type RangeResponse, RangeResponseSchema } from "../../../gen/service_pb.js";
-import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { invalid, refuseIf } from "../../../raft/runtime/errors.js";
 import type { Work } from "../../../util/work.js";
 import { preEncoded } from "../commands/sliced-protobuf.js";
 import { keyRangeProblem, keySpan } from "../kv-key-range.js";
@@ -24,9 +24,9 @@ export interface PageStart extends IdentifiedStore {
 
 /** @throws RaftNodeError `invalidArgument` */
 export function checkRange(request: RangeRequest): PageStart {
-  refuse(keyRangeProblem(request.range));
+  refuseIf(keyRangeProblem(request.range));
   if (request.limit > MAX_RANGE_ENTRIES) {
-    refuse(`limit is ${request.limit}, at most ${MAX_RANGE_ENTRIES.toLocaleString("en")} is allowed`);
+    throw invalid(`limit is ${request.limit}, at most ${MAX_RANGE_ENTRIES.toLocaleString("en")} is allowed`);
   }
   if (request.pageToken.length > 0) return decodePageToken(request.pageToken);
   return { revision: request.revision === 0n ? undefined : request.revision, after: undefined };
@@ -51,7 +51,7 @@ export function readRangePage(
   return machine.read(function* (view) {
     const revision = requested ?? view.revision;
     if (revision > view.revision)
-      refuse(`revision ${revision} is in the future: the store's is ${view.revision}`);
+      throw invalid(`revision ${revision} is in the future: the store's is ${view.revision}`);
     const found = yield* readRange(view.at(revision), query);
     const entries = limitEntries(keyValues(found.entries));
     const more = found.more || entries.length < found.entries.length;
@@ -63,8 +63,4 @@ export function readRangePage(
     const response = create(RangeResponseSchema, { entries: [...entries], revision, nextPageToken });
     return yield* preEncoded(RangeResponseSchema, response, entries.length);
   });
-}
-
-function refuse(problem: string | undefined): void {
-  if (problem !== undefined) throw new RaftNodeError("invalidArgument", problem);
 }
