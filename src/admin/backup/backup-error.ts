@@ -53,6 +53,10 @@ export function refusal(reason: BackupErrorReason, problem: string, fix: Remedy)
   return withRemedy(new BackupError(reason, `${problem}: ${adviceOf(fix)}`), fix);
 }
 
+export function usage(message: string): BackupError {
+  return new BackupError("usage", message);
+}
+
 export function damagedBackup(path: string, problem: string): BackupError {
   return new BackupError("backupDamaged", `${path}: ${problem}; this backup is damaged, use another one`);
 }

@@ -20,7 +20,7 @@ import { SnapshotDownloads } from "../../server/services/snapshot-download.js";
 import { delay } from "../../util/delay.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { systemClock } from "../../util/system-clock.js";
-import { BackupError } from "./backup-error.js";
+import { BackupError, usage } from "./backup-error.js";
 import { DEFAULT_DEADLINE_MS } from "./cluster/cluster-access.js";
 import { isEtcdSnapshot, restoreEtcdSnapshot, verifyEtcdSnapshot } from "./etcd/etcd-import.js";
 import type { EtcdSnapshotDetails } from "./etcd/etcd-survey.js";
@@ -306,8 +306,4 @@ function descriptionOf({
     store: contents,
     ...(etcd && { etcd }),
   });
-}
-
-function usage(message: string): BackupError {
-  return new BackupError("usage", message);
 }

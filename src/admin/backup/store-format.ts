@@ -10,7 +10,7 @@ import {
 } from "../../store/kv/disk/kv-snapshot-format.js";
 import { KvStateMachine } from "../../store/kv/kv-state-machine.js";
 import { crc32 } from "../../util/checksum.js";
-import { BackupError, damagedBackup, unreadableBackup } from "./backup-error.js";
+import { damagedBackup, unreadableBackup, usage } from "./backup-error.js";
 import { type BackupBody, MAX_RESTORED_BEFORE, type StateFormat } from "./state-format.js";
 
 /** A summary of the contents of a backup of the built-in store. */
@@ -31,10 +31,7 @@ const FRAME_HEAD_BYTES = 9;
  */
 export function storeFormat(restoredBefore = 0): StateFormat<StoreContents> {
   if (!Number.isInteger(restoredBefore) || restoredBefore < 0 || restoredBefore > MAX_RESTORED_BEFORE) {
-    throw new BackupError(
-      "usage",
-      `restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, got ${restoredBefore}`,
-    );
+    throw usage(`restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, got ${restoredBefore}`);
   }
   return {
     describe: async (backup) => {

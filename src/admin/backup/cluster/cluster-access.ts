@@ -7,7 +7,7 @@ import { messageOf } from "../../../util/thrown.js";
 import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import { spanClusters } from "../../diagnosis/clusters.js";
 import { type GroupSelection, problemOf, surveyHosts } from "../../hosts/survey.js";
-import { BackupError } from "../backup-error.js";
+import { BackupError, usage } from "../backup-error.js";
 
 /** The addresses and credentials with which to reach the processes of a cluster. `deadlineMs` does not limit transfers. */
 export type ClusterAccess = Pick<PlacementClientOptions, "endpoints" | "tls" | "token" | "deadlineMs">;
@@ -43,6 +43,6 @@ export async function surveyCluster(
   }
   const [clusterId = ""] = survey.processes.flatMap(({ metrics }) => metrics?.clusterId ?? []);
   if (spanClusters(survey.processes))
-    throw new BackupError("usage", "the endpoints belong to different clusters: name only one");
+    throw usage("the endpoints belong to different clusters: name only one");
   return { clusterId, survey };
 }

@@ -6,7 +6,7 @@ import { plainOptions } from "../../../raft/core/plain-options.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
 import { type IdOption, readGroupId, readId, readMembers } from "../../../server/process/node-options.js";
 import { checkedSignal } from "../../../util/shared-signal.js";
-import { BackupError } from "../backup-error.js";
+import { usage } from "../backup-error.js";
 import {
   type BackupDescription,
   describeBackup,
@@ -163,8 +163,4 @@ async function withRequest<T>(
   return withGroupSource(cluster, options, (source) =>
     work({ folder, source, overwrite, except, parallel, signal, onPlan, onProgress }),
   );
-}
-
-function usage(message: string): BackupError {
-  return new BackupError("usage", message);
 }

@@ -11,7 +11,7 @@ import { delay } from "../../../util/delay.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { systemClock } from "../../../util/system-clock.js";
 import { problemOf } from "../../hosts/survey.js";
-import { BackupError } from "../backup-error.js";
+import { BackupError, usage } from "../backup-error.js";
 import { type SaveBackupOptions, saveBackup } from "../backups.js";
 import { type ClusterAccess, DEFAULT_DEADLINE_MS, surveyCluster, withConnections } from "./cluster-access.js";
 import { type GroupListing, type GroupSource, openingGroups } from "./save-groups.js";
@@ -49,8 +49,7 @@ function groupSource(
       return { clusterId, replicas: survey.groups, deleted, unreachable };
     }
     const only = responding.find(({ address }) => isSameAddress(address, endpoint));
-    if (only === undefined)
-      throw new BackupError("usage", `no node has the address ${endpoint} in its groups`);
+    if (only === undefined) throw usage(`no node has the address ${endpoint} in its groups`);
     const replicas = survey.groups.filter(({ processId }) => processId === only.id);
     return { clusterId, replicas, deleted, unreachable: [] };
   };

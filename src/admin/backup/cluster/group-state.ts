@@ -3,7 +3,7 @@
 import { statSync } from "node:fs";
 import type { GroupId } from "../../../raft/core/types.js";
 import { crc32 } from "../../../util/checksum.js";
-import { BackupError } from "../backup-error.js";
+import { usage } from "../backup-error.js";
 import type { RestoreOptions } from "../backups.js";
 import { isEtcdSnapshot } from "../etcd/etcd-import.js";
 import { BackupFile } from "../file/backup-file.js";
@@ -29,12 +29,11 @@ export async function withGroupState<T>(
   const isFolder = statSync(backup, { throwIfNoEntry: false })?.isDirectory() === true;
   const manifest = isFolder ? requireComplete(backup, await readManifest(backup)) : undefined;
   if (manifest === undefined && isNamed)
-    throw new BackupError("usage", `${backup} is not a backup of many groups: omit fromGroup (--from-group)`);
-  if (manifest?.groups.has(group) === false)
-    throw new BackupError("usage", `${backup} has no group ${group}`);
+    throw usage(`${backup} is not a backup of many groups: omit fromGroup (--from-group)`);
+  if (manifest?.groups.has(group) === false) throw usage(`${backup} has no group ${group}`);
   return withUnpacked(isFolder ? groupFile(backup, group) : backup, onProgress, async (path) => {
     if (await isEtcdSnapshot(path))
-      throw new BackupError("usage", `${backup} is a snapshot of etcd: restore it into a new cluster`);
+      throw usage(`${backup} is a snapshot of etcd: restore it into a new cluster`);
     const file = await BackupFile.open(path);
     try {
       if (manifest !== undefined) requireListedFile(backup, manifest, group, file.info.checksum);

@@ -27,7 +27,7 @@ import { type ClusterState, clusterStateOf, recipientOf } from "../../hosts/clus
 import { DEFAULT_WAIT_MS } from "../../hosts/executor.js";
 import { runTask } from "../../hosts/group-task.js";
 import { ProcessClient } from "../../hosts/process-client.js";
-import { BackupError, refusal } from "../backup-error.js";
+import { BackupError, refusal, usage } from "../backup-error.js";
 import type { RestoreOptions } from "../backups.js";
 import { restoredIndex } from "../restored-index.js";
 import { type BackupBody, progressOf } from "../state-format.js";
@@ -206,8 +206,4 @@ function failureOf(error: unknown, { group, signal }: Restore): BackupError {
   if (code === Code.InvalidArgument || code === Code.PermissionDenied)
     return new BackupError("incomplete", `group ${group} is not restored: ${cause}`);
   return refusal("incomplete", `group ${group} is not completely restored (${cause})`, remedy("diagnose"));
-}
-
-function usage(message: string): BackupError {
-  return new BackupError("usage", message);
 }

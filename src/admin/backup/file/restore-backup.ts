@@ -20,7 +20,7 @@ import {
   restoredFromFile,
 } from "../../../server/process/host-folder.js";
 import { forEachConcurrently } from "../../../util/for-each-concurrently.js";
-import { BackupError } from "../backup-error.js";
+import { BackupError, usage } from "../backup-error.js";
 import { restoredIndex } from "../restored-index.js";
 import { type BackupBody, type OnProgress, progressOf, type StateFormat } from "../state-format.js";
 import { BackupFile } from "./backup-file.js";
@@ -147,8 +147,7 @@ function requireOtherCluster(
   former: string,
 ): void {
   if (clusterId !== former || reuseClusterId) return;
-  throw new BackupError(
-    "usage",
+  throw usage(
     `the backup was taken from cluster ${former}, whose running nodes would mix with the restored ones: choose ` +
       "another cluster id, or confirm that all of them are permanently gone (reuseClusterId; --reuse-cluster-id)",
   );

@@ -10,7 +10,7 @@ import { createGunzip } from "node:zlib";
 import { writeFully } from "../../../raft/storage/snapshots/snapshot-file.js";
 import { freeSpaceIn } from "../../../raft/storage/space-guard.js";
 import { messageOf } from "../../../util/thrown.js";
-import { asUnwritable, BackupError, damagedBackup, unreadableBackup } from "../backup-error.js";
+import { asUnwritable, BackupError, damagedBackup, unreadableBackup, usage } from "../backup-error.js";
 import type { OnProgress } from "../state-format.js";
 import { BackupFile, hasBackupFooter } from "./backup-file.js";
 
@@ -79,7 +79,7 @@ export async function withAllUnpacked<Key, T>(
   work: (paths: ReadonlyMap<Key, string>) => Promise<T>,
 ): Promise<T> {
   if ([...names.values()].filter((name) => name === STANDARD_INPUT).length > 1)
-    throw new BackupError("usage", "standard input can only hold one backup");
+    throw usage("standard input can only hold one backup");
   const remaining = [...names].map(([key, name]) => [key, absoluteName(name)] as const).values();
   const paths = new Map<Key, string>();
   const next = (): Promise<T> => {
@@ -104,8 +104,7 @@ function pipeAt(name: string): (() => Readable) | undefined {
   if (name !== STANDARD_INPUT && (name !== "/dev/stdin" || stats?.isFile() === true))
     return stats?.isFIFO() === true ? () => createReadStream(name) : undefined;
   return () => {
-    if (process.stdin.isTTY)
-      throw new BackupError("usage", "standard input is a terminal: pipe a backup into it");
+    if (process.stdin.isTTY) throw usage("standard input is a terminal: pipe a backup into it");
     return process.stdin;
   };
 }
