@@ -3,6 +3,7 @@
 import { resolve } from "node:path";
 import type { PlacementClient } from "../../client/client.js";
 import { PlacementError } from "../../client/error.js";
+import type { SnapshotPart } from "../../client/snapshot.js";
 import { withJson } from "../../raft/core/json-view.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { GroupId, LogIndex, NodeId, Term } from "../../raft/core/types.js";
@@ -25,7 +26,7 @@ import { DEFAULT_DEADLINE_MS } from "./cluster/cluster-access.js";
 import { isEtcdSnapshot, restoreEtcdSnapshot, verifyEtcdSnapshot } from "./etcd/etcd-import.js";
 import type { EtcdSnapshotDetails } from "./etcd/etcd-survey.js";
 import { restoreFiles } from "./file/restore-backup.js";
-import { type SnapshotPart, type SnapshotSource, saveFile } from "./file/save-backup.js";
+import { type SnapshotSource, saveFile } from "./file/save-backup.js";
 import { withAllUnpacked, withUnpacked } from "./file/stored-forms.js";
 import { type BackupSummary, describeFile, verifyFile } from "./file/verify-backup.js";
 import type { OnProgress } from "./state-format.js";

@@ -2,6 +2,7 @@
 
 import { access, open, rename } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
+import type { SnapshotPart } from "../../../client/snapshot.js";
 import type { SnapshotInfo } from "../../../gen/service_pb.js";
 import { syncFolder } from "../../../raft/storage/storage-files.js";
 import { asUnwritable, BackupError } from "../backup-error.js";
@@ -9,10 +10,6 @@ import { type OnProgress, progressOf, type StateFormat } from "../state-format.j
 import { BackupWriter } from "./backup-file.js";
 import { writeExclusively } from "./exclusive-write.js";
 import { type BackupSummary, verifyFile } from "./verify-backup.js";
-
-export type SnapshotPart =
-  | { readonly kind: "info"; readonly info: SnapshotInfo }
-  | { readonly kind: "body"; readonly data: Uint8Array };
 
 /** The node that a backup is taken from. */
 export interface SnapshotSource<Contents> {
