@@ -18,6 +18,7 @@ import {
   markLagging,
   markRestoring,
 } from "../signals.js";
+import { isSamePosition } from "../snapshots/snapshot-bodies.js";
 import { Acknowledgements } from "./acknowledgements.js";
 import type { Applier } from "./applier.js";
 import { CommitNotices } from "./commit-notices.js";
@@ -297,7 +298,7 @@ export class ReadyLoop {
       this.#installing = undefined;
       return true;
     }
-    if (this.#installing !== undefined && isSame(this.#installing, snapshot)) return this.#installed;
+    if (this.#installing !== undefined && isSamePosition(this.#installing, snapshot)) return this.#installed;
     if (!this.#installed) return false;
     this.#installing = snapshot;
     this.#installed = false;
@@ -317,8 +318,4 @@ function isChangingMembership({ raft }: RawNode): boolean {
 /** Probing ends only with the response to an append, even an empty one. */
 function isProbed({ raft }: RawNode, id: NodeId): boolean {
   return raft.tracker.get(id)?.state !== "Replicate";
-}
-
-function isSame(a: Snapshot, b: Snapshot): boolean {
-  return a.metadata?.index === b.metadata?.index && a.metadata?.term === b.metadata?.term;
 }
