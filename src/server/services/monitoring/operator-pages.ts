@@ -1,7 +1,7 @@
 // The plain HTTP pages for operators and probes: /livez, /readyz, /status and /metrics.
 
-import { isVoter, memberIds } from "../../../raft/runtime/membership/membership.js";
 import type { NodeStatus } from "../../../raft/runtime/status.js";
+import { listMembers } from "../membership/membership-message.js";
 import { PROMETHEUS_CONTENT_TYPE } from "./prometheus-text.js";
 import type { ReadinessReport, ReadinessReports } from "./readiness.js";
 
@@ -73,11 +73,7 @@ function readinessText({ ready, checks }: ReadinessReport): string {
 
 /** Converts a node's status to the content of `/status`. */
 export function statusPage({ membership, progress, ...status }: NodeStatus): object {
-  const members = memberIds(membership).map((id) => ({
-    id,
-    address: membership.addresses.get(id) ?? "",
-    learner: !isVoter(membership, id),
-  }));
+  const members = listMembers(membership);
   const peers = progress
     .filter(({ id }) => id !== status.id)
     .map(({ id, state, matched, nextIdx, recentActive }) => ({
