@@ -6,6 +6,7 @@ import {
   checkedPosition,
   checkUntil,
 } from "../../protocol/typed/changes.js";
+import { predatesDatabase } from "../../protocol/typed/errors.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid } from "../../raft/runtime/errors.js";
@@ -200,12 +201,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     const { machine } = this.stateMachine;
     const writes = decodeWrites(data);
     if (writes !== undefined) return { index, now, ...changeOf(writes) } as Change;
-    if (machine.isOnlyDatabase)
-      throw new ChangesCompacted(
-        index - 1n,
-        index,
-        "the next change is from before the state became a database",
-      );
+    if (machine.isOnlyDatabase) throw predatesDatabase(index);
     const { name = "", input } = machine.decodeCommand(data) ?? {};
     return { index, now, command: name, input, result: decodeValue(outcomeText(outcome).slice(1)) };
   }

@@ -46,3 +46,9 @@ export class ChangesCompacted extends Error {
     );
   }
 }
+
+/** The feed of a database cannot deliver a change that a command of its previous machine has made. */
+export function predatesDatabase(index: LogIndex): ChangesCompacted {
+  const problem = "the next change is from before the state became a database";
+  return new ChangesCompacted(index - 1n, index, problem);
+}

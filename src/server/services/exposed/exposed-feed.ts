@@ -4,7 +4,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import type { DatabaseChangesRequest } from "../../../gen/service_pb.js";
 import type { Row } from "../../../machine/database/changes.js";
 import type { ChangesOptions } from "../../../protocol/typed/changes.js";
-import { ChangesCompacted } from "../../../protocol/typed/errors.js";
+import { ChangesCompacted, predatesDatabase } from "../../../protocol/typed/errors.js";
 import { encodeValue } from "../../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
@@ -103,12 +103,7 @@ function visiblePart(
   tables: ReadonlySet<string>,
 ): VisibleChange | undefined {
   // A handler of `previous` may have written the listed tables, so skipping its change would leave a gap.
-  if (written === undefined)
-    throw new ChangesCompacted(
-      index - 1n,
-      index,
-      "the next change is from before the state became a database",
-    );
+  if (written === undefined) throw predatesDatabase(index);
   const rows = written.filter(({ table }) => tables.has(table));
   if (rows.length === 0) return undefined;
   const isListed = typeof command === "string" && commands.has(command);
