@@ -325,12 +325,11 @@ export class Runtime implements NodeContext {
     return outcome;
   }
 
-  /** Installs a group's bootstrap snapshot, unless this node has already heard from a group. Returns whether it did. */
-  bootstrap(snapshot: Snapshot): boolean {
+  /** Installs a group's bootstrap snapshot, unless this node has already heard from a group. */
+  bootstrap(snapshot: Snapshot): void {
     const { hardState, lastIndex } = this.#node.status();
-    if (hardState.term > 0n || lastIndex > 0n || !this.#node.restore(snapshot)) return false;
-    this.wake();
-    return true;
+    if (hardState.term > 0n || lastIndex > 0n) return;
+    if (this.#node.restore(snapshot)) this.wake();
   }
 
   campaign(): void {

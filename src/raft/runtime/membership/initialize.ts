@@ -30,7 +30,7 @@ export interface InitializeContext extends Pick<NodeContext, "calls" | "term"> {
   readonly options: { readonly id: NodeId };
   readonly peers: Pick<Peers, "membership">;
   addressProblem(address: string): string | undefined;
-  bootstrap(snapshot: Snapshot): boolean;
+  bootstrap(snapshot: Snapshot): void;
   coreStatus(): Status;
 }
 
