@@ -1,7 +1,7 @@
 // The layout of the store's records in LMDB: a checksum, followed by the body.
 
 import { NO_BYTES } from "../../../raft/core/messages.js";
-import { CHECKSUM_BYTES, rowChecksum, verifiedBody } from "../../../raft/storage/state/row-checksum.js";
+import { CHECKSUM_BYTES, rowChecksum } from "../../../raft/storage/state/row-checksum.js";
 import type { RowKey } from "../../../util/rows.js";
 
 const ARENA_CHUNK_BYTES = 16 * 1024;
@@ -60,9 +60,4 @@ export function encodeRecordWith<V>(
 /** Returns a view of a record's body, without verifying it. */
 export function bodyOf(stored: Uint8Array): Uint8Array {
   return stored.subarray(CHECKSUM_BYTES);
-}
-
-/** Verifies a record from `file`, and returns a view of its body. @throws StorageFault `checksum` */
-export function decodeRecord(file: string, key: RowKey, stored: Uint8Array): Uint8Array {
-  return verifiedBody(file, key, stored);
 }

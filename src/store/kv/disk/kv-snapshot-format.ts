@@ -17,6 +17,7 @@ import {
   type KvStoreState,
 } from "../../../gen/records/store_pb.js";
 import type { SnapshotSink } from "../../../raft/runtime/ports.js";
+import { verifiedBody } from "../../../raft/storage/state/row-checksum.js";
 import { crc32 } from "../../../util/checksum.js";
 import { binaryString } from "../../../util/rows.js";
 import { withoutLogins } from "../../users/auth.js";
@@ -42,7 +43,7 @@ import {
   parseMetadataKey,
   splitId,
 } from "./kv-metadata.js";
-import { decodeRecord, encodeRecord, RecordArena } from "./kv-record-codec.js";
+import { encodeRecord, RecordArena } from "./kv-record-codec.js";
 import type { KvPin, PinnedRow } from "./kv-store.js";
 
 /** Versions that do not know a command format must reject a store that may have been written in it. */
@@ -140,7 +141,7 @@ async function writeHistory(pin: KvPin, floor: bigint, sink: SnapshotSink): Prom
 }
 
 function changesOf({ key, encoded }: PinnedRow): readonly Change[] {
-  return PAGE_CODEC.read(decodeRecord("the store", key, encoded), binaryString(key)).changes;
+  return PAGE_CODEC.read(verifiedBody("the store", key, encoded), binaryString(key)).changes;
 }
 
 function changesFrame(page: ChangePage): Buffer {
@@ -282,7 +283,7 @@ function stateForNewStore(state: KvStoreState, restoredBefore: number): void {
 function restoredLease(payload: Buffer, arena: RecordArena): Buffer {
   const { id, encoded } = readMetadata("lease", payload);
   const key = metadataKey({ kind: "lease", id });
-  const lease = fromBinary(KvLeaseSchema, decodeRecord("the snapshot", key, encoded));
+  const lease = fromBinary(KvLeaseSchema, verifiedBody("the snapshot", key, encoded));
   lease.restored = true;
   // Its holder may have renewed it after the backup was taken.
   delete lease.checkpointMs;
@@ -315,7 +316,7 @@ function readRecord(payload: Buffer): PinnedRow {
     throw new KvSnapshotInvalid("the snapshot holds a record without a valid key");
   }
   const encoded = payload.subarray(KEY_LENGTH_BYTES + keyBytes);
-  decodeRecord("the snapshot", key, encoded);
+  verifiedBody("the snapshot", key, encoded);
   return { table: "records", key, encoded };
 }
 
@@ -324,7 +325,7 @@ function readMetadata(kind: MetadataKind, payload: Buffer): MetadataRecord {
   if (parts === undefined) throw new KvSnapshotInvalid(`the snapshot holds a ${kind} without a valid id`);
   const [id, encoded] = parts;
   const record = { kind, id, encoded };
-  decodeRecord("the snapshot", metadataKey(record), encoded);
+  verifiedBody("the snapshot", metadataKey(record), encoded);
   return record;
 }
 

@@ -3,6 +3,7 @@
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records/store_pb.js";
 import { verifyLmdbFile } from "../../../raft/storage/lmdb/lmdb-verify.js";
+import { verifiedBody } from "../../../raft/storage/state/row-checksum.js";
 import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import { binaryString } from "../../../util/rows.js";
 import { commandFormatProblem } from "../commands/kv-formats.js";
@@ -15,7 +16,6 @@ import { TABLE_NAMES, type TableName } from "../tables/rows.js";
 import { isLong, keyOf } from "../tables/stored-keys.js";
 import { damaged, FILE_FORMAT, STATE_KEY, tablesOfFormat } from "./kv-file-format.js";
 import { parseMetadataKey } from "./kv-metadata.js";
-import { decodeRecord } from "./kv-record-codec.js";
 
 export interface StoreFileSummary extends TableSummary {
   readonly state: KvStoreState;
@@ -52,7 +52,7 @@ export class StoreFileCheck {
   /** The rows of each table must come in key order. */
   visit(table: TableName, key: Buffer, encoded: Uint8Array): void {
     if (table === "past" && key.length !== POSITION_BYTES) rejectRow(this.path, key);
-    const body = decodeRecord(this.path, key, encoded);
+    const body = verifiedBody(this.path, key, encoded);
     if (table === "records") this.#visitRecord(key, body);
     else if (table === "about") this.#visitMetadata(key, body);
     else if (table === "past") this.#visitChanges(key, body);

@@ -5,6 +5,7 @@ import { KvOwnerSchema, type KvStoreState, KvStoreStateSchema } from "../../../g
 import type { StateOwner } from "../../../raft/runtime/ports.js";
 import type { FileUsage } from "../../../raft/storage/lmdb/file-usage.js";
 import { inTransaction } from "../../../raft/storage/state/commit-batch.js";
+import { verifiedBody } from "../../../raft/storage/state/row-checksum.js";
 import { StateEnvironment } from "../../../raft/storage/state/state-environment.js";
 import {
   type StateTable,
@@ -16,7 +17,7 @@ import { requireSpaceFor } from "../../../raft/storage/storage-files.js";
 import { type Bounds, binaryString, type Chunk, type RowKey } from "../../../util/rows.js";
 import { type StoredRow, TABLE_NAMES, type TableFile, type TableName } from "../tables/rows.js";
 import { fileFormatOf, STATE_KEY, tablesOfFormat } from "./kv-file-format.js";
-import { decodeRecord, encodeRecord, RecordArena } from "./kv-record-codec.js";
+import { encodeRecord, RecordArena } from "./kv-record-codec.js";
 import { checkStoreFile, StoreFileCheck, type StoreFileSummary } from "./kv-store-check.js";
 
 const INITIAL_MAP_BYTES = 256 * 1024 * 1024;
@@ -93,7 +94,7 @@ export class KvStore implements TableFile {
 
   get(table: TableName, key: string): Uint8Array | undefined {
     const encoded = this.getEncoded(table, key);
-    return encoded && decodeRecord(this.path, key, encoded);
+    return encoded && verifiedBody(this.path, key, encoded);
   }
 
   /** Returns a row with its checksum, without verifying it. */
@@ -105,7 +106,7 @@ export class KvStore implements TableFile {
 
   scan(table: TableName, bounds: Bounds, limit: number): Chunk<Uint8Array> {
     return scanRows(this.#tables.get(table), bounds, limit, (key, stored) =>
-      decodeRecord(this.path, key, this.#copyOf(stored)),
+      verifiedBody(this.path, key, this.#copyOf(stored)),
     );
   }
 

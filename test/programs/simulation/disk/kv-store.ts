@@ -3,8 +3,9 @@
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../../src/gen/records/store_pb.js";
+import { verifiedBody } from "../../../../src/raft/storage/state/row-checksum.js";
 import { fileFormatOf, STATE_KEY } from "../../../../src/store/kv/disk/kv-file-format.js";
-import { decodeRecord, encodeRecord, RecordArena } from "../../../../src/store/kv/disk/kv-record-codec.js";
+import { encodeRecord, RecordArena } from "../../../../src/store/kv/disk/kv-record-codec.js";
 import type { KvPin, PinnedRow } from "../../../../src/store/kv/disk/kv-store.js";
 import { StoreFileCheck } from "../../../../src/store/kv/disk/kv-store-check.js";
 import {
@@ -55,7 +56,7 @@ export class KvStore implements TableFile {
   get(table: TableName, key: string): Uint8Array | undefined {
     const encoded = this.#image().get(table)?.get(key);
     if (encoded === undefined) return undefined;
-    const body = this.#verified.get(encoded) ?? decodeRecord(this.path, bytesOf(key), encoded);
+    const body = this.#verified.get(encoded) ?? verifiedBody(this.path, bytesOf(key), encoded);
     this.#verified.set(encoded, body);
     return body;
   }

@@ -5,8 +5,9 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { KvStoreStateSchema } from "../../../../src/gen/records/store_pb.js";
+import { verifiedBody } from "../../../../src/raft/storage/state/row-checksum.js";
 import { metadataRow, readMetadata } from "../../../../src/store/kv/disk/kv-metadata.js";
-import { decodeRecord, RecordArena } from "../../../../src/store/kv/disk/kv-record-codec.js";
+import { RecordArena } from "../../../../src/store/kv/disk/kv-record-codec.js";
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
 import { keyText } from "../../../../src/store/kv/kv-key.js";
 import { encodeRow } from "../../../../src/store/kv/tables/buffered-table.js";
@@ -88,7 +89,7 @@ test("every kind of read detects corruption that occurs while the file is open",
 });
 
 test("a record too short for a checksum is reported as corrupt", () => {
-  expect(() => decodeRecord("file", Buffer.from("a"), Buffer.of(0, 0, 0))).toThrow(
+  expect(() => verifiedBody("file", Buffer.from("a"), Buffer.of(0, 0, 0))).toThrow(
     'file, key "a": the checksum does not match',
   );
 });

@@ -11,13 +11,14 @@ import { WriteIdSchema } from "../../../../src/gen/service_pb.js";
 import { environmentOptions } from "../../../../src/raft/storage/lmdb/environment-options.js";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
 import { findDatabase, readTree } from "../../../../src/raft/storage/lmdb/lmdb-tree.js";
+import { verifiedBody } from "../../../../src/raft/storage/state/row-checksum.js";
 import {
   encodeAllowFormat,
   encodeGrantLease,
   encodeSet,
 } from "../../../../src/store/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";
-import { decodeRecord, encodeRecord, RecordArena } from "../../../../src/store/kv/disk/kv-record-codec.js";
+import { encodeRecord, RecordArena } from "../../../../src/store/kv/disk/kv-record-codec.js";
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { openFiles } from "../../../support/open-files.js";
@@ -109,7 +110,7 @@ function fileFormatOf(path: string): number | undefined {
     const about = findDatabase(file, "about");
     for (const item of about === undefined ? [] : readTree(file, about)) {
       if (item.kind !== "value" || item.key.toString() !== "state") continue;
-      return fromBinary(KvStoreStateSchema, decodeRecord(path, item.key, item.value)).fileFormat;
+      return fromBinary(KvStoreStateSchema, verifiedBody(path, item.key, item.value)).fileFormat;
     }
     return undefined;
   } finally {
