@@ -2,7 +2,14 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
+import {
+  Code,
+  ConnectError,
+  createClient,
+  createRouterTransport,
+  type Interceptor,
+  type Transport,
+} from "@connectrpc/connect";
 import {
   createConnectTransport,
   createGrpcTransport,
@@ -16,12 +23,15 @@ import { defineDatabase, defineDurableMachine, table } from "../../../src/index.
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { formatAddress } from "../../../src/rpc/dialing/address.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { databaseRoutes } from "../../../src/server/services/exposed/database-service.js";
+import { checkExposure } from "../../../src/server/services/exposed/exposure.js";
+import { systemClock } from "../../../src/util/system-clock.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor } from "../../server/services/nodes.js";
 import { failureOf } from "../../support/failure.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { collect, connectShop, PATIENT, startShop, startShopNode } from "./shop.js";
+import { collect, connectShop, expose, PATIENT, shop, startShop, startShopNode } from "./shop.js";
 
 const TEA = { item: "tea", count: 1 };
 const TOKENS = {
@@ -157,6 +167,33 @@ test("feeds that ask for other tables or another form get their own view of the 
       expect(changes).toHaveLength(tables.length || 2);
     }
   }
+});
+
+test("feeds with the same view hold one copy of a change between them", async () => {
+  const { replica } = await startShop();
+  await replica.commands.add(TEA);
+  // Holding the changes, as a slow reader does, makes the result independent of garbage collection.
+  const held: unknown[] = [];
+  const holding: Interceptor = (next) => async (request) => {
+    const response = await next(request);
+    if (!response.stream) return response;
+    const message = (async function* () {
+      for await (const sent of response.message) {
+        if ("change" in sent && sent.change !== undefined) held.push(sent.change);
+        yield sent;
+      }
+    })();
+    return { ...response, message };
+  };
+  const exposure = checkExposure(expose, shop);
+  const routes = databaseRoutes({ replica, exposure, maxInputBytes: 1_000, clock: systemClock });
+  const client = createClient(
+    DatabaseService,
+    createRouterTransport(routes, { router: { interceptors: [holding] } }),
+  );
+  for (const _ of [1, 2]) await collect(client.changes({ after: 0n, until: replica.node.commit }));
+  expect(held).toHaveLength(2);
+  expect(held[1]).toBe(held[0]);
 });
 
 test("the feed does not skip the change of a handler of previous, which has no rows", async () => {
