@@ -2,12 +2,22 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { create } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
-import { TableService } from "../../../src/gen/service_pb.js";
-import { defineDatabase, embedRaftNode, type Machine, startRaftHost, table } from "../../../src/index.js";
+import { TableService, WriteRowsRequestSchema } from "../../../src/gen/service_pb.js";
+import {
+  defineDatabase,
+  embedRaftNode,
+  type Machine,
+  type MachineGroup,
+  startRaftHost,
+  table,
+} from "../../../src/index.js";
+import { batchSenderOf } from "../../../src/machine/database/operator/batch-sender.js";
+import { parseBatch } from "../../../src/machine/database/operator/parse-batch.js";
 import { DATABASE_VERSION } from "../../../src/machine/formats.js";
 import { encodeCommand } from "../../../src/machine/ledger/entry-format.js";
 import { encodeKey, type TableKey } from "../../../src/machine/tables/table-keys.js";
@@ -83,7 +93,8 @@ async function single<M extends Machine>(definition: M, options: object = {}) {
   const [at = expect.fail()] = await addressesFor(1);
   const own = { members: [at], dataDir: temporaryFolder(), tickIntervalMs: 5, ...options };
   const node = await embed(at, definition, own);
-  const restart = <Next extends Machine>(next: Next) => node.close().then(() => embed(at, next, own));
+  const restart = <Next extends Machine>(next: Next, more: object = {}) =>
+    node.close().then(() => embed(at, next, { ...own, ...more }));
   return { node, address: at.address, dataDir: own.dataDir, restart, ...callsTo(at) };
 }
 
@@ -315,20 +326,29 @@ test("an index that is being built gets the rows that are written meanwhile", as
   const names = Array.from({ length: 5_000 }, (_, at) => `${10_000 + at}`);
   const rows = names.map((name) => put(`"${name}"`, '{"queue":"old"}'));
   while (rows.length > 0) await service.writeRows({ table: "jobs", rows: rows.splice(0, 500) });
-  const node = await restart(machine);
-  const database = node.stateMachine.database ?? expect.fail();
-  // The first batch of the build has passed one of these rows, and the last one has yet to reach the other.
-  await new Promise<void>((resolve) => {
-    const check = () => (database.catalog.indexes[0]?.cursor.rows ?? 0) > 0 && resolve();
-    database.watch(check);
-    check();
-  });
   const moved = ["10000", "14999"];
-  await service.writeRows({
-    table: "jobs",
-    rows: moved.map((name) => put(`"${name}"`, '{"queue":"new"}')),
-    replace: true,
+  const changes = moved.map((name) => put(`"${name}"`, '{"queue":"new"}'));
+  const batch = parseBatch(create(WriteRowsRequestSchema, { table: "jobs", rows: changes, replace: true }));
+  // The write is proposed while the first batch of the build is being applied, so it is ahead of the remaining ones. A call over
+  // the network could arrive after the last.
+  const writeDuringBuild = (replica: MachineGroup<typeof machine>) =>
+    new Promise((resolve) => {
+      const database = replica.stateMachine.database ?? expect.fail();
+      const sender = batchSenderOf(replica) ?? expect.fail();
+      const cancel = database.watch(() => {
+        if ((database.catalog.indexes[0]?.cursor.rows ?? 0) === 0) return;
+        cancel();
+        resolve(sender.send(batch, "", {}).then(() => database.catalog.indexes[0]));
+      });
+    });
+  let indexAfterWrite: Promise<unknown> | undefined;
+  const node = await restart(machine, {
+    onOpen(replica: MachineGroup<typeof machine>) {
+      indexAfterWrite = writeDuringBuild(replica);
+    },
   });
+  // The build has passed one of the rows, and has yet to reach the other.
+  expect(await indexAfterWrite).toMatchObject({ fields: ["queue"], state: "building" });
   expect(await node.queries.inQueue("new")).toEqual(moved);
   expect(await node.queries.inQueue("old")).toEqual(names.slice(1, -1));
 });
