@@ -3,14 +3,14 @@
 import { randomBytes } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import { UninterpretedOptionSchema } from "@bufbuild/protobuf/wkt";
-import { Code, ConnectError, createClient, type Interceptor } from "@connectrpc/connect";
+import { type CallOptions, Code, ConnectError, createClient, type Interceptor } from "@connectrpc/connect";
 import { describe, expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { ChangesCompacted, CommandFailed, clusterTransport, RaftNodeError } from "../../../src/client.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
 import { type Replica, startRaftHost } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { unknownGroup } from "../../../src/raft/transport/group-routing.js";
-import { addressesFor } from "../../server/services/nodes.js";
+import { addressesFor, refusalOf, transportTo } from "../../server/services/nodes.js";
 import { failureOf } from "../../support/failure.js";
 import { SERVERS } from "../../support/own-servers.js";
 import { closeAfterTest } from "../../support/teardown.js";
@@ -280,6 +280,21 @@ test.each(["own", "mounted"])(
     await expect(three?.commands.add(TEA)).rejects.toThrow('does not expose the command "add"');
   },
 );
+
+test("a replica with 1,000 feeds refuses another one until one of them has ended", async () => {
+  const { address } = await startShop();
+  const client = createClient(DatabaseService, transportTo({ address }));
+  /** A feed has its place once its first response has arrived. */
+  const open = (options: CallOptions = {}) => client.changes({}, options)[Symbol.asyncIterator]().next();
+  const reader = new AbortController();
+  await open({ signal: reader.signal });
+  await Promise.all(Array.from({ length: 999 }, () => open()));
+  const refusal = { reason: "inboxFull", message: expect.stringContaining("use another node") };
+  expect(await refusalOf(open())).toMatchObject(refusal);
+  reader.abort();
+  await expect.poll(() => open()).toMatchObject({ done: false });
+  expect(await refusalOf(open())).toMatchObject(refusal);
+});
 
 test("a feed waits for a restarted node to open its group, but not for a group that is gone", async () => {
   const { replica, address } = await startShop();
