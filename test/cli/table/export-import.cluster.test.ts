@@ -1,6 +1,7 @@
 // Tests `table export`, `table import` and `snapshot status` on real nodes and their backups.
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { resolve } from "node:path";
 import { PassThrough, Readable } from "node:stream";
 import { gzipSync } from "node:zlib";
 import { expect, test } from "vitest";
@@ -10,6 +11,7 @@ import { type Output, OutputClosed } from "../../../src/cli/output.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { defineDatabase, embedRaftNode, startRaftHost, table } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
+import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { newBackup } from "../../admin/backup/backup-files.js";
 import { addressesFor, TICK_MS } from "../../server/services/nodes.js";
 import { closeAfterTest } from "../../support/teardown.js";
@@ -248,3 +250,35 @@ test("with many groups, an export needs --group, and the status of a backup adds
     stderr: expect.stringMatching(/group-2.backup: its checksum does not match.* snapshot verify/),
   });
 });
+
+test.each(["one group", "many groups"])(
+  "a refused export names the role that may export, with %s",
+  async (kind) => {
+    const { members, options, cluster } = await nodeOptions();
+    const tokens = (["admin", "client", "metrics", "peer"] as const).map((role) => createToken(role, [role]));
+    writeFileSync("tokens.toml", tokens.flatMap(tokenLines).join("\n"), { mode: 0o600 });
+    for (const { name, token } of tokens) writeFileSync(name, token, { mode: 0o600 });
+    const secured = {
+      ...options,
+      access: { tokensFile: resolve("tokens.toml"), peerTokenFile: resolve("peer") },
+    };
+    if (kind === "one group") closeAfterTest(await embedRaftNode({ ...secured, members, ...GROUP }));
+    else {
+      const host = await startRaftHost({ ...secured, peers: members, group: () => GROUP });
+      closeAfterTest(host);
+      await host.createGroup({ id: 1, members });
+    }
+    const exportAs = (role: string, flags = "") =>
+      run(`table export users --token-file ${role} ${cluster}${flags}`);
+    const group = kind === "one group" ? "" : " --group 1";
+    for (const role of ["client", "metrics"]) {
+      const { status, stderr } = await exportAs(role, `${group} --json`);
+      expect([status, JSON.parse(stderr).error]).toMatchObject([
+        ExitStatus.failed,
+        { reason: "permissionDenied", message: expect.stringContaining(" needs admin: ") },
+      ]);
+    }
+    expect((await exportAs("client")).stderr).toContain(" needs admin: ");
+    expect(await exportAs("admin", group)).toEqual({ status: ExitStatus.ok, stdout: "", stderr: "" });
+  },
+);

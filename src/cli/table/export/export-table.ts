@@ -62,10 +62,27 @@ export async function exportTable(table: string, options: ExportOptions, output:
           ),
     );
   } catch (error) {
+    if (isDenied(error)) throw (await tableRefusal(options)) ?? error;
     if (!(error instanceof NoDatabase)) throw error;
     const source = backup === undefined ? "the cluster" : "the backup";
     throw new CommandError(ExitStatus.failed, `${source} ${error.message}`, "noDatabase");
   }
+}
+
+function isDenied(error: unknown): error is CommandError {
+  return error instanceof CommandError && error.reason === "permissionDenied";
+}
+
+/** The first calls of an export are open to roles that cannot read rows, so their refusals suggest roles that would not help. */
+function tableRefusal(options: ExportOptions): Promise<CommandError | undefined> {
+  return withTables(atSource(options), (tables) => tables.list()).then(
+    () => undefined,
+    (error: unknown) => (isDenied(error) ? error : undefined),
+  );
+}
+
+function atSource(options: ExportOptions): ExportOptions {
+  return options.from === undefined ? options : { ...options, endpoints: [options.from] };
 }
 
 async function withCluster(
@@ -73,7 +90,7 @@ async function withCluster(
   given: ExportOptions,
   work: (source: Source) => Promise<void>,
 ): Promise<void> {
-  const named = given.from === undefined ? given : { ...given, endpoints: [given.from] };
+  const named = atSource(given);
   const scope = await scopeOf(named);
   if (scope.kind === "all")
     throw new CommandError(ExitStatus.usage, "the nodes have several groups: choose one with --group");
