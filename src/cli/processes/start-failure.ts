@@ -2,6 +2,7 @@
 // trace.
 
 import { PlacementConfigInvalid } from "../../client/endpoints.js";
+import { InvariantViolation } from "../../raft/core/errors.js";
 import { remedy, remedyOf } from "../../raft/remedies/remedy.js";
 import { DataLossDetected, NodeRemoved } from "../../raft/runtime/errors.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
@@ -20,6 +21,10 @@ export function describeStartFailure(error: unknown): unknown {
     return new CommandError(ExitStatus.failed, error.message, error.code, remedyOf(error));
   }
   if (error instanceof DataLossDetected) return describeFatalFailure(error);
+  // One without a remedy may be a bug.
+  if (error instanceof InvariantViolation && remedyOf(error) !== undefined) {
+    return new CommandError(ExitStatus.failed, error.message, "inconsistent", remedyOf(error));
+  }
   if (error instanceof NodeRemoved) {
     return new CommandError(ExitStatus.failed, error.message, "nodeRemoved", remedy("removed", error.id));
   }

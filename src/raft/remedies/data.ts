@@ -23,6 +23,20 @@ export const DATA_REMEDIES = {
       replacing("otherwise never start it with this one again: ", id),
     ],
   },
+  lostLog: {
+    when: "a node's state is `beyond the last entry` of its log, as after its `log` folder was deleted",
+    see: "operations.md#replace-a-node",
+    options: (id: Id = "ID") => [
+      option`if the log folder that the node last ran with still exists, put it back in place of the present one while the node is stopped, but never an older copy or another node's`,
+      option`if the node is the only voter of a group, keep its data folder, and restore a backup into a new one, which loses the writes made since (docs/backups.md)`,
+      option`if the other voters are no majority, keep the data folder, leave the node stopped, and follow the advice of ${run("doctor")}`,
+      REJOINING,
+      replacing(
+        "otherwise move the whole data folder away, and never start the node under its id again: ",
+        id,
+      ),
+    ],
+  },
   suspended: {
     when: "a peer knows a node with another data folder",
     see: "operations.md#replace-a-node",

@@ -1,5 +1,7 @@
 // A node's start failure reaches the operator as a message without a stack trace.
 
+import { renameSync, rmSync } from "node:fs";
+import { join } from "node:path";
 import { expect, test } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { describeFatalFailure, describeStartFailure } from "../../../src/cli/processes/start-failure.js";
@@ -12,6 +14,9 @@ import { NodeAccess } from "../../../src/server/security/access.js";
 import { Certificates } from "../../../src/server/security/tls.js";
 import { AccessConfigInvalid } from "../../../src/server/services/access/access-tokens.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { startShopNode } from "../../client/database/shop.js";
+import { addressesFor } from "../../server/services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { systemError } from "../surroundings.js";
 
 const FILES = { certFile: "/no/such.crt", keyFile: "/no/such.key" };
@@ -69,6 +74,28 @@ test("a node that has lost its data explains how to replace it", () => {
     reason: "fatal",
     message: "the node has failed permanently: no disk",
   });
+});
+
+test("a node without its log folder says what to do, and has its data again once the folder is back", async () => {
+  const members = await addressesFor(1);
+  const dataDir = temporaryFolder();
+  const start = () => startShopNode(members[0] ?? expect.fail(), members, { dataDir });
+  const node = await start();
+  await node.commands.add({ item: "tea", count: 3 });
+  await node.close();
+  const [log, moved] = [join(dataDir, "log"), join(temporaryFolder(), "log")];
+  renameSync(log, moved);
+  const advice =
+    /the log has lost entries.*put it back.*only voter.*restore a backup.*member replace 1 --with/;
+  expect(await start().catch(describeStartFailure)).toMatchObject({
+    name: "CommandError",
+    exitStatus: ExitStatus.failed,
+    message: expect.stringMatching(advice),
+    remedy: { name: "lostLog" },
+  });
+  rmSync(log, { recursive: true });
+  renameSync(moved, log);
+  expect(await (await start()).queries.count("tea")).toBe(3);
 });
 
 test("an unexpected error keeps its stack", () => {

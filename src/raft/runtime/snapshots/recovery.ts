@@ -5,6 +5,7 @@ import { toError } from "../../../util/thrown.js";
 import { InvariantViolation } from "../../core/errors.js";
 import { newHardState, snapshotPosition } from "../../core/messages.js";
 import { type LogIndex, maxOf, type NodeId } from "../../core/types.js";
+import { adviceOf, remedy, withRemedy } from "../../remedies/remedy.js";
 import { BOOTSTRAP_INDEX, fromRecord, type Membership, toRecord } from "../membership/membership.js";
 import type { DurableLog, Logger, Snapshot, SnapshotStore, StateMachine } from "../ports.js";
 import { descriptorOf, openBody, restoreFrom, verifyBody } from "./snapshot-bodies.js";
@@ -126,10 +127,11 @@ async function advanceLog(parts: RecoveryParts): Promise<void> {
   const snapshot = snapshots.latest();
   const index = snapshot?.metadata?.index ?? 0n;
   if (snapshot === undefined || positionOf(parts) === "beyondLog") {
-    throw new InvariantViolation(
+    const fix = remedy("lostLog", parts.id);
+    const problem =
       `the state machine is at index ${stateMachine.appliedIndex}, beyond the last entry ${log.storage.lastIndex()} ` +
-        "of the log: the log has lost entries, or the files of two nodes are mixed",
-    );
+      "of the log: the log has lost entries, or the files of two nodes are mixed";
+    throw withRemedy(new InvariantViolation(`${problem}. What to do: ${adviceOf(fix)}`), fix);
   }
   logger.info({ index, lastIndex: log.storage.lastIndex() }, "advancing the log to the restored snapshot");
   if (index > stateMachine.appliedIndex) {
