@@ -1,7 +1,7 @@
 // An event loop on simulated time. As in Node.js, timers run between the turns, so synchronous work delays them.
 
 import type { Cancel, Clock } from "../../src/raft/runtime/ports.js";
-import { afterMicrotasks } from "../../src/testing/time/microtasks.js";
+import { afterMicrotasks } from "../../src/util/microtask.js";
 
 interface Timer {
   readonly atMs: number;

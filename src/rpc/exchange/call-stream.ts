@@ -4,6 +4,7 @@ import type { ClientHttp2Stream } from "node:http2";
 import { Code, type ConnectError } from "@connectrpc/connect";
 import { ExchangeResponseSchema } from "../../gen/service_pb.js";
 import type { Clock } from "../../util/clock.js";
+import { afterMicrotasks } from "../../util/microtask.js";
 import { decodeMessage } from "../../util/protobuf/codec.js";
 import { RingMap } from "../../util/ring-map.js";
 import { MessageStream, type StreamEnd } from "../sessions/message-stream.js";
@@ -106,6 +107,9 @@ export class CallStream {
       if (outcome.case === "error") call?.fail(connectErrorOf(outcome.value));
       else call?.succeed(outcome.value ?? new Uint8Array());
     }
+    // Sends the calls that follow from these responses. From `setImmediate`, node:http2 would write them only in the next turn, which
+    // doubles the round trip of a busy program.
+    afterMicrotasks(this.events.onCapacity);
   }
 
   #end(end: StreamEnd): void {

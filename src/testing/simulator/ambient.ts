@@ -1,7 +1,7 @@
 // Gives one call of a state machine its own clocks and Math.random. Replicas in one process share the real clock, and often run
 // within the same millisecond. With different, seeded values, a state machine that depends on them diverges in every run.
 
-import { afterMicrotasks } from "../time/microtasks.js";
+import { afterMicrotasks } from "../../util/microtask.js";
 import { Random } from "../time/random.js";
 
 export class Ambient {

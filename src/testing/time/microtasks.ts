@@ -1,19 +1,12 @@
 // A test runner's fake timers must not stop simulated time. They may replace the globals before this module is loaded.
 
 import timers from "node:timers";
-import { inMicrotask } from "../../util/microtask.js";
 
 const { setImmediate } = timers;
-const { nextTick } = process;
 
 /** Resolves once all pending promise callbacks have run: the event loop runs a macrotask only then. */
 export function drainMicrotasks(): Promise<void> {
   return new Promise((resolve) => {
     setImmediate(resolve);
   });
-}
-
-/** Calls `run` once all pending promise callbacks have run, and before the event loop continues. */
-export function afterMicrotasks(run: () => void): void {
-  inMicrotask(() => nextTick(run));
 }

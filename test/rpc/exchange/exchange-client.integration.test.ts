@@ -17,6 +17,7 @@ import {
 import { DeadlineBeforeSending } from "../../../src/rpc/transport-errors.js";
 import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { drainMicrotasks } from "../../../src/testing/time/microtasks.js";
 import { HeldPeer, type HeldStream } from "../support/held-peer.js";
 
 const TYPE = "application/connect+proto";
@@ -95,6 +96,22 @@ describe("outgoing messages", () => {
     await send("c");
     await send("d");
     expect(sent()).toEqual([["a", "b c", "d"]]);
+  });
+
+  test("that follow from responses do not wait for the next turn", async () => {
+    const { peer, clock, client, call, send, sent } = open();
+    await send("slow");
+    const request = { path: "a", headers: {}, body: new Uint8Array(), deadlineMs: undefined };
+    void client.call(request).then(async () => {
+      call("b");
+      await Promise.resolve();
+      call("c");
+    });
+    await clock.settle();
+    peer.stream.push(responseTo(2));
+    // Unlike `clock.settle`, this does not begin another turn of the client's clock.
+    await drainMicrotasks();
+    expect(sent()).toEqual([["slow", "a", "b c"]]);
   });
 
   test("queue in order under backpressure and omit cancelled calls", async () => {
