@@ -49,7 +49,7 @@ export function commandForwarder(
 
 /** Serves SendRaftCommand. A forwarded command is never forwarded again. */
 export function takeCommand(
-  node: RaftNode,
+  node: Sender & Pick<RaftNode, "propose">,
   calls: LeaderCalls,
   { command, essential, hasSignal }: WriteRequest,
   context: HandlerContext,

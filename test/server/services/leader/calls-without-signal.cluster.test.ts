@@ -3,17 +3,19 @@
 
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { KvService } from "../../../../src/gen/service_pb.js";
+import { KvService, PlacementCenterService } from "../../../../src/gen/service_pb.js";
 import { errorDetail } from "../../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import { type CallOptions, Calls } from "../../../../src/raft/runtime/requests/calls.js";
+import type { ProposeResult } from "../../../../src/raft/runtime/requests/proposals.js";
+import { takeCommand } from "../../../../src/server/group/command-forwarding.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { systemClock } from "../../../../src/util/system-clock.js";
 import { FAKE_DIALER, FakeNode } from "../fakes.js";
 import { serve, transportTo } from "../nodes.js";
 
 interface StartedCall {
-  readonly options: CallOptions;
+  readonly hasSignal: boolean;
   /** Resolves with the code that the node's call ended with. */
   readonly end: Promise<string>;
 }
@@ -26,21 +28,32 @@ async function setUp() {
   const started = new Promise<StartedCall>((resolve) => {
     announce = resolve;
   });
+  const here = async <T>(options: CallOptions): Promise<T> => {
+    const { promise, hasSignal } = open.open<T>("proposal", options, hooks);
+    announce({ hasSignal, end: promise.then(() => "completed", codeOf) });
+    return await promise;
+  };
+  const node = {
+    id: 1n,
+    clusterId: "",
+    propose: (_: Uint8Array, options: CallOptions) => here<ProposeResult>(options),
+  };
   const routes = (router: ConnectRouter) =>
-    router.service(KvService, {
-      set: (_request, context) =>
-        calls.write(context, {
-          lean: true,
-          here: async (options) => {
-            const { promise } = open.open<Record<string, never>>("proposal", options, hooks);
-            announce({ options, end: promise.then(() => "completed", codeOf) });
-            return await promise;
-          },
-          there: async () => ({}),
-        }),
-    });
+    router
+      .service(KvService, {
+        set: (_request, context) =>
+          calls.write(context, { lean: true, here: here<Record<string, never>>, there: async () => ({}) }),
+      })
+      .service(PlacementCenterService, {
+        sendRaftCommand: (request, context) => takeCommand(node, calls, request, context),
+      });
   const server = await serve(routes, 0);
-  return { server: server.listener, client: createClient(KvService, transportTo(server)), started };
+  const transport = transportTo(server);
+  const [client, follower] = [
+    createClient(KvService, transport),
+    createClient(PlacementCenterService, transport),
+  ];
+  return { server: server.listener, client, follower, started };
 }
 
 function codeOf(error: unknown): string {
@@ -51,12 +64,24 @@ test("a write on its own stream has no signal, and ends when its client disconne
   const { client, started } = await setUp();
   const gone = new AbortController();
   const response = client.set({ key: "a" }, { signal: gone.signal }).catch(() => "gone");
-  const { options, end } = await started;
-  expect(options.signal).toBeUndefined();
+  const { hasSignal, end } = await started;
+  expect(hasSignal).toBe(false);
   gone.abort();
   expect(await end).toBe("aborted");
   expect(await response).toBe("gone");
 });
+
+test.each([false, true])(
+  "a forwarded command has a signal only if its caller has one: %s",
+  async (hasSignal) => {
+    const { follower, started } = await setUp();
+    const gone = new AbortController();
+    follower.sendRaftCommand({ hasSignal }, { signal: gone.signal }).catch(() => {});
+    const call = await started;
+    gone.abort();
+    expect([call.hasSignal, await call.end]).toEqual([hasSignal, "aborted"]);
+  },
+);
 
 test("a write ends when the node stops, and its client is notified", async () => {
   const { server, client, started } = await setUp();
