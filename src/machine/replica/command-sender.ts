@@ -118,10 +118,8 @@ export class CommandSender {
     return tryAsync(() => {
       const ownKey = checkKey(options.idempotencyKey);
       const request = new NumberedCommand(this.port, options, this.#session, this.#sequence);
-      const run = (encoded: EncodedCommand, key = ownKey): Promise<unknown> => {
-        const contents = { command, key, fingerprint, encoded };
-        return this.route.retrier.run(request, () => this.#attempt(request, contents));
-      };
+      const run = (encoded: EncodedCommand, key = ownKey): Promise<unknown> =>
+        this.#run(request, { command, key, fingerprint, encoded });
       const encoded = this.caller.encode(command, input);
       if (pendingKey === undefined && !(encoded instanceof Promise)) return run(encoded);
       const problem =
@@ -132,12 +130,15 @@ export class CommandSender {
     });
   }
 
-  #attempt(request: NumberedCommand, contents: Contents): Promise<unknown> {
-    this.caller.requireAvailable?.(contents.command);
-    // A command that is refused while it waits for its turn takes no number, and is never encoded.
-    const send = (): Promise<unknown> =>
-      this.route.inTurn(request, () => this.#propose(request, contents, contents.encoded()));
-    return this.setup.prepare(request)?.then(send) ?? send();
+  /** A waiting command retains these closures, so they are created where they cannot capture its input. */
+  #run(request: NumberedCommand, contents: Contents): Promise<unknown> {
+    return this.route.retrier.run(request, () => {
+      this.caller.requireAvailable?.(contents.command);
+      // A command that is refused while it waits for its turn takes no number, and is never encoded.
+      const propose = (): Promise<unknown> => this.#propose(request, contents, contents.encoded());
+      const send = (): Promise<unknown> => this.route.inTurn(request, propose);
+      return this.setup.prepare(request)?.then(send) ?? send();
+    });
   }
 
   #propose(request: NumberedCommand, contents: Contents, form: CommandForm): Promise<unknown> {

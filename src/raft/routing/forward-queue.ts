@@ -5,7 +5,7 @@ import { RingMap } from "../../util/ring-map.js";
 import { tryAsync } from "../../util/try-async.js";
 import type { NodeId } from "../core/types.js";
 import type { Clock } from "../runtime/ports.js";
-import { type Call, Calls } from "../runtime/requests/calls.js";
+import { type Call, type CallHooks, Calls } from "../runtime/requests/calls.js";
 import { DeadlineMargin } from "../runtime/requests/deadline-margin.js";
 import { overloaded, tooManyWaiting } from "../runtime/requests/request-errors.js";
 import type { RoutedRequest } from "./request.js";
@@ -19,13 +19,37 @@ const SPARE_SHARE = 0.25;
 /** The group that a command belongs to. */
 export interface Sender {
   countRefusal(): void;
+  /** @throws if the group has stopped while the command waited */
+  requireRunning(): void;
 }
 
-interface Waiter {
-  readonly request: RoutedRequest;
-  readonly sender: Sender;
+/** A waiting command, and the hooks of its call. It is one object because garbage collection is most of the cost of waiting. */
+class Waiter implements CallHooks {
   /** Resolves when the request may be sent. */
   readonly call: Call<void>;
+
+  constructor(
+    readonly request: RoutedRequest,
+    readonly sender: Sender,
+    private readonly key: number,
+    private readonly waiting: RingMap<Waiter>,
+    calls: Calls,
+  ) {
+    const { signal, ending } = request;
+    this.call = calls.open("wait", { signal, ending, deadlineMs: request.requireTime() }, this);
+  }
+
+  outcome(): string {
+    return "the command was not sent to the leader yet and will not be";
+  }
+
+  isNotApplied(): boolean {
+    return true;
+  }
+
+  ended(): void {
+    this.waiting.delete(this.key);
+  }
 }
 
 /** The groups of a process share one stream to each peer, so they also share one queue for it. */
@@ -54,16 +78,16 @@ export class ForwardQueue {
   #inFlight = 0;
 
   constructor(private readonly clock: Clock) {
-    this.#calls = new Calls(clock, Number.POSITIVE_INFINITY, { count() {} });
+    this.#calls = new Calls(clock, Number.POSITIVE_INFINITY, { count() {} }, MAX_WAITING);
     this.#margin = new DeadlineMargin(clock, SPARE_SHARE);
   }
 
   /** Calls `send` when it is the request's turn. It may throw synchronously. */
   run<T>(request: RoutedRequest, sender: Sender, send: () => Promise<T>): Promise<T> {
     if (this.#inFlight === MAX_IN_FLIGHT)
-      return this.#wait(request, sender).then(() => this.#send(request, send));
+      return this.#wait(request, sender).then(() => this.#send(request, sender, send));
     this.#inFlight += 1;
-    return this.#send(request, send);
+    return this.#send(request, sender, send);
   }
 
   #wait(request: RoutedRequest, sender: Sender): Promise<void> {
@@ -71,26 +95,19 @@ export class ForwardQueue {
       sender.countRefusal();
       throw tooManyWaiting(MAX_WAITING, "commands for the leader");
     }
-    const { signal, ending } = request;
-    const key = this.#back;
-    const call = this.#calls.open<void>(
-      "wait",
-      { signal, ending, deadlineMs: request.requireTime() },
-      {
-        outcome: () => "the command was not sent to the leader yet and will not be",
-        isNotApplied: () => true,
-        ended: () => this.#waiting.delete(key),
-      },
-    );
-    this.#waiting.set(key, { request, sender, call });
+    const waiter = new Waiter(request, sender, this.#back, this.#waiting, this.#calls);
+    this.#waiting.set(this.#back, waiter);
     this.#back += 1;
     this.#margin.hasBacklog = true;
-    return call.promise;
+    return waiter.call.promise;
   }
 
-  #send<T>(request: RoutedRequest, send: () => Promise<T>): Promise<T> {
+  #send<T>(request: RoutedRequest, sender: Sender, send: () => Promise<T>): Promise<T> {
     const sentMs = this.clock.nowMs();
-    const response = tryAsync(send);
+    const response = tryAsync(() => {
+      sender.requireRunning();
+      return send();
+    });
     const ended = (): void => {
       this.#margin.ended(request, sentMs);
       this.#inFlight -= 1;

@@ -54,7 +54,10 @@ export interface Proposal {
 
 export interface LocalClientOptions {
   readonly router: LeaderRouter;
-  readonly node: Pick<RaftNode, "propose" | "isLeader" | "leaderId"> & Sender & { requireCapacity(): void };
+  readonly node: Pick<RaftNode, "propose" | "isLeader" | "leaderId"> & {
+    countRefusal(): void;
+    requireCapacity(): void;
+  };
   /** The queues of the process, if it has other groups. */
   readonly queues?: ForwardQueues;
   readonly logger: Logger;
@@ -110,11 +113,18 @@ const NO_OPTIONS = {};
 export class LocalClient {
   readonly retrier: Retrier;
   readonly #queues: ForwardQueues;
+  readonly #sender: Sender;
 
   constructor(private readonly options: LocalClientOptions) {
     const { retrier, clock } = options.router;
     this.retrier = retrier;
     this.#queues = options.queues ?? new ForwardQueues(clock);
+    this.#sender = {
+      countRefusal: () => options.node.countRefusal(),
+      requireRunning() {
+        if (retrier.isDrained) throw new ShuttingDown();
+      },
+    };
   }
 
   /** Proposes a command on the leader. It retries only while it is certain that the command was not applied. */
@@ -151,10 +161,7 @@ export class LocalClient {
       node.requireCapacity();
       return send();
     }
-    return this.#queues.to(node.leaderId).run(request, node, () => {
-      if (this.retrier.isDrained) throw new ShuttingDown();
-      return send();
-    });
+    return this.#queues.to(node.leaderId).run(request, this.#sender, send);
   }
 
   read<T>(reader: () => T | Promise<T>, options: StateReadOptions = NO_OPTIONS): Promise<T> {

@@ -32,6 +32,8 @@ const DRAIN_POLL_MS = 5;
 export class Retrier {
   /** Each wakes a request that waits for its next attempt. */
   readonly #waiting = new Set<() => void>();
+  /** Each rejects a request that was refused in this turn. */
+  #refused: (() => void)[] = [];
   #inFlight = 0;
   #isDraining = false;
   #isDrained = false;
@@ -75,7 +77,14 @@ export class Retrier {
   /** It rejects in a later turn. A caller that retries a refusal at once would otherwise never let the event loop turn. */
   #refuse(request: RoutedRequest, refusal: RaftNodeError): Promise<never> {
     this.#inFlight -= 1;
-    return new Promise((_, reject) => this.options.clock.soon(() => reject(request.conclude(refusal))));
+    if (this.#refused.length === 0) this.options.clock.soon(() => this.#rejectRefused());
+    return new Promise((_, reject) => this.#refused.push(() => reject(request.conclude(refusal))));
+  }
+
+  #rejectRefused(): void {
+    const refused = this.#refused;
+    this.#refused = [];
+    for (const reject of refused) reject();
   }
 
   async #retry<T>(request: RoutedRequest, attempt: () => T | Promise<T>, first: unknown): Promise<T> {

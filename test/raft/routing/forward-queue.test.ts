@@ -11,7 +11,7 @@ function fullQueue() {
   const clock = new ManualClock();
   const counts = { refused: 0 };
   const queue = new ForwardQueue(clock);
-  const sender = { countRefusal: () => void counts.refused++ };
+  const sender = { countRefusal: () => void counts.refused++, requireRunning() {} };
   const run = <T>(options: StateCallOptions, send: () => Promise<T>): Promise<T> =>
     queue.run(new LocalRequest(clock, DEFAULT_CALL_BUDGET, options), sender, send);
   const responses: (() => void)[] = [];

@@ -130,16 +130,20 @@ export class Call<T> implements TrackedRequest {
 
 /** The pending calls of a node, with one timer for all their deadlines. */
 export class Calls {
-  readonly #open = new RingMap<TrackedRequest>();
+  readonly #open: RingMap<TrackedRequest>;
   #opened = 0;
   #cancelTimer: Cancel | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
 
+  /** @param usualMax see `maxSlots` of `RingMap` */
   constructor(
     readonly clock: Clock,
     private readonly defaultDeadlineMs: number,
     private readonly metrics: Pick<NodeMetrics, "count">,
-  ) {}
+    usualMax?: number,
+  ) {
+    this.#open = new RingMap(usualMax);
+  }
 
   get isEmpty(): boolean {
     return this.#open.size === 0;
