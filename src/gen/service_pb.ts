@@ -2079,7 +2079,7 @@ export type WriteRequest = Message<"raftnode.v1.WriteRequest"> & {
   essential: boolean;
 
   /**
-   * Only for SendRaftCommand: the caller has an abort signal, which may hide a timeout from the leader.
+   * Only for SendRaftCommand: the caller has an abort signal that may hide a timeout from the leader.
    *
    * @generated from field: bool has_signal = 3;
    */

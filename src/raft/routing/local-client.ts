@@ -146,11 +146,12 @@ export class LocalClient {
   ): Promise<ProposeResult> {
     const { router, node, forward } = this.options;
     const { essential = false } = options;
-    const { signal, ending, hasSignal } = request;
+    const { signal, ending } = request;
     return router.attempt(request, {
       mayForward: this.#mayForward(options),
       here: () => node.propose(command, { essential, signal, ending, deadlineMs: request.requireTime() }),
-      there: (address) => forward(address, { command, essential, hasSignal }, request),
+      there: (address) =>
+        forward(address, { command, essential, hasSignal: request.mayHideTimeout }, request),
     });
   }
 

@@ -6,6 +6,7 @@ import { factsOf } from "../runtime/error-facts.js";
 import { invalid, RaftNodeError } from "../runtime/errors.js";
 import { Attempts, type Failure, outcomeOfAttempt, REASONS } from "../runtime/outcomes.js";
 import type { Cancel, Clock } from "../runtime/ports.js";
+import { mayBeTimeout } from "../runtime/requests/caller-timeout.js";
 import type { CallOptions } from "../runtime/requests/calls.js";
 import { LeaderError, ServiceError } from "./errors.js";
 
@@ -49,8 +50,9 @@ export abstract class RoutedRequest {
     return this.#deadlineAtMs - this.#clock.nowMs();
   }
 
-  get hasSignal(): boolean {
-    return this.signal !== undefined;
+  get mayHideTimeout(): boolean {
+    const { signal, deadlineMs } = this;
+    return signal !== undefined && mayBeTimeout(signal, this.#deadlineAtMs - deadlineMs, deadlineMs);
   }
 
   get isCancelled(): boolean {

@@ -4,8 +4,18 @@
 export interface TimedCall {
   readonly deadlineMs: number;
   readonly remainingMs: number;
-  readonly hasSignal: boolean;
+  /** See `mayBeTimeout`. */
+  readonly mayHideTimeout: boolean;
   readonly isCancelled: boolean;
+}
+
+const firstUseOf = new WeakMap<AbortSignal, number>();
+
+/** Whether a call's signal may be a timeout. One that has outlasted a whole deadline, such as a signal for shutdown, is not. */
+export function mayBeTimeout(signal: AbortSignal, startedMs: number, deadlineMs: number): boolean {
+  const firstMs = firstUseOf.get(signal);
+  if (firstMs === undefined) firstUseOf.set(signal, startedMs);
+  return firstMs === undefined || startedMs - firstMs < deadlineMs;
 }
 
 /** A noticed timeout is forgotten after this many times its length, because the refusals hide whether the callers still have it. */
@@ -26,16 +36,20 @@ export class CallerTimeout {
   /** The time at the end of a call's deadline that its caller is not expected to wait for. */
   earlyMs(call: TimedCall, nowMs: number): number {
     const early = this.#early;
-    if (early === undefined || nowMs >= early.atMs + early.forMs || !call.hasSignal) return 0;
+    if (early === undefined || nowMs >= early.atMs + early.forMs || !call.mayHideTimeout) return 0;
     // A call that is past that point has shown that its caller waits longer.
     return call.remainingMs > early.ms ? early.ms : 0;
   }
 
   /** Records the end of a call that left the queue at `sentMs`. */
-  ended({ hasSignal, isCancelled, deadlineMs, remainingMs }: TimedCall, sentMs: number, nowMs: number): void {
+  ended(
+    { mayHideTimeout, isCancelled, deadlineMs, remainingMs }: TimedCall,
+    sentMs: number,
+    nowMs: number,
+  ): void {
     const startedMs = nowMs + remainingMs - deadlineMs;
     // A shorter queue would only have saved a call that spent most of its time there.
-    const isWasted = hasSignal && isCancelled && sentMs - startedMs > nowMs - sentMs;
+    const isWasted = mayHideTimeout && isCancelled && sentMs - startedMs > nowMs - sentMs;
     if (this.#excess === 0) this.#sinceMs = nowMs;
     this.#excess = Math.max(0, this.#excess + (isWasted ? 1 : -1));
     const isRelapse = this.#early !== undefined && nowMs < this.#early.atMs + 2 * this.#early.forMs;

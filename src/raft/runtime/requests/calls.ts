@@ -6,6 +6,7 @@ import { checkedSignal, onAbortOf } from "../../../util/shared-signal.js";
 import { invalid, RaftNodeError } from "../errors.js";
 import type { NodeMetrics } from "../metrics.js";
 import type { Cancel, Clock } from "../ports.js";
+import { mayBeTimeout } from "./caller-timeout.js";
 
 /** The deadline and cancellation options of a call. */
 export interface CallOptions {
@@ -54,7 +55,7 @@ const NOTHING = (): void => {};
 // Allocates as little as possible per call, because a busy node opens tens of thousands per second.
 export class Call<T> implements TrackedRequest {
   readonly promise: Promise<T>;
-  readonly hasSignal: boolean = false;
+  readonly mayHideTimeout: boolean = false;
   isCancelled = false;
   #resolve: (value: T) => void = NOTHING;
   #reject: (error: Error) => void = NOTHING;
@@ -80,7 +81,7 @@ export class Call<T> implements TrackedRequest {
     };
     if (options?.ending !== undefined) this.#unlink = options.ending.onEnd(onAbort);
     else if (options?.signal) {
-      this.hasSignal = true;
+      this.mayHideTimeout = kind === "proposal" && mayBeTimeout(options.signal, startedMs, this.deadlineMs);
       this.#unlink = onAbortOf(options.signal, onAbort);
     }
   }

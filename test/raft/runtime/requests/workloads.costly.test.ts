@@ -181,6 +181,21 @@ test.each<[string, Caller[]]>([
       light(50, 1, 250),
     ],
   ],
+  ...(["leader", "follower"] as const).map((on): [string, Caller[]] => [
+    `on a ${on} with a signal for shutdown, beside calls that time out just below its latency`,
+    [
+      {
+        on,
+        startMs: 0,
+        pattern: { kind: "pool", workers: 30, forMs: 24_000 },
+        commandMs: 20,
+        deadlineMs: 5_000,
+        sharesSignal: true,
+      },
+      { ...SPIKE, cancelsAfterMs: 500 },
+      light(60, 0.1, 500),
+    ],
+  ]),
 ])("a pool recovers from a spike of callers that time out by signal, %s", async (_, callers) => {
   const [pool = []] = await runWorkload({ machine: "blocking", flushMs: 20, callers });
   expect(countOf(pool, "notApplied")).toBeGreaterThan(0);

@@ -28,6 +28,8 @@ export interface Caller {
   readonly deadlineMs: number;
   /** Each call has a signal, which fires after this time. */
   readonly cancelsAfterMs?: number | undefined;
+  /** Its calls share a signal that does not fire, like one for shutdown. */
+  readonly sharesSignal?: boolean;
 }
 
 export interface Period {
@@ -67,21 +69,24 @@ export function runWorkload(workload: Workload): Promise<Ended[][]> {
     const originMs = clock.nowMs();
     slowDown(clock, logs, workload);
     return Promise.all(
-      workload.callers.map(async ({ on, startMs, pattern, commandMs, deadlineMs, cancelsAfterMs }) => {
-        const calls: Ended[] = [];
-        await delay(clock, startMs);
-        await follow(clock, pattern, async () => {
-          const sentMs = clock.nowMs();
-          const signal = cancelsAfterMs === undefined ? undefined : timeoutOf(clock, cancelsAfterMs);
-          const outcome = await clients[on].write(Buffer.from(`${commandMs}`), { deadlineMs, signal }).then(
-            () => "applied" as const,
-            (error: RaftNodeError) => error.outcome,
-          );
-          calls.push({ outcome, sentMs: sentMs - originMs, tookMs: clock.nowMs() - sentMs });
-          if (outcome !== "applied") await delay(clock, PAUSE_AFTER_ERROR_MS);
-        });
-        return calls;
-      }),
+      workload.callers.map(
+        async ({ on, startMs, pattern, commandMs, deadlineMs, cancelsAfterMs, sharesSignal }) => {
+          const shared = sharesSignal === true ? new AbortController().signal : undefined;
+          const calls: Ended[] = [];
+          await delay(clock, startMs);
+          await follow(clock, pattern, async () => {
+            const sentMs = clock.nowMs();
+            const signal = cancelsAfterMs === undefined ? shared : timeoutOf(clock, cancelsAfterMs);
+            const outcome = await clients[on].write(Buffer.from(`${commandMs}`), { deadlineMs, signal }).then(
+              () => "applied" as const,
+              (error: RaftNodeError) => error.outcome,
+            );
+            calls.push({ outcome, sentMs: sentMs - originMs, tookMs: clock.nowMs() - sentMs });
+            if (outcome !== "applied") await delay(clock, PAUSE_AFTER_ERROR_MS);
+          });
+          return calls;
+        },
+      ),
     );
   };
   return clock.run(run());
@@ -163,7 +168,8 @@ async function startGroup(clock: EventLoopClock, workload: Workload) {
     const cancellation = new AbortController();
     const send = async (): Promise<ProposeResult> => {
       await delay(clock, roundTripMs / 2);
-      const response = leader.propose(command, {
+      const target = nodes[members.findIndex((member) => member.address === address)] ?? leader;
+      const response = target.propose(command, {
         deadlineMs,
         signal: hasSignal ? cancellation.signal : undefined,
       });

@@ -29,7 +29,7 @@ async function setUp() {
     announce = resolve;
   });
   const here = async <T>(options: CallOptions): Promise<T> => {
-    const { promise, hasSignal } = open.open<T>("proposal", options, hooks);
+    const { promise, mayHideTimeout: hasSignal } = open.open<T>("proposal", options, hooks);
     announce({ hasSignal, end: promise.then(() => "completed", codeOf) });
     return await promise;
   };
