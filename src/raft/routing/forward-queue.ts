@@ -47,6 +47,10 @@ class Waiter implements CallHooks {
     return true;
   }
 
+  expired(): undefined {
+    this.sender.countRefusal();
+  }
+
   ended(): void {
     this.waiting.delete(this.key);
   }

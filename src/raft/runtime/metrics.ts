@@ -7,7 +7,7 @@ const COUNTERS = {
   proposalsApplied: 0,
   /** Accepted proposals that ended in an error, whether or not they were applied. */
   proposalsFailed: 0,
-  /** Commands that were refused with `inboxFull`, because the node was overloaded. */
+  /** Commands that were refused with `inboxFull` or timed out in a backlog, because the node was overloaded. */
   proposalsRefused: 0,
   /** Calls of `proposeBatch`. proposalsApplied / proposalBatches is the average batch size. */
   proposalBatches: 0,

@@ -42,7 +42,7 @@ test("waiting calls are sent in order, and leave no timer behind", async () => {
 });
 
 test("a call that times out or is cancelled while it waits is never sent", async () => {
-  const { clock, sent, call, respond } = fullQueue();
+  const { clock, counts, sent, call, respond } = fullQueue();
   const controller = new AbortController();
   const failures = [call("late", { deadlineMs: 100 }), call("cancelled", { signal: controller.signal })];
   controller.abort();
@@ -53,6 +53,7 @@ test("a call that times out or is cancelled while it waits is never sent", async
   ]);
   await respond();
   expect(sent).toEqual([]);
+  expect(counts.refused).toBe(1);
 });
 
 test.each([

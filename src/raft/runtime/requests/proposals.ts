@@ -321,6 +321,8 @@ export class Proposals {
 
   /** Called by the proposal itself. */
   expired({ entryId }: Proposal): RaftNodeError | undefined {
+    // Behind patient calls, one with a short deadline never reaches the front of the queue.
+    if (entryId === undefined && this.#margin.hasBacklog) this.context.metrics.count("proposalsRefused");
     if (entryId === undefined || (this.context.isLeader && this.context.term === entryId.term))
       return undefined;
     return new RaftNodeError(

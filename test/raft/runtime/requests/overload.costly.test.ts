@@ -80,6 +80,13 @@ test("an overload of calls with short deadlines does not refuse those with long 
   expect(await tally(patient)).toMatchObject({ applied: 300 });
 });
 
+test("calls that time out in the queue behind patient ones count as refused", async () => {
+  const { node, propose, offer, tally } = await leading({ commandMs: 10 });
+  await offer(300, 4, 60_000);
+  expect(await tally(propose(5, 500))).toMatchObject({ notApplied: 5 });
+  expect(node.metrics.counters.proposalsRefused).toBe(5);
+});
+
 test.each<[Costs, number, number]>([
   [{ commandMs: 10 }, 195, 2_000],
   [{ roundTripMs: 300 }, 2_000, 1_000],
