@@ -51,7 +51,6 @@ describe("help", () => {
 
   test.each([
     ["a finding", "doctor FOLDER"],
-
     ["an error", "snapshot verify FOLDER/backup.zst"],
   ])("the advice in %s uses that name, but JSON and the folder's name stay the same", async (_, line) => {
     const folder = join(temporaryFolder(), "placement-center");
@@ -59,9 +58,12 @@ describe("help", () => {
     writeFileSync(join(folder, "log/raft.mdb"), "damaged".repeat(10_000));
     writeFileSync(join(folder, "backup.zst"), Buffer.from("28b52ffd".repeat(100), "hex"));
     const args = line.split(" ").map((word) => word.replace("FOLDER", folder));
-    const json = await runInProcess(...args, "--json");
+    // The free space of the disk changes between the runs.
+    const runAsJson = async (): Promise<string> =>
+      JSON.stringify(await runInProcess(...args, "--json")).replace(/\d+ MiB are free, \d+ %/, "");
+    const json = await runAsJson();
     vi.spyOn(process, "argv", "get").mockReturnValue(["node", "/usr/bin/raft-node"]);
-    expect(await runInProcess(...args, "--json")).toEqual(json);
+    expect(await runAsJson()).toBe(json);
     const { lines, notes } = await runInProcess(...args);
     const text = lines.join() + notes;
     expect(text).toMatch(/raft-node [^`]*`/);
