@@ -15,7 +15,7 @@ import type { MemberAddress } from "../services/membership/reachability.js";
 export interface AdmissionOptions {
   readonly node: Pick<
     RaftNode,
-    "isLeader" | "leaderId" | "membership" | "isActive" | "hasRemoved" | "changeMembership"
+    "isLeader" | "leaderId" | "membership" | "isActive" | "hasRemoved" | "readIndex" | "changeMembership"
   >;
   /** Rejects unless this very node responds at the address, and can read the cluster's log. */
   readonly requireReachable: (member: MemberAddress, call: CallOptions) => Promise<void>;
@@ -24,7 +24,7 @@ export interface AdmissionOptions {
 
 /**
  * Does nothing if the caller is a member already. The runtime refuses a change while another one is pending.
- * @throws RaftNodeError `notLeader`, `membershipRefused`, or any other error of `RaftNode.changeMembership`
+ * @throws RaftNodeError `notLeader`, `membershipRefused`, or any other error of `RaftNode.readIndex` or `changeMembership`
  */
 export async function admit(
   { node, requireReachable, logger }: AdmissionOptions,
@@ -38,6 +38,9 @@ export async function admit(
   if (addresses.every((listed) => memberAt(node.membership, listed) === undefined))
     throw refused("none of its addresses is that of a member; correct them, or the cluster id");
   await requireReachable({ id, address }, call);
+  // Members count as active for a while after they have stopped. A change that is proposed without a majority would be
+  // committed when the missing folders return, and would remove one of them.
+  await node.readIndex(call);
   const predecessor = memberAt(node.membership, address);
   const steps: MembershipStep[] = [{ type: "addLearner", id, address }];
   if (predecessor !== undefined) {

@@ -5,7 +5,7 @@ import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import { RaftDiscoveryService } from "../../../src/gen/service_pb.js";
 import { defineDatabase } from "../../../src/machine/database/define-database.js";
@@ -151,14 +151,19 @@ test("a node that receives a slow snapshot says so, and is not advised to delete
 
 test("without a majority, emptied nodes change nothing, and all nodes say what to do", async () => {
   const pods = await threePods();
-  const [survivor, ...lost] = pods;
   await startCluster(pods);
-  const { membership } = survivor.replica.node;
-  await Promise.all(lost.map((pod) => pod.replica.close()));
+  const survivor = await vi.waitUntil(() => pods.find(({ replica }) => replica.node.isLeader), 60_000);
+  const lost = pods.filter((pod) => pod !== survivor) as [Pod, Pod];
+  const { node } = survivor.replica;
+  const { voters } = node.membership;
+  // The first empty node asks to join while the leader still takes the second member for active.
+  await lost[0].replica.close();
+  await expect.poll(() => node.isActive(lost[0].replica.node.id)).toBe(false);
+  await lost[1].replica.close();
   for (const pod of lost) await pod.start(pods, { dataDir: temporaryFolder() });
   for (const pod of pods)
     await expect.poll(() => pod.warnings.join()).toContain("start a majority of its voters");
-  expect(pods.map(({ replica }) => replica.node.membership.voters)).toEqual([membership.voters, [], []]);
+  expect([survivor, ...lost].map(({ replica }) => replica.node.membership.voters)).toEqual([voters, [], []]);
 
   await Promise.all(lost.map((pod) => pod.replica.close()));
   for (const pod of lost) await pod.start(pods);

@@ -34,6 +34,15 @@ function wipe(deployment: Deployment, pod: Pod): Promise<void> {
   return restart(deployment, pod, undefined);
 }
 
+/** The leader has noticed that the first pod is down, but not yet that the others are, when the first returns empty. */
+async function wipeDuringOutage(deployment: Deployment, pod: Pod): Promise<void> {
+  if (!deployment.mayLose(pod)) return;
+  pod.mount();
+  await deployment.pause(MAX_DOWN_MS);
+  for (const { pod: other, node } of deployment.runs) if (!node.isLeader) other.stop();
+  await deployment.start(pod);
+}
+
 /** Wipes the pod, and keeps one kind of message from the node that it then runs. */
 async function joinWithout(deployment: Deployment, pod: Pod, dropped: MessageType): Promise<void> {
   await wipe(deployment, pod);
@@ -63,6 +72,7 @@ export const FAULTS: readonly (readonly [name: string, inject: Fault])[] = [
   ...Array.from({ length: 3 }, () => ["all start", startAll] as const),
   ...Array.from({ length: 3 }, () => ["heal", heal] as const),
   ...Array.from({ length: 2 }, () => ["wipe", wipe] as const),
+  ["wipe during an outage", wipeDuringOutage],
   ["stop", (_, pod) => pod.stop()],
   ["restart", (deployment, pod) => restart(deployment, pod, pod.folder)],
   [

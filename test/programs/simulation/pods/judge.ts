@@ -32,6 +32,7 @@ export class Judge {
   readonly #responses = new Map<Run, Map<string, Response>>();
   readonly #calledAtMs = new Map<Run, number>();
   readonly #calledFolders = new Set<Folder>();
+  readonly #runs: Run[] = [];
   /** The latest folder that a leader has reached under each advertised address. */
   readonly #reached = new Map<string, { readonly id: NodeId; readonly atMs: number }>();
 
@@ -55,6 +56,13 @@ export class Judge {
       this.#checkForming(run, isStillCalled());
       return initialize(members);
     };
+    const changeMembership = node.changeMembership.bind(node);
+    node.changeMembership = (steps, options) => {
+      for (const { type, id } of steps)
+        if (type === "addLearner") this.#checkAdmission(node.membership, BigInt(id));
+      return changeMembership(steps, options);
+    };
+    this.#runs.push(run);
     node.on("membership", ({ membership }) => this.#checkChange(membership));
   }
 
@@ -113,6 +121,18 @@ export class Judge {
       const isSame = response?.from.addresses.toSorted().join() === addresses.toSorted().join();
       this.require(isSame, "founders have the same list", `${pod.address} and ${address} differ`);
     }
+  }
+
+  /** A proposal that cannot be committed stays in the log, and takes effect when the lost folders return. */
+  #checkAdmission({ voters }: Membership, added: NodeId): void {
+    const sinceMs = this.#runs.find(({ node }) => node.id === added)?.startedMs ?? 0;
+    const since = this.#runs.filter(({ stoppedMs = this.#nowMs }) => stoppedMs >= sinceMs);
+    const witnesses = voters.filter((id) => since.some(({ node }) => node.id === id));
+    this.require(
+      2 * witnesses.length > voters.length,
+      "without a majority, empty nodes change nothing",
+      `only ${witnesses.join()} of ${voters.join()} have run beside node ${added}`,
+    );
   }
 
   #checkChange(after: Membership): void {

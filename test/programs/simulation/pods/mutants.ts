@@ -71,6 +71,12 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
     replace: "void [id, address, call];",
   },
   {
+    name: "member replaced without a majority",
+    why: "the proposal removes a member whose folder returns later",
+    find: "await node.readIndex(call);\n  const predecessor",
+    replace: "const predecessor",
+  },
+  {
     name: "silent member removed for a new node",
     why: "a member that is only down loses its place",
     find: "const predecessor = memberAt(node.membership, address);",

@@ -34,6 +34,7 @@ export interface Run {
   readonly startedMs: number;
   /** How long the pod was down before. */
   readonly downMs: number;
+  stoppedMs?: number;
 }
 
 export interface PodEnvironment {
@@ -95,8 +96,9 @@ export class Pod {
     if (this.run === undefined) return;
     this.#stop.abort();
     this.run.process.crash();
-    this.run = undefined;
     this.#stoppedMs = this.environment.world.time.nowMs;
+    this.run.stoppedMs = this.#stoppedMs;
+    this.run = undefined;
   }
 
   /** Stops the pod, and gives it another volume. */
