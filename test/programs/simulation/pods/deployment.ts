@@ -63,6 +63,7 @@ export class Deployment implements PodEnvironment {
     const changes = this.#networkChanges;
     const callers = this.runs
       .filter((other) => other.node.isLeader && this.#network.reach(other, address) === run)
+      .filter((leader) => !this.#network.hangs(leader, address))
       .map(({ node }) => ({ node, term: node.term }));
     const stillCalls = ({ node, term }: (typeof callers)[number]): boolean =>
       node.isLeader && node.term === term && [...node.membership.addresses.values()].includes(address);

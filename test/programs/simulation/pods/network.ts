@@ -21,6 +21,8 @@ export class PodNetwork extends MemoryNetwork {
   readonly wrongNames = new Map<string, Pod>();
   /** The pods that are cut off from all others. */
   cutOff: ReadonlySet<Pod> = new Set();
+  /** The calls that were dropped on their way, until their deadlines. */
+  readonly #hanging = new Set<{ readonly from: Run; readonly address: string }>();
 
   constructor(
     private readonly time: Clock,
@@ -39,6 +41,11 @@ export class PodNetwork extends MemoryNetwork {
   reach(from: Run, address: string): Run | undefined {
     const pod = this.wrongNames.get(address) ?? this.pods.find((each) => each.address === address);
     return pod !== undefined && this.#connects(from, pod) ? pod.run : undefined;
+  }
+
+  /** Whether the run still waits for a dropped call to the address, and therefore makes no other. */
+  hangs(from: Run, address: string): boolean {
+    return [...this.#hanging].some((call) => call.from === from && call.address === address);
   }
 
   override connect(snapshots: SnapshotStore): (inbox: PeerInbox) => PeerTransport {
@@ -87,11 +94,16 @@ export class PodNetwork extends MemoryNetwork {
   #call<T>(from: Run, address: string, serve: (to: Run) => Promise<T>): Promise<T> {
     const { clock } = from.process;
     return new Promise((resolve, reject) => {
-      clock.after(CALL_DEADLINE_MS, () => reject(new Error("no response")));
+      const call = { from, address };
+      clock.after(CALL_DEADLINE_MS, () => {
+        this.#hanging.delete(call);
+        reject(new Error("no response"));
+      });
       clock.after(this.latencyMs(), () => {
         const to = this.reach(from, address);
         if (to === undefined) {
           if (this.cutOff.size === 0) reject(new Error("connection refused"));
+          else this.#hanging.add(call);
           return;
         }
         const respond = (settle: () => void): void => {
