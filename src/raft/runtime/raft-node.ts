@@ -265,6 +265,12 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.peers.isActive(id);
   }
 
+  /** @internal Resolves once a majority has responded to the leader after this call. @throws the errors of `readIndex` */
+  async confirmMajority(options: CallOptions): Promise<void> {
+    this.#runtime.requireServing();
+    await this.#runtime.requests.reads.confirmMajority(options);
+  }
+
   /** @internal Whether this node has seen the removal of a member since it started. */
   hasRemoved(id: NodeId): boolean {
     return this.#runtime.peers.hasRemoved(id);

@@ -15,7 +15,13 @@ import type { MemberAddress } from "../services/membership/reachability.js";
 export interface AdmissionOptions {
   readonly node: Pick<
     RaftNode,
-    "isLeader" | "leaderId" | "membership" | "isActive" | "hasRemoved" | "readIndex" | "changeMembership"
+    | "isLeader"
+    | "leaderId"
+    | "membership"
+    | "isActive"
+    | "hasRemoved"
+    | "confirmMajority"
+    | "changeMembership"
   >;
   /** Rejects unless this very node responds at the address, and can read the cluster's log. */
   readonly requireReachable: (member: MemberAddress, call: CallOptions) => Promise<void>;
@@ -40,13 +46,13 @@ export async function admit(
   await requireReachable({ id, address }, call);
   // Members count as active for a while after they have stopped. A change that is proposed without a majority would be
   // committed when the missing folders return, and would remove one of them.
-  await node.readIndex(call);
+  await node.confirmMajority(call);
   const predecessor = memberAt(node.membership, address);
   const steps: MembershipStep[] = [{ type: "addLearner", id, address }];
   if (predecessor !== undefined) {
     if (node.isActive(predecessor))
       throw refused(
-        `member ${predecessor} advertises the same address, and still responds; stop one of them`,
+        `member ${predecessor} advertises the same address, and still responds; if that lasts, stop one of them`,
       );
     steps.push({ type: "remove", id: predecessor });
   } else if (memberIds(node.membership).length >= MAX_MEMBERS) {

@@ -170,6 +170,18 @@ test("without a majority, emptied nodes change nothing, and all nodes say what t
   await untilVoters(pods, "a");
 });
 
+test("a leader whose queue of reads is full still adds a node", async () => {
+  const [first, second] = await threePods({ nodeLimits: { maxPendingReads: 1 } });
+  await startCluster([first]);
+  const { node } = first.replica;
+  await second.start([first, second]);
+  const isAdded = (): boolean => node.membership.addresses.size === 2;
+  const reading = (async () => {
+    while (!isAdded()) await node.readIndex(PATIENT);
+  })();
+  await Promise.all([reading, expect.poll(isAdded).toBe(true)]);
+});
+
 test("a node that has met its cluster forms no other one after a restart", async () => {
   const [first, second] = await threePods();
   await startCluster([first]);

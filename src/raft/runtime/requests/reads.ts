@@ -38,6 +38,8 @@ export interface ReadsOptions {
 
 interface Read {
   readonly call: Call<LogIndex>;
+  /** False if the caller only needs the confirmation of a majority. */
+  readonly needsState: boolean;
   /** The index that the state machine must reach. Undefined until a leader has confirmed the read. */
   index: LogIndex | undefined;
 }
@@ -102,6 +104,19 @@ export class Reads {
     if (this.#count >= maxPending) {
       throw tooManyWaiting(this.#count, "reads");
     }
+    const read = this.#open(callOptions, true);
+    if (indexWithoutRound === undefined) return this.#enqueue(read);
+    read.index = indexWithoutRound;
+    this.#confirmed.push(read);
+    return read.call.promise;
+  }
+
+  /** Takes part in the next round, however many reads are waiting, and resolves without waiting for `apply`. */
+  async confirmMajority(callOptions: CallOptions): Promise<void> {
+    await this.#enqueue(this.#open(callOptions, false));
+  }
+
+  #open(callOptions: CallOptions | undefined, needsState: boolean): Read {
     const call: Call<LogIndex> = this.context.calls.open("read", callOptions, {
       expired: () => this.#expired(read),
       outcome: () => "the read was not served",
@@ -113,15 +128,15 @@ export class Reads {
         }
       },
     });
-    const read: Read = { call, index: indexWithoutRound };
+    const read: Read = { call, needsState, index: undefined };
     this.#count += 1;
-    if (indexWithoutRound !== undefined) {
-      this.#confirmed.push(read);
-      return call.promise;
-    }
+    return read;
+  }
+
+  #enqueue(read: Read): Promise<LogIndex> {
     this.#queued.push(read);
     this.context.wake();
-    return call.promise;
+    return read.call.promise;
   }
 
   /** Starts or retries a round if needed. Called in every cycle, and therefore at every tick. */
@@ -183,7 +198,8 @@ export class Reads {
       this.#pendingProof ??= { askedMs, index, term, epoch };
       for (const read of round.reads) {
         read.index = index;
-        this.#confirmed.push(read);
+        if (read.needsState) this.#confirmed.push(read);
+        else read.call.resolve(index);
       }
       if (this.#queued.length > 0) this.context.wake();
     }

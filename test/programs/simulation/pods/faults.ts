@@ -40,6 +40,7 @@ async function wipeDuringOutage(deployment: Deployment, pod: Pod): Promise<void>
   pod.mount();
   await deployment.pause(MAX_DOWN_MS);
   for (const { pod: other, node } of deployment.runs) if (!node.isLeader) other.stop();
+  await deployment.pause(1);
   await deployment.start(pod);
 }
 

@@ -73,8 +73,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "member replaced without a majority",
     why: "the proposal removes a member whose folder returns later",
-    find: "await node.readIndex(call);\n  const predecessor",
-    replace: "const predecessor",
+    find: "await node.confirmMajority(call);",
+    replace: "void call;",
   },
   {
     name: "silent member removed for a new node",

@@ -105,6 +105,11 @@ const KINDS: Readonly<Record<CallName, Kind>> = {
     begin: (node, options) => node.propose(COMMAND, options),
   },
   readIndex: { at: "leader", obstacle: noNetwork, begin: (node, options) => node.readIndex(options) },
+  confirmMajority: {
+    at: "leader",
+    obstacle: noNetwork,
+    begin: (node, options) => node.confirmMajority(options),
+  },
   initialize: {
     at: "blank",
     obstacle: noDisk("blank"),
