@@ -85,7 +85,7 @@ export const ADDRESS_REMEDIES = {
     when: "a majority of the voters with `addresses` does not respond, or has lost its folders",
     see: "recovery.md#nodes-with-addresses",
     options: (lost: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"], moved = "") => [
-      option`nothing can be written until more voters run: ${start(lost)} with the former data folders`,
+      option`nothing can be written until more voters run: ${stop(lost, "stop all empty nodes that run in their place")}, and then ${start(lost)} with the former data folders`,
       option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop([...survivors, ...lost], "stop all nodes")}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from ${nodesNamed(survivors)}, run ${runOn(survivors, "recover", "FOLDER", "--lost", lost.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each survivor, ${start(survivors, "start the survivors with the new cluster id")}, and ${startEmpty(lost, "start the other nodes with that id too, after you have moved their folders away")}`,
     ],
   },

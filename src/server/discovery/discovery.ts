@@ -28,7 +28,7 @@ export interface DiscoveryOptions {
 const ROUNDS_PER_ELECTION_TIMEOUT = 4;
 const STARTING: Wait = { reason: "this node is looking for its cluster", isProgressing: true };
 const WITHOUT_MAJORITY =
-  "if that lasts, start a majority of its voters with their data folders, or else recover it (docs/recovery.md)";
+  "if that lasts, start a majority of its voters with their data folders (first stop every empty node whose folder will return), or else recover it (docs/recovery.md)";
 
 export class Discovery {
   readonly #options: DiscoveryOptions;
@@ -220,5 +220,5 @@ function describeSilence(others: readonly Sighting[]): string {
   const causes = others.map(
     (other) => `${other.address} (${other.node === undefined ? other.problem : "it has no data"})`,
   );
-  return `no node with its data responds: ${causes.join(", ")}; start those nodes, or remove that cause (docs/troubleshooting.md)`;
+  return `no node with its data responds: ${causes.join(", ")}; start those nodes with their data folders, or remove that cause (docs/troubleshooting.md)`;
 }
