@@ -24,7 +24,7 @@ import {
   readNodeId,
   type WithGivenId,
 } from "./membership/membership-change.js";
-import { changeMembership, changeWhatIsMissing } from "./membership/membership-requests.js";
+import { changeMembership, changeWhatIsMissing, confirmMajority } from "./membership/membership-requests.js";
 import { stepsTo, type TargetMember } from "./membership/membership-target.js";
 import type { NodeMetricsView } from "./metrics.js";
 import type { RaftNodeOptions } from "./options.js";
@@ -265,10 +265,9 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.peers.isActive(id);
   }
 
-  /** @internal Resolves once a majority has responded to the leader after this call. @throws the errors of `readIndex` */
-  async confirmMajority(options: CallOptions): Promise<void> {
-    this.#runtime.requireServing();
-    await this.#runtime.requests.reads.confirmMajority(options);
+  /** @internal Resolves once a majority has responded to this leader after the call. @throws `notLeader`, or as `readIndex` does */
+  confirmMajority(options: CallOptions): Promise<void> {
+    return confirmMajority(this.#runtime, options);
   }
 
   /** @internal Whether this node has seen the removal of a member since it started. */

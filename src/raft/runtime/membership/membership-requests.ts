@@ -5,6 +5,7 @@ import { plainOptions } from "../../core/plain-options.js";
 import type { NodeId } from "../../core/types.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
+import type { CallOptions } from "../requests/calls.js";
 import { notLeader } from "../requests/request-errors.js";
 import type { Requests } from "../requests/requests.js";
 import { mostUpToDate, type TransferContext, transferLeadership } from "../requests/transfer.js";
@@ -66,6 +67,16 @@ export async function changeWhatIsMissing(
   return steps.length === 0
     ? membership
     : changeMembership(context, steps, remaining(context, options, startedMs));
+}
+
+/** Resolves once a majority has responded, and a change would be proposed without a further wait. */
+export async function confirmMajority(
+  context: MembershipRequestContext,
+  options: CallOptions,
+): Promise<void> {
+  const startedMs = context.requireLeading().clock.nowMs();
+  await knowEarlierChanges(context, options);
+  await context.requests.reads.confirmMajority(remaining(context, options, startedMs));
 }
 
 /** A new leader cannot know whether another change is pending until it has applied an entry of its own term. */

@@ -1,12 +1,15 @@
 // Tests what a leader knows when it validates a change, and its response when there is nothing to change. Uses real nodes on
 // in-memory ports.
 
-import { fromBinary, toBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { ConfChangeV2Schema, EntryType, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { MembershipContextSchema } from "../../../../src/gen/records/raft_pb.js";
+import { NodeDescriptionSchema } from "../../../../src/gen/service_pb.js";
 import type { MembershipOptions } from "../../../../src/raft/runtime/membership/membership-change.js";
+import { SILENT } from "../../../../src/raft/runtime/options.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
+import { admit } from "../../../../src/server/discovery/admission.js";
 import { change } from "../../../support/conf-changes.js";
 import { addressOf, codeOf, ELECTION_MS, errorOf, Group } from "../../../support/node-harness.js";
 import { TestLiveness } from "../../../support/node-liveness.js";
@@ -76,6 +79,24 @@ test("a new leader that is still applying honours aborts and refuses invalid cha
     "membershipRefused",
   ]);
   release();
+  await group.stop();
+});
+
+test("a new leader that loses its majority while it applies its log proposes no replacement", async () => {
+  const { group, leader, follower, other } = await settledGroup();
+  const release = holdMachine(follower);
+  await resultOf(group, leader.node.transferLeadership(follower.id));
+  group.network.isolate(other.id);
+  await group.clock.advance(2 * ELECTION_MS);
+  const { node } = follower;
+  const { lastIndex } = node.status();
+  const address = addressOf(other.id);
+  const successor = create(NodeDescriptionSchema, { id: 4n, address, addresses: [address] });
+  const ended = codeOf(admit({ node, requireReachable: async () => {}, logger: SILENT }, successor, {}));
+  await group.clock.advance(ELECTION_MS / 2);
+  group.network.filter = () => false;
+  release();
+  expect([await resultOf(group, ended), node.status().lastIndex]).toEqual(["noLeader", lastIndex]);
   await group.stop();
 });
 
