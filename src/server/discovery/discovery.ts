@@ -27,8 +27,9 @@ export interface DiscoveryOptions {
 
 const ROUNDS_PER_ELECTION_TIMEOUT = 4;
 const STARTING: Wait = { reason: "this node is looking for its cluster", isProgressing: true };
-const WITHOUT_MAJORITY =
-  "if that lasts, start a majority of its voters with their data folders (first stop every empty node whose folder will return), or else recover it (docs/recovery.md)";
+/** As soon as there is a majority, the leader replaces the members at whose addresses empty nodes run. */
+const WITH_FOLDERS = "with their data folders (first stop every empty node whose folder will return)";
+const WITHOUT_MAJORITY = `if that lasts, start a majority of its voters ${WITH_FOLDERS}, or else recover it (docs/recovery.md)`;
 
 export class Discovery {
   readonly #options: DiscoveryOptions;
@@ -220,5 +221,5 @@ function describeSilence(others: readonly Sighting[]): string {
   const causes = others.map(
     (other) => `${other.address} (${other.node === undefined ? other.problem : "it has no data"})`,
   );
-  return `no node with its data responds: ${causes.join(", ")}; start those nodes with their data folders, or remove that cause (docs/troubleshooting.md)`;
+  return `no node with its data responds: ${causes.join(", ")}; start those nodes ${WITH_FOLDERS}, or remove that cause (docs/troubleshooting.md)`;
 }
