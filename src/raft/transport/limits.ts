@@ -31,7 +31,10 @@ export interface TransportLimits extends RpcLimits {
   readonly maxQueuedHeartbeats: number;
   /** The envelopes in flight to a peer fail if it confirms none of them for this long. Default 5,000. */
   readonly envelopeDeadlineMs: number;
-  /** The size of the chunks in which a snapshot is sent, at most `maxMessageBytes`. Default 256 KiB. */
+  /**
+   * The size of the chunks in which a snapshot is sent, at most `maxMessageBytes`. They exceed 256 KiB only once the transfer has
+   * proved fast enough. Default 1 MiB.
+   */
   readonly snapshotChunkBytes: number;
   /** Maximum size of a snapshot that is transferred. Default 1 TiB. */
   readonly maxSnapshotBytes: number;
@@ -86,7 +89,7 @@ export const DEFAULT_TRANSPORT_LIMITS: TransportLimits = Object.freeze({
   maxQueuedControlMessages: 4096,
   maxQueuedHeartbeats: 4,
   envelopeDeadlineMs: 5_000,
-  snapshotChunkBytes: 256 * KiB,
+  snapshotChunkBytes: MiB,
   maxSnapshotBytes: 1024 * 1024 * MiB,
   maxSnapshotSends: 2,
   maxSnapshotReceives: 2,

@@ -62,6 +62,8 @@ interface Job {
 
 // The gap between two chunks may be up to this fraction (1/n) of either side's stall timeout.
 const CHUNKS_PER_STALL = 8;
+/** A larger chunk would look like a stall on a slow link. */
+const SLOW_CHUNK_BYTES = 256 * 1024;
 const INSTALL_SNAPSHOT_PATH = `/${PlacementCenterService.typeName}/${PlacementCenterService.method.installSnapshot.name}`;
 /** The space reserved for member ids and framing. */
 const METADATA_RESERVE_BYTES = 16 * 1024;
@@ -271,7 +273,8 @@ export class SnapshotSender {
     size: number,
     watch: StallWatch,
   ): AsyncGenerator<MessageParts> {
-    const { limits } = this.#options;
+    const { limits, clock } = this.#options;
+    const startedMs = clock.nowMs();
     yield headerPart(target, encoded, false);
     const withinMs = limits.snapshotStallMs / CHUNKS_PER_STALL / (2 * limits.maxSnapshotSends);
     // The peer rejects chunks that exceed its message size limit.
@@ -280,7 +283,11 @@ export class SnapshotSender {
     // The buffer can be reused, because the next chunk is read only after this one has left the process.
     const memory = new Uint8Array(chunkBytes);
     for (let offset = from; offset < size; ) {
-      const data = await reader.read(offset, Math.min(chunkBytes, size - offset), memory);
+      // Each side handles one chunk per turn of its event loop, so a busy program needs large ones. The last window of bytes
+      // may still be in buffers, and says nothing about the link.
+      const bytesPerMs = (offset - from - limits.streamWindowBytes) / Math.max(1, clock.nowMs() - startedMs);
+      const linkBytes = Math.max(SLOW_CHUNK_BYTES, Math.floor(bytesPerMs * withinMs));
+      const data = await reader.read(offset, Math.min(chunkBytes, linkBytes, size - offset), memory);
       if (data.length === 0) {
         throw new TransportError(
           "rejected",

@@ -59,6 +59,32 @@ test.each<Partial<TransportLimits>>([
   ]);
 });
 
+test.each([
+  { link: "fast", bytesPerSecond: 10_000_000, largestKiB: 1024 },
+  { link: "slow", bytesPerSecond: 50_000, largestKiB: 256 },
+])("a $link link gets chunks of up to $largestKiB KiB", async ({ bytesPerSecond, largestKiB }) => {
+  const sizeBytes = 8 * 1024 * 1024;
+  const bufferedBytes = 2 * 1024 * 1024;
+  let nowMs = 0;
+  const one = await start({ id: 1n, sending: { clock: { ...systemClock, nowMs: () => nowMs } } });
+  const two = await start({ id: 2n });
+  introduce(one, two);
+  const sizes: number[] = [];
+  one.snapshots.openRead = async () => ({
+    sizeBytes,
+    read: async (offset, bytes) => {
+      sizes.push(bytes);
+      if (offset >= bufferedBytes) nowMs += (1_000 * bytes) / bytesPerSecond;
+      return new Uint8Array(bytes);
+    },
+    close: async () => undefined,
+  });
+  one.transport.send([snapshotMessage(1n, 2n, "s-1", sizeBytes)]);
+  await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
+  expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
+  expect(Math.max(...sizes) / 1024).toBe(largestKiB);
+});
+
 test("the stall timer restarts after the peer responds to the probe", async () => {
   const STALL_MS = 100;
   const clock = new ManualClock();
