@@ -33,7 +33,7 @@ export interface TransportLimits extends RpcLimits {
   readonly envelopeDeadlineMs: number;
   /**
    * The size of the chunks in which a snapshot is sent, at most `maxMessageBytes`. They exceed 256 KiB only once the transfer has
-   * proved fast enough. Default 1 MiB.
+   * proved fast enough, and never after it was resumed. Default 1 MiB.
    */
   readonly snapshotChunkBytes: number;
   /** Maximum size of a snapshot that is transferred. Default 1 TiB. */

@@ -284,8 +284,9 @@ export class SnapshotSender {
     const memory = new Uint8Array(chunkBytes);
     for (let offset = from; offset < size; ) {
       // Each side handles one chunk per turn of its event loop, so a busy program needs large ones. The last window of bytes
-      // may still be in buffers, and says nothing about the link.
-      const bytesPerMs = (offset - from - limits.streamWindowBytes) / Math.max(1, clock.nowMs() - startedMs);
+      // may still be in buffers. A resumed transfer keeps small chunks, because large ones may have ended the last attempt.
+      const provenBytes = from === 0 ? offset - limits.streamWindowBytes : 0;
+      const bytesPerMs = provenBytes / Math.max(1, clock.nowMs() - startedMs);
       const linkBytes = Math.max(SLOW_CHUNK_BYTES, Math.floor(bytesPerMs * withinMs));
       const data = await reader.read(offset, Math.min(chunkBytes, linkBytes, size - offset), memory);
       if (data.length === 0) {

@@ -85,6 +85,20 @@ test.each([
   expect(Math.max(...sizes) / 1024).toBe(largestKiB);
 });
 
+test("a peer that rejects large chunks gets the rest of its snapshot in small ones", async () => {
+  const sizeBytes = 16 * 1024 * 1024;
+  // The clock stands still, so the link counts as fast.
+  const one = await start({ id: 1n, sending: { clock: { ...systemClock, nowMs: () => 0 } } });
+  const two = await start({ id: 2n, limits: { maxMessageBytes: 512 * 1024 } });
+  introduce(one, two);
+  one.snapshots.bodies.set("s-1", new Uint8Array(sizeBytes));
+  for (const attempt of [1, 2]) {
+    one.transport.send([snapshotMessage(1n, 2n, "s-1", sizeBytes)]);
+    await one.inbox.until(({ snapshotReports }) => snapshotReports.length === attempt);
+  }
+  expect(one.inbox.snapshotReports.map(({ delivered }) => delivered)).toEqual([false, true]);
+});
+
 test("the stall timer restarts after the peer responds to the probe", async () => {
   const STALL_MS = 100;
   const clock = new ManualClock();
