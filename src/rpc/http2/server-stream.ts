@@ -5,7 +5,7 @@ import type { CallEnding } from "../../util/call-ending.js";
 import type { Cancel } from "../../util/clock.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { type ConnectionMemory, type MemoryAccount, requestBytes } from "../memory/memory-budget.js";
-import { addPiece } from "../wire/pieces.js";
+import { addPiece, memoryOf } from "../wire/pieces.js";
 import type { ReceiveWindow } from "./receive-window.js";
 import type { RequestHeaders } from "./request-headers.js";
 
@@ -53,7 +53,6 @@ export class ServerStream implements CallEnding {
   #isPaused = false;
   /** The data that arrived while the stream was paused. */
   readonly #held: Buffer[] = [];
-  #heldBytes = 0;
   #received = 0;
   #hasRequestEnded = false;
   #hasNotifiedRequestEnd = false;
@@ -98,9 +97,9 @@ export class ServerStream implements CallEnding {
     while (!this.#isPaused) {
       const piece = this.#held.shift();
       if (piece === undefined) break;
+      this.memory.add(-memoryOf(piece, this.#held[0]));
       this.#deliver(piece);
     }
-    if (this.#held.length === 0) this.#chargeHeld(-this.#heldBytes);
     if (this.#hasRequestEnded && !this.#isPaused) this.#notifyRequestEnd();
   }
 
@@ -170,7 +169,7 @@ export class ServerStream implements CallEnding {
 
   take(piece: Buffer): void {
     this.#received += piece.length;
-    if (this.#isPaused && !this.#isResponseEnded) this.#chargeHeld(addPiece(this.#held, piece));
+    if (this.#isPaused && !this.#isResponseEnded) this.memory.add(addPiece(this.#held, piece));
     else this.#deliver(piece);
   }
 
@@ -243,11 +242,6 @@ export class ServerStream implements CallEnding {
     if (this.#hasNotifiedRequestEnd || this.#isResponseEnded) return;
     this.#hasNotifiedRequestEnd = true;
     this.#receiver.end();
-  }
-
-  #chargeHeld(bytes: number): void {
-    this.#heldBytes += bytes;
-    this.memory.add(bytes);
   }
 
   #add(data: Uint8Array): void {

@@ -50,8 +50,13 @@ export function addPiece(pieces: Buffer[], piece: Buffer): number {
 }
 
 function memoryOfLast(pieces: readonly Buffer[]): number {
-  const buffer = pieces.at(-1)?.buffer;
-  return PIECE_BYTES + (buffer === pieces.at(-2)?.buffer ? 0 : (buffer?.byteLength ?? 0));
+  return memoryOf(pieces.at(-1), pieces.at(-2));
+}
+
+/** The memory that the piece at one end of a list keeps alive. Neighbours may share a buffer, which counts once. */
+export function memoryOf(piece: Buffer | undefined, neighbour: Buffer | undefined): number {
+  const buffer = piece?.buffer;
+  return PIECE_BYTES + (buffer === neighbour?.buffer ? 0 : (buffer?.byteLength ?? 0));
 }
 
 /** The pieces of a message that is not complete yet. */

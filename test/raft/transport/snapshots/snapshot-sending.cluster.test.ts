@@ -99,6 +99,22 @@ test("a peer that rejects large chunks gets the rest of its snapshot in small on
   expect(one.inbox.snapshotReports.map(({ delivered }) => delivered)).toEqual([false, true]);
 });
 
+test("a slow peer receives a snapshot in one attempt, although it exceeds the memory for peers", async () => {
+  const MIB = 1024 * 1024;
+  const limits = { maxMessageBytes: MIB / 4, maxCallMemoryBytes: 96 * MIB };
+  const one = await start({ id: 1n, limits });
+  const two = await start({ id: 2n, limits });
+  introduce(one, two);
+  // The sender stays ahead, so the receiver's queue is never empty.
+  two.snapshots.beforeWrite = async () => {
+    for (let turns = 0; turns < 30; turns += 1) await new Promise(setImmediate);
+  };
+  one.snapshots.bodies.set("s-1", new Uint8Array(24 * MIB));
+  one.transport.send([snapshotMessage(1n, 2n, "s-1", 24 * MIB)]);
+  await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
+  expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
+});
+
 test("the stall timer restarts after the peer responds to the probe", async () => {
   const STALL_MS = 100;
   const clock = new ManualClock();
