@@ -43,6 +43,7 @@ import { type CallLimits, type CallPlan, Failover } from "../failover.js";
 import { clusterIdProblem } from "../known-cluster.js";
 import { KnownNodes, type KnownNodesOptions } from "../known-nodes.js";
 import type { ClientDialer } from "../options.js";
+import { mayFollowAcceptedCopy } from "./browser-resend.js";
 import { attemptFailure, callError, invalidCall, NotSent, statesOutcome } from "./failures.js";
 import { InterceptorDeadline, limitedForStream } from "./interceptor-deadline.js";
 import { NodeMonitor } from "./node-monitor.js";
@@ -233,6 +234,7 @@ export class FailoverTransport implements ClusterTransport {
     // Without a new probe, a node that has just died would cause an unknown outcome.
     if (this.#isBrowser && !isRepeatable) this.#monitor.invalidate();
     const failures: AttemptFailure[] = [];
+    let hasHiddenCopy = false;
     let ending: AbortController | undefined;
     const plan: CallPlan = {
       changes: true,
@@ -242,6 +244,11 @@ export class FailoverTransport implements ClusterTransport {
       classify: (error, endpoint) => {
         ending?.abort();
         const failure = this.#classify(method, error, endpoint);
+        const mayBeResent = this.#isBrowser && hasSideEffects(method) && !(error instanceof NotSent);
+        if (mayBeResent && failure.outcome === "notApplied" && mayFollowAcceptedCopy(failure)) {
+          hasHiddenCopy = true;
+          failures.push({ ...failure, outcome: "unknown" });
+        }
         failures.push(failure);
         // The messages that a request stream has handed over cannot be sent again.
         return hasOneRequest(method) || ending === undefined ? failure : { ...failure, isTransient: false };
@@ -270,7 +277,7 @@ export class FailoverTransport implements ClusterTransport {
     } catch (error) {
       this.#requireOpen();
       throw error instanceof PlacementError
-        ? callError(method, error, failures, mayBeRetry(method, header, randomKey))
+        ? callError(method, error, failures, hasHiddenCopy || mayBeRetry(method, header, randomKey))
         : error;
     }
   }

@@ -8,6 +8,7 @@ import {
   ReadConsistency,
 } from "../../gen/service_pb.js";
 import { CommandRejected } from "../../protocol/command-rejected.js";
+import { errorDetail } from "../../protocol/connect-errors.js";
 import { type CommandOptions, requireCommandOptions } from "../../protocol/typed/calls.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
@@ -116,9 +117,9 @@ export class DatabaseCalls {
       this.#learnedMs = systemClock.nowMs();
       return response;
     } catch (error) {
-      if (!mayRenumber(error)) throw callerError(error, this.#stateOf(limits, request.name));
-      this.#learnedMs = Number.NEGATIVE_INFINITY;
-      return undefined;
+      if (errorDetail(error)?.reason === "sessionExpired") this.#learnedMs = Number.NEGATIVE_INFINITY;
+      if (mayRenumber(error)) return undefined;
+      throw callerError(error, this.#stateOf(limits, request.name));
     } finally {
       this.#ids.end(id);
     }
