@@ -7,6 +7,7 @@ import type { HttpStream } from "../adapters/http-stream.js";
 import type { Protocol, ResponseFrame, ResponseMetadata } from "../protocols/protocol.js";
 import { describeError } from "../transport-errors.js";
 import { type Encoded, joined } from "../wire/byte-chain.js";
+import { PROXY_BUFFERING_HEADER } from "../wire/headers.js";
 
 export class CallResponse {
   #compression: { readonly algorithm: Compression; readonly minBytes: number } | undefined;
@@ -83,6 +84,8 @@ export class CallResponse {
     if (this.#hasStarted || this.#hasEnded) return;
     this.#hasStarted = true;
     try {
+      if (this.handlerMetadata.headersSet?.has(PROXY_BUFFERING_HEADER) !== true)
+        this.stream.addHeaders([[PROXY_BUFFERING_HEADER, "no"]]);
       this.protocol.streaming?.begin(this.stream, this.#metadata);
     } catch (error) {
       this.#abort(error);

@@ -30,6 +30,7 @@ import type { CallGuard } from "../../rpc/calls/call-guard.js";
 import { type Connection, connectionKey } from "../../rpc/calls/connection.js";
 import { eachRoute, type RouteOptions } from "../../rpc/calls/each-route.js";
 import type { Routes } from "../../rpc/calls/routing.js";
+import { PROXY_BUFFERING_HEADER } from "../../rpc/wire/headers.js";
 import { guardedCall, guardInterceptor } from "../security/guard-interceptor.js";
 import type { TlsOptions } from "../security/tls.js";
 
@@ -92,7 +93,11 @@ export class MountedRoutes {
     } catch (error) {
       return refuse(method, request, error instanceof ConnectError ? markAsNotStarted(error, method) : error);
     }
-    return handler(request);
+    const response = await handler(request);
+    const isStream = method.methodKind === "server_streaming" || method.methodKind === "bidi_streaming";
+    if (isStream && response.header?.has(PROXY_BUFFERING_HEADER) === false)
+      response.header.set(PROXY_BUFFERING_HEADER, "no");
+    return response;
   }
 
   #route(path: string, group: string | null): Route {
