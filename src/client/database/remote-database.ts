@@ -4,6 +4,7 @@ import { CommandRejected } from "../../protocol/command-rejected.js";
 import type { CommandFunction, CommandOptions, QueryFunction } from "../../protocol/typed/calls.js";
 import type { Change, ChangesOptions } from "../../protocol/typed/changes.js";
 import type { TypedMachine } from "../../protocol/typed/machine-types.js";
+import { CONVERSIONS, isReservedName } from "../../protocol/typed/reserved-names.js";
 import { toJsonText } from "../../protocol/values/json-text.js";
 import { withOwnDefaults } from "../../protocol/values/message-defaults.js";
 import { copyValue } from "../../protocol/values/plain-data.js";
@@ -65,17 +66,19 @@ export function remoteDatabase(transport: ClusterTransport, options: ClusterTran
   };
 }
 
-/** `await` and `JSON.stringify` look for these methods on every object, which must not send a command. */
-const HOOKS: ReadonlySet<string> = new Set(["then", "toJSON"]);
-
-function byName(create: (name: string) => unknown): object {
+/** Returns an object with a function for each name. Awaiting, logging or serializing it starts no call. */
+function byName(create: (name: string) => (...args: never[]) => unknown): object {
   return new Proxy(
     {},
     {
-      get: (target, name) =>
-        typeof name === "symbol" || name in target || HOOKS.has(name)
-          ? Reflect.get(target, name)
-          : create(name),
+      get(target, name, receiver) {
+        if (typeof name === "symbol" || isReservedName(name)) return Reflect.get(target, name);
+        const call = create(name);
+        if (!CONVERSIONS.has(name)) return call;
+        const callOrConvert = (...args: never[]): unknown =>
+          args.length > 0 ? call(...args) : Reflect.get(target, name).call(receiver);
+        return Object.assign(callOrConvert, call);
+      },
     },
   );
 }

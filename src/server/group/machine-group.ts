@@ -29,6 +29,7 @@ import {
   checkExposure,
   EXPOSE_IS_IGNORED,
   type ExposeOptions,
+  type Exposure,
   isExposeOption,
 } from "../services/exposed/exposure.js";
 import {
@@ -37,6 +38,7 @@ import {
   type GroupOptions,
   type GroupSettings,
 } from "./group-options.js";
+import { warnOfCollidingNames } from "./name-warnings.js";
 import { surveyBeginning } from "./new-database.js";
 
 /** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */
@@ -77,24 +79,24 @@ export function resolveMachine<Options extends object>(
   if ("stateMachine" in options && options.stateMachine !== undefined) {
     throw invalid("machine and stateMachine are alternatives: pass only one of them");
   }
+  const plain = plainOptions(options, GROUP_OPTION_NAMES);
+  const exposure = isExposeOption(plain.expose) ? checkExposure(plain.expose, machine) : undefined;
   const resolved: GroupSettings<TypedStateMachine> = {
     stateMachine: (dir) => openMachine(machine, { dir, logger }),
     extend: (group, client, cluster) => {
+      warnOfCollidingNames(machine, exposure, group.logger);
       const port = portOf(group, options, cluster);
       Object.assign(group, routedReplica(group.stateMachine, port, client));
       if (machine.isDatabase) Object.assign(group, { read: waitingForIndexes(group.read, port) });
       void group.stateMachine.needsSnapshot.then(() => saveState(group));
     },
   };
-  const plain = plainOptions(options, GROUP_OPTION_NAMES);
-  if (isExposeOption(plain.expose)) return { ...plain, ...resolved, routes: withExposedRoutes(plain) };
+  if (exposure !== undefined) return { ...plain, ...resolved, routes: withExposedRoutes(plain, exposure) };
   if (plain.expose) safeLogger(logger ?? DEFAULT_LOGGER).warn({ needsAction: true }, EXPOSE_IS_IGNORED);
   return { ...plain, ...resolved };
 }
 
-/** @throws RaftNodeError `invalidArgument` */
-function withExposedRoutes(options: MachineGroupOptions): MachineGroupOptions["routes"] {
-  const exposure = checkExposure(options.expose, options.machine);
+function withExposedRoutes(options: MachineGroupOptions, exposure: Exposure): MachineGroupOptions["routes"] {
   const maxInputBytes = options.nodeLimits?.maxProposalBytes ?? DEFAULT_LIMITS.maxProposalBytes;
   return (replica) => {
     const exposed = databaseRoutes({ replica, exposure, maxInputBytes, clock: systemClock });
