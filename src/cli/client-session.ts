@@ -2,7 +2,7 @@
 
 import { ClientChannel } from "../client/channel.js";
 import { PlacementClient, type PlacementClientOptions } from "../client/client.js";
-import { authorizationHeader } from "../client/client-dialer.js";
+import { authorizationHeader, forSingleAttempts } from "../client/client-dialer.js";
 import { clusterTransport } from "../client/cluster/node.js";
 import { DatabaseCalls } from "../client/database/database-calls.js";
 import { PlacementConfigInvalid } from "../client/endpoints.js";
@@ -79,6 +79,7 @@ export async function withDialer<Result>(
 ): Promise<Result> {
   const tls = readClientTls(options);
   const dialer = new ConnectDialer({
+    ...forSingleAttempts(options.deadlineMs),
     tls: tls && (() => tls),
     authorization: authorizationHeader(readToken(options)),
   });

@@ -33,6 +33,8 @@ export interface ConnectDialerOptions {
   readonly unref?: boolean | undefined;
   /** @internal Closes the sessions of an address that has not been used for one or two of these periods. Default: never. */
   readonly idleMs?: number | undefined;
+  /** @internal See `ConnectTimerOptions`. Default: `limits.connectTimeoutMs` covers all handshakes together. */
+  readonly slowLinkMs?: number | undefined;
 }
 
 /** A `PeerDialer` that reaches other nodes with Connect over reused HTTP/2 sessions. */
@@ -40,7 +42,7 @@ export class ConnectDialer implements PeerDialer {
   readonly #dialer: Http2Dialer;
 
   constructor(options: ConnectDialerOptions = {}) {
-    const { clock, random, tls, maxSessions, unref, idleMs } = options;
+    const { clock, random, tls, maxSessions, unref, idleMs, slowLinkMs } = options;
     const limits = transportLimits(options.limits);
     this.#dialer = new Http2Dialer({
       clock,
@@ -49,6 +51,7 @@ export class ConnectDialer implements PeerDialer {
       maxSessions,
       unref,
       idleMs,
+      slowLinkMs,
       limits,
       maxMessageBytes: maxRequestBytes(limits),
       defaultHeaders: () => defaultHeaders(options),

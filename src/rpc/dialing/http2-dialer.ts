@@ -25,7 +25,7 @@ import {
   TransportError,
 } from "../transport-errors.js";
 import { encodeInput } from "../wire/encode-input.js";
-import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "./peer-dialer.js";
+import { NEEDS_RESPONSE_HEADERS, ON_SILENCE, type PeerDialer } from "./peer-dialer.js";
 import { RpcMetrics, type RpcMetricsView } from "./rpc-metrics.js";
 
 export interface Http2DialerOptions {
@@ -35,6 +35,7 @@ export interface Http2DialerOptions {
   readonly maxSessions: number | undefined;
   readonly unref: boolean | undefined;
   readonly idleMs: number | undefined;
+  readonly slowLinkMs: number | undefined;
   readonly limits: RpcLimits;
   /** The size limit of a request or a response. */
   readonly maxMessageBytes: number;
@@ -136,6 +137,7 @@ export class Http2Dialer implements PeerDialer {
         clock,
         random: this.#options.random ?? Math.random,
         limits: this.#options.limits,
+        slowLinkMs: this.#options.slowLinkMs,
         tls,
         carriesUploads,
         unref,
@@ -166,13 +168,23 @@ export class Http2Dialer implements PeerDialer {
     const transport: Transport = {
       unary: (method, signal, timeoutMs, headers, input, values) =>
         measure(method.name, () => {
+          const onSilence = values?.get(ON_SILENCE);
+          const kept = <T>(call: Promise<T>, bytes: number): Promise<T> =>
+            onSilence === undefined
+              ? call
+              : (bytes > MAX_SHARED_BYTES ? uploads : session).keepOpenFor(call, onSilence);
           if (values?.get(NEEDS_RESPONSE_HEADERS) === true || !isBuiltIn(method)) {
             // Large requests have their own session, for the reason given in ExchangeBySize.
-            const isLarge = encodeInput(method.input, input).length > MAX_SHARED_BYTES;
-            return (isLarge ? plainUploads : plain).unary(method, signal, timeoutMs, headers, input);
+            const bytes = encodeInput(method.input, input).length;
+            const separate = bytes > MAX_SHARED_BYTES ? plainUploads : plain;
+            return kept(separate.unary(method, signal, timeoutMs, headers, input), bytes);
           }
           const own = addHeaders(this.#options.defaultHeaders(), headers);
-          return callByExchange(exchange, method, { signal, timeoutMs, headers: own, input });
+          const shared: Pick<ExchangeClient, "call"> =
+            onSilence === undefined
+              ? exchange
+              : { call: (call) => kept(exchange.call(call), call.body.length) };
+          return callByExchange(shared, method, { signal, timeoutMs, headers: own, input });
         }),
       stream: (method, signal, ...call) => {
         // Its errors do not pass here, so a stream that is opened again must lead to a new lookup.

@@ -1,6 +1,7 @@
 // The interface through which clients and nodes reach an address.
 
 import { createContextKey, type Transport } from "@connectrpc/connect";
+import type { SilenceListener } from "../sessions/patient-calls.js";
 
 /** Connects to other nodes. */
 export interface PeerDialer {
@@ -14,3 +15,8 @@ export interface PeerDialer {
 
 /** Set on a unary call whose response headers are needed. Calls that share a stream have none. */
 export const NEEDS_RESPONSE_HEADERS = createContextKey(false, { description: "needs response headers" });
+
+/** @internal Set on a unary call that keeps waiting for its response if the peer stops responding to PINGs. */
+export const ON_SILENCE = createContextKey<SilenceListener | undefined>(undefined, {
+  description: "on silence",
+});

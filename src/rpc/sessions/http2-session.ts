@@ -9,8 +9,8 @@
 // | `backingOff` | the last session failed; the wait doubles each time, with jitter | fails at once with that failure; dials when the wait is over | connecting, idle (reset) |
 // | `closed` | `close` was called | fails | – |
 //
-// A session that received GOAWAY is no longer the current one but finishes its streams. Every session keeps its
-// `error` listener for life: Node emits errors long after the last call has ended.
+// A session that received GOAWAY is no longer the current one but finishes its streams. So does a silent one that has patient
+// calls. Every session keeps its `error` listener for life: Node emits errors long after the last call has ended.
 
 import {
   type ClientHttp2Session,
@@ -24,7 +24,9 @@ import { backoffMs } from "../../util/backoff.js";
 import type { Cancel } from "../../util/clock.js";
 import type { RpcLimits } from "../limits.js";
 import { classifyFailure, describeError, EarlierFailure, TransportError } from "../transport-errors.js";
+import { ConnectTimer, type ConnectTimerOptions } from "./connect-timer.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
+import { PatientCalls, type SilenceListener } from "./patient-calls.js";
 import { type Proof, sharedResolver } from "./resolver.js";
 
 export type Http2SessionLimits = Pick<
@@ -39,7 +41,7 @@ export type Http2SessionLimits = Pick<
   | "closeGraceMs"
 >;
 
-export interface Http2SessionOptions extends KeepAliveOptions {
+export interface Http2SessionOptions extends KeepAliveOptions, ConnectTimerOptions {
   /** `http://host:port` or `https://host:port`. */
   readonly authority: string;
   /** In [0, 1). */
@@ -97,8 +99,6 @@ const IDLE: Idle = { kind: "idle" };
 const CLOSED: Closed = { kind: "closed" };
 // A session may close between two calls; more than a few in a row mean that the peer closes every connection.
 const MAX_DIALS_PER_CALL = 3;
-/** The connect timeout is counted in this many ticks. */
-const CONNECT_TIMEOUT_TICKS = 10;
 
 /** Can be used as the `sessionManager` of connect-node's transports. */
 export class Http2Session {
@@ -109,6 +109,7 @@ export class Http2Session {
   /** The host name, once it has been looked up. An IP address never is. */
   #name: string | undefined;
   #proofAtDial: Proof | undefined;
+  #patientCalls = new PatientCalls();
   readonly #openSessions = new Set<ClientHttp2Session>();
 
   constructor(options: Http2SessionOptions) {
@@ -172,6 +173,12 @@ export class Http2Session {
     state.keepAlive.dataReceived();
     state.hasResponded = true;
     this.#failuresInARow = 0;
+  }
+
+  /** Keeps the connection open for this call if the peer stops responding to PINGs. Later calls then use a new one. */
+  keepOpenFor<T>(call: Promise<T>, onSilence: SilenceListener): Promise<T> {
+    this.#patientCalls.add(call, onSilence);
+    return call;
   }
 
   /** Whether the stream's session is still the one for new calls. */
@@ -293,7 +300,7 @@ export class Http2Session {
   }
 
   #dial(): Connecting {
-    const { limits, clock, tls } = this.#options;
+    const { limits, tls } = this.#options;
     let isResolving = false;
     const lookup: LookupFunction = (name, { all }, done) => {
       this.#name = name;
@@ -317,14 +324,17 @@ export class Http2Session {
     if (this.#options.unref === true) session.unref();
     this.#forgetDestroyed();
     this.#openSessions.add(session);
-    // A busy process reads no socket, so a stall of any length counts as only one tick.
-    let ticks = 0;
-    const cancelTimeout = clock.every(limits.connectTimeoutMs / CONNECT_TIMEOUT_TICKS, () => {
-      if (!isResolving) ticks += 1;
-      if (ticks < CONNECT_TIMEOUT_TICKS) return;
-      const problem = `${this.authority} did not complete an HTTP/2 connection within ${limits.connectTimeoutMs} ms`;
-      this.#lost(session, new TransportError("frozen", problem));
-    });
+    const timer = new ConnectTimer(
+      this.#options,
+      () => isResolving,
+      (isFinal) => {
+        const problem = `${this.authority} did not complete an HTTP/2 connection within ${limits.connectTimeoutMs} ms`;
+        const error = new TransportError("frozen", problem);
+        if (isFinal) this.#lost(session, error);
+        else connecting.settle(error);
+      },
+    );
+    for (const step of ["connect", "secureConnect"]) session.socket.once(step, () => timer.progressed());
     let lastError: unknown;
     session.on("error", (error) => {
       lastError = error;
@@ -345,7 +355,8 @@ export class Http2Session {
     });
     // After a TLS alert Node destroys the session without another event.
     session.socket.on("error", (error) => this.#lost(session, error));
-    return connectingState(session, cancelTimeout);
+    const connecting = connectingState(session, timer.cancel);
+    return connecting;
   }
 
   #established(session: ClientHttp2Session): void {
@@ -353,7 +364,7 @@ export class Http2Session {
     if (state.kind !== "connecting" || state.session !== session) return;
     const keepAlive = new KeepAlive(session, this.#options, (timeoutMs) => {
       const silence = `${this.authority} did not respond to a PING within ${timeoutMs} ms`;
-      this.#lost(session, new TransportError("frozen", silence));
+      this.#fellSilent(session, new TransportError("frozen", silence));
     });
     // Lookups omit the zone of an IPv6 address.
     const [remoteAddress = ""] = (session.socket.remoteAddress ?? "").split("%");
@@ -368,6 +379,18 @@ export class Http2Session {
       unprovenSinceMs,
     });
     state.settle();
+  }
+
+  #fellSilent(session: ClientHttp2Session, silence: TransportError): void {
+    const calls = this.#patientCalls;
+    if (calls.isEmpty || session.destroyed) {
+      this.#lost(session, silence);
+      return;
+    }
+    this.#patientCalls = new PatientCalls();
+    this.#enter(this.#backOff(silence));
+    calls.wait(this.#options.clock, silence, () => destroySoon(session, silence));
+    this.#options.onDisconnect?.();
   }
 
   /** Handles the end or failure of a session. Only the current one affects the state. */

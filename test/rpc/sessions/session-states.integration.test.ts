@@ -88,6 +88,69 @@ describe("a connecting session", () => {
   });
 });
 
+describe("a session that allows for a slow link", () => {
+  const slowLinkMs = 5 * LIMITS.connectTimeoutMs;
+
+  /** Resolves when the first call has timed out on a connection whose peer has accepted it, and sends nothing. */
+  async function overdue() {
+    const wire = await wireTo((await scriptedServer()).port);
+    onTestFinished(() => wire.close());
+    wire.freeze();
+    const { clock, session } = sessionWithManualClock(wire.port, { slowLinkMs });
+    const failure = failureOf(session.maxStreams());
+    await expectSoon(clock, () => wire.accepted()).toBe(1);
+    await new Promise((resolve) => setImmediate(resolve));
+    await clock.advance(LIMITS.connectTimeoutMs);
+    expect(await failure).toMatchObject({ failure: "frozen" });
+    return { wire, clock, session };
+  }
+
+  it("fails calls at connectTimeoutMs, but completes the connection for their retries", async () => {
+    const { wire, clock, session } = await overdue();
+    expect(await failureOf(session.maxStreams())).toMatchObject({ failure: "frozen" });
+    wire.thaw();
+    await expectSoon(clock, () => session.state).toBe("ready");
+    expect([await session.maxStreams(), wire.accepted()]).toEqual([100, 1]);
+  });
+
+  it("gives the connection up at its own limit", async () => {
+    const { clock, session } = await overdue();
+    await clock.advance(slowLinkMs - LIMITS.connectTimeoutMs - 1);
+    expect(session.state).toBe("connecting");
+    await clock.advance(1);
+    expect([session.state, clock.timerCount]).toEqual(["backingOff", 0]);
+  });
+});
+
+describe("a silent session with a patient call", () => {
+  async function silent() {
+    const opened = await open();
+    const { wire, clock, session, stream } = opened;
+    const silences: TransportError[] = [];
+    const response = session.keepOpenFor(once(stream.here, "response"), (error) => silences.push(error));
+    wire.freeze();
+    await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs);
+    expect([session.state, silences]).toMatchObject(["backingOff", [{ failure: "frozen" }]]);
+    return { ...opened, response };
+  }
+
+  it("delivers a late response, and is closed then", async () => {
+    const { wire, clock, stream, response } = await silent();
+    stream.there.respond({ ":status": 200 });
+    wire.thaw();
+    expect((await response)[0]).toMatchObject({ ":status": 200 });
+    await expectSoon(clock, () => stream.here.destroyed).toBe(true);
+    expect(clock.timerCount).toBe(0);
+  });
+
+  it("is closed if no response arrives", async () => {
+    const { clock, response } = await silent();
+    const failure = failureOf(response);
+    await clock.advance(60_000);
+    expect(await failure).toMatchObject({ failure: "frozen" });
+  });
+});
+
 describe("a ready session", () => {
   it("opens streams with the given options and disables server push", async () => {
     const { server, session } = await open();

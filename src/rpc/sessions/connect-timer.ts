@@ -1,0 +1,53 @@
+// Limits the time in which a connection is established. It counts ticks, because a busy process reads no socket, so that a stall of
+// any length must count as only one.
+
+import type { Cancel, Clock } from "../../util/clock.js";
+import type { RpcLimits } from "../limits.js";
+
+export interface ConnectTimerOptions {
+  readonly clock: Clock;
+  readonly limits: Pick<RpcLimits, "connectTimeoutMs">;
+  /**
+   * Allows for a slow link. `connectTimeoutMs` then applies to each of the TCP, TLS and HTTP/2 handshakes. If a later one than TCP's
+   * is overdue, calls fail, so that they can use another node, but the connection has this long in total to become ready for a retry.
+   */
+  readonly slowLinkMs?: number | undefined;
+}
+
+const TICKS_PER_TIMEOUT = 10;
+
+export class ConnectTimer {
+  readonly cancel: Cancel;
+  #ticks = 0;
+  #overdueAtTick = TICKS_PER_TIMEOUT;
+  #lastTick = TICKS_PER_TIMEOUT;
+
+  /**
+   * @param isResolving the time of a name lookup does not count
+   * @param onTimeout is told whether the connection must be given up, or may still become ready
+   */
+  constructor(
+    private readonly options: ConnectTimerOptions,
+    isResolving: () => boolean,
+    onTimeout: (isFinal: boolean) => void,
+  ) {
+    this.cancel = options.clock.every(this.#tickMs, () => {
+      if (isResolving()) return;
+      this.#ticks += 1;
+      if (this.#ticks >= this.#lastTick) onTimeout(true);
+      else if (this.#ticks === this.#overdueAtTick) onTimeout(false);
+    });
+  }
+
+  /** Records that the TCP or the TLS handshake is complete. */
+  progressed(): void {
+    const { slowLinkMs } = this.options;
+    if (slowLinkMs === undefined) return;
+    this.#overdueAtTick = this.#ticks + TICKS_PER_TIMEOUT;
+    this.#lastTick = Math.max(this.#overdueAtTick, slowLinkMs / this.#tickMs);
+  }
+
+  get #tickMs(): number {
+    return this.options.limits.connectTimeoutMs / TICKS_PER_TIMEOUT;
+  }
+}
