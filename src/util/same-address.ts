@@ -12,3 +12,10 @@ export function isSameAddress(one: string | undefined, other: string | undefined
 export function canonicalAddress(address: string): string {
   return address.toLowerCase().replace(/:0+(?=[0-9]+$)/, ":");
 }
+
+/** Returns each address once, in its first spelling. */
+export function distinctAddresses(addresses: readonly string[]): string[] {
+  return addresses.filter(
+    (address, at) => addresses.findIndex((each) => isSameAddress(each, address)) === at,
+  );
+}

@@ -40,12 +40,12 @@ export async function admit(
   if (!node.isLeader) throw notLeader(node.leaderId);
   if (isMember(node.membership, id)) return;
   if (node.hasRemoved(id)) throw refused("it was removed; to add it again, delete its data folder");
-  // A name may have led the caller to another cluster with the same id.
+  // A wrong DNS record may have led the caller here from another cluster with the same id.
   if (addresses.every((listed) => memberAt(node.membership, listed) === undefined))
     throw refused("none of its addresses is that of a member; correct them, or the cluster id");
   await requireReachable({ id, address }, call);
-  // Members count as active for a while after they have stopped. A change that is proposed without a majority would be
-  // committed when the missing folders return, and would remove one of them.
+  // A change that is proposed without a majority stays in the log. It would be committed when the missing members return with
+  // their folders, and would remove one of them. `isActive` cannot rule that out: it stays true for a while after a member stops.
   await node.confirmMajority(call);
   const predecessor = memberAt(node.membership, address);
   const steps: MembershipStep[] = [{ type: "addLearner", id, address }];

@@ -78,7 +78,9 @@ export class DiscoveryClient implements DiscoveryPeers {
     const node = requireDescription(
       (await this.#call(address, discover, { caller }, DISCOVER_DEADLINE_MS)).node,
     );
-    if (!isSameAddress(node.address, address)) this.#disconnect(address);
+    // If several processes share the caller's own address, only a new connection can lead to another one of them.
+    const isOwn = isSameAddress(address, caller.address);
+    if (isOwn || !isSameAddress(node.address, address)) this.#disconnect(address);
     return node;
   }
 

@@ -2,15 +2,20 @@
 
 import type { NodeDescription } from "../../gen/service_pb.js";
 import { canonicalAddress } from "../../util/same-address.js";
+import type { Sighting } from "./ports.js";
 
-/** What the node at an address has responded, or why it has not. */
-export type Sighting =
-  | { readonly address: string; readonly node: NodeDescription }
-  | { readonly address: string; readonly node?: undefined; readonly problem: string };
-
-/** Only the node at this address forms the cluster. Two founders could see different folders, and form two. */
+/**
+ * Returns the lowest address. Only the node there, the founder, may form the cluster: two nodes could each act on responses from a
+ * different time, and form two clusters.
+ */
 export function founderAddress(addresses: readonly string[]): string | undefined {
-  return normalized(addresses)[0];
+  const [lowest] = normalized(addresses);
+  return addresses.find((address) => canonicalAddress(address) === lowest);
+}
+
+/** Whether the founder is writing the first membership, or has written it and no leader has committed an entry yet. */
+export function isFormingCluster({ id, empty, hasData, founderId, bootstrapId }: NodeDescription): boolean {
+  return !empty && !hasData && (founderId === id || bootstrapId !== 0n);
 }
 
 /** Returns why each of the other listed nodes keeps a cluster from forming. It may form if there is no reason. */
@@ -25,6 +30,7 @@ function objectionOf(node: NodeDescription, own: NodeDescription): string | unde
   if (!node.empty) return "it belongs to a cluster, or has met one";
   if (normalized(node.addresses).join() !== normalized(own.addresses).join())
     return `it lists other addresses: ${node.addresses.join(", ")}`;
+  // Both must mean the same founder, because its address may lead to different nodes.
   return node.founderId === own.founderId
     ? undefined
     : `it has not reached ${founderAddress(own.addresses)} yet`;

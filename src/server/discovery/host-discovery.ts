@@ -71,7 +71,8 @@ function hostDiscovery(
       requireReachable: (member, call) => requireReachable([member], reachability, call),
     }),
     onMisaddressed: (sender) => {
-      // A sender without a membership only responds to the former node at this address, and has no data.
+      // A request for another id shows that a cluster knows this address with an earlier folder. The exception is a sender that has
+      // no membership (`asOf` is 0): it is empty itself, and only replies to a message from the earlier node.
       if (sender.address !== "" && parseRecords(sender.identityHeader)?.asOf !== 0n)
         discovery.meetCluster(sender.address);
     },

@@ -1,9 +1,8 @@
-// Calls the addresses of the members that are silent, so that an empty node there hears of the cluster, and this node hears of
-// the lost folder.
+// Calls the addresses of the members that do not respond. If a member has lost its folder, an empty node runs there. The call tells
+// that node that a cluster exists, so that it forms no other, and tells this node that the folder is lost.
 
 import type { NodeId } from "../../raft/core/types.js";
-import type { Sighting } from "./forming.js";
-import type { DiscoveringNode } from "./ports.js";
+import type { DiscoveringNode, Visit } from "./ports.js";
 
 export class MissingMembers {
   readonly #inFlight = new Set<NodeId>();
@@ -15,13 +14,13 @@ export class MissingMembers {
       DiscoveringNode,
       "id" | "isLeader" | "leaderAddress" | "membership" | "isActive"
     >,
-    private readonly visit: (address: string) => Promise<Sighting>,
+    private readonly visit: Visit,
   ) {}
 
   /** Starts the calls without waiting, so that a slow one delays no other. Returns the addresses that were found emptied before. */
   call(): readonly string[] {
     const { node } = this;
-    // A follower cannot tell who is silent, and leaves that to its leader.
+    // Only a leader hears from every member. A follower leaves the calls to it, and calls all members while it has none.
     const isMissing = (id: NodeId): boolean =>
       node.isLeader ? !node.isActive(id) : id !== node.id && node.leaderAddress === undefined;
     const missing = new Map([...node.membership.addresses].filter(([id]) => isMissing(id)));

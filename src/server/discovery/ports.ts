@@ -29,6 +29,22 @@ export interface DiscoveryPeers {
   promote(leaderAddress: string, id: NodeId): Promise<void>;
 }
 
+/** The result of a call to an address. */
+export type Sighting = {
+  readonly address: string;
+  /** The node that has responded, whichever address it advertises. */
+  readonly responder?: NodeDescription;
+} & (
+  | {
+      /** The responder, if it advertises the address that was called. */
+      readonly node: NodeDescription;
+    }
+  | { readonly node?: undefined; readonly problem: string }
+);
+
+/** Exchanges descriptions with the node at an address. It never rejects. */
+export type Visit = (address: string) => Promise<Sighting>;
+
 /**
  * The durable record that an empty node has met its cluster. From then on the node never forms one, and it asks the leader to add
  * and promote it. The record is cleared when the node is a voter, so a node that is demoted later stays a learner.

@@ -22,6 +22,8 @@ import { temporaryFolder } from "../../support/temporary-folder.js";
 import { errorOf, onceAllRespond, TICK_MS } from "../services/nodes.js";
 
 const PATIENT = { deadlineMs: 60_000 };
+/** A long election timeout gives calls time to arrive before a cluster forms, however busy the machine is. */
+const PATIENT_FOUNDER = { raft: { electionTick: 100 } };
 const machine = defineDatabase({
   tables: { words: table<string, true>() },
   commands: { add: { input: z.string(), apply: ({ words }, word) => words.put(word, true) } },
@@ -132,8 +134,7 @@ test("a cluster grows from one node, whose stale list then forms no second clust
   const { id } = first.replica.node;
 
   await first.wipe();
-  // A long election timeout gives the others time to call, however busy the machine is.
-  await first.start([first], { raft: { electionTick: 100 } });
+  await first.start([first], PATIENT_FOUNDER);
   await untilVoters(pods, "a");
   expect(first.replica.node.id).not.toBe(id);
 });
@@ -230,6 +231,11 @@ test("a member that still responds is not replaced by a node that claims its add
   const caller = { id: node.id, address: second.address, addresses: [second.address] };
   const refusal = await errorOf(leader.join({ caller }, { headers: { [CLUSTER_HEADER]: "pods" } }));
   expect(refusal.rawMessage).toContain("still responds");
+  // A change that was proposed before this write would have been applied with it.
+  await first.replica.commands.add("b", PATIENT);
+  const { id, membership } = first.replica.node;
+  expect(membership).toMatchObject({ voters: [id], votersOutgoing: [], learners: [] });
+  expect(node.membership.voters).toEqual([]);
 });
 
 test("a cluster that began with members keeps its ids, and admits nodes once its leader has addresses", async () => {
@@ -275,6 +281,15 @@ test("two clusters with one id warn of each other", async () => {
   await second.start([first, second]);
   for (const pod of [first, second])
     await expect.poll(() => pod.warnings.join()).toContain("two clusters have this cluster id");
+});
+
+test("an empty node forms no cluster if its own address leads to a node with data", async () => {
+  const [first, other] = await threePods();
+  await startCluster([first]);
+  const copy = new Pod(first.address, PATIENT_FOUNDER);
+  await copy.start([first], { listen: other.address });
+  await expect.poll(() => copy.waitingFor).toContain("a node with data that advertises the same address");
+  expect(copy.replica.node.membership.voters).toEqual([]);
 });
 
 test("joining takes the credentials of a peer, and those of a client or an operator are not enough", async () => {

@@ -19,20 +19,21 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "wrong pod taken for the listed one",
     why: "one empty pod responds for a pod that has data",
-    find: "if (isSameAddress(node.address, address)) return { address, node };",
-    replace: "if (isSameAddress(address, address)) return { address, node };",
+    find: "if (isSameAddress(responder.address, address)) return",
+    replace: "if (isSameAddress(address, address)) return",
   },
   {
     name: "call of a cluster ignored",
     why: "a node whose list names only itself forms a second cluster",
-    find: "if (this.#hasMembership || this.#isForming) return;",
-    replace: "if (this.#hasMembership || this.#isForming || this.#options.addresses.length === 1) return;",
+    find: 'if (name !== "searching" && name !== "joining") return;',
+    replace:
+      'if ((name !== "searching" && name !== "joining") || this.#options.addresses.length === 1) return;',
   },
   {
     name: "call of a cluster forgotten at a restart",
     why: "the node forms a second cluster while the first is down",
-    find: "this.#contact = record.address;",
-    replace: "void record.clear();",
+    find: 'record.address === undefined ? SEARCHING : { name: "joining", contact: record.address };',
+    replace: "SEARCHING; void record.clear();",
   },
   {
     name: "founder does not wait",

@@ -1,0 +1,69 @@
+// What a node with `addresses` tells its operator while it waits. The decisions are in discovery.ts.
+
+import { messageOf } from "../../util/thrown.js";
+import type { Sighting, Wait } from "./ports.js";
+
+/** As soon as there is a majority, the leader replaces the members at whose addresses empty nodes run. */
+const WITH_FOLDERS = "with their data folders (first stop every empty node whose folder will return)";
+const WITHOUT_MAJORITY = `if that lasts, start a majority of its voters ${WITH_FOLDERS}, or else recover it (docs/recovery.md)`;
+const ONE_ADDRESS_EACH = "give each process an address that leads only to it (docs/addresses.md)";
+
+export type Change = "added" | "promoted";
+
+export const WAITS = {
+  starting: (): Wait => ({ reason: "this node is looking for its cluster", isProgressing: true }),
+  failed: (error: unknown): Wait => ({ reason: messageOf(error) }),
+
+  forListedNodes: (obstacles: readonly string[]): Wait => ({
+    reason: `a cluster forms only when every listed node responds that it is empty; this node waits for ${obstacles.join(", ")}`,
+  }),
+  forFounder: (founder: string): Wait => ({
+    reason: `all nodes are empty; this node waits for ${founder} to form the cluster`,
+  }),
+  forFirstLeader: (founder: string): Wait => ({
+    reason: `${founder} is forming the cluster, and this node waits for its first leader; if that lasts, check that node's disk, and that it can reach the other nodes`,
+  }),
+  forOwnAddress: (address: string): Wait => ({
+    reason: `this node forms no cluster, because another node advertises or responds at the same address, ${address}: ${ONE_ADDRESS_EACH}`,
+  }),
+
+  besideDataAtOwnAddress: (address: string): Wait => ({
+    reason: `this node forms no cluster, because it has met a node with data that advertises the same address, ${address}: stop this node and keep that node's data folder, or ${ONE_ADDRESS_EACH}`,
+  }),
+  forLeaderOfCluster: (contact: string): Wait => waitToJoin(contact, `it has no leader: ${WITHOUT_MAJORITY}`),
+  /** The nodes with data may run well and only refuse this node, so the advice must not suggest that the data is lost. */
+  forNodeWithData: (contact: string, others: readonly Sighting[]): Wait => {
+    const causes = others.map(
+      (other) => `${other.address} (${other.node === undefined ? other.problem : "it has no data"})`,
+    );
+    const advice = `start those nodes ${WITH_FOLDERS}, or remove that cause (docs/troubleshooting.md)`;
+    return waitToJoin(contact, `no node with its data responds: ${causes.join(", ")}; ${advice}`);
+  },
+  forSnapshot: (): Wait => ({
+    reason: "this node was added, and waits for the state of its leader",
+    isProgressing: true,
+  }),
+  forCallOfLeader: (leader: string): Wait => ({
+    reason: `the leader at ${leader} has stopped calling this node; if it was removed, delete its data folder to add it again`,
+  }),
+
+  forLeaderAsLearner: (): Wait => ({
+    reason: `this node is a learner, and its cluster has no leader: ${WITHOUT_MAJORITY}`,
+  }),
+  toCatchUp: (): Wait => ({ reason: "this node is a learner until it has caught up", isProgressing: true }),
+  afterChange: (leader: string, change: Change): Wait => ({
+    reason: `the leader at ${leader} has ${change} this node`,
+    isProgressing: true,
+  }),
+  afterRefusal: (leader: string, change: Change, error: unknown): Wait => ({
+    reason: `the leader at ${leader} has not ${change} this node: ${messageOf(error)}`,
+  }),
+
+  forLostFolders: (addresses: readonly string[]): Wait => ({
+    reason: `the cluster has no leader, and the data folders of the members at ${addresses.join(", ")} are lost or not mounted: ${WITHOUT_MAJORITY}`,
+  }),
+};
+
+function waitToJoin(contact: string, problem: string): Wait {
+  return { reason: `this node waits to join the cluster that it has met at ${contact}, but ${problem}` };
+}

@@ -1,0 +1,52 @@
+// Finds out whether other processes share the founder's address, as the replicas of a scaled service do. Each of them would
+// otherwise form a cluster of its own.
+
+import type { NodeDescription } from "../../gen/service_pb.js";
+import type { Clock } from "../../raft/runtime/ports.js";
+import { isSameAddress } from "../../util/same-address.js";
+import type { DiscoveringNode, Visit } from "./ports.js";
+
+/** A shared address leads to this node now and then, so one such response does not show that the other process has gone. */
+const ELECTION_TIMEOUTS_TO_FORGET = 5;
+
+export interface OwnAddressOptions {
+  readonly node: Pick<DiscoveringNode, "id" | "electionTimeoutMs">;
+  readonly address: string;
+  readonly clock: Pick<Clock, "nowMs">;
+}
+
+export class OwnAddress {
+  #isCalling = false;
+  #sharedAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(
+    private readonly options: OwnAddressOptions,
+    private readonly visit: Visit,
+  ) {}
+
+  /** Whether another node has recently responded at this address, or advertised it. */
+  get isShared(): boolean {
+    const { node, clock } = this.options;
+    return clock.nowMs() - this.#sharedAtMs < ELECTION_TIMEOUTS_TO_FORGET * node.electionTimeoutMs;
+  }
+
+  /** Takes note of a node that has called or responded. */
+  meet(other: NodeDescription): void {
+    if (isSameAddress(other.address, this.options.address)) this.#found(other);
+  }
+
+  /** Does not wait for the response, because many nodes cannot reach their own name, and their calls only time out. */
+  call(): void {
+    if (this.#isCalling) return;
+    this.#isCalling = true;
+    void this.visit(this.options.address).then(({ responder }) => {
+      this.#isCalling = false;
+      if (responder !== undefined) this.#found(responder);
+    });
+  }
+
+  #found({ id }: NodeDescription): void {
+    const { node, clock } = this.options;
+    if (id !== node.id) this.#sharedAtMs = clock.nowMs();
+  }
+}

@@ -1,0 +1,42 @@
+// The phases of a node with `addresses`. An empty folder starts in `searching`, and takes one of two ways:
+//
+//   searching -> founding -> member                it forms a new cluster
+//   searching -> joining -> learning -> member     it joins a cluster that exists
+//
+// The other nodes of a new cluster receive the membership from the first leader, while they are `searching` or `joining`.
+
+import type { NodeId } from "../../raft/core/types.js";
+
+/** The phases of a node that has no membership. Only `joining` survives a restart, through the `JoinRecord`. */
+export type EmptyPhase = Searching | Founding | Joining;
+
+export type Phase = EmptyPhase | MemberPhase;
+
+/** The node knows of no cluster, and asks the listed nodes whether they are empty too. */
+export interface Searching {
+  readonly name: "searching";
+  /** The node that it has last found at the founder's address, or 0. */
+  readonly founderId: NodeId;
+}
+
+/** The node is the founder, and is writing the first membership to its disk. */
+interface Founding {
+  readonly name: "founding";
+}
+
+/** The node has met a cluster, and asks its leader to be added. It never forms a cluster afterwards. */
+export interface Joining {
+  readonly name: "joining";
+  /** The address of the member that it has met last. It need not be listed, because the list may be stale. */
+  readonly contact: string;
+}
+
+/** These phases follow from the membership and the `JoinRecord`, so the node does not keep them in memory. */
+interface MemberPhase {
+  /**
+   * - `learning`: it has been added, and asks for its vote once it has caught up.
+   * - `member`: it votes, or an operator has demoted it.
+   * - `outside`: its membership does not include it, because it was removed, or has not applied its own addition yet.
+   */
+  readonly name: "learning" | "member" | "outside";
+}
