@@ -3,6 +3,7 @@
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
+import type { Finding } from "../../src/admin/diagnosis/finding.js";
 import { withAddresses } from "../../src/protocol/node-addresses.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { type PlacementCenter, startPlacementCenter } from "../../src/store/server.js";
@@ -14,7 +15,7 @@ import { type Ran, runInProcess } from "./recorded-output.js";
 class Nodes {
   readonly logged: object[] = [];
   readonly #root = temporaryFolder();
-  readonly #running: PlacementCenter[] = [];
+  readonly #running = new Map<string, PlacementCenter>();
 
   constructor(readonly addresses: readonly string[]) {
     onTestFinished(() => this.stop());
@@ -33,19 +34,31 @@ class Nodes {
     return join(this.#root, name.replace(":", "-"));
   }
 
-  async start(clusterId: string): Promise<void> {
-    const { addresses } = this;
-    const logger = { ...SILENT, info: (fields: object) => void this.logged.push(fields) };
-    for (const advertise of addresses) {
-      const place = { addresses, advertise, listen: advertise, dataDir: this.path(advertise) };
-      this.#running.push(
-        await startPlacementCenter({ ...place, clusterId, logger, tickIntervalMs: TICK_MS }),
-      );
-    }
+  async start(clusterId: string, some = this.addresses): Promise<void> {
+    for (const address of some) await this.startAt(address, clusterId);
   }
 
-  async stop(): Promise<void> {
-    await Promise.all(this.#running.splice(0).map((center) => center.stop()));
+  async startAt(advertise: string, clusterId: string, folder = advertise): Promise<PlacementCenter> {
+    const logger = { ...SILENT, info: (fields: object) => void this.logged.push(fields) };
+    const place = { addresses: this.addresses, advertise, listen: advertise, dataDir: this.path(folder) };
+    const center = await startPlacementCenter({ ...place, clusterId, logger, tickIntervalMs: TICK_MS });
+    this.#running.set(advertise, center);
+    return center;
+  }
+
+  async stop(some = this.addresses): Promise<void> {
+    await Promise.all(some.map((address) => this.#running.get(address)?.stop()));
+    for (const address of some) this.#running.delete(address);
+  }
+
+  nodeAt(address: string): PlacementCenter["node"] {
+    const center = this.#running.get(address);
+    if (center === undefined) throw new Error(`no node runs at ${address}`);
+    return center.node;
+  }
+
+  async findings(): Promise<readonly Finding[]> {
+    return JSON.parse((await this.run("doctor", "--json")).lines.join()).findings;
   }
 
   wipe(addresses: readonly string[]): void {
@@ -115,6 +128,51 @@ test("after two of three folders are lost, doctor's advice leads to three voters
   expect(await runInProcess("recover", folder, ...flags, "--survivors", report)).toMatchObject({ status: 0 });
   nodes.wipe(lost);
   await nodes.start("second");
+  await nodes.untilHealthy();
+  expect((await nodes.run("get", "key", "--deadline-ms", "60000")).lines).toEqual(["kept"]);
+});
+
+test("doctor's steps recover a replacement that has lost the majority of its new voters", async () => {
+  const nodes = await Nodes.withData();
+  const [leader = "", lost = "", replaced = ""] = nodes.addresses;
+  const addresses = new Map(nodes.addresses.map((address) => [`${nodes.nodeAt(address).id}`, address]));
+  const addressesOf = (ids: readonly string[] = []): string[] =>
+    ids.map((id) => addresses.get(id) ?? replaced);
+  await expect.poll(async () => (await nodes.run("leader", "transfer", leader)).status).toBe(0);
+  await nodes.stop([lost]);
+  const steps = [
+    { type: "addLearner", id: 7, address: replaced },
+    { type: "remove", id: nodes.nodeAt(replaced).id },
+  ] as const;
+  // The former voters commit the change, and the new ones cannot finish it.
+  const change = nodes.nodeAt(leader).changeMembership(steps, { force: true });
+  change.catch(() => {});
+  await expect.poll(() => nodes.nodeAt(leader).membership.votersOutgoing).toHaveLength(3);
+
+  const quorum = (await nodes.findings()).find(({ check }) => check === "quorum");
+  expect(quorum).toMatchObject({ severity: "problem", says: expect.stringContaining("1 of 2 voters") });
+  const [restart, recovery] = quorum?.remedy?.options ?? [];
+  expect(restart?.steps.map((step) => "nodes" in step && addressesOf(step.nodes))).toEqual([[lost], [lost]]);
+  const reports: string[] = [];
+  for (const step of recovery?.steps ?? []) {
+    const where = "nodes" in step ? addressesOf(step.nodes) : [];
+    if (step.action === "stop") await nodes.stop(where);
+    if (step.action === "startEmpty") nodes.wipe(where);
+    if (step.action === "start" || step.action === "startEmpty") await nodes.start("second", where);
+    if (step.action !== "run") continue;
+    for (const address of where) {
+      const values: Record<string, readonly string[]> = {
+        FOLDER: [nodes.path(address), ...(step.args.includes("--report") ? [] : ["--confirm", "first"])],
+        "NEW-CLUSTER-ID": ["second"],
+        REPORTS: reports,
+      };
+      const ran = await runInProcess(...step.args.flatMap((arg) => values[arg] ?? arg));
+      expect(ran).toMatchObject({ status: 0 });
+      if (!step.args.includes("--report")) continue;
+      writeFileSync(nodes.path(`${address}.json`), ran.lines.join());
+      reports.push(nodes.path(`${address}.json`));
+    }
+  }
   await nodes.untilHealthy();
   expect((await nodes.run("get", "key", "--deadline-ms", "60000")).lines).toEqual(["kept"]);
 });

@@ -1,6 +1,7 @@
 // Diagnoses a cluster from the metrics of its nodes, and gives advice for each problem.
 
-import type { Member } from "../../gen/service_pb.js";
+import { create } from "@bufbuild/protobuf";
+import { type Member, type Membership, MembershipSchema } from "../../gen/service_pb.js";
 import { maxOf, minOf } from "../../raft/core/types.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
@@ -23,18 +24,19 @@ import {
   isListed,
   usesAddresses,
 } from "./check-joining.js";
+import { checkQuorum } from "./check-quorum.js";
 import { fullNodeFinding } from "./check-space.js";
 import { tasksOfGroup } from "./database-tasks.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { cannotServe } from "./impairment.js";
 import { lags } from "./lag.js";
-import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
+import { isMajorityInPlace } from "./lost-majority.js";
+import { votersOf } from "./majority.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult, newestTerm } from "./node-result.js";
 
 /** Maximum clock skew. Raft does not need synchronized clocks, but certificates and comparing logs do. */
 const MAX_SKEW_MS = 2_500;
 const MAX_PENDING_PROPOSALS = 1_000n;
-const MANY_VOTERS = 7;
 const CLUSTER = "cluster";
 
 /** @param earlierCommit the commit index a moment before these results, if the nodes were queried twice */
@@ -49,13 +51,14 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
   }
   const mixed = checkClusterIds(allResponses);
   if (mixed !== undefined) return [mixed];
-  const members = newestMembers(responses);
+  const membership = newestMembership(responses);
+  const { members } = membership;
   if (members.length === 0 && usesAddresses(responses))
     return checkForming([...responses, ...results.filter((each) => !hasResponded(each))]);
   // Writes depend only on voters, so `doctor --wait-ms` does not wait for other members.
   const voters = new Set(members.filter(({ learner }) => !learner).map(({ id }) => id));
   const presence = presenceOfMembers(results, members);
-  const hasMajority = isMajorityInPlace([...voters], presence);
+  const hasMajority = isMajorityInPlace(votersOf(membership), presence);
   const replicas = responses.map(({ metrics }) => metrics);
   return [
     ok("identity", CLUSTER, `${first.metrics.clusterId}, ${countOf(members.length, "member")}`),
@@ -67,7 +70,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkAddresses(members, presence, hasMajority || leadersAmong(responses).length > 0),
     ...checkMembership(responses, members),
     ...checkWaiting(responses, hasMajority),
-    ...checkQuorum(members, presence),
+    ...checkQuorum(votersOf(membership), presence),
     ...checkLeader(responses, voters),
     ...checkImpairments(responses),
     ...checkAgreement(
@@ -98,12 +101,12 @@ function nodeName({ metrics }: NodeResponse): string {
   return `node ${metrics.id}`;
 }
 
-function newestMembers(responses: readonly NodeResponse[]): readonly Member[] {
-  let newest = responses[0]?.metrics.membership;
-  for (const { metrics } of responses) {
-    if ((metrics.membership?.index ?? 0n) > (newest?.index ?? 0n)) newest = metrics.membership;
-  }
-  return newest?.members ?? [];
+function newestMembership(responses: readonly NodeResponse[]): Membership {
+  // Among equals, prefer a node whose version reports the halves of a joint membership.
+  const [newest] = responses
+    .flatMap(({ metrics }) => metrics.membership ?? [])
+    .sort((a, b) => Number(b.index - a.index) || b.votersOutgoing.length - a.votersOutgoing.length);
+  return newest ?? create(MembershipSchema);
 }
 
 function checkReachability(
@@ -125,7 +128,7 @@ function checkReachability(
       const advice = isReplaceable ? remedy("startListed", id) : remedy("startNode", id, hasMajority);
       return (
         checkSuccessor(member, responses, hasMajority) ??
-        (isReplaceable ? checkOccupant(member, results.filter(hasResponded), members) : undefined) ??
+        checkOccupant(member, results.filter(hasResponded), members, hasMajority) ??
         problem("reachable", `node ${id}`, says, advice)
       );
     });
@@ -167,44 +170,6 @@ function remedyForOutsider({ metrics, endpoint }: NodeResponse, members: readonl
     : remedy("takeOverAddress", owner.id, `${metrics.id}=${endpoint}`);
 }
 
-function checkQuorum(members: readonly Member[], presence: Presence): Finding[] {
-  const voters = members.filter(({ learner }) => !learner);
-  const silent = voters.map(({ id }) => id).filter((id) => presence.silent.includes(id));
-  const up = voters.length - silent.length;
-  const needed = Math.floor(voters.length / 2) + 1;
-  if (voters.length === 0) {
-    return [problem("quorum", CLUSTER, "these nodes belong to no cluster yet", remedy("join"))];
-  }
-  const says =
-    voters.length === 1
-      ? `the only voter ${up === 1 ? "responds" : "does not respond"}`
-      : `${up} of ${voters.length} voters respond, ${needed} are needed`;
-  if (up < needed) return [problem("quorum", CLUSTER, says, remedyForMajority(presence))];
-  const findings: Finding[] = [];
-  const spare = up - needed;
-  const addVoter = remedy(presence.usesAddresses ? "listMoreNodes" : "addVoter");
-  findings.push(
-    spare > 0
-      ? ok("quorum", CLUSTER, `${says}; ${spare} more may fail`)
-      : warning(
-          "quorum",
-          CLUSTER,
-          `${voters.length === 1 ? "there is only one voter" : says}: the next failure stops all writes`,
-          silent.length > 0 ? remedy("startVoters", silent) : addVoter,
-        ),
-  );
-  if (voters.length > 1 && voters.length % 2 === 0) {
-    const survives = voters.length - needed;
-    const says = `${voters.length} voters survive as many failures as ${voters.length - 1} would: ${survives}`;
-    findings.push(warning("members", CLUSTER, says, addVoter));
-  }
-  if (voters.length > MANY_VOTERS) {
-    const says = `every write waits for ${needed} of ${voters.length} voters`;
-    findings.push(warning("members", CLUSTER, says, remedy("fewerVoters")));
-  }
-  return findings;
-}
-
 function checkLeader(responses: readonly NodeResponse[], voters: ReadonlySet<bigint>): Finding[] {
   const newest = newestTerm(responses);
   const leaders = leadersAmong(responses);
@@ -215,7 +180,7 @@ function checkLeader(responses: readonly NodeResponse[], voters: ReadonlySet<big
   }
   if (leader !== undefined) {
     // The leader does not contact a node that is not a member.
-    const members = new Set(newestMembers(responses).map(({ id }) => id));
+    const members = new Set(newestMembership(responses).members.map(({ id }) => id));
     const apart = responses.filter(
       ({ metrics }) => members.has(metrics.id) && metrics.leaderId !== leader.metrics.id,
     );

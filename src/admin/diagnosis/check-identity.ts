@@ -1,9 +1,10 @@
 // Checks that all nodes belong to one cluster, and that each member is a single process at its registered address.
 
 import type { Member } from "../../gen/service_pb.js";
-import { remedy } from "../../raft/remedies/remedy.js";
+import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
-import { usesAddresses } from "./check-joining.js";
+import { isSameAddress } from "../../util/same-address.js";
+import { occupantOf, usesAddresses } from "./check-joining.js";
 import { byCluster, includeTwins, remedyForClusters } from "./clusters.js";
 import { type Finding, problem } from "./finding.js";
 import { groupBy } from "./group-by.js";
@@ -127,7 +128,11 @@ export function presenceOfMembers(results: readonly NodeResult[], members: reado
   const silent = new Set(results.filter((each) => !hasResponded(each)).map(({ endpoint }) => endpoint));
   const leader = leadersAmong(responses)[0]?.metrics;
   const moved = new Map<bigint, string>();
-  for (const { id, address } of members) {
+  const occupants = new Map<bigint, bigint>();
+  for (const member of members) {
+    const { id, address } = member;
+    const occupant = occupantOf(member, responses);
+    if (occupant !== undefined) occupants.set(id, occupant.id);
     const found = responses.find(({ metrics }) => metrics.id === id);
     const isReached =
       leader?.id === id || leader?.peers.find((peer) => peer.id === id)?.recentActive === true;
@@ -139,7 +144,19 @@ export function presenceOfMembers(results: readonly NodeResult[], members: reado
   const ids = members.map(({ id }) => id);
   const running = ids.filter((id) => responses.some(({ metrics }) => metrics.id === id));
   const absent = ids.filter((id) => !running.includes(id));
-  return { moved, running, silent: absent, usesAddresses: usesAddresses(responses) };
+  const empty = running.filter((id) =>
+    responses.some(({ metrics }) => metrics.id === id && !metrics.membership?.members.length),
+  );
+  const learners = members.filter(({ learner }) => learner).map(({ id }) => id);
+  return {
+    moved,
+    running,
+    silent: absent,
+    usesAddresses: usesAddresses(responses),
+    occupants,
+    empty,
+    learners,
+  };
 }
 
 /**
@@ -154,12 +171,24 @@ export function checkAddresses(
   return members.flatMap(({ id, address }) => {
     const found = presence.moved.get(id);
     if (found === undefined) return [];
-    const says = `it runs at ${found}, but the membership names ${address}, where nothing responds`;
+    const occupant = presence.occupants?.get(id);
+    const there = occupant === undefined ? "nothing" : `node ${occupant}`;
+    const says = `it runs at ${found}, but the membership names ${address}, where ${there} responds`;
     return problem(
       "address",
       `node ${id}`,
       says,
-      hasMajority ? remedy("updateAddress", id, found) : remedyForMajority(presence),
+      remedyForSwap(members, presence) ??
+        (hasMajority ? remedy("updateAddress", id, found) : remedyForMajority(presence)),
     );
   });
+}
+
+/** Members that only have each other's addresses cannot be updated one by one, because two members cannot share an address. */
+function remedyForSwap(members: readonly Member[], { moved }: Presence): Remedy | undefined {
+  const own = members.filter(({ id }) => moved.has(id));
+  const isSwap = [...moved.values()].every((found) =>
+    own.some(({ address }) => isSameAddress(address, found)),
+  );
+  return isSwap ? remedy("swappedFolders", [...moved.keys()]) : undefined;
 }

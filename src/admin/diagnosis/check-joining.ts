@@ -1,6 +1,6 @@
 // Diagnoses nodes with `addresses`, which form and join their cluster by themselves, and say what they wait for.
 
-import type { Member } from "../../gen/service_pb.js";
+import type { Member, MetricsResponse } from "../../gen/service_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { type Finding, passing, problem } from "./finding.js";
@@ -59,20 +59,37 @@ export function checkSuccessor(
   );
 }
 
-/**
- * Returns a problem if the address of a member that does not respond leads to another member, as `localhost` and `127.0.0.1` do.
- * The usual advice, to empty the folder at that address, would lose a second member.
- */
-export function checkOccupant(
+/** Returns the other node that responds at the address of a member. */
+export function occupantOf(
   { id, address }: Member,
   responses: readonly NodeResponse[],
-  members: readonly Member[],
-): Finding | undefined {
-  const occupant = responses.find(
+): MetricsResponse | undefined {
+  return responses.find(
     ({ endpoint, metrics }) =>
-      isSameAddress(endpoint, address) && members.some(({ id }) => id === metrics.id),
-  );
-  if (occupant === undefined) return undefined;
-  const says = `no response: its address leads to another member, node ${occupant.metrics.id}`;
-  return problem("reachable", `node ${id}`, says, remedy("sharedAddress", id));
+      metrics.id !== id &&
+      (isSameAddress(endpoint, address) || isSameAddress(metrics.addressList?.advertise, address)),
+  )?.metrics;
+}
+
+/**
+ * Returns a problem if the address of a member that does not respond leads to a node with data: a removed one, or another member,
+ * as `localhost` and `127.0.0.1` do. The usual advice, to empty the folder at that address, would lose a second member.
+ */
+export function checkOccupant(
+  member: Member,
+  responses: readonly NodeResponse[],
+  members: readonly Member[],
+  hasMajority: boolean,
+): Finding | undefined {
+  const occupant = occupantOf(member, responses);
+  if (occupant === undefined || !usesAddresses(responses)) return undefined;
+  const isMember = members.some(({ id }) => id === occupant.id);
+  if (!isMember && !occupant.membership?.members.length) return undefined;
+  const says = isMember
+    ? `no response: its address leads to another member, node ${occupant.id}`
+    : `no response: the folder of the removed node ${occupant.id} has returned to its address`;
+  const advice = isMember
+    ? remedy("sharedAddress", member.id)
+    : remedy("returnedFolder", member.id, occupant.id);
+  return problem("reachable", `node ${member.id}`, says, hasMajority ? advice : remedy("restoreMajority"));
 }

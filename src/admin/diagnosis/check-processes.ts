@@ -6,6 +6,7 @@ import { isSameAddress } from "../../util/same-address.js";
 import { allRespond, countOf, type Finding, ok, problem, warning } from "./finding.js";
 import { type GroupView, hasMajority, named } from "./group-view.js";
 import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
+import { allVoters } from "./majority.js";
 
 /** A group, with the address that it has for a process. */
 interface Naming {
@@ -27,7 +28,7 @@ export function presenceOf(processes: readonly ProcessReport[], views: readonly 
 export function checkProcesses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
   const presence = presenceOf(processes, views);
   const isStuck = views.some(
-    ({ leaderId, voters }) => leaderId === 0n && voters.length > 0 && !isMajorityInPlace(voters, presence),
+    (view) => view.leaderId === 0n && view.voters.length > 0 && !isMajorityInPlace(view, presence),
   );
   const update = (id: bigint, address: string): Remedy =>
     isStuck ? remedyForMajority(presence) : remedy("updateAddress", id, address);
@@ -45,7 +46,7 @@ export function checkProcesses(processes: readonly ProcessReport[], views: reado
         const says = `it calls from ${advertisedAddress}, but its groups name ${address}, where it does not respond`;
         return problem("address", `node ${id}`, says, update(id, advertisedAddress));
       }
-      const members = views.filter(({ voters }) => voters.includes(id)).length;
+      const members = views.filter((view) => allVoters(view).includes(id)).length;
       const effect = `; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`;
       const says = `no response: ${why}${members === 0 ? "" : effect}`;
       return problem(

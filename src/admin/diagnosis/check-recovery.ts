@@ -9,8 +9,9 @@ import { adviceOf, type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { presenceOf } from "./check-processes.js";
 import { type Finding, ok, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
-import { causeOf, type GroupView, type HostFacts, named } from "./group-view.js";
+import { causeOf, type GroupView, type HostFacts, hasMajority, named } from "./group-view.js";
 import { remedyForMajority } from "./lost-majority.js";
+import { allVoters, countVoters } from "./majority.js";
 
 const ALL = "cluster";
 
@@ -57,7 +58,7 @@ function remedyFor({ id, processId, damaged, splitFailed }: GroupReport, view: G
     return remedy("restartFailed", first?.processId);
   }
   if (view.reports.every((report) => report.damaged)) return remedy("restoreBackup");
-  if (view.up.length < majorityOf(view)) return remedy("awaitMajority");
+  if (countVoters(view, view.up).spare < 0) return remedy("awaitMajority");
   return remedy(id === 0n ? "replaceNode" : "rebuildReplicas", processId);
 }
 
@@ -66,26 +67,28 @@ export function checkQuorums(
   views: readonly GroupView[],
 ): Finding[] {
   const atRisk = views.filter(
-    (group) => group.voters.length > 0 && readyVoters(group).length <= majorityOf(group),
+    (group) => group.voters.length > 0 && countVoters(group, readyVoters(group)).spare <= 0,
   );
   if (atRisk.length === 0) return [ok("quorum", ALL, "every group survives the failure of a node")];
   const responding = new Set(processes.flatMap(({ id, metrics }) => (metrics === undefined ? [] : id)));
   const active = directory?.entries.filter(({ state }) => state === ProcessState.ACTIVE) ?? processes;
   return [...groupBy(atRisk, countsOf)].map(([says, groups]) => {
-    if (groups.some((group) => group.up.length < majorityOf(group))) {
+    if (!groups.every(hasMajority)) {
       const presence = presenceOf(processes, views);
       const what =
         presence.silent.length > 0 ? remedyForMajority(presence) : remedy("failedMajority", presence.running);
       return problem("quorum", named(groups), says, what);
     }
     const down = sortedIds(
-      new Set(groups.flatMap((group) => group.voters.filter((id) => !readyVoters(group).includes(id)))),
+      new Set(groups.flatMap((group) => allVoters(group).filter((id) => !readyVoters(group).includes(id)))),
     );
     return warning(
       "quorum",
       named(groups),
       `${says}: the next failure stops all writes`,
-      remedyForRisk(down, responding, active.length),
+      down.length === 0 && groups.some(({ votersOutgoing }) => votersOutgoing.length > 0)
+        ? remedy("awaitMembership")
+        : remedyForRisk(down, responding, active.length),
     );
   });
 }
@@ -98,12 +101,12 @@ function readyVoters({ up, leaderId, reports }: GroupView): readonly bigint[] {
 }
 
 function countsOf(group: GroupView): string {
-  const { voters, up } = group;
-  if (voters.length === 1) return `the only voter ${up.length === 1 ? "runs" : "does not run"}`;
-  const needed = majorityOf(group);
-  return up.length > needed
-    ? `${readyVoters(group).length} of ${voters.length} voters are ready, ${needed} are needed`
-    : `${up.length} of ${voters.length} voters run, ${needed} are needed`;
+  const running = countVoters(group, group.up);
+  if (running.total === 1)
+    return `the only voter ${running.available === 1 ? "runs" : "does not run"}${running.note}`;
+  const { available, total, needed, note } =
+    running.spare > 0 ? countVoters(group, readyVoters(group)) : running;
+  return `${available} of ${total} voters ${running.spare > 0 ? "are ready" : "run"}, ${needed} are needed${note}`;
 }
 
 function remedyForRisk(
@@ -115,8 +118,4 @@ function remedyForRisk(
   if (silent.length > 0) return remedy("startVoters", silent);
   if (down.length > 0) return remedy("repairVoters");
   return remedy(activeNodes < 3 ? "addNodeForReplicas" : "addReplicas");
-}
-
-function majorityOf({ voters }: GroupView): number {
-  return Math.floor(voters.length / 2) + 1;
 }

@@ -8,6 +8,7 @@ import {
   type ProcessReport,
 } from "../../gen/service_pb.js";
 import { groupBy } from "./group-by.js";
+import { allVoters, countVoters, type Voters } from "./majority.js";
 
 export interface HostFacts {
   /** An id of 0 marks an endpoint that does not respond and is not the address of any process. */
@@ -19,11 +20,10 @@ export interface HostFacts {
 }
 
 /** A group as seen by those of its members that respond. */
-export interface GroupView {
+export interface GroupView extends Voters {
   readonly id: bigint;
   readonly reports: readonly GroupReport[];
-  readonly voters: readonly bigint[];
-  /** Voters that are running. */
+  /** Voters that are running, including former ones during joint consensus. */
   readonly up: readonly bigint[];
   /** 0 if there is no leader. */
   readonly leaderId: bigint;
@@ -45,13 +45,14 @@ function viewOf(reports: readonly GroupReport[]): GroupView {
       Number(b.applied - a.applied),
   );
   const best = informed.find((report) => report.voters.length > 0);
-  const voters = best?.voters ?? [];
+  const { voters = [], votersOutgoing = [] } = best ?? {};
   const running = new Set(reports.filter(isRunning).map(({ processId }) => processId));
   return {
     id: reports[0]?.id ?? 0n,
     reports,
     voters,
-    up: voters.filter((id) => running.has(id)),
+    votersOutgoing,
+    up: allVoters({ voters, votersOutgoing }).filter((id) => running.has(id)),
     leaderId: informed[0]?.leaderId ?? 0n,
     members: best?.members ?? [],
   };
@@ -73,8 +74,8 @@ export function leadingReport(reports: readonly GroupReport[]): GroupReport | un
 }
 
 /** Whether enough voters run to elect a leader. Also true if no voters are known. */
-export function hasMajority({ voters, up }: GroupView): boolean {
-  return voters.length === 0 || up.length > voters.length / 2;
+export function hasMajority(view: GroupView): boolean {
+  return view.voters.length === 0 || countVoters(view, view.up).spare >= 0;
 }
 
 export function isRunning({ state }: GroupReport): boolean {

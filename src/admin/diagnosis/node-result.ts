@@ -1,6 +1,6 @@
 // The result of querying a node for its metrics.
 
-import { type MetricsResponse, Role } from "../../gen/service_pb.js";
+import { type ClusterResponse, type MetricsResponse, Role } from "../../gen/service_pb.js";
 import { maxOf } from "../../raft/core/types.js";
 
 export interface NodeResponse {
@@ -18,6 +18,20 @@ export interface NodeFailure {
 }
 
 export type NodeResult = NodeResponse | NodeFailure;
+
+/** Converts what one node has collected from its peers to the results that querying each address would give. */
+export function nodeResultsOf({ nodes }: ClusterResponse): NodeResult[] {
+  return nodes.flatMap(({ address: endpoint, metrics, occupant, problem, ...report }): NodeResult[] => {
+    const clockAheadMs = Number(report.clockAheadMs);
+    if (occupant === undefined)
+      return [metrics === undefined ? { endpoint, why: problem } : { endpoint, metrics, clockAheadMs }];
+    // Only the reporting node has both, if it runs at another address than its membership names.
+    const own = metrics?.addressList
+      ? [{ endpoint: metrics.addressList.advertise, metrics, clockAheadMs }]
+      : [];
+    return [...own, { endpoint, metrics: occupant, clockAheadMs }];
+  });
+}
 
 export function hasResponded(asked: NodeResult): asked is NodeResponse {
   return "metrics" in asked;

@@ -17,6 +17,13 @@ import {
 /** This advice has no steps, because only a person knows whether the node runs with `addresses`. */
 export const REJOINING: RemedyOption = option`if it runs with \`addresses\`, move the folder away and start the node again, and it joins as a new member`;
 
+export interface LostMembers {
+  /** The voters whose return would restore the majority. */
+  readonly awaited: readonly Id[];
+  /** The members at whose addresses no survivor runs. */
+  readonly rejoining: readonly Id[];
+}
+
 export const ADDRESS_REMEDIES = {
   awaitForming: {
     when: "nodes with `addresses` belong to no cluster yet",
@@ -66,6 +73,14 @@ export const ADDRESS_REMEDIES = {
       option`otherwise make the address lead to this member again, and start it`,
     ],
   },
+  returnedFolder: {
+    when: "the folder of a replaced member with `addresses` has returned",
+    see: "addresses.md",
+    options: (id: Id = "ID", removed: Id = "REMOVED") => [
+      option`if the folder of node ${id} still exists, ${stop([removed])}, and ${start([id], "start the node with that folder")}`,
+      option`otherwise ${stop([removed])}, ${startEmpty([removed], "move its folder away and start it again")}, and it joins as a new member`,
+    ],
+  },
   startUnjoined: {
     when: "nothing responds at a listed address that no member has",
     see: "addresses.md",
@@ -84,9 +99,14 @@ export const ADDRESS_REMEDIES = {
   lostListedQuorum: {
     when: "a majority of the voters with `addresses` does not respond, or has lost its folders",
     see: "recovery.md#nodes-with-addresses",
-    options: (lost: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"], moved = "") => [
-      option`nothing can be written until more voters run: ${stop(lost, "stop all empty nodes that run in their place")}, and then ${start(lost)} with the former data folders`,
-      option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop([...survivors, ...lost], "stop all nodes")}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from ${nodesNamed(survivors)}, run ${runOn(survivors, "recover", "FOLDER", "--lost", lost.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each survivor, ${start(survivors, "start the survivors with the new cluster id")}, and ${startEmpty(lost, "start the other nodes with that id too, after you have moved their folders away")}`,
+    options: (
+      lost: readonly Id[] = ["LOST"],
+      survivors: readonly Id[] = ["SURVIVORS"],
+      moved = "",
+      { awaited, rejoining }: LostMembers = { awaited: lost, rejoining: lost },
+    ) => [
+      option`nothing can be written until more voters run: ${stop(awaited, "stop all empty nodes that run in their place")}, and then ${start(awaited)} with the former data folders`,
+      option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop([...survivors, ...rejoining], "stop all nodes")}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from ${nodesNamed(survivors)}, run ${runOn(survivors, "recover", "FOLDER", "--lost", lost.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each survivor, ${start(survivors, "start the survivors with the new cluster id")}, and ${startEmpty(rejoining, "start the other nodes with that id too, after you have moved their folders away")}`,
     ],
   },
 } satisfies Record<string, RemedyEntry>;

@@ -95,7 +95,7 @@ export const MEMBER_REMEDIES = {
     see: "operations.md#remove-a-node",
     options: (id: Id = "ID") => [
       option`if it has other groups, keep it running`,
-      option`otherwise ${stop([id], "stop it")}: its machine can only return as a new node, with an empty data folder and, unless it runs with \`addresses\`, an id that was never used`,
+      option`otherwise ${stop([id], "stop it")}: its machine can only return as a new node, so move its data folder away before you start it again and, unless it runs with \`addresses\`, give it an id that was never used`,
     ],
   },
   leftGroup0: {
@@ -117,6 +117,14 @@ export const MEMBER_REMEDIES = {
     when: "a node runs at another address than its groups name",
     see: "operations.md#move-a-node",
     options: (id: Id = "ID", address = "HOST:PORT") => [option`run ${run("member", "update", id, address)}`],
+  },
+  swappedFolders: {
+    when: "members run at each other's addresses, as after their volumes were swapped",
+    see: "recovery.md#all-nodes-at-new-addresses",
+    options: (ids: readonly Id[] = ["IDS"]) => [
+      option`delete no folder: ${stop(ids)}, and ${start(ids, "start each folder at the address that the membership names for it")}`,
+      option`or keep the folders where they are, and rewrite the addresses (docs/recovery.md, All nodes at new addresses)`,
+    ],
   },
   deleteLeftovers: {
     when: "a node still has the data of a removed replica",

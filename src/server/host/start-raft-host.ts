@@ -5,7 +5,7 @@ import { isRunningAt } from "../../protocol/operation-lease.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { invalid, NodeRemoved } from "../../raft/runtime/errors.js";
-import { NO_MEMBERSHIP } from "../../raft/runtime/membership/membership.js";
+import { isJoint, NO_MEMBERSHIP } from "../../raft/runtime/membership/membership.js";
 import { readInvitation } from "../../raft/runtime/membership/readmission.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
 import { isMemberCall } from "../../raft/transport/group-calls.js";
@@ -281,6 +281,7 @@ function viewOf<M extends StateMachine>({ id, state, error, open }: HostedGroup<
     snapshotReceivers: node?.snapshotReceivers ?? [],
     isAsleep: node?.isIdle === true,
     voters: node?.membership.voters ?? [],
+    ...(node !== undefined && isJoint(node.membership) && { votersOutgoing: node.membership.votersOutgoing }),
     learners: node?.membership.learners ?? [],
     addresses: node?.membership.addresses ?? NO_MEMBERSHIP.addresses,
     bootstrapId: node?.membership.bootstrapId,

@@ -7,11 +7,15 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { checkCluster } from "../../../src/admin/diagnosis/check-cluster.js";
+import { checkQuorums } from "../../../src/admin/diagnosis/check-recovery.js";
 import type { Finding } from "../../../src/admin/diagnosis/finding.js";
+import { viewsOf } from "../../../src/admin/diagnosis/group-view.js";
 import type { NodeResult } from "../../../src/admin/diagnosis/node-result.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import {
   AddressListSchema,
+  GroupReportSchema,
+  GroupState,
   type MetricsResponse,
   MetricsResponseSchema,
   NodeIdentitySchema,
@@ -25,7 +29,12 @@ import { expectKnownCommands } from "../advice.js";
 import { runInProcess } from "../recorded-output.js";
 
 interface Facts extends Omit<Partial<MetricsResponse>, "$typeName" | "$unknown" | "membership" | "peers"> {
-  readonly membership?: { readonly members: ReturnType<typeof members>; readonly index?: bigint };
+  readonly membership?: {
+    readonly members: ReturnType<typeof members>;
+    readonly index?: bigint;
+    readonly votersIncoming?: bigint[];
+    readonly votersOutgoing?: bigint[];
+  };
   readonly peers?: readonly {
     readonly id: bigint;
     readonly state: string;
@@ -113,12 +122,22 @@ describe("nodes with addresses", () => {
     [
       "the address of a member leads to another member",
       [first, second, at("h:3", second)],
-      ["problem node 3 sharedAddress", "warning cluster startVoters"],
+      ["problem node 3 sharedAddress", "warning cluster repairVoters"],
     ],
     [
       "an empty node replaces a member",
       [first, second, listed(7n, "h:3", empty)],
-      ["problem node 3 awaitReplacement", "passing node 7 awaitJoining", "warning cluster startVoters"],
+      ["problem node 3 awaitReplacement", "passing node 7 awaitJoining", "warning cluster repairVoters"],
+    ],
+    [
+      "the folder of a replaced member has returned",
+      [first, second, listed(7n, "h:3", { membership: { members: members([1n, 2n, 7n]) }, leaderId: 0n })],
+      ["problem node 3 returnedFolder", "warning node 7 removed", "warning cluster repairVoters"],
+    ],
+    [
+      "two volumes are swapped",
+      [first, listed(3n, "h:2"), listed(2n, "h:3")],
+      ["problem node 2 swappedFolders", "problem node 3 swappedFolders"],
     ],
     [
       "one node is a learner, and another is starting",
@@ -152,7 +171,41 @@ describe("nodes with addresses", () => {
     for (const { check, says, advice } of findings) {
       expect(advice).not.toMatch(/member (add|init|promote|replace)|--join|new id/);
       if (check === "joining") expect(says).toBe("it waits");
+      expect(says).not.toContain("nothing responds");
     }
+  });
+
+  test("a recovery names an empty successor as lost, although it responds", () => {
+    const all = [...members([1n, 2n, 3n]), { id: 7n, address: "h:3", learner: true }];
+    const membership = { members: all, index: 9n, votersIncoming: [1n, 2n], votersOutgoing: [1n, 2n, 3n] };
+    const findings = checkCluster([listed(1n, "h:1", { membership }), silent(2n), listed(7n, "h:3", empty)]);
+    const advice = findings.find(({ check }) => check === "quorum")?.advice;
+    expect(advice).toContain("start nodes 2, 3 with the former data folders");
+    expect(advice).toContain("from node 1, run `placement-center recover FOLDER --lost 2,3,7 ");
+  });
+});
+
+describe("a joint membership needs a majority of each half", () => {
+  const [voters, votersOutgoing] = [
+    [1n, 4n, 5n],
+    [1n, 2n, 3n],
+  ];
+  const all = [1n, 2n, 3n, 4n, 5n];
+  test.each<[readonly bigint[], string, RegExp]>([
+    [[1n, 2n, 3n, 4n, 5n], "ok", /^(3 of 3 .*; 1 more may fail|every group)/],
+    [[1n, 2n, 3n, 4n], "warning", /^2 of 3 .*the new voters/],
+    [[1n, 2n, 3n], "problem", /^1 of 3 .*the new voters/],
+    [[1n, 4n, 5n], "problem", /^1 of 3 .*the former voters/],
+  ])("with the nodes %s running, the quorum is rated %s", (running, severity, says) => {
+    const membership = { members: members(all), votersIncoming: voters, votersOutgoing };
+    const single = checkCluster(running.map((id) => response(id, { membership })));
+    const state = GroupState.RUNNING;
+    const reports = running.map((processId) =>
+      create(GroupReportSchema, { processId, state, leaderId: 1n, voters, votersOutgoing }),
+    );
+    const expected = [{ severity, says: expect.stringMatching(says) }];
+    expect(single.filter(({ check }) => check === "quorum")).toMatchObject(expected);
+    expect(checkQuorums({ processes: [] }, viewsOf(reports))).toMatchObject(expected);
   });
 });
 

@@ -111,6 +111,7 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     leaderId: group.leaderId ?? 0n,
     asleep: group.isAsleep,
     voters: [...group.voters],
+    votersOutgoing: [...(group.votersOutgoing ?? [])],
     learners: [...group.learners],
     snapshotReceivers: [...group.snapshotReceivers],
     bootstrapId: group.bootstrapId ?? 0n,

@@ -39,6 +39,8 @@ export interface GroupView {
   readonly isAsleep: boolean;
   /** The voters known to this process. Empty if the group could not be opened. */
   readonly voters: readonly NodeId[];
+  /** The former voters, during joint consensus only. The group then needs a majority of these too. */
+  readonly votersOutgoing?: readonly NodeId[] | undefined;
   readonly learners: readonly NodeId[];
   /** Each member's address in the group's membership. */
   readonly addresses: ReadonlyMap<NodeId, string>;

@@ -16,5 +16,8 @@ export function listMembers(membership: Membership): { id: NodeId; address: stri
 
 export function membershipMessage(membership: Membership): MembershipMessage {
   const members = listMembers(membership);
-  return create(MembershipSchema, { members, index: membership.index, joint: isJoint(membership) });
+  const { index, voters, votersOutgoing } = membership;
+  const joint = isJoint(membership);
+  const halves = joint && { votersIncoming: [...voters], votersOutgoing: [...votersOutgoing] };
+  return create(MembershipSchema, { members, index, joint, ...halves });
 }

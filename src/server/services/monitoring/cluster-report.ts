@@ -14,6 +14,7 @@ import { memberIds } from "../../../raft/runtime/membership/membership.js";
 import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import type { NodeStatus } from "../../../raft/runtime/status.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
+import { isSameAddress } from "../../../util/same-address.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../query-peer.js";
 
 export interface ClusterReportOptions {
@@ -32,21 +33,22 @@ export async function clusterReport(
   const { id: self, membership } = status;
   const options = queryOptions(context, deadlineMs, signal);
   const ids = [...new Set([...memberIds(membership), self])].sort((a, b) => (a < b ? -1 : 1));
-  const nodes = ids.map((id): Promise<NodeReport> | NodeReport => {
+  const query = (id: bigint, address: string): Promise<NodeReport> =>
+    nodeReport({ id, address, clusterId: status.clusterId }, dialer, options);
+  const nodes = ids.map(async (id): Promise<NodeReport> => {
     const address = membership.addresses.get(id);
-    if (id !== self) return nodeReport(id, address ?? "", dialer, options);
-    return create(NodeReportSchema, {
-      id,
-      address: address ?? metrics.addressList?.advertise ?? "",
-      metrics,
-    });
+    if (id !== self) return query(id, address ?? "");
+    const advertise = metrics.addressList?.advertise;
+    // If this node's folder was moved, another one may have taken its place.
+    const hasMoved = address !== undefined && advertise !== undefined && !isSameAddress(address, advertise);
+    const occupant = hasMoved ? (await query(id, address)).occupant : undefined;
+    return create(NodeReportSchema, { id, address: address ?? advertise ?? "", metrics, occupant });
   });
   return create(ClusterResponseSchema, { id: self, nodes: await Promise.all(nodes) });
 }
 
 async function nodeReport(
-  id: bigint,
-  address: string,
+  { id, address, clusterId }: { readonly id: bigint; readonly address: string; readonly clusterId: string },
   dialer: PeerDialer,
   options: QueryOptions,
 ): Promise<NodeReport> {
@@ -56,11 +58,12 @@ async function nodeReport(
   );
   if ("problem" in result) return create(NodeReportSchema, { id, address, ...result });
   const { response: metrics } = result;
+  const ahead = clockAheadMs(metrics.nowMs, queriedAtMs);
   if (metrics.id !== id) {
     const wait = metrics.waitingFor === undefined ? "" : `, and reports: ${metrics.waitingFor}`;
     const problem = `node ${metrics.id} responds at ${address}${wait}`;
-    return create(NodeReportSchema, { id, address, problem });
+    const found = metrics.clusterId === clusterId && { occupant: metrics, clockAheadMs: ahead };
+    return create(NodeReportSchema, { id, address, problem, ...found });
   }
-  const ahead = clockAheadMs(metrics.nowMs, queriedAtMs);
   return create(NodeReportSchema, { id, address, metrics, clockAheadMs: ahead });
 }

@@ -2,13 +2,14 @@
 
 import { checkCluster } from "../../../admin/diagnosis/check-cluster.js";
 import { tasksOfGroup } from "../../../admin/diagnosis/database-tasks.js";
+import { nodeResultsOf } from "../../../admin/diagnosis/node-result.js";
 import { addressesOf } from "../../../protocol/node-addresses.js";
 import { AsOf } from "../parts/as-of.js";
 import { DatabaseTasks } from "../parts/database-tasks.js";
 import { Findings, withNodeAddresses } from "./findings.js";
 import { LoadGraphs } from "./load-graphs.js";
 import { NodeTable } from "./node-table.js";
-import { type ClusterState, leaderOf, nodeResultsOf, responsesOf } from "./reports.js";
+import { type ClusterState, leaderOf, responsesOf } from "./reports.js";
 
 export function ClusterPage({ cluster }: { readonly cluster: ClusterState }) {
   const { response, problem } = cluster;

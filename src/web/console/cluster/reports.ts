@@ -1,6 +1,5 @@
 // The metrics of all nodes of a group.
 
-import type { NodeResult } from "../../../admin/diagnosis/node-result.js";
 import { newestLeader } from "../../../admin/find-leader.js";
 import type { ClusterResponse, Member, MetricsResponse } from "../../../gen/service_pb.js";
 import { metrics } from "../calls.js";
@@ -10,15 +9,6 @@ export type ClusterState = Polled<ClusterResponse>;
 
 export function useCluster(isOpen: boolean): ClusterState {
   return usePolled((call) => metrics.cluster({}, call), [], { isOpen });
-}
-
-/** Converts the reports to the form that the checks of `doctor` take. */
-export function nodeResultsOf({ nodes }: ClusterResponse): NodeResult[] {
-  return nodes.map(({ address: endpoint, metrics: response, clockAheadMs, problem }) =>
-    response === undefined
-      ? { endpoint, why: problem }
-      : { endpoint, metrics: response, clockAheadMs: Number(clockAheadMs) },
-  );
 }
 
 /** Returns the members of the newest membership that any node knows. */

@@ -3,6 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { nodeResultsOf } from "../../../../src/admin/diagnosis/node-result.js";
 import {
   type MetricsRequest,
   MetricsResponseSchema,
@@ -49,6 +50,17 @@ function stopTime(): void {
     vi.useRealTimers();
   });
 }
+
+test("the console's checks see which node responds at each address when two volumes are swapped", async () => {
+  const { dialer } = others((address) => ({ "h1:1": 2n, "h2:1": 1n })[address]);
+  const metrics = create(MetricsResponseSchema, { id: 1n, addressList: { advertise: "h2:1" } });
+  const status = nodeStatus({ clusterId: "c" });
+  const report = await clusterReport({ status, metrics, dialer, context }, { deadlineMs: 60_000 });
+  const found = nodeResultsOf(report).map(
+    (each) => `${each.endpoint} ${"metrics" in each && each.metrics.id}`,
+  );
+  expect(new Set(found)).toEqual(new Set(["h1:1 2", "h2:1 1", "h3:1 false"]));
+});
 
 test("a report lists every member with its metrics or its problem", async () => {
   stopTime();
