@@ -55,7 +55,7 @@ export function importCommand(output: Output): Command {
     .addOption(
       new Option(
         "--escapes <kind>",
-        "copy if PostgreSQL's COPY has doubled the backslashes, or else json (default: stop if that is unclear)",
+        "copy if PostgreSQL's COPY or the mysql client has doubled the backslashes, or else json (default: stop if that is unclear)",
       ).choices(ESCAPES),
     )
     .action(async (table: string, file: string, options: ImportOptions) =>

@@ -42,6 +42,7 @@ const machine = defineDatabase({
   },
   queries: {
     named: ({ copies }, name: string) => [...copies.index("byName").range({ prefix: [name] })],
+    all: ({ users }) => [...users.range()],
     keys: ({ users }) => Array.from(users.range(), ([key]) => key),
   },
 });
@@ -84,8 +85,14 @@ async function startNode(more: object = {}) {
   return { node, cluster, importRows };
 }
 
+function ids(count: number): number[] {
+  return Array.from({ length: count }, (_, id) => id);
+}
+
 function lines(count: number, fields: object = {}): string {
-  return Array.from({ length: count }, (_, id) => `${JSON.stringify({ id, ...fields })}\n`).join("");
+  return ids(count)
+    .map((id) => `${JSON.stringify({ id, ...fields })}\n`)
+    .join("");
 }
 
 test("rows survive an export and an import, and a backup gives the same export", async () => {
@@ -188,16 +195,20 @@ test("an import stops at a bad or conflicting row, with all rows before it impor
     status: ExitStatus.failed,
     stderr: expect.stringMatching(/line 701: JavaScript would round .* 700 rows imported: 700 created/),
   });
+  expect(await node.queries.keys()).toEqual(ids(700));
   const repeated = `${lines(702)}{"id":701,"name":"other"}\n`;
   expect(await importRows(repeated)).toMatchObject({
     status: ExitStatus.failed,
     stderr: expect.stringMatching(/line 703: the key 701 .*--replace.* 2 created, 0 replaced, 700 unchanged/),
   });
-  expect(await node.queries.keys()).toHaveLength(702);
-  expect((await importRows(repeated)).status).toBe(ExitStatus.refused);
+  const beforeConflict = ids(702).map((id) => [id, { id }]);
+  expect(await node.queries.all()).toEqual(beforeConflict);
+  expect((await importRows(`${repeated}{"id":702}`)).status).toBe(ExitStatus.refused);
+  expect(await node.queries.all()).toEqual(beforeConflict);
   expect((await importRows(repeated, "--key id --replace")).stdout).toMatch(
     /0 created, 1 replaced, 702 unch/,
   );
+  expect((await node.queries.all()).at(-1)).toEqual([701, { id: 701, name: "other" }]);
   expect((await importRows('{"id":"7"}')).stderr).toMatch(/^warning: "7" has another type/);
   expect((await importRows("")).stderr).toMatch(/^warning: the input has no rows/);
   writeFileSync("input", lines(1));
@@ -206,12 +217,27 @@ test("an import stops at a bad or conflicting row, with all rows before it impor
   );
 });
 
+test("an import is not called safe to repeat if the correction changes the type of its keys", async () => {
+  const { importRows } = await startNode();
+  const large = "675127116845989889";
+  const mustDelete = /^(?!.*safe to repeat).* 2 rows imported.*delete them/;
+  for (const [text, flags, message] of [
+    [`${lines(2)}{"id":${large}}`, "--key id", mustDelete],
+    [`${lines(2, { a: 1 })}{"a":1,"id":${large}}`, "--key a,id", mustDelete],
+    [`{"key":5,"value":0}{"key":6,"value":0}{"key":${large},"value":0}`, "--replace", mustDelete],
+    [`${lines(2)}{"id":2,"n":${large}}`, "--key id", /safe to repeat the import$/],
+    [`{"id":${large}}`, "--key id", /Nothing was imported$/],
+  ] as const)
+    expect((await importRows(text, flags)).stderr).toMatch(message);
+});
+
 test("an import fits its batches into small entries, and names a row that is too large", async () => {
-  const { importRows } = await startNode({ nodeLimits: { maxProposalBytes: 16_384 } });
+  const { node, importRows } = await startNode({ nodeLimits: { maxProposalBytes: 16_384 } });
   const { stderr } = await importRows(
     `${lines(300, { name: "n".repeat(50) })}{"id":-1,"name":"${"n".repeat(20_000)}"}`,
   );
   expect(stderr).toMatch(/^error: line 301: .* 300 created/);
+  expect(await node.queries.keys()).toEqual(ids(300));
 });
 
 test("Ctrl-C ends an import that waits for input, which reports its rows", async () => {

@@ -3,41 +3,13 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { exportLines } from "../../../src/cli/table/export/export-lines.js";
-import { BadInput, placeText } from "../../../src/cli/table/import/bad-input.js";
-import { type ReadOptions, readRows } from "../../../src/cli/table/import/read-rows.js";
+import type { ReadOptions } from "../../../src/cli/table/import/read-rows.js";
 import { tablePrefix } from "../../../src/machine/tables/table.js";
 import { encodeKey } from "../../../src/machine/tables/table-keys.js";
 import { toJsonText } from "../../../src/protocol/values/json-text.js";
 import { decodeValue, encodeValue } from "../../../src/protocol/values/plain-data.js";
 import { propertyRuns } from "../../support/property.js";
-
-interface Outcome {
-  readonly rows: [key: string, value: string][];
-  readonly notes: string[];
-}
-
-const EXPORT = { keyFields: undefined };
-
-async function read(
-  file: string | Buffer,
-  options: Partial<ReadOptions> = {},
-  chunkBytes = 65_536,
-): Promise<Outcome> {
-  const bytes = Buffer.from(file);
-  async function* chunks(): AsyncGenerator<Uint8Array> {
-    for (let at = 0; at < bytes.length; at += chunkBytes) yield bytes.subarray(at, at + chunkBytes);
-  }
-  const { rows, notes }: Outcome = { rows: [], notes: [] };
-  const warn = (text: string): void => void notes.push(text);
-  try {
-    for await (const row of readRows(chunks(), { keyFields: ["id"], escapes: undefined, warn, ...options }))
-      rows.push([row.key, row.value]);
-  } catch (error) {
-    if (!(error instanceof BadInput) || error.place === undefined) throw error;
-    notes.push(`${placeText(error.place)}: ${error.message}`);
-  }
-  return { rows, notes };
-}
+import { EXPORT, read } from "./read-file.js";
 
 const ROWS = [
   { id: 1, name: "Zoë 😀 \ufffd", note: 'a "}" and\na \\', tags: [{}, []] },
@@ -81,7 +53,7 @@ test.each<[string | Buffer, RegExp]>([
   ["[", /the array lacks its closing bracket/],
   ["(1 row)", /must be a JSON object.* -At/],
   ['{"ID":2}', /lacks the key field "id": it has "ID"$/],
-  ['{"data":[{"id":2}]}', /jq -c '.data\[\]'/],
+  ['{"columns":["id"],"data":[{"id":2}]}', /json_each.*'\$.data'/],
   ['{"id":null}', /must be a valid string or a number, but is null/],
   [`{"id":"${"k".repeat(2_000)}"}`, /a key may have at most 1024 bytes/],
   ['{"id":2,"a":{"id":1},"\\u0069d":3}', /has the field "id" twice/],
@@ -89,6 +61,8 @@ test.each<[string | Buffer, RegExp]>([
   ['{"id":2,"n":[-9007199254740993.00]}', /would round/],
   ['{"id":2,"n":9.007199254740993e15}', /would round/],
   ['{"id":2,"n":1152921504606847000}', /would round/],
+  ['{"id":2,"n":675127116845989889.0}', /would round/],
+  ['{"id":2,"n":6.75127116845989889e17}', /would round/],
   ['{"id":2,"n":1e999}', /would round/],
   ['{"id":2,"a":"one\\\\ntwo"}', /every backslash in the row is doubled: .*--escapes copy.*--escapes json/],
   ['{"id":2,"a":"a \\\\"b\\\\""}', /--escapes copy/],
@@ -116,10 +90,17 @@ test("a row without an end takes bounded memory", async () => {
 });
 
 test.each([
-  ["1f8b0800", /gzip -dc/],
-  ["fffe00007b000000", /UTF-32/],
-])("a file that begins with %s is named", async (hex, message) => {
-  expect((await read(Buffer.from(hex, "hex"))).notes).toEqual([expect.stringMatching(message)]);
+  ["\x1f\x8b\x08\0", /gzip -dc/],
+  ["\xff\xfe\0\0{\0\0\0", /UTF-32/],
+  ["PGDMP\x01\x0e\0", /pg_dump.*pg_restore/],
+  ["toc.dat\0", /pg_dump.*pg_restore/],
+  ["--\n-- PostgreSQL database dump\n", /pg_dump.*psql .*-f FILE/],
+  ["SQLite format 3\0", /sqlite3 -json/],
+  ["id;name, full;city\r\n1;Zo\xeb;Bern", /CSV.*'.separator ;'/],
+  ['"{""id"":1,""a"":2}"', /without CSV/],
+  ["JSON_OBJECT('id', id)\n", /mysql with -N/],
+])("the format of a file that begins with %j is named", async (start, message) => {
+  expect((await read(Buffer.from(start, "latin1"))).notes).toEqual([expect.stringMatching(message)]);
 });
 
 test("doubled backslashes need no option once a row has shown that they are JSON's", async () => {
@@ -137,6 +118,44 @@ test("exact numbers pass, and the first rounded fraction causes a warning", asyn
     3,
     [expect.stringMatching(/^line 2: 0.3{20} is stored as 0.3{16},/)],
   ]);
+});
+
+test("a double that is printed with extra digits passes without a warning", async () => {
+  // sqlite3 3.40 prints the first five, whose last digits are wrong.
+  const printed = [
+    ["1029999999999999999.9", 1.03e18],
+    ["10299999999999999999.0", 1.03e19],
+    ["9.050000000000000563e-14", 9.05e-14],
+    ["1.3600000000000000507e+258", 1.36e258],
+    ["-19.989999999999998436", -19.99],
+    ["19.989999999999998", 19.99],
+    [(0.1).toFixed(55), 0.1],
+  ] as const;
+  for (const [literal, n] of printed)
+    expect(await read(`{"id":1,"n":${literal}}`)).toEqual({
+      rows: [["1", toJsonText({ id: 1, n })]],
+      notes: [],
+    });
+});
+
+test.each(["1e-400", "0.12345678901234567890", "90071992547409.93"])(
+  "the fraction %s causes a warning",
+  async (literal) => {
+    expect((await read(`{"id":1,"n":${literal}}`)).notes).toEqual([expect.stringMatching(/is stored as/)]);
+  },
+);
+
+test("only rows as export writes them may have doubled backslashes without an option", async () => {
+  const exported = '{"key":1,"value":{"a b":"C:\\\\temp"}}';
+  expect((await read(exported, EXPORT)).notes).toEqual([]);
+  for (const other of [exported.replace('b":', 'b" : '), '{"value":"C:\\\\temp","key":1}']) {
+    expect((await read(other, EXPORT)).notes).toEqual([expect.stringMatching(/--escapes copy/)]);
+    expect((await read(`{"key":0,"value":"\\n"}\n${other}`, EXPORT)).notes).toEqual([]);
+  }
+});
+
+test("a tuple as the key is not taken for a column", async () => {
+  expect((await read('{"id":["eu",7],"name":"ab","tags":["a","b"]}')).notes).toEqual([]);
 });
 
 test("several key fields form a tuple", async () => {

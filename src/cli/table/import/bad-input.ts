@@ -24,6 +24,9 @@ export class BadInput extends Error {
   }
 }
 
+/** Correcting this row changes the type of the keys, so a repeated import would not find the rows that it has written. */
+export class RoundedKey extends BadInput {}
+
 export function placeText({ line, item }: Place): string {
   return item === undefined ? `line ${line}` : `line ${line}, row ${item}`;
 }

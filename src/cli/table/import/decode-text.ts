@@ -2,20 +2,9 @@
 
 import { TextDecoder } from "node:util";
 import { BadInput } from "./bad-input.js";
+import { binaryFormatOf } from "./other-formats.js";
 
 const HEAD_BYTES = 4;
-
-/** The first bytes in hexadecimal of files that are not JSON text, and what to do. */
-const FOREIGN_FORMS: readonly (readonly [RegExp, string])[] = [
-  [
-    /^1f8b08/,
-    "compressed with gzip: pipe it in, as in `gzip -dc FILE | placement-center table import TABLE -`",
-  ],
-  [/^(28b52ffd|fd377a58|425a683|04224d18)/, "compressed: decompress it first"],
-  [/^504b0304/, "a zip archive or a spreadsheet: extract its rows as JSON"],
-  [/^524e4d41/, "a backup: read its rows with `table export --backup`"],
-  [/^(fffe0000|0000feff|..000000|000000..)/, "UTF-32 text: save it as UTF-8"],
-];
 
 /** @throws BadInput after it has yielded all text in front of the problem */
 export async function* decodeText(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<string> {
@@ -40,8 +29,8 @@ export async function* decodeText(chunks: AsyncIterable<Uint8Array>): AsyncGener
 /** JSON begins with an ASCII character, so UTF-16 without a byte order mark begins with a zero and another byte. */
 function encodingOf(head: Buffer): string {
   const hex = head.toString("hex", 0, HEAD_BYTES);
-  const [, form] = FOREIGN_FORMS.find(([start]) => start.test(hex)) ?? [];
-  if (form !== undefined) throw new BadInput(`the file is ${form}`);
+  const format = binaryFormatOf(hex);
+  if (format !== undefined) throw new BadInput(`the file is ${format}`);
   if (/^(fffe|..00)/.test(hex)) return "utf-16le";
   return /^(feff|00)/.test(hex) ? "utf-16be" : "utf-8";
 }
@@ -63,11 +52,13 @@ class StrictDecoder {
       yield text;
       return;
     }
+    let valid = "";
     for (const byte of chunk) {
       const character = tryDecode(this.#follower, Uint8Array.of(byte));
       if (character === undefined) break;
-      yield character;
+      valid += character;
     }
+    yield valid;
     throw new BadInput(
       `the text is not valid ${this.#decoder.encoding.toUpperCase()}: save the file as UTF-8, or convert it, as in \`iconv -f WINDOWS-1252 -t UTF-8\``,
     );

@@ -6,15 +6,16 @@ import { messageOf } from "../../../util/thrown.js";
 import { BadInput, excerpt } from "./bad-input.js";
 import { COPY_ADVICE } from "./copy-escapes.js";
 
+export type Fields = Readonly<Record<string, unknown>>;
+
 export interface ParsedRow {
-  readonly fields: Readonly<Record<string, unknown>>;
+  readonly fields: Fields;
   /** The numbers that may not be exact, as they are written. */
   readonly longNumbers: readonly string[];
 }
 
 /** The start of a string, a colon, or a number. */
 const TOKEN = /[":]|-?\d[\d.]*(?:[eE][+-]?\d+)?/g;
-const NUMBER = /^-?(\d+)\.?(\d*)(?:e(.+))?$/i;
 /** A double holds every decimal number of this many digits, unless it has an extreme exponent. */
 const EXACT_DIGITS = 15;
 
@@ -44,15 +45,20 @@ export function parseRow(text: string): ParsedRow {
   );
 }
 
-/** Whether JavaScript prints the number with the same value as it is written. */
-export function keepsDigits(literal: string): boolean {
-  const number = Number(literal);
-  return Number.isFinite(number) && scientific(literal) === scientific(String(number));
+/** Lists the fields for a message. */
+export function namesOf(fields: Fields): string {
+  return (
+    excerpt(
+      Object.keys(fields)
+        .map((name) => JSON.stringify(name))
+        .join(", "),
+    ) || "no fields"
+  );
 }
 
-function parseObject(text: string): ParsedRow["fields"] {
+function parseObject(text: string): Fields {
   try {
-    return parseJson(text) as ParsedRow["fields"];
+    return parseJson(text) as Fields;
   } catch (error) {
     const [, cause] = LIKELY_CAUSES.find(([sign]) => sign.test(text)) ?? [];
     const advice = cause === undefined ? "" : `: ${cause}`;
@@ -87,15 +93,4 @@ function repeatedField(text: string): string {
     else open.at(-1)?.add(string);
   }
   return string;
-}
-
-/** Returns the same text for all ways to write the magnitude of a number. */
-function scientific(literal: string): string {
-  const [, whole = "", fraction = "", exponent = "0"] = NUMBER.exec(literal) ?? [];
-  const digits = whole + fraction;
-  const first = digits.search(/[1-9]/);
-  if (first === -1) return "0";
-  let end = digits.length;
-  while (digits[end - 1] === "0") end -= 1;
-  return `0.${digits.slice(first, end)}e${whole.length - first + Number(exponent)}`;
 }

@@ -1,6 +1,7 @@
 // `placement-center table import`.
 
-import { createReadStream } from "node:fs";
+import { createReadStream, existsSync } from "node:fs";
+import { join } from "node:path";
 import { addAbortSignal } from "node:stream";
 import { parseJsonText } from "../../../protocol/values/json-text.js";
 import { messageOf } from "../../../util/thrown.js";
@@ -12,9 +13,10 @@ import { progressOn } from "../../progress.js";
 import { interruptible } from "../interruptible.js";
 import { keyAdvice } from "../key-advice.js";
 import { type TableClient, withTables } from "../table-client.js";
-import { BadInput, placeText } from "./bad-input.js";
+import { BadInput, placeText, RoundedKey } from "./bad-input.js";
 import { BatchWriter, Conflict, inBatches } from "./batches.js";
 import type { Escapes } from "./copy-escapes.js";
+import { PG_ARCHIVE } from "./other-formats.js";
 import { readRows } from "./read-rows.js";
 
 export interface ImportOptions extends ClientOptions {
@@ -77,7 +79,8 @@ async function* chunksOf(file: string, signal: AbortSignal): AsyncGenerator<Uint
     yield* addAbortSignal(signal, isStdin ? process.stdin : createReadStream(file));
   } catch (error) {
     const name = isStdin ? "standard input" : file;
-    throw new CommandError(ExitStatus.failed, `${name} cannot be read: ${messageOf(error)}`, "unreadable");
+    const problem = !isStdin && existsSync(join(file, "toc.dat")) ? `it is ${PG_ARCHIVE}` : messageOf(error);
+    throw new CommandError(ExitStatus.failed, `${name} cannot be read: ${problem}`, "unreadable");
   }
 }
 
@@ -91,10 +94,12 @@ function withProgress(error: unknown, writer: BatchWriter, options: ClientOption
   if (!(cause instanceof CommandError)) return cause;
   const place = error instanceof BadInput ? error.place : writer.failedAt;
   const isUnknown = cause.exitStatus === ExitStatus.outcomeUnknown;
+  const next =
+    error instanceof RoundedKey
+      ? "Their keys are numbers, so keys of another type would store them twice: delete them with `table delete` before you repeat the import"
+      : "It is safe to repeat the import";
   const done =
-    writer.rows === 0 && !isUnknown
-      ? "Nothing was imported"
-      : `Before that, ${writer.summary}. It is safe to repeat the import`;
+    writer.rows === 0 && !isUnknown ? "Nothing was imported" : `Before that, ${writer.summary}. ${next}`;
   // The other statuses promise that nothing was changed.
   const hasChanged = writer.rows > writer.counts.unchanged;
   return new CommandError(

@@ -1,12 +1,22 @@
 // Reads the rows of an import file: lines of `table export`, or ordinary JSON objects with key fields.
 
 import { encodeKey, isKeyPart } from "../../../machine/tables/table-keys.js";
-import { fromJson, isRounded, toJsonText } from "../../../protocol/values/json-text.js";
+import { toJsonText } from "../../../protocol/values/json-text.js";
 import { messageOf } from "../../../util/thrown.js";
-import { BadInput, excerpt, type Place, placeText } from "./bad-input.js";
-import { CopyDetector, type Escapes, withoutCopyEscapes } from "./copy-escapes.js";
+import { BadInput, excerpt, type Place, placeText, RoundedKey } from "./bad-input.js";
+import { COPY_ADVICE, CopyDetector, type Escapes, withoutCopyEscapes } from "./copy-escapes.js";
 import { decodeText } from "./decode-text.js";
-import { keepsDigits, type ParsedRow, parseRow } from "./exact-json.js";
+import { type Fields, namesOf, parseRow } from "./exact-json.js";
+import { exportedRow, isWrittenByExport } from "./export-format.js";
+import { isDouble } from "./numbers.js";
+import {
+  COLUMNS_ADVICE,
+  fieldWithRows,
+  isObjectId,
+  looksLikeColumns,
+  OBJECT_ID_ADVICE,
+  unwrapAdvice,
+} from "./other-formats.js";
 import { type RowText, splitRows } from "./split-rows.js";
 
 export interface ReadOptions {
@@ -24,8 +34,6 @@ export interface ImportedRow {
   readonly place: Place;
 }
 
-type Fields = ParsedRow["fields"];
-
 /** @throws BadInput with a place, after it has yielded all rows in front of it */
 export async function* readRows(
   chunks: AsyncIterable<Uint8Array>,
@@ -38,54 +46,63 @@ export async function* readRows(
 }
 
 class RowReader {
-  readonly #copyDetector: CopyDetector | undefined;
-  #hasWarned = false;
+  readonly #copyDetector = new CopyDetector();
+  #isFirstRow = true;
+  #hasWarnedOfRounding = false;
 
-  constructor(private readonly options: ReadOptions) {
-    // An export must be read back without a question.
-    const mayBeCopy = options.escapes === undefined && options.keyFields !== undefined;
-    this.#copyDetector = mayBeCopy ? new CopyDetector() : undefined;
-  }
+  constructor(private readonly options: ReadOptions) {}
 
   read({ text, place }: RowText): ImportedRow {
     const { keyFields } = this.options;
     try {
       const { fields, longNumbers } = parseRow(text);
-      this.#copyDetector?.check(text);
+      this.#checkEscapes(text);
+      this.#checkShape(fields, place);
       const [key, value] = keyFields === undefined ? exportedRow(fields) : [keyOf(fields, keyFields), fields];
-      for (const literal of longNumbers) this.#checkNumber(literal, place);
+      this.#checkNumbers(longNumbers, key, place);
       encodeKey(key);
       return { key: toJsonText(key), value: toJsonText(value), place };
     } catch (error) {
-      throw new BadInput(messageOf(error), place);
+      throw error instanceof RoundedKey ? error : new BadInput(messageOf(error), place);
     }
   }
 
-  #checkNumber(literal: string, place: Place): void {
-    const number = Number(literal);
-    if (keepsDigits(literal) && !isRounded(literal)) return;
-    if (Math.abs(number) > Number.MAX_SAFE_INTEGER) {
-      const advice =
-        this.options.keyFields === undefined
-          ? 'write it as {"$":"bigint","v":"DIGITS"}'
-          : "write it as a string, as with `id::text` in SQL";
-      throw new BadInput(`JavaScript would round the number ${excerpt(literal)}: ${advice}`);
-    }
-    if (this.#hasWarned) return;
-    this.#hasWarned = true;
+  #checkEscapes(row: string): void {
+    const { escapes, keyFields } = this.options;
+    if (escapes !== undefined || !this.#copyDetector.isAmbiguous(row)) return;
+    if (keyFields === undefined && isWrittenByExport(row)) return;
+    throw new BadInput(`every backslash in the row is doubled: ${COPY_ADVICE}, and otherwise --escapes json`);
+  }
+
+  /** A row whose key is a tuple can look like columns too, so this only warns. */
+  #checkShape(fields: Fields, place: Place): void {
+    const { keyFields = [], warn } = this.options;
+    const mayBeTable = this.#isFirstRow && keyFields.some((name) => Object.hasOwn(fields, name));
+    if (mayBeTable && looksLikeColumns(fields)) warn(`${placeText(place)}: ${COLUMNS_ADVICE}`);
+    this.#isFirstRow = false;
+  }
+
+  #checkNumbers(literals: readonly string[], key: unknown, place: Place): void {
+    const rounded = literals.filter((literal) => !isDouble(literal));
+    const large = rounded.filter((literal) => Math.abs(Number(literal)) > Number.MAX_SAFE_INTEGER);
+    const inKey = large.find((literal) => [key].flat().includes(Number(literal)));
+    if (inKey !== undefined) throw new RoundedKey(this.#tooLarge(inKey), place);
+    if (large[0] !== undefined) throw new BadInput(this.#tooLarge(large[0]));
+    const [fraction] = rounded;
+    if (fraction === undefined || this.#hasWarnedOfRounding) return;
+    this.#hasWarnedOfRounding = true;
     this.options.warn(
-      `${placeText(place)}: ${excerpt(literal)} is stored as ${number}, and later fractions may be rounded too. To keep all digits, write them as strings`,
+      `${placeText(place)}: ${excerpt(fraction)} is stored as ${Number(fraction)}, and later fractions may be rounded too. To keep all digits, write them as strings`,
     );
   }
-}
 
-function exportedRow(fields: Fields): readonly [key: unknown, value: unknown] {
-  const { key, value } = fields;
-  if (key !== undefined && value !== undefined && Object.keys(fields).length === 2)
-    return [fromJson(key), fromJson(value)];
-  throw new BadInput(
-    `a row of \`table export\` has only the fields "key" and "value", but this one has ${namesOf(fields)}: for other JSON, name the field of the key with --key`,
-  );
+  #tooLarge(literal: string): string {
+    const advice =
+      this.options.keyFields === undefined
+        ? 'write it as {"$":"bigint","v":"DIGITS"}'
+        : "write it as a string, as with `id::text` in PostgreSQL";
+    return `JavaScript would round the number ${excerpt(literal)}: ${advice}`;
+  }
 }
 
 function keyOf(fields: Fields, names: readonly string[]): unknown {
@@ -96,27 +113,15 @@ function keyOf(fields: Fields, names: readonly string[]): unknown {
       );
     const part = fields[name];
     if (isKeyPart(part) || (names.length === 1 && Array.isArray(part))) return part;
+    const advice = isObjectId(part) ? `: ${OBJECT_ID_ADVICE}` : "";
     throw new BadInput(
-      `the key field ${JSON.stringify(name)} must be a valid string or a number, but is ${excerpt(toJsonText(part))}`,
+      `the key field ${JSON.stringify(name)} must be a valid string or a number, but is ${excerpt(toJsonText(part))}${advice}`,
     );
   });
   return parts.length === 1 ? parts[0] : parts;
 }
 
-/** Many APIs return their rows as in `{"data":[…]}`. */
 function wrapperAdvice(fields: Fields): string {
-  const name = Object.keys(fields).find((field) => Array.isArray(fields[field]) && /^\w{1,40}$/.test(field));
-  return name === undefined
-    ? ""
-    : `. If the rows are in "${name}", extract them, as in \`jq -c '.${name}[]'\``;
-}
-
-function namesOf(fields: Fields): string {
-  return (
-    excerpt(
-      Object.keys(fields)
-        .map((name) => JSON.stringify(name))
-        .join(", "),
-    ) || "no fields"
-  );
+  const name = fieldWithRows(fields);
+  return name === undefined ? "" : `. If the rows are in "${name}", ${unwrapAdvice(name)}`;
 }

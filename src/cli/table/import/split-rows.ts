@@ -1,8 +1,9 @@
 // Finds the objects in JSON Lines, in a JSON array, or in a series of either, and holds only one of them at a time. It follows
 // brackets and strings, and leaves the rest of the syntax to `JSON.parse`. The streaming parsers on npm report no line numbers.
 
-import { BadInput, excerpt, type Place } from "./bad-input.js";
+import { BadInput, type Place } from "./bad-input.js";
 import { COPY_ADVICE } from "./copy-escapes.js";
+import { notARow, unwrapAdvice } from "./other-formats.js";
 
 export interface RowText {
   readonly text: string;
@@ -20,7 +21,7 @@ const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
 const OPEN_BRACE = 0x7b;
 const CLOSE_BRACE = 0x7d;
-const SAMPLE_LENGTH = 40;
+const SAMPLE_LENGTH = 200;
 
 /** Yields the rows that each piece of text completes. @throws BadInput after it has yielded all rows in front of the problem */
 export async function* splitRows(texts: AsyncIterable<string>): AsyncGenerator<Iterable<RowText>> {
@@ -58,7 +59,7 @@ class RowSplitter {
       at = end;
       if (this.#text.length > MAX_ROW_LENGTH) {
         throw new BadInput(
-          `the row does not end within ${MAX_ROW_LENGTH / 2 ** 20} MiB: it lacks a closing brace, or is too large. If an object surrounds the rows, extract them, as in \`jq -c '.rows[]'\``,
+          `the row does not end within ${MAX_ROW_LENGTH / 2 ** 20} MiB: it lacks a closing brace, or is too large. If an object surrounds the rows, ${unwrapAdvice("rows")}`,
           place,
         );
       }
@@ -95,7 +96,8 @@ class RowSplitter {
       this.#rows += 1;
       this.#place = { line: this.line, item: this.#isInArray ? this.#rows : undefined };
       if (character === "{") return at;
-      throw new BadInput(notARow(piece.slice(at, at + SAMPLE_LENGTH)), this.#place);
+      const startsFile = this.#rows === 1 && !this.#isInArray;
+      throw new BadInput(notARow(piece.slice(at, at + SAMPLE_LENGTH), startsFile), this.#place);
     }
     return piece.length;
   }
@@ -133,13 +135,4 @@ class RowSplitter {
     const where = this.line === this.#place?.line ? "its line" : `line ${this.line}`;
     return new BadInput(`a string is still open at the end of ${where}: ${advice}`, this.#place);
   }
-}
-
-function notARow(sample: string): string {
-  const [start = ""] = sample.split(/[\r\n]/);
-  const problem = `a row must be a JSON object, but this one begins with ${excerpt(JSON.stringify(start))}`;
-  if (start === "\\N") return `${problem}: COPY writes that for NULL, as when json_agg finds no rows`;
-  if (start.startsWith("\\")) return `${problem}: ${COPY_ADVICE}`;
-  if (start.includes("\0")) return `${problem}: the file mixes UTF-8 and UTF-16, or is not text`;
-  return `${problem}: give JSON Lines or a JSON array, without CSV, comments or headings. psql omits its headings with -At`;
 }

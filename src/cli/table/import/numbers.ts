@@ -1,0 +1,54 @@
+// Decides whether a JavaScript number holds what a number in a file means.
+
+import { isRounded } from "../../../protocol/values/json-text.js";
+
+const NUMBER = /^-?(\d+)\.?(\d*)(?:e(.+))?$/i;
+/** With this many digits, a program prints a double exactly enough to read it back. */
+const ROUND_TRIP_DIGITS = 17;
+/** The limit of `toPrecision`. */
+const MAX_PRECISION = 100;
+/** sqlite3 prints a REAL with 20 digits. The last one can be wrong, and with an exponent of three digits the last four. */
+const SQLITE = { digits: 20, relativeError: 5e-19, extremeExponent: 100, extremeRelativeError: 1e-16 };
+
+/** A magnitude of `0.DIGITS` times 10 to the power of `exponent`. The digits neither begin nor end with a zero. */
+interface Decimal {
+  readonly digits: string;
+  readonly exponent: number;
+}
+
+/** Whether the literal is a way to print a double, so that reading it loses nothing. */
+export function isDouble(literal: string): boolean {
+  const number = Number(literal);
+  const written = decimalOf(literal);
+  if (number === 0 || !Number.isFinite(number)) return written.digits === "";
+  if (!isRounded(literal) && isRoundedFrom(number, written)) return true;
+  return literal.includes(".") && isSqliteReal(number, written);
+}
+
+/** JavaScript prints the fewest digits that identify a double, and C's `%.17g` prints more. */
+function isRoundedFrom(number: number, { digits, exponent }: Decimal): boolean {
+  const forms = [String(number)];
+  if (digits.length >= ROUND_TRIP_DIGITS)
+    forms.push(number.toPrecision(Math.min(digits.length, MAX_PRECISION)));
+  return forms.map(decimalOf).some((form) => form.digits === digits && form.exponent === exponent);
+}
+
+function isSqliteReal(number: number, written: Decimal): boolean {
+  if (written.digits.length > SQLITE.digits) return false;
+  const exact = decimalOf(number.toPrecision(MAX_PRECISION));
+  const scaled = ({ digits, exponent }: Decimal): bigint =>
+    BigInt(digits.padEnd(MAX_PRECISION + 1 + exponent - exact.exponent, "0"));
+  const error = Math.abs(Number(scaled(written) - scaled(exact)) / Number(scaled(exact)));
+  const isExtreme = Math.abs(exact.exponent) >= SQLITE.extremeExponent;
+  return error <= (isExtreme ? SQLITE.extremeRelativeError : SQLITE.relativeError);
+}
+
+function decimalOf(literal: string): Decimal {
+  const [, whole = "", fraction = "", exponent = "0"] = NUMBER.exec(literal) ?? [];
+  const digits = whole + fraction;
+  const first = digits.search(/[1-9]/);
+  if (first === -1) return { digits: "", exponent: 0 };
+  let end = digits.length;
+  while (digits[end - 1] === "0") end -= 1;
+  return { digits: digits.slice(first, end), exponent: whole.length - first + Number(exponent) };
+}
