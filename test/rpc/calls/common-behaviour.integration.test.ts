@@ -141,7 +141,7 @@ test.each(PROTOCOLS.filter(([, { isStream }]) => isStream))(
 
 test.each(PROTOCOLS)("only a stream asks proxies not to buffer it, by %s", async (_, protocol) => {
   const { headers } = await nodeThat(responses).open(protocol).finish(protocol.body(0));
-  expect(headers["x-accel-buffering"]).toBe(protocol.isStream ? "no" : undefined);
+  expect(headers[0]?.["x-accel-buffering"]).toBe(protocol.isStream ? "no" : undefined);
 });
 
 describe.each(UNARY)("a unary request by %s", (_, protocol) => {

@@ -113,7 +113,14 @@ interface Reply {
 
 function plain(headers: IncomingHttpHeaders): Record<string, unknown> {
   const result: Record<string, unknown> = { ...headers };
-  for (const name of ["date", "content-length", "accept-encoding", "grpc-accept-encoding", "grpc-encoding"])
+  for (const name of [
+    "date",
+    "content-length",
+    "accept-encoding",
+    "grpc-accept-encoding",
+    "grpc-encoding",
+    "x-accel-buffering",
+  ])
     delete result[name];
   // We escape as gRPC specifies, while connect-node escapes as for a URL. See grpc-message.integration.test.ts.
   if (typeof result["grpc-message"] === "string") {
