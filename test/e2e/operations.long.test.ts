@@ -21,7 +21,9 @@ const TIMEOUT_MS = 600_000;
 /** Returns the output. The script stops at the first command that fails. */
 async function run(blocks: readonly Block[], cwd: string): Promise<string> {
   expect(blocks.length).toBeGreaterThan(0);
-  const path = binFolder(temporaryFolder(), { npx: 'shift; exec placement-center "$@"' });
+  const path = binFolder(temporaryFolder(), {
+    npx: '[ "$1" != --no-install ] || shift; shift; exec placement-center "$@"',
+  });
   const script = blocks
     .map(({ commands }) => commands)
     .join("\n")
@@ -56,7 +58,11 @@ test(
     // The timer stands in for the reader's own server, which also keeps the process alive.
     saveFiles("docs/running.md", project, (code) => `setInterval(() => {}, 60_000);\n${code}`);
 
-    const output = await run(blocksOf(readText("docs/running.md")), project);
+    const fromVolumes = blocksOf(readText("docs/backups.md")).filter(
+      ({ section }) => section === "Restore from volume snapshots",
+    );
+    expect(fromVolumes).not.toEqual([]);
+    const output = await run([...blocksOf(readText("docs/running.md")), ...fromVolumes], project);
     expect(output.trimEnd().split("\n").at(-1)).toBe('{"name":"Ada"}');
   },
   TIMEOUT_MS,

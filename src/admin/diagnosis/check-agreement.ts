@@ -30,13 +30,17 @@ export function checkAgreement(replicas: readonly ComparedReplica[]): Finding[] 
 
 function checkDivergence({ node, group, agreement }: ComparedReplica): Finding[] {
   if (agreement === undefined || agreement.divergedIndex === 0n) return [];
-  const { agreedIndex, divergedIndex, quarantined } = agreement;
+  const { agreedIndex, divergedIndex, quarantined, forked } = agreement;
+  const subject = group === undefined ? `node ${node}` : `group ${group} on node ${node}`;
+  if (forked === true) {
+    const says = `it has committed another entry than its leader at index ${divergedIndex}, as after a restore from copies of different moments, and serves no reads`;
+    return [problem("agreement", subject, says, remedy("forked", node))];
+  }
   const range =
     agreedIndex === 0n || agreedIndex >= divergedIndex
       ? `at or before index ${divergedIndex}`
       : `between index ${agreedIndex + 1n} and ${divergedIndex}`;
   const says = `its state differs from that of the majority: it diverged ${range}${quarantined ? ", and serves no reads" : ""}`;
-  const subject = group === undefined ? `node ${node}` : `group ${group} on node ${node}`;
   return [problem("agreement", subject, says, remedy("diverged", node, group))];
 }
 

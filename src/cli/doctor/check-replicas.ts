@@ -96,7 +96,10 @@ async function checkReplica(
   const findings: Finding[] = [];
   try {
     const divergence = (await openDivergenceFile(dir, SILENT)).initial;
-    if (divergence !== undefined) {
+    if (divergence?.forked === true) {
+      const says = `it has committed another entry than its leader at index ${divergence.index}`;
+      findings.push(problem("state", folder, says, remedy("forked", identity?.nodeId)));
+    } else if (divergence !== undefined) {
       const says = `it differed from the majority at index ${divergence.index}, and can be rebuilt once the node runs`;
       findings.push(
         problem("state", folder, says, remedy("diverged", identity?.nodeId, id === 0n ? undefined : id)),

@@ -1,6 +1,6 @@
 // The remedies for replicas whose states differ.
 
-import { type Id, option, type RemedyEntry, run } from "./steps.js";
+import { type Id, NEW_NODE, option, type RemedyEntry, run, startEmpty, stop } from "./steps.js";
 
 function inGroup(group: Id | undefined): readonly Id[] {
   return group === undefined ? [] : ["--group", group];
@@ -13,6 +13,14 @@ export const DIVERGENCE_REMEDIES = {
     options: (id: Id = "ID", group: Id | undefined = undefined) => [
       option`see what differs with ${run("state", "diff", ...inGroup(group))}, make sure that the node runs the same program as the others, then run ${run("state", "rebuild", id, ...inGroup(group))}`,
       option`but if only this node has an acknowledged write, keep its state instead (docs/diverged-replicas.md, If the majority is wrong)`,
+    ],
+  },
+  forked: {
+    when: "a replica has committed other entries than its leader",
+    see: "diverged-replicas.md#two-histories",
+    options: (id: Id = "ID") => [
+      option`keep its folder, which may have the only copy of some writes (docs/diverged-replicas.md, Two histories). If it runs with \`addresses\`, ${stop([id])}, move the folder away, and ${startEmpty([id], "start the node again")}`,
+      option`otherwise ${stop([id])}, ${NEW_NODE}, then run ${run("member", "replace", id, "--with", "NEW-ID=HOST:PORT")}`,
     ],
   },
   disputed: {

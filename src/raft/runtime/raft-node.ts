@@ -10,6 +10,7 @@ import { DEFAULT_LOGGER } from "../shared/default-logger.js";
 import type { Comparison } from "./comparison/comparison.js";
 import type { Inspector } from "./comparison/inspection.js";
 import { type RebuildOptions, type RebuildResult, rebuildState } from "./comparison/rebuild.js";
+import { forkProblem } from "./comparison/standing.js";
 import type { StateAgreement, StateComparison } from "./comparison/verdict.js";
 import { invalid, NodeRemoved, RaftNodeError } from "./errors.js";
 import type { EventStream, EventStreamOptions } from "./event-stream.js";
@@ -157,9 +158,10 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.isQuarantined;
   }
 
-  /** What the comparisons of states have shown about this replica. Undefined if it takes no part in them. */
+  /** What the comparisons of states have shown about this replica. Undefined if it takes no part in them, and its log has not forked. */
   get agreement(): StateAgreement | undefined {
-    return this.#runtime.comparison?.standing.view();
+    const { standing } = this.#runtime;
+    return standing.isCompared || standing.isForked ? standing.view() : undefined;
   }
 
   /** The leader known to this node, which may be out of date. */
@@ -506,6 +508,8 @@ export class RaftNode implements AsyncDisposable {
    */
   async rebuildState(options: RebuildOptions = {}): Promise<RebuildResult> {
     this.#runtime.requireRunning();
+    if (this.#runtime.standing.isForked)
+      throw invalid(`this replica cannot be rebuilt, because ${forkProblem(this.id)}`);
     return withJson(await rebuildState(this.#runtime, this.#comparison, options));
   }
 

@@ -8,7 +8,9 @@ import type { Status } from "../core/status.js";
 import type { LogIndex, NodeId, StepOutcome, Term } from "../core/types.js";
 import { GroupQueue } from "../shared/group-queue.js";
 import type { Comparison } from "./comparison/comparison.js";
-import { createComparison } from "./comparison/create-comparison.js";
+import { createComparison, createStanding } from "./comparison/create-comparison.js";
+import { ForkGuard } from "./comparison/fork-guard.js";
+import type { Standing } from "./comparison/standing.js";
 import { ElectionGrace } from "./election-grace.js";
 import { RaftNodeError } from "./errors.js";
 import { evaluateHookOf, warnOfUndeclaredHook } from "./evaluate-hook.js";
@@ -23,7 +25,7 @@ import { ApplyHandler } from "./loop/apply-handler.js";
 import { CoreFeed } from "./loop/core-feed.js";
 import { coreStorage } from "./loop/core-storage.js";
 import { Inbox } from "./loop/inbox.js";
-import { MessageGate } from "./loop/message-gate.js";
+import { createMessageGate } from "./loop/message-gate.js";
 import { NodeInbox } from "./loop/peer-inbox.js";
 import { ReadyLoop } from "./loop/ready-loop.js";
 import { Ticker } from "./loop/ticker.js";
@@ -61,6 +63,7 @@ export class Runtime implements NodeContext {
   readonly requests: Requests;
   readonly snapshotting: Snapshotting;
   readonly applyLag: ApplyLag;
+  readonly standing: Standing;
   /** Undefined if this replica does not compare its state with the other members. */
   readonly comparison: Comparison | undefined;
   /** Undefined if this replica never sleeps. */
@@ -75,6 +78,7 @@ export class Runtime implements NodeContext {
   readonly #applied = new ApplyHandler(this, () => this.#loop.run());
   readonly #transport: PeerTransport;
   readonly #readmission: Readmission;
+  readonly #forkGuard: ForkGuard;
   readonly #health: Health;
   readonly #applier: Applier;
   readonly #ticker: Ticker;
@@ -123,6 +127,8 @@ export class Runtime implements NodeContext {
     this.#grace = new ElectionGrace(clock, electionTimeoutMs);
     this.requests = this.#makeRequests();
     const automaticTransfer = new AutomaticTransfer(this, this.requests.transfers);
+    this.standing = createStanding(this);
+    this.#forkGuard = new ForkGuard({ node: this.#node, peers: this.peers, standing: this.standing, logger });
     this.#health = new Health(this, {
       log: this.#node.raft.log,
       automaticTransfer,
@@ -139,6 +145,7 @@ export class Runtime implements NodeContext {
     this.comparison = createComparison(this, {
       node: this.#node,
       applier: this.#applier,
+      standing: this.standing,
       send: (messages) => this.bootstrapGuard.send(messages),
       queue,
     });
@@ -224,7 +231,7 @@ export class Runtime implements NodeContext {
   }
 
   get isQuarantined(): boolean {
-    return this.comparison?.standing.isQuarantined === true;
+    return this.standing.isQuarantined;
   }
 
   get readysInFlight(): number {
@@ -421,21 +428,6 @@ export class Runtime implements NodeContext {
     return isAlone ? maxProposalBytes : Math.min(maxProposalBytes, maxCommandBytes);
   }
 
-  #makeGate(): MessageGate {
-    const { id, log, leaseReads } = this.options;
-    // At its first start a node cannot have granted a lease.
-    const mayHaveGrantedLease = leaseReads === true && this.term > 1n;
-    return new MessageGate(this, {
-      id,
-      peers: this.peers,
-      guards: [this.bootstrapGuard, this.#readmission],
-      reads: this.requests.reads,
-      lastIndex: () => log.storage.lastIndex(),
-      appliedIndex: () => this.#node.raft.log.applied,
-      votesFromMs: mayHaveGrantedLease ? this.clock.nowMs() + this.settings.electionTimeoutMs : 0,
-    });
-  }
-
   #makeTicker(): Ticker {
     const { clock, tickIntervalMs, config } = this.settings;
     return new Ticker({
@@ -556,7 +548,7 @@ export class Runtime implements NodeContext {
     return new CoreFeed(this, {
       node: this.#node,
       inbox: this.inbox,
-      gate: this.#makeGate(),
+      gate: createMessageGate(this, [this.bootstrapGuard, this.#readmission, this.#forkGuard]),
       leaderLoss: this.#leaderLoss,
       loop: this.#loop,
       ticker: this.#ticker,
@@ -589,6 +581,7 @@ export class Runtime implements NodeContext {
       this.#loop.beginCycle();
       if (this.#loop.hasCapacity) this.#feed.feed();
       this.#loop.endCycle();
+      this.#forkGuard.review();
     } catch (error) {
       this.fail(error);
     }

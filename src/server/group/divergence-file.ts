@@ -30,7 +30,7 @@ export async function openDivergenceFile(folder: string, logger: Logger): Promis
   const write = async (divergence: Divergence | undefined): Promise<void> => {
     if (divergence === undefined) return rm(path, { force: true });
     await mkdir(folder, { recursive: true });
-    await file.write(`${divergence.agreedIndex} ${divergence.index}\n`);
+    await file.write(`${divergence.agreedIndex} ${divergence.index}${divergence.forked ? " forked" : ""}\n`);
   };
   return {
     initial: text === undefined ? undefined : parse(text),
@@ -47,6 +47,11 @@ export async function openDivergenceFile(folder: string, logger: Logger): Promis
 
 /** A damaged file still marks the replica. The next comparison removes it if the state agrees. */
 function parse(text: string): Divergence {
-  const [, agreedIndex = "0", index = "1"] = /^(\d{1,19}) ([1-9]\d{0,18})\n$/.exec(text) ?? [];
-  return { agreedIndex: BigInt(agreedIndex), index: BigInt(index) };
+  const [, agreedIndex = "0", index = "1", forked] =
+    /^(\d{1,19}) ([1-9]\d{0,18})( forked)?\n$/.exec(text) ?? [];
+  return {
+    agreedIndex: BigInt(agreedIndex),
+    index: BigInt(index),
+    ...(forked !== undefined && { forked: true }),
+  };
 }

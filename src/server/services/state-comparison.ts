@@ -63,8 +63,8 @@ export function stateRepairCalls(
 }
 
 export function agreementMessage(agreement: StateAgreement): StateAgreementMessage {
-  const { agreedIndex, divergedIndex = 0n, disputedIndex = 0n, quarantined } = agreement;
-  return create(StateAgreementSchema, { agreedIndex, divergedIndex, disputedIndex, quarantined });
+  const { agreedIndex, divergedIndex = 0n, disputedIndex = 0n, quarantined, forked } = agreement;
+  return create(StateAgreementSchema, { agreedIndex, divergedIndex, disputedIndex, quarantined, forked });
 }
 
 /** A slow client gets only the latest scan. */

@@ -142,7 +142,6 @@ export class Comparison {
     this.#leaveRound();
     this.#baseline = undefined;
     this.#schedule.restored();
-    this.standing.restored();
   }
 
   halt(): void {

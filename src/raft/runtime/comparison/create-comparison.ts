@@ -16,21 +16,27 @@ export interface ComparisonContext extends NodeContext, StandingContext, Pick<Co
   readonly snapshotting: { take(): Promise<unknown> };
 }
 
+/** Every replica has a standing, because its log can fork even if its state is never compared. */
+export function createStanding(context: ComparisonContext): Standing {
+  const { id, stateMachine, snapshots, comparison, divergenceStore: store } = context.options;
+  const mode = stateMachine.contents === undefined ? "off" : completeComparison(comparison).mode;
+  const renewSnapshot = async (): Promise<unknown> => snapshots.latest() && context.snapshotting.take();
+  return new Standing(context, { id, mode, store, renewSnapshot });
+}
+
 /** Returns undefined if comparisons are turned off, or the state machine cannot list its contents. */
 export function createComparison(
   context: ComparisonContext,
-  parts: Pick<ComparisonParts, "node" | "applier" | "send" | "queue">,
+  parts: Pick<ComparisonParts, "node" | "applier" | "standing" | "send" | "queue">,
 ): Comparison | undefined {
-  const { id, stateMachine, snapshots, comparison, divergenceStore: store } = context.options;
-  const { mode, intervalMs } = completeComparison(comparison);
-  if (mode === "off" || stateMachine.contents === undefined) return undefined;
-  const renewSnapshot = async (): Promise<unknown> => snapshots.latest() && context.snapshotting.take();
+  const { id, stateMachine, comparison } = context.options;
+  const { intervalMs } = completeComparison(comparison);
+  if (!parts.standing.isCompared) return undefined;
   return new Comparison(context, {
     ...parts,
     id,
     stateMachine,
     peers: context.peers,
-    standing: new Standing(context, { id, quarantines: mode === "quarantine", store, renewSnapshot }),
     intervalMs,
     electionTimeoutMs: context.settings.electionTimeoutMs,
   });

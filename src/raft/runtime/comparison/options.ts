@@ -25,6 +25,8 @@ export interface Divergence {
   readonly agreedIndex: LogIndex;
   /** The first index at which it was found to differ. */
   readonly index: LogIndex;
+  /** True if the replica has committed another entry than its leader at `index`. It is then quarantined in every mode. */
+  readonly forked?: true;
 }
 
 /** Keeps a divergence across restarts, so that the replica does not serve until it has been compared again. */

@@ -1,11 +1,12 @@
-// What the comparisons have shown about this replica, and whether it may serve.
+// What the comparisons of states and logs have shown about this replica, and whether it may serve.
 
 import { withJson } from "../../core/json-view.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
+import { adviceOf, remedy } from "../../remedies/remedy.js";
 import type { EventHub } from "../events.js";
 import type { NodeContext } from "../node-context.js";
 import { divergedMeanwhile, quarantined } from "../requests/request-errors.js";
-import type { Divergence, DivergenceStore } from "./options.js";
+import type { ComparisonSettings, Divergence, DivergenceStore } from "./options.js";
 import type { StateAgreement, StateComparison } from "./verdict.js";
 
 /** Whether the replica's state differs from that of another member, with or without a majority. */
@@ -19,13 +20,20 @@ export interface StandingContext extends Pick<NodeContext, "calls" | "logger" | 
 
 export interface StandingParts {
   readonly id: NodeId;
-  readonly quarantines: boolean;
+  /** `off` also if the state machine cannot list its contents. */
+  readonly mode: ComparisonSettings["mode"];
   readonly store: DivergenceStore | undefined;
   /** Replaces the stored snapshot, if there is one. */
   readonly renewSnapshot: () => Promise<unknown>;
 }
 
 const ADVICE = "`placement-center state diff` shows the differences (docs/diverged-replicas.md)";
+
+/** Says what is wrong with a forked replica, and what to do. */
+export function forkProblem(id: NodeId): string {
+  const cause = "as after a restore from copies of different moments";
+  return `its committed entries differ from those of its leader, ${cause}: ${adviceOf(remedy("forked", id))}`;
+}
 
 export class Standing {
   #agreedIndex: LogIndex = 0n;
@@ -45,8 +53,16 @@ export class Standing {
     return this.#divergence !== undefined;
   }
 
+  get isForked(): boolean {
+    return this.#divergence?.forked === true;
+  }
+
   get isQuarantined(): boolean {
-    return this.parts.quarantines && this.hasDiverged;
+    return this.hasDiverged && (this.parts.mode === "quarantine" || this.isForked);
+  }
+
+  get isCompared(): boolean {
+    return this.parts.mode !== "off";
   }
 
   view(): StateAgreement {
@@ -55,6 +71,7 @@ export class Standing {
       divergedIndex: this.#divergence?.index,
       disputedIndex: this.#disputedIndex,
       quarantined: this.isQuarantined,
+      ...(this.isForked && { forked: true }),
     });
   }
 
@@ -67,6 +84,25 @@ export class Standing {
     else if (!differing.includes(id)) return;
     else if (majority.length > 0) this.#diverged(result);
     else this.#disputed(result);
+  }
+
+  /** This replica has committed another entry at `index` than its leader has. */
+  forked(index: LogIndex, leader: NodeId): void {
+    if (this.isForked) return;
+    this.#results += 1;
+    this.#report(
+      { agreedIndex: this.#agreedIndex, index, forked: true },
+      { leaderId: leader.toString() },
+      `this replica serves no reads, because ${forkProblem(this.parts.id)}`,
+    );
+  }
+
+  /** The log matches a leader's again. If states are compared, the next comparison decides whether the state does too. */
+  rejoined(): void {
+    if (this.#divergence === undefined) return;
+    const { agreedIndex, index } = this.#divergence;
+    this.context.logger.warn({ index }, "the log of this replica agrees with that of the leader again");
+    this.#set(this.isCompared ? { agreedIndex, index } : undefined);
   }
 
   /** The state is now the leader's. */
@@ -95,14 +131,18 @@ export class Standing {
 
   #diverged({ index, majority }: StateComparison): void {
     if (this.hasDiverged) return;
-    const { calls, events, logger, metrics } = this.context;
-    const divergence: Divergence = { agreedIndex: this.#agreedIndex, index };
-    this.#set(divergence);
-    metrics.count("divergences");
-    logger.error(
-      { ...divergence, majority: majority.map(String), quarantined: this.isQuarantined },
+    this.#report(
+      { agreedIndex: this.#agreedIndex, index },
+      { majority: majority.map(String) },
       `the state of this replica differs from that of the majority: ${ADVICE}`,
     );
+  }
+
+  #report(divergence: Divergence, fields: Readonly<Record<string, unknown>>, message: string): void {
+    const { calls, events, logger, metrics } = this.context;
+    this.#set(divergence);
+    metrics.count("divergences");
+    logger.error({ ...divergence, ...fields, quarantined: this.isQuarantined }, message);
     if (this.isQuarantined) {
       calls.failSome((kind, isNotApplied) => {
         if (kind === "proposal") return isNotApplied ? quarantined("noLeader") : divergedMeanwhile();

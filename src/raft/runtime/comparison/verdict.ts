@@ -13,6 +13,8 @@ export interface StateAgreement {
   readonly disputedIndex: LogIndex | undefined;
   /** Whether the replica does not serve because it has diverged. */
   readonly quarantined: boolean;
+  /** True if it has committed another entry than its leader at `divergedIndex`. A rebuild cannot repair that. */
+  readonly forked?: true;
 }
 
 /** The result of a comparison of states. A member in neither list did not take part, or had nobody to compare with. */

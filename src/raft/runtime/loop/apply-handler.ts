@@ -3,6 +3,7 @@
 import type { Entry, Snapshot } from "../../../gen/eraftpb_pb.js";
 import type { LogIndex } from "../../core/types.js";
 import type { Comparison } from "../comparison/comparison.js";
+import type { Standing } from "../comparison/standing.js";
 import type { EventHub } from "../events.js";
 import { isMember, type Membership } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
@@ -17,6 +18,7 @@ import type { ApplyObserver, ConfChangeOutcome } from "./applier.js";
 
 export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "metrics" | "term"> {
   readonly comparison: Pick<Comparison, "restored"> | undefined;
+  readonly standing: Pick<Standing, "restored">;
   readonly events: Pick<EventHub, "emit">;
   readonly isRemoved: boolean;
   readonly options: Pick<RaftNodeOptions, "id" | "applyGuard">;
@@ -81,6 +83,7 @@ export class ApplyHandler implements ApplyObserver {
     logger.info({ index }, "installed a snapshot from the leader");
     requests.skippedBySnapshot(index);
     this.context.comparison?.restored();
+    this.context.standing.restored();
     this.membershipApplied(membership);
     requests.confChanges.settle(membership);
     this.#failCallsIfRemoved();

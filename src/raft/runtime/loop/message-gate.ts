@@ -10,7 +10,9 @@ import { BOOTSTRAP_INDEX, isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import { asksForVote } from "../message-kinds.js";
 import type { NodeContext } from "../node-context.js";
+import type { RaftNodeOptions } from "../options.js";
 import type { Reads } from "../requests/reads.js";
+import type { NodeSettings } from "../settings.js";
 import { acceptsLeadership, readApplied, readBacklog } from "../signals.js";
 import { isComplete } from "../snapshots/snapshot-bodies.js";
 
@@ -28,6 +30,28 @@ export interface MessageGateOptions {
   readonly appliedIndex: () => LogIndex;
   /** The node does not vote before this time, because it may have granted a lease before it restarted. */
   readonly votesFromMs: number;
+}
+
+interface GateContext extends NodeContext, Pick<MessageGateOptions, "peers"> {
+  readonly options: Pick<RaftNodeOptions, "id" | "log" | "leaseReads">;
+  readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
+  readonly requests: Pick<MessageGateOptions, "reads">;
+  readonly applied: LogIndex;
+}
+
+export function createMessageGate(context: GateContext, guards: MessageGateOptions["guards"]): MessageGate {
+  const { id, log, leaseReads } = context.options;
+  // At its first start a node cannot have granted a lease.
+  const mayHaveGrantedLease = leaseReads === true && context.term > 1n;
+  return new MessageGate(context, {
+    id,
+    peers: context.peers,
+    guards,
+    reads: context.requests.reads,
+    lastIndex: () => log.storage.lastIndex(),
+    appliedIndex: () => context.applied,
+    votesFromMs: mayHaveGrantedLease ? context.clock.nowMs() + context.settings.electionTimeoutMs : 0,
+  });
 }
 
 export class MessageGate {
