@@ -2,13 +2,20 @@
 
 import { keyText, parseKey } from "../../machine/inspection/key-text.js";
 import { encodeKey } from "../../machine/tables/table-keys.js";
-import { parseJsonText, requireExactNumbers } from "../../protocol/values/json-text.js";
+import { parseJsonText, requireExactNumbers, storedToJsonText } from "../../protocol/values/json-text.js";
 import { messageOf } from "../../util/thrown.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 export const KEY_HELP = `a string, or JSON: 12 is a number, 12n a bigint, '"12"' a string, '["eu",7]' a tuple`;
 
 const STARTS_AS_JSON = /^\s*["[{]/;
+/** Copies of shared objects could take a larger row beyond the default limit of an entry. */
+const MAX_BYTES_WITH_COPIES = 1.25 * 1024 * 1024;
+
+/** Returns the JSON text of a stored value, for an export or an import. */
+export function rowValueText(stored: string): string {
+  return storedToJsonText(stored, { keepsReferences: Buffer.byteLength(stored) > MAX_BYTES_WITH_COPIES });
+}
 
 /** Returns one row as a line of JSON. Both arguments are JSON texts, each with tags and references of its own. */
 export function rowLine(key: string, value: string): string {

@@ -54,9 +54,9 @@ export function toJsonText(value: unknown): string {
 }
 
 /** Returns the text of a value that is in its stored form. `parseJsonText` accepts it, whatever the value is. */
-export function storedToJsonText(stored: string): string {
+export function storedToJsonText(stored: string, { keepsReferences = false } = {}): string {
   if (stored === "") return primitiveText(undefined);
-  const text = stored.includes(REFERENCE) ? withoutReferences(stored) : stored;
+  const text = !keepsReferences && stored.includes(REFERENCE) ? withoutReferences(stored) : stored;
   // JavaScript pads the digits of a large double with zeros, which looks like an exact integer.
   return replaceLargeNumbers(text, (number) => (isRounded(number) ? Number(number).toExponential() : number));
 }

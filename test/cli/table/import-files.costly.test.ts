@@ -9,6 +9,7 @@ import { encodeKey } from "../../../src/machine/tables/table-keys.js";
 import { toJsonText } from "../../../src/protocol/values/json-text.js";
 import { decodeValue, encodeValue } from "../../../src/protocol/values/plain-data.js";
 import { propertyRuns } from "../../support/property.js";
+import { anyKey, anyValue } from "./random-rows.js";
 import { EXPORT, read } from "./read-file.js";
 
 const ROWS = [
@@ -178,30 +179,9 @@ test.each([
 });
 
 test("every row survives an export and an import, and its line has no control character", async () => {
-  const text = fc.oneof(
-    fc.string({ unit: "binary", maxLength: 8 }),
-    fc.constantFrom("$", "__proto__", "\\n\u009b\u202e"),
-  );
-  const part = fc.oneof(
-    text,
-    fc.double({ noNaN: true }).map((number) => number + 0),
-    fc.bigInt({ min: -(2n ** 64n), max: 2n ** 64n - 1n }),
-  );
-  const value = fc.anything({
-    key: text,
-    values: [
-      part,
-      fc.constantFrom(undefined, null, true, -0, Number.NaN, 2 ** 60, Buffer.of(255), Uint8Array.of(1)),
-      fc.date(),
-    ],
-    withMap: true,
-    withSet: true,
-    withNullPrototype: true,
-  });
-  const key = fc.oneof(part, fc.array(part, { maxLength: 3 }));
-  const shared = value.map((inner) => [inner, inner]);
+  const shared = anyValue.map((inner) => [inner, inner]);
   await fc.assert(
-    fc.asyncProperty(key, fc.oneof(value, shared), async (key, value) => {
+    fc.asyncProperty(anyKey, fc.oneof(anyValue, shared), async (key, value) => {
       const line = exportLines("t", [[tablePrefix("t") + encodeKey(key), encodeValue(value)]]);
       expect(line).toMatch(/^[^\p{Cc}\u202e]+\n$/u);
       expect(await read(line, EXPORT)).toEqual({ rows: [[toJsonText(key), toJsonText(value)]], notes: [] });

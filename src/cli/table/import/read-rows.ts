@@ -2,7 +2,9 @@
 
 import { encodeKey, isKeyPart } from "../../../machine/tables/table-keys.js";
 import { toJsonText } from "../../../protocol/values/json-text.js";
+import { encodeValue } from "../../../protocol/values/plain-data.js";
 import { messageOf } from "../../../util/thrown.js";
+import { rowValueText } from "../row-text.js";
 import { BadInput, excerpt, type Place, placeText, RoundedKey } from "./bad-input.js";
 import { COPY_ADVICE, CopyDetector, type Escapes, withoutCopyEscapes } from "./copy-escapes.js";
 import { decodeText } from "./decode-text.js";
@@ -61,7 +63,7 @@ class RowReader {
       const [key, value] = keyFields === undefined ? exportedRow(fields) : [keyOf(fields, keyFields), fields];
       this.#checkNumbers(longNumbers, key, place);
       encodeKey(key);
-      return { key: toJsonText(key), value: toJsonText(value), place };
+      return { key: toJsonText(key), value: rowValueText(encodeValue(value)), place };
     } catch (error) {
       throw error instanceof RoundedKey ? error : new BadInput(messageOf(error), place);
     }
