@@ -11,7 +11,7 @@ import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { buildShim, NO_SHIM, readJournal, shimEnvironment } from "../power-cut.js";
 
 /** Before raising this, read lmdb's changes and run `npm run test:faults` and `npm run test:crash`. */
-const PINNED_VERSION = "3.5.6";
+const PINNED_VERSION = "3.5.9";
 
 const OPTIONS_MODULE = new URL("../../../../dist/raft/storage/lmdb/environment-options.js", import.meta.url)
   .href;
@@ -142,5 +142,25 @@ describe("lmdb with the log's options", () => {
     const pinned = await run(`${FAILING} print(seen()); process.exit(0);`, { SHIM_FAIL: "write:1" });
     if (pinned === undefined) return skip(NO_SHIM);
     expect(pinned.output).toEqual(["rejected", "first"]);
+  });
+
+  // lmdb 3.5.6 wrote the text of this error past the end of its buffer.
+  test.skipIf(process.platform === "win32")("failed writes leave the heap intact", () => {
+    const script = `
+      await root.batch(() => { for (let at = 0; at < 20; at += 1) root.put(Buffer.of(at), Buffer.alloc(500_000)); });
+      let rejected = 0;
+      for (let at = 0; at < 200; at += 1) {
+        await root.batch(() => { root.put(key, Buffer.alloc(4_000_000)); }).catch((error) => {
+          rejected += 1;
+          return Promise.resolve(error.commitError).catch(() => {});
+        });
+      }
+      print(rejected);
+      await root.close();
+    `;
+    const node = [process.execPath, "--input-type=module", "-e", PROLOGUE + script];
+    const limited = ["-c", 'ulimit -c 0 -f 12000; exec "$@"', "bash", ...node];
+    const child = spawnSync("bash", [...limited, temporaryFolder(), OPTIONS_MODULE], { encoding: "utf8" });
+    expect([child.status, child.stdout.trim()], child.stderr.slice(-500)).toEqual([0, "200"]);
   });
 });
