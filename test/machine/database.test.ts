@@ -1,7 +1,10 @@
 import { create } from "@bufbuild/protobuf";
+import { type } from "arktype";
+import * as v from "valibot";
 import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import * as mini from "zod/mini";
+import { z as z3 } from "zod/v3";
 import { ConfStateSchema } from "../../src/gen/eraftpb_pb.js";
 import type { StrictCommands } from "../../src/machine/database/definition.js";
 import { encodeBeginning } from "../../src/machine/database/proposals.js";
@@ -12,6 +15,7 @@ import {
   type DatabaseTransaction,
   defineDatabase,
   defineDurableMachine,
+  type Transaction,
   table,
 } from "../../src/machine/index.js";
 import type { StandardSchema } from "../../src/machine/input/standard-schema.js";
@@ -134,11 +138,62 @@ test("the leader's schema validates and transforms the input, on whichever node 
   expect(await Promise.all(["a", "b"].map((text) => leader.commands.echo(text)))).toEqual(["new a", "new b"]);
 });
 
+const lower = (text: string): string => text.toLowerCase();
+const miniTransform = <Output>(transform: (text: string) => Output) =>
+  mini.pipe(mini.string(), mini.transform(transform));
+const endless = (): mini.ZodMiniType<string, string> =>
+  mini.union([miniTransform(lower), mini.lazy(endless)]);
+
+test.each<[string, StandardSchema<string, string>]>([
+  ["zod without a callback", z.string().toLowerCase()],
+  ["zod with a refinement and a transform", z.string().refine(Boolean).transform(lower)],
+  ["zod with a codec", z.codec(z.string(), z.string(), { decode: lower, encode: lower })],
+  ["zod/mini with a transform", miniTransform(lower)],
+  ["zod/mini without an end", endless()],
+  ["zod 3 with a transform", z3.string().transform(lower)],
+  ["valibot with a transform", v.pipe(v.string(), v.transform(lower))],
+  ["ArkType with a morph", type("string").pipe(lower)],
+])("no later command overtakes one with a synchronous schema of %s", async (_, input) => {
+  type Tables = Transaction<typeof tables>;
+  const commands = {
+    grant: { input, apply: ({ accounts }: Tables, name: string) => accounts.put(name, 1) },
+    revoke: { apply: ({ accounts }: Tables) => accounts.delete("ada") },
+  };
+  const definition = { tables, commands, queries };
+  for (const machine of [defineDatabase(definition), defineDurableMachine(definition)]) {
+    await using cluster = await testCluster({ machine, size: 1 });
+    const node = await cluster.leader();
+    await node.commands.revoke();
+    await Promise.all([node.commands.grant("ADA"), node.commands.revoke(), node.commands.grant("BOB")]);
+    expect(await node.queries.all()).toEqual([["bob", 1]]);
+  }
+});
+
+const parseLater = async (text: string): Promise<unknown> => JSON.parse(text);
+
 // Vitest fails the run at an unhandled rejection, which would end a real process.
 test.each<[string, StandardSchema<string, unknown>]>([
   ["a transform", z.string().transform(async (text) => JSON.parse(text))],
   ["a refinement", z.string().refine(async (text) => JSON.parse(text))],
   ["a refinement of zod/mini", mini.string().check(mini.refine(async (text) => JSON.parse(text)))],
+  ["a transform of zod/mini", miniTransform(parseLater)],
+  ["a transform of zod/mini that is not declared async", miniTransform((text) => parseLater(text))],
+  [
+    "a transform of zod/mini after a wait",
+    mini.pipe(
+      miniTransform(async (text) => text),
+      miniTransform(parseLater),
+    ),
+  ],
+  ["a check inside a lazy schema", z.lazy(() => z.string().superRefine(async (text) => JSON.parse(text)))],
+  ["a codec", z.codec(z.string(), z.unknown(), { decode: parseLater, encode: String })],
+  [
+    "a refinement deep inside an object",
+    z.preprocess(
+      (text: string) => ({ rows: [text] }),
+      z.object({ rows: z.array(z.string().refine(parseLater)).optional() }),
+    ),
+  ],
 ])("%s that throws asynchronously fails only its call", async (_, input) => {
   const commands = { save: { input, apply: () => "saved" } };
   for (const machine of [defineDatabase({ tables, commands }), defineDurableMachine({ tables, commands })]) {

@@ -15,7 +15,8 @@ import { abridged } from "../../util/shown.js";
 import { messageOf } from "../../util/thrown.js";
 import { MAX_MESSAGE_LENGTH } from "../handlers/handler-failure.js";
 import { decodeMessageInput, encodeMessageInput } from "./protobuf-input.js";
-import { type Issue, type StandardSchema, type Validation, validatorOf } from "./standard-schema.js";
+import type { Issue, StandardSchema, Validate, Validation } from "./standard-schema.js";
+import { isZodSchema, zodValidator } from "./zod-validator.js";
 
 /** A protobuf message schema, or a schema of a Standard Schema library such as zod or valibot. */
 export type InputSchema = DescMessage | StandardSchema;
@@ -115,7 +116,9 @@ function protobufCodec(command: string, schema: DescMessage): InputCodec {
 }
 
 function standardCodec(command: string, schema: StandardSchema): InputCodec {
-  const validate = validatorOf(schema);
+  const validate: Validate = isZodSchema(schema)
+    ? zodValidator(schema)
+    : (value) => schema["~standard"].validate(value);
   const validating = <Encoded>(encode: Encode<Encoded>): ((input: unknown) => Encoded | Promise<Encoded>) => {
     const encodeValid = (validation: Validation<unknown>): Encoded => {
       if (validation.issues !== undefined && validation.issues !== null) {

@@ -1,0 +1,117 @@
+// Runs a schema of zod 4, in any of its editions. zod's standard method first tries a synchronous run, and drops the promise of an
+// asynchronous check. If that check throws, the rejection is unhandled and ends the process. `safeParseAsync` would make every schema
+// asynchronous, so that commands could overtake each other. This file calls the function on which both are built.
+
+import type { StandardSchema, Validate } from "./standard-schema.js";
+
+interface Payload {
+  readonly value: unknown;
+  readonly issues: readonly unknown[];
+}
+
+/** If `async` is undefined, zod waits only for callbacks that return a promise. The transforms of zod/mini refuse one instead. */
+interface Context {
+  async: true | undefined;
+}
+
+/** The definition of a schema or a check. Its other properties include the nested schemas. */
+interface Definition extends Record<string, unknown> {
+  transform?: (value: unknown, payload: Payload) => unknown;
+}
+
+interface Part {
+  readonly _zod: { readonly def: Definition; readonly innerType?: unknown };
+}
+
+interface ZodSchema extends StandardSchema {
+  readonly _zod: Part["_zod"] & { run(payload: Payload, context: Context): Payload | Promise<Payload> };
+  clone(): ZodSchema;
+}
+
+/** A lazy schema or a getter can create new parts without end. */
+const MAX_PARTS = 10_000;
+
+/** A program may have replaced the standard method, which must then be called. A clone has zod's own. */
+export function isZodSchema(schema: StandardSchema): schema is ZodSchema {
+  const clone: unknown = Reflect.get(schema, "clone");
+  if (typeof clone !== "function" || !isPart(schema)) return false;
+  const fresh: StandardSchema = clone.call(schema);
+  return String(fresh["~standard"].validate) === String(schema["~standard"].validate);
+}
+
+export function zodValidator(schema: ZodSchema): Validate {
+  // A recursive schema may refer to names that are not defined until the first call.
+  let validate: Validate | undefined;
+  return (value) => {
+    validate ??= chooseValidator(schema);
+    return validate(value);
+  };
+}
+
+function chooseValidator(schema: ZodSchema): Validate {
+  const definitions = definitionsIn(schema);
+  // The standard method is several times faster, because only a synchronous run uses zod's compiled code.
+  if (definitions.length < MAX_PARTS && !definitions.some(mayReturnPromise))
+    return schema["~standard"].validate;
+  const transforms = definitions.filter(({ type }) => type === "transform");
+  // Only the public methods give issues their messages. A second parse could have another result, so this clone parses nothing.
+  const reporter = schema.clone();
+  reporter._zod.run = ({ value }) => value as Payload;
+  const report = reporter["~standard"].validate;
+  return (value) => {
+    const parsed = parse(schema, value, transforms);
+    return parsed instanceof Promise ? parsed.then(report) : report(parsed);
+  };
+}
+
+/** With `async`, every transform of zod/mini would return a promise, so it is only set once a callback has really returned one. */
+function parse(
+  schema: ZodSchema,
+  value: unknown,
+  transforms: readonly Definition[],
+): Payload | Promise<Payload> {
+  const context: Context = { async: undefined };
+  const restorers = transforms.map((definition) => watchTransform(definition, context));
+  try {
+    return schema._zod.run({ value, issues: [] }, context);
+  } finally {
+    // Whatever runs from now on has already waited.
+    context.async = true;
+    for (const restore of restorers) restore();
+  }
+}
+
+/** @returns a function that gives the program's schema its own transform back */
+function watchTransform(definition: Definition, context: Context): () => void {
+  const { transform } = definition;
+  Reflect.set(definition, "transform", (value: unknown, payload: Payload): unknown => {
+    const output = transform?.call(definition, value, payload);
+    if (output instanceof Promise) context.async = true;
+    return output;
+  });
+  return () => Reflect.set(definition, "transform", transform);
+}
+
+function mayReturnPromise({ type, check, transform }: Definition): boolean {
+  return type === "promise" || check === "custom" || transform !== undefined;
+}
+
+function definitionsIn(schema: Part): Definition[] {
+  const parts = new Set([schema]);
+  for (const part of parts) {
+    if (parts.size >= MAX_PARTS) break;
+    for (const child of childrenOf(part)) parts.add(child);
+  }
+  // A wrapper may share its definition with the schema that it wraps.
+  return [...new Set(Array.from(parts, ({ _zod }) => _zod.def))];
+}
+
+function childrenOf({ _zod: { def, innerType } }: Part): Part[] {
+  // Reading `defaultValue` would call the program's function for defaults.
+  const properties = Object.keys(def).map((name) => (name === "defaultValue" ? undefined : def[name]));
+  return [innerType, ...properties.flat(), ...Object.values(def["shape"] ?? {})].filter(isPart);
+}
+
+function isPart(value: unknown): value is Part {
+  return Reflect.get(Object(Reflect.get(Object(value), "_zod")), "def") !== undefined;
+}
