@@ -12,10 +12,11 @@ import {
   type Preparation,
   type SentCommand,
 } from "../replica/caller.js";
+import type { DecodedInput } from "../replica/decoded-input.js";
 import { setCaller } from "./caller-context.js";
 import type { Database } from "./database.js";
 import { encodeBeginning, REQUEST_MARK } from "./proposals.js";
-import { withoutBinary } from "./request-input.js";
+import { requestOfText, withoutBinary } from "./request-input.js";
 
 export class DatabaseCaller implements Caller {
   /** This node may not have applied that entry yet. */
@@ -34,13 +35,13 @@ export class DatabaseCaller implements Caller {
     return true;
   }
 
-  encode(command: SentCommand, input: unknown): EncodedCommand | Promise<EncodedCommand> {
-    const payload = command.input.encode(input);
+  encode(command: SentCommand, input: unknown, text?: string): EncodedCommand | Promise<EncodedCommand> {
+    const payload = text === undefined ? command.input.encode(input) : requestOfText(text);
     return payload instanceof Promise ? payload.then(asRequest) : asRequest(payload);
   }
 
-  onSend(entry: Uint8Array): void {
-    if (this.node.isLeader) setCaller(entry);
+  onSend(entry: Uint8Array, decoded?: DecodedInput): void {
+    if (this.node.isLeader) setCaller(entry, decoded);
   }
 
   shorten(payload: Payload): Payload | undefined {

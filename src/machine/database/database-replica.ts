@@ -37,6 +37,7 @@ export function strictly(command: CompiledCommand, send: SendCommand): SendComma
       return send(input, options);
     }).catch(async (error: unknown) => {
       if (!(error instanceof RaftNodeError) || error.code !== "invalidArgument") throw error;
+      if (Array.isArray(error.cause)) throw error;
       // The schema's issues are not forwarded. An asynchronous schema is not asked again, because it may take long.
       const own = refusalOf(command, input);
       throw own?.message === error.message && error.outcome === "notApplied" ? own : error;

@@ -11,8 +11,10 @@ import type { Payload } from "../input/input.js";
 import { type CommandEntry, encodeCommand, Outcome } from "../ledger/entry-format.js";
 import { timeAfter } from "../ledger/ledger.js";
 import type { CompiledCommand } from "../machine.js";
+import type { DecodedInput } from "../replica/decoded-input.js";
 import type { DurableBackend } from "../state/durable-backend.js";
 import type { RecordChange } from "../state/record-store.js";
+import { decodedInputOf } from "./caller-context.js";
 import type { Database } from "./database.js";
 import { openDatabaseTables } from "./database-table.js";
 import { addsData, DatabaseFull } from "./full-disk.js";
@@ -20,7 +22,7 @@ import { outcomeOf } from "./handler-rules.js";
 import { type Batch, isOperatorRequest } from "./operator/command.js";
 import { writeBatch } from "./operator/write-batch.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
-import { type ParsedRequest, parseRequest } from "./request-input.js";
+import { type ParsedRequest, parsePlain, parseRequest } from "./request-input.js";
 import { Transaction } from "./transaction.js";
 import { isUpkeep, type UpkeepCommand } from "./upkeep/commands.js";
 import { runUpkeep } from "./upkeep/steps.js";
@@ -119,7 +121,7 @@ export class Evaluator {
     const command = this.context.machine.commands.get(name);
     if (command === undefined)
       throw new RaftNodeError("proposalDropped", `the leader's release does not define the command ${name}`);
-    const validation = this.#validated.get(data) ?? validate(command, payload);
+    const validation = this.#validated.get(data) ?? validate(command, payload, decodedInputOf(data));
     if (validation instanceof Promise)
       return validation.then((result) => void this.#validated.set(data, result));
     if ("input" in validation) {
@@ -195,7 +197,11 @@ export class Evaluator {
 }
 
 /** It neither throws nor rejects. */
-function validate(command: CompiledCommand, payload: Buffer): Validation | Promise<Validation> {
+function validate(
+  command: CompiledCommand,
+  payload: Buffer,
+  decoded: DecodedInput | undefined,
+): Validation | Promise<Validation> {
   const valid = (encoded: ParsedRequest): Validation => {
     if (typeof encoded === "string") return { input: decodeValue(encoded), text: encoded };
     if ("text" in encoded) return { input: encoded.copy, text: encoded.text };
@@ -203,7 +209,8 @@ function validate(command: CompiledCommand, payload: Buffer): Validation | Promi
     return { input, text: encodeValue(input, { acceptsDefaults: true }) };
   };
   try {
-    const encoded = parseRequest(command, payload);
+    const encoded =
+      decoded?.take() === true ? parsePlain(command.schema, decoded.value) : parseRequest(command, payload);
     return encoded instanceof Promise
       ? encoded.then(valid).catch((error: unknown) => ({ error }))
       : valid(encoded);

@@ -17,12 +17,15 @@ const END = " ";
 export function requestCodec(command: string, message: DescMessage | undefined): InputCodec {
   return {
     ...unvalidatedCodec(command),
-    encode(input) {
-      const text = (message && messageText(command, message, input)) ?? encodePlain(command, input);
-      // The request may wait in a queue. Unlike a concatenation, `join` lets go of the many pieces of the text.
-      return [text === "" ? '{"$":"undefined"}' : text, END].join("");
-    },
+    encode: (input) =>
+      requestOfText((message && messageText(command, message, input)) ?? encodePlain(command, input)),
   };
+}
+
+/** @param text the stored form of an input */
+export function requestOfText(text: string): string {
+  // The request may wait in a queue. Unlike a concatenation, `join` lets go of the many pieces of the text.
+  return [text === "" ? '{"$":"undefined"}' : text, END].join("");
 }
 
 /** Returns undefined if the input is neither a message nor plain data. */
@@ -60,9 +63,14 @@ export function parseRequest(
   request: Buffer,
 ): ParsedRequest | Promise<ParsedRequest> {
   const text = request.toString();
-  if (message === undefined) return (schema.encodeAndCopy ?? schema.encode)(decodeValue(text));
+  if (message === undefined) return parsePlain(schema, decodeValue(text));
   if (!text.startsWith(BINARY_START)) return schema.encode(rebuilt(message, decodeValue(text), toMessage));
   return Buffer.from(text.slice(BINARY_START.length, text.indexOf('"', BINARY_START.length)), "base64");
+}
+
+/** Like `parseRequest`, for decoded input of a schema that is no protobuf message. */
+export function parsePlain(schema: InputCodec, input: unknown): ParsedRequest | Promise<ParsedRequest> {
+  return (schema.encodeAndCopy ?? schema.encode)(input);
 }
 
 type Build = (schema: DescMessage, fields: Fields) => unknown;

@@ -1,4 +1,4 @@
-// Logs the handlers and backfills that have blocked this node's thread, and remembers them for `doctor`.
+// Logs the handlers, backfills and queries that have blocked this node's thread, and remembers them for `doctor`.
 
 import type { Clock, Logger } from "../../raft/runtime/ports.js";
 
@@ -7,14 +7,14 @@ const SLOW_MS = 500;
 const REMEMBERED_MS = 3_600_000;
 
 interface Handler {
-  readonly kind: "command" | "backfill";
+  readonly kind: "command" | "backfill" | "query";
   readonly name: string;
   /** Names the row that a backfill visits. */
   readonly describeRow?: () => string;
 }
 
 export interface SlowHandler {
-  /** The name includes the kind, as in `command cleanUp` or `backfill addOwner`. */
+  /** The name includes the kind, as in `command cleanUp`, `backfill addOwner` or `query report`. */
   readonly name: string;
   readonly durationMs: number;
 }
@@ -46,6 +46,7 @@ export class SlowHandlers {
   #report(handler: Handler, durationMs: number): void {
     const name = `${handler.kind} ${handler.name}`;
     this.#runs.set(name, { name, durationMs, endedMs: this.clock.nowMs() });
+    const blocked = handler.kind === "query" ? "this node" : "the leader";
     this.logger.warn(
       {
         [handler.kind]: handler.name,
@@ -53,7 +54,7 @@ export class SlowHandlers {
         durationMs,
         needsAction: true,
       },
-      `${name} has blocked the leader for ${durationMs} ms, which delays all calls and can cause an election: split its work into smaller steps`,
+      `${name} has blocked ${blocked} for ${durationMs} ms, which delays all calls and can cause an election: split its work into smaller steps`,
     );
   }
 }

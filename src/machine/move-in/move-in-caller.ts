@@ -9,6 +9,7 @@ import { encodeBeginning } from "../database/proposals.js";
 import type { Payload } from "../input/input.js";
 import type { Machine } from "../machine.js";
 import type { Call, Fingerprints, Preparation, SentCommand } from "../replica/caller.js";
+import type { DecodedInput } from "../replica/decoded-input.js";
 import type { ReplicaServices } from "../replica/replica-port.js";
 
 export class MoveInCaller extends CommandCaller {
@@ -48,8 +49,8 @@ export class MoveInCaller extends CommandCaller {
     if (!this.#mayBeginAsDatabase) super.requireAvailable(command);
   }
 
-  onSend(entry: Uint8Array): void {
-    this.next.onSend(entry);
+  onSend(entry: Uint8Array, decoded?: DecodedInput): void {
+    this.next.onSend(entry, decoded);
   }
 
   shorten(payload: Payload): Payload | undefined {

@@ -3,6 +3,7 @@
 import type { Payload } from "../input/input.js";
 import { fingerprintOfInput } from "../ledger/fingerprint.js";
 import type { CompiledCommand, Query } from "../machine.js";
+import type { DecodedInput } from "./decoded-input.js";
 
 export type SentCommand = Pick<CompiledCommand, "name" | "input">;
 
@@ -50,12 +51,15 @@ export interface Caller {
   /** What keeps the state from accepting entries now, if this node knows. */
   readonly obstacle?: string | undefined;
 
-  /** Encodes the input before it returns, because the application may change it afterwards. */
-  encode(command: SentCommand, input: unknown): EncodedCommand | Promise<EncodedCommand>;
+  /**
+   * Encodes the input before it returns, because the application may change it afterwards.
+   * @param text the stored form of the input, if that is at hand
+   */
+  encode(command: SentCommand, input: unknown, text?: string): EncodedCommand | Promise<EncodedCommand>;
   /** @throws RaftNodeError `proposalDropped` if no preparation can make the command available */
   requireAvailable?(command: SentCommand): void;
   /** Receives each entry before it is sent, in the async context of the call. */
-  onSend?(entry: Uint8Array): void;
+  onSend?(entry: Uint8Array, decoded?: DecodedInput): void;
   /** Returns a payload to try if this one is too large. */
   shorten?(payload: Payload): Payload | undefined;
   /** Returns the reason if an outcome says that the entry had no effect, so that the command has to be sent again. */

@@ -23,6 +23,7 @@ import type { WriteId } from "../ledger/sessions.js";
 import type { Caller, CommandForm, EncodedCommand, SentCommand } from "./caller.js";
 import { CLIENT_ID, type OptionsWithId, SessionExpired } from "./client-id.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
+import { DECODED_INPUT, type DecodedInput, type OptionsWithInput } from "./decoded-input.js";
 import type { GroupSetup } from "./group-setup.js";
 import type { ReplicaServices } from "./replica-port.js";
 
@@ -34,6 +35,7 @@ interface Contents {
   readonly key: string;
   readonly fingerprint: string | undefined;
   readonly encoded: EncodedCommand;
+  readonly decoded: DecodedInput | undefined;
 }
 
 /** A command in flight. It takes its number in the session just before it is first sent. */
@@ -111,16 +113,17 @@ export class CommandSender {
   send(
     command: SentCommand,
     input: unknown,
-    options: CommandOptions = {},
+    options: OptionsWithInput = {},
     fingerprint?: string,
     pendingKey?: Promise<string>,
   ): Promise<unknown> {
     return tryAsync(() => {
       const ownKey = checkKey(options.idempotencyKey);
       const request = new NumberedCommand(this.port, options, this.#session, this.#sequence);
+      const decoded = options[DECODED_INPUT];
       const run = (encoded: EncodedCommand, key = ownKey): Promise<unknown> =>
-        this.#run(request, { command, key, fingerprint, encoded });
-      const encoded = this.caller.encode(command, input);
+        this.#run(request, { command, key, fingerprint, encoded, decoded });
+      const encoded = this.caller.encode(command, input, decoded?.text);
       if (pendingKey === undefined && !(encoded instanceof Promise)) return run(encoded);
       const problem =
         pendingKey === undefined
@@ -147,7 +150,7 @@ export class CommandSender {
     const fingerprint = form.hasFingerprint ? contents.fingerprint : undefined;
     const id = request.id(maxOf(this.#knownIndex, port.node.commit), fingerprint, form.parsedBy);
     const entry = encodeCommand(id, setup.nowMs(), contents.key, name, form.payload);
-    caller.onSend?.(entry);
+    caller.onSend?.(entry, contents.decoded);
     const shorter = caller.shorten?.(form.payload);
     const retryShorter = (error: unknown): Promise<unknown> => {
       if (shorter === undefined || request.failureOf(error)?.reason !== "tooLarge") throw error;

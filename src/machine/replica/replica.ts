@@ -117,7 +117,13 @@ export function routedReplica(
   const queries = [...machine.queries].map(([name, query]) => [
     name,
     (input: unknown, options: StateReadOptions = {}) =>
-      runQuery(stateMachine, port, () => caller.resolveQuery?.(name) ?? query, input, options),
+      runQuery(
+        stateMachine,
+        port,
+        { name, resolve: () => caller.resolveQuery?.(name) ?? query },
+        input,
+        options,
+      ),
   ]);
   return {
     commands: Object.fromEntries(commands),

@@ -14,13 +14,15 @@ const RETRY_MS = 100;
 export function runQuery(
   stateMachine: TypedStateMachine,
   port: ReplicaServices,
-  resolve: () => Query,
+  { name, resolve }: { readonly name: string; resolve(): Query },
   input: unknown,
   options: StateReadOptions,
 ): Promise<unknown> {
   const reader = (): unknown => {
     const query = resolve();
-    return stateMachine.runQuery((state) => query(state, input));
+    const run = (): unknown => stateMachine.runQuery((state) => query(state, input));
+    const { database } = stateMachine;
+    return database === undefined ? run() : database.slowHandlers.time({ kind: "query", name }, run);
   };
   return whenReadable(port, options, (limits) => port.read(() => requiringIndexes(reader), limits));
 }

@@ -102,7 +102,7 @@ export const RUNNING_REMEDIES = {
     ],
   },
   splitHandler: {
-    when: "a handler or a backfill blocks the leader",
+    when: "a handler, a backfill or a query blocks a node",
     see: "embedding-reference.md#slow-handlers",
     options: () => [
       option`deploy a release in which it does less at a time, for example by giving its range a limit: the node serves nothing while it runs, and may lose its leadership`,

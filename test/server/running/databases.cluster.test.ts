@@ -153,7 +153,7 @@ describe.each([
     expect(await doctor()).not.toContain("earlier definitions");
   });
 
-  test("the log and doctor name a slow command and a slow backfill, with their times", async () => {
+  test("the log and doctor name a slow command, query and backfill, with their times", async () => {
     const block = (): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 510);
     const logged: object[] = [];
     const nodes = await nodesOf(1, "typed", { ...SILENT, warn: (fields) => void logged.push(fields) });
@@ -161,18 +161,24 @@ describe.each([
       add: { apply: ({ jobs }: Jobs) => jobs.put("a", { queue: "mail" }) },
       tidy: { apply: block },
     };
-    const { replicas } = await start(nodes, 1, defineDatabase({ tables: plain, commands }));
+    const { replicas } = await start(
+      nodes,
+      1,
+      defineDatabase({ tables: plain, commands, queries: { report: block } }),
+    );
     await replicas[0]?.commands.add();
     await replicas[0]?.commands.tidy();
+    await replicas[0]?.queries.report();
     const warningOf = (name: string): RegExp =>
       new RegExp(`^warning .*${name}${place && " of group 1"} has blocked it for \\d{3,} ms`, "m");
-    expect(await nodes.output("doctor")).toMatch(warningOf("command tidy"));
+    const findings = await nodes.output("doctor");
+    for (const name of ["command tidy", "query report"]) expect(findings).toMatch(warningOf(name));
 
     const backfills = { see: { table: "jobs", apply: block } } as const;
     const next = await start(nodes, 1, defineDatabase({ tables: plain, commands, backfills }));
     await next.replicas[0]?.waitForBackfill("see");
     expect(await nodes.output("doctor")).toMatch(warningOf("backfill see"));
-    for (const fields of [{ command: "tidy" }, { backfill: "see", row: "a" }])
+    for (const fields of [{ command: "tidy" }, { query: "report" }, { backfill: "see", row: "a" }])
       expect(logged).toContainEqual(
         expect.objectContaining({ ...fields, durationMs: expect.any(Number), needsAction: true }),
       );

@@ -16,6 +16,7 @@ import {
 import { MAX_RESULT_LENGTH } from "../../../machine/handlers/budget.js";
 import { SESSION_ID_BYTES } from "../../../machine/ledger/entry-format.js";
 import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/replica/client-id.js";
+import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/replica/decoded-input.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
 import { IDEMPOTENCY_KEY_HEADER } from "../../../protocol/retry-safety.js";
 import { CommandFailed } from "../../../protocol/typed/errors.js";
@@ -93,13 +94,15 @@ async function runCommand(
   const input = remoteInput(argument, { subject, message: command.message, maxLength: maxInputBytes });
   // `clusterTransport` adds a random header to every call. Storing those would displace the application's own keys.
   const headerKey = id === undefined ? context.requestHeader.get(IDEMPOTENCY_KEY_HEADER) : undefined;
-  const options: OptionsWithId = {
+  const options: OptionsWithId & OptionsWithInput = {
     ...limitsOf(context),
     idempotencyKey: ownKey ?? headerKey ?? undefined,
     [CLIENT_ID]: id && clientIdOf(id),
+    // A protobuf message travels to the leader in a form of its own.
+    [DECODED_INPUT]: command.message === undefined ? input : undefined,
   };
   try {
-    const result = await call(replica.commands, name, input, options);
+    const result = await call(replica.commands, name, input.value, options);
     const knownIndex = replica.node.commit;
     if (asText) return { resultText: encodeValue(result), knownIndex };
     const value = toValue(result, (problem) => new ServiceError("answerLost", problem));
@@ -126,7 +129,7 @@ async function runQuery(
   const subject = `query ${name}`;
   const input = remoteInput(argument, { subject, message: query?.message, maxLength: maxInputBytes });
   try {
-    const parsed = await queryArgument(name, query, input);
+    const parsed = await queryArgument(name, query, input.value);
     const result = await call(replica.queries, name, parsed, { ...limitsOf(context), ...levelOf(request) });
     const resultText = encodeValue(result);
     const refuse = (problem: string): Error => new RaftNodeError("tooLarge", problem);

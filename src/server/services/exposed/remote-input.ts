@@ -3,10 +3,17 @@
 import { type DescMessage, fromJson, toJson } from "@bufbuild/protobuf";
 import { ValueSchema } from "@bufbuild/protobuf/wkt";
 import type { DatabaseCommandRequest } from "../../../gen/service_pb.js";
-import { parseRequest, requestCodec } from "../../../machine/database/request-input.js";
-import { parseJsonText } from "../../../protocol/values/json-text.js";
+import {
+  type ParsedRequest,
+  parsePlain,
+  parseRequest,
+  requestCodec,
+} from "../../../machine/database/request-input.js";
+import { DecodedInput } from "../../../machine/replica/decoded-input.js";
+import { parseJsonText, requireExactNumbers } from "../../../protocol/values/json-text.js";
 import { contentsOf, isObject, kindOf } from "../../../protocol/values/object-kinds.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
+import { parseJson } from "../../../util/json.js";
 import { abridged } from "../../../util/shown.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { QuerySchema } from "./exposure.js";
@@ -26,20 +33,45 @@ export interface InputRules {
 }
 
 /** @throws RaftNodeError `invalidArgument` or `tooLarge` */
-export function remoteInput(argument: Argument, { subject, message, maxLength }: InputRules): unknown {
-  if (argument.case === undefined) return undefined;
+export function remoteInput(argument: Argument, { subject, message, maxLength }: InputRules): DecodedInput {
+  if (argument.case === undefined) return new DecodedInput(undefined);
   try {
     const json = argument.case === "input" ? toJson(ValueSchema, argument.value) : null;
     const text = argument.case === "input" ? JSON.stringify(json, refuseUnsafeInteger) : argument.value;
     if (text.length <= maxLength) {
-      if (message !== undefined && argument.case === "input") return fromJson(message, json);
+      if (message !== undefined && argument.case === "input")
+        return new DecodedInput(fromJson(message, json));
+      if (isOrdinaryJson(text)) return ordinaryInput(text);
       const input = parseJsonText(text, { maxBigintLength: MAX_BIGINT_LENGTH });
-      if (expandedSize(input, new Map(), 0) <= maxLength) return input;
+      if (expandedSize(input, new Map(), 0) <= maxLength) return new DecodedInput(input);
     }
   } catch (error) {
     throw invalid(`invalid input for ${subject}: ${abridged(messageOf(error), MAX_PROBLEM_LENGTH)}`);
   }
   throw new RaftNodeError("tooLarge", `the input of ${subject} exceeds ${maxLength} bytes: send less data`);
+}
+
+/** Whether the text has no tags, and survives UTF-8. Such a text is a stored form as it is. */
+function isOrdinaryJson(text: string): boolean {
+  return !text.includes('"$"') && !text.includes("\\u0024") && text.isWellFormed();
+}
+
+/** Without tags there are no references, so the value is no larger than its text. */
+function ordinaryInput(text: string): DecodedInput {
+  const value = parseJson(text);
+  requireExactNumbers(text);
+  if (isObject(value)) requireShallow(value, 0);
+  return new DecodedInput(value, text);
+}
+
+function requireShallow(json: object, depth: number): void {
+  requireDepth(depth);
+  for (const item of Array.isArray(json) ? json : Object.values(json))
+    if (isObject(item)) requireShallow(item, depth + 1);
+}
+
+function requireDepth(depth: number): void {
+  if (depth >= MAX_DEPTH) throw new TypeError(`the value is nested more than ${MAX_DEPTH} levels deep`);
 }
 
 /**
@@ -52,7 +84,7 @@ function expandedSize(value: unknown, sizes: Map<object, number | undefined>, de
   const known = sizes.get(value);
   if (known !== undefined) return known;
   if (sizes.has(value)) throw new TypeError("the input of a remote call cannot contain itself");
-  if (depth >= MAX_DEPTH) throw new TypeError(`the value is nested more than ${MAX_DEPTH} levels deep`);
+  requireDepth(depth);
   sizes.set(value, undefined);
   let size = ArrayBuffer.isView(value) ? 1 + value.byteLength : 1;
   for (const item of contentsOf(value, kindOf(value))) size += expandedSize(item, sizes, depth + 1);
@@ -80,8 +112,7 @@ export async function queryArgument(
     throw invalid(`query ${name} takes no input, unless the node's option expose gives it a schema`);
   }
   try {
-    const request = await requestCodec(name, query.message).encode(input);
-    const parsed = await parseRequest(query, Buffer.from(request));
+    const parsed = await parseArgument(name, query, input);
     return typeof parsed === "object" && "text" in parsed
       ? parsed.copy
       : query.schema.decode(Buffer.from(parsed));
@@ -89,4 +120,9 @@ export async function queryArgument(
     if (!(error instanceof RaftNodeError)) throw error;
     throw new RaftNodeError(error.code, error.message.replace("command", "query"), { cause: error.cause });
   }
+}
+
+async function parseArgument(name: string, query: QuerySchema, input: unknown): Promise<ParsedRequest> {
+  if (query.message === undefined) return parsePlain(query.schema, input);
+  return parseRequest(query, Buffer.from(await requestCodec(name, query.message).encode(input)));
 }
