@@ -50,7 +50,10 @@ export function callerError(thrown: unknown, { command, signal, isClosed }: Fail
   const detail = errorDetail(error);
   const reason = detail?.reason ?? REASON_OF_CODE.get(error.code) ?? "connectionLost";
   if (reason === HANDLER_FAILED && command !== undefined)
-    return new CommandFailed(command, "the log of the leader has the reason");
+    return new CommandFailed(
+      command,
+      databaseDetail(error)?.exceededLimit || "the log of the leader has the reason",
+    );
   const refusal = REFUSALS.get(reason);
   const stated = (detail && statedOutcome(detail)) ?? (refusal === undefined ? "unknown" : "notApplied");
   const outcome = command === undefined ? "notApplied" : stated;

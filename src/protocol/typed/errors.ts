@@ -26,8 +26,17 @@ export class CommandFailed extends Error {
     readonly command: string,
     problem: string,
   ) {
-    super(`command ${command} failed and was rolled back: ${problem}`);
+    super(startOfFailure(command) + problem);
   }
+}
+
+/** Returns the `problem` with which the error was created. */
+export function problemOf({ command, message }: CommandFailed): string {
+  return message.slice(startOfFailure(command).length);
+}
+
+function startOfFailure(command: string): string {
+  return `command ${command} failed and was rolled back: `;
 }
 
 /** The change feed cannot continue, because this node no longer has the changes that come next. */

@@ -8,6 +8,7 @@ import { describe, expect, expectTypeOf, onTestFinished, test, vi } from "vitest
 import { ChangesCompacted, CommandFailed, clusterTransport, RaftNodeError } from "../../../src/client.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
 import { type Replica, startRaftHost } from "../../../src/index.js";
+import { decodeValue } from "../../../src/protocol/values/plain-data.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { unknownGroup } from "../../../src/raft/transport/group-routing.js";
 import { addressesFor, refusalOf, transportTo } from "../../server/services/nodes.js";
@@ -81,6 +82,36 @@ test("errors keep their types, and invalid input has the issues of the schema", 
   expect(await Promise.resolve(db.commands)).toBe(db.commands);
   db.close();
   await expect(db.commands.add(TEA)).rejects.toMatchObject({ code: "nodeStopped", outcome: "notApplied" });
+});
+
+test("a command that exceeds a limit of the library names it, as on a replica", async () => {
+  const { db, replica } = await startShop();
+  const calls: ((api: Api) => Promise<unknown>)[] = [
+    ({ commands }) => commands.note("x".repeat(600_000)),
+    ({ commands }) => commands.add({ item: "x".repeat(5_000), count: 1 }),
+  ];
+  const messageOf = async (call: Promise<unknown>): Promise<string> =>
+    (await failureOf(call, CommandFailed)).message.replace(/have \d+ bytes/, "have N bytes");
+  for (const call of calls) expect(await messageOf(call(db))).toBe(await messageOf(call(replica)));
+  await expect(db.commands.crash()).rejects.toThrow("the log of the leader has the reason");
+});
+
+test("input arrives unchanged through a follower and on the leader, with tags and without", async () => {
+  const members = await addressesFor(2);
+  await Promise.all(members.map((at) => startShopNode(at, members)));
+  const inputs = [
+    [' { "a": [1, -0, "\\ud800"], "__proto__": {} } ', JSON.parse('{"a":[1,-0,"\\ud800"],"__proto__":{}}')],
+    ['{ "v": "7", "\\u0024": "bigint" }', 7n],
+    ['[{ "v": "7", "$": "bigint" }]', [7n]],
+  ] as const;
+  for (const at of members) {
+    const client = createClient(DatabaseService, transportTo(at));
+    for (const [value, expected] of inputs) {
+      const argument = { case: "inputText", value } as const;
+      const { resultText } = await client.command({ name: "note", argument, asText: true });
+      expect(decodeValue(resultText)).toEqual(expected);
+    }
+  }
 });
 
 test("a command whose cluster has no leader fails as not applied", async () => {

@@ -19,7 +19,7 @@ import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/
 import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/replica/decoded-input.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
 import { IDEMPOTENCY_KEY_HEADER } from "../../../protocol/retry-safety.js";
-import { CommandFailed } from "../../../protocol/typed/errors.js";
+import { CommandFailed, problemOf } from "../../../protocol/typed/errors.js";
 import { encodeValue } from "../../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
@@ -112,7 +112,7 @@ async function runCommand(
       const rejectionText = encodeValue([error.code, error.message, error.details]);
       return { rejectionText, knownIndex: replica.node.commit };
     }
-    if (error instanceof CommandFailed) throw handlerFailed(subject);
+    if (error instanceof CommandFailed) throw handlerFailed(subject, problemOf(error));
     if (error instanceof SessionExpired) throw sessionExpired(error);
     throw error instanceof RaftNodeError ? withIssues(error, "write") : error;
   }
@@ -134,7 +134,9 @@ async function runQuery(
     const resultText = encodeValue(result);
     const refuse = (problem: string): Error => new RaftNodeError("tooLarge", problem);
     if (resultText.length > MAX_RESULT_LENGTH)
-      throw refuse(`the result of ${subject} is too large: read it in pages`);
+      throw refuse(
+        `the result of ${subject} is too large: it may have ${MAX_RESULT_LENGTH} characters when encoded, so read it in pages`,
+      );
     if (asText) return { resultText };
     const value = toValue(result, refuse);
     return { ...(value && { result: value }) };

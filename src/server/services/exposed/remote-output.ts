@@ -16,6 +16,7 @@ import { ServiceError } from "../../../raft/routing/errors.js";
 import type { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { parseJson } from "../../../util/json.js";
 import { abridged, shown } from "../../../util/shown.js";
+import { exceededLimit } from "./library-limits.js";
 
 const MAX_NAME_LENGTH = 300;
 const MAX_ISSUES = 10;
@@ -40,8 +41,13 @@ export function notExposed(kind: "command" | "query" | "table", name: string): C
   return new ConnectError(problem, Code.Unimplemented);
 }
 
-/** The message of the exception may quote anything that the handler has read, so only the log has it. */
-export function handlerFailed(subject: string): ConnectError {
+/** The message of the exception may quote anything that the handler has read, so only the log has it, unless it names a limit. */
+export function handlerFailed(subject: string, problem = ""): ConnectError {
+  const limit = exceededLimit(problem);
+  if (limit !== undefined) {
+    const error = withoutEffect(HANDLER_FAILED, `${subject} failed: ${limit}`, Code.Internal);
+    return withDetail(error, { exceededLimit: limit });
+  }
   return withoutEffect(
     HANDLER_FAILED,
     `${subject} failed, and the log of a node has the reason`,
