@@ -104,6 +104,12 @@ spec:
               value: "seats-0.seats-peers.seats.svc:7001,seats-1.seats-peers.seats.svc:7001,seats-2.seats-peers.seats.svc:7001"
             - name: TLS_DIR
               value: /etc/seats/tls
+            # Only a certificate with this DNS name may act as a node.
+            - name: PEER_NAMES
+              value: "*.seats-peers.seats.svc"
+            # To require tokens, create the secret seats-tokens, and set this to /etc/seats/tokens/tokens.toml.
+            - name: TOKENS_FILE
+              value: ""
           ports:
             - name: web
               containerPort: 3000
@@ -158,10 +164,18 @@ spec:
             - name: tls
               mountPath: /etc/seats/tls
               readOnly: true
+            - name: tokens
+              mountPath: /etc/seats/tokens
+              readOnly: true
       volumes:
         - name: tls
           secret:
             secretName: seats-tls
+            defaultMode: 0440
+        - name: tokens
+          secret:
+            secretName: seats-tokens
+            optional: true
             defaultMode: 0440
   volumeClaimTemplates:
     - metadata:

@@ -102,6 +102,27 @@ test("the seats example keeps its data through the loss of the leader and of quo
   expect((await request(leader, "/seats")).body).toEqual({ "1": "Ada", "2": "Grace", "3": "Alan" });
 });
 
+// PID 1 ignores a signal unless it has a handler. Any other process shows a missing handler by dying of the signal.
+test("the seats example handles SIGTERM while its node starts", async () => {
+  const folder = temporaryFolder();
+  const [address] = (await freePorts(1)).map((port) => `127.0.0.1:${port}`);
+  const signalAtFirstPort = `
+    import { Server } from "node:net";
+    Server.prototype.listen = () => {
+      setInterval(() => {}, 1000);
+      process.kill(process.pid, "SIGTERM");
+    };`;
+  const args = [
+    "--import",
+    `data:text/javascript,${encodeURIComponent(signalAtFirstPort)}`,
+    "examples/seats.mjs",
+  ];
+  const env = { ADDRESSES: address, ADVERTISE: address, DATA: folder };
+  const node = new TestProcess(process.execPath, args, { cwd: PROJECT_ROOT, env });
+  onTestFinished(() => node.kill());
+  expect(await node.finished).toMatchObject({ status: 0 });
+});
+
 test("while leaders are killed, 10,000 remote commands each apply once, and a remote feed misses none", async () => {
   const [COMMANDS, CALLERS, KILLS] = [10_000, 50, 3];
   const { addresses, start, stop, request } = await service();
@@ -155,4 +176,7 @@ test("while leaders are killed, 10,000 remote commands each apply once, and a re
   await script.says(/booked { seat: 'a', name: 'Grace' }\nholders/);
   await book("b");
   await script.says(/seat b: Ada/);
+  expect(script.stdout.match(/'Ada'/g)?.length).toBeGreaterThan(COMMANDS);
+  expect(Object.keys((await request(1, "/seats")).body)).toHaveLength(100);
+  expect((await request(1, "/seats?start=b")).body).toEqual({ b: "Ada", last: "Ada" });
 });

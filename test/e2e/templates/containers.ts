@@ -72,6 +72,20 @@ export function composeContainers(dockerfile: string, path: string): Container[]
   }));
 }
 
+const ComposeOverride = z.object({
+  services: z.record(z.string(), z.object({ environment: z.record(z.string(), z.string()), volumes: Words })),
+});
+
+/** Adds the variables of a second Compose file. The folders that it mounts count as secrets. */
+export function withOverride(containers: readonly Container[], path: string): Container[] {
+  const { services } = ComposeOverride.parse(documentsOf(path)[0]);
+  return containers.map((container) => {
+    const { environment = {}, volumes = [] } = services[container.host] ?? {};
+    const mounts = volumes.map((volume) => volume.split(":")).map(([source, target]) => [target, source]);
+    return { ...container, env: { ...container.env, ...environment }, secrets: Object.fromEntries(mounts) };
+  });
+}
+
 const Probe = z.object({
   httpGet: z.object({ path: z.string(), port: z.string(), scheme: z.string().default("HTTP") }),
 });

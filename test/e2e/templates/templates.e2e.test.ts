@@ -6,7 +6,13 @@ import { expect, test } from "vitest";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
-import { composeContainers, composeServices, podContainers } from "./containers.js";
+import {
+  type Container,
+  composeContainers,
+  composeServices,
+  podContainers,
+  withOverride,
+} from "./containers.js";
 import { LocalContainer } from "./local-container.js";
 
 interface Service {
@@ -16,8 +22,8 @@ interface Service {
   read(at: LocalContainer): Promise<string>;
 }
 
-function tlsSecret(name: string, dnsName: string): string {
-  const { cert, key, ca } = createAuthority("authority").issue(name, { dnsName });
+function tlsSecret(name: string, dnsName: string, authority = createAuthority("authority")): string {
+  const { cert, key, ca } = authority.issue(name, { dnsName });
   const folder = temporaryFolder();
   for (const [file, text] of Object.entries({ "tls.crt": cert, "tls.key": key, "ca.crt": ca }))
     writeFileSync(join(folder, file), text);
@@ -93,6 +99,55 @@ test.each([
     // The other two are a majority only if the new node votes.
     expect(await second.stop()).toMatchObject({ status: 0 });
     await expect.poll(() => service.read(first)).toContain("Ada");
+  },
+);
+
+const SEATS_IMAGE = "deploy/seats/Dockerfile";
+
+test.each<[string, () => Container[]]>([
+  [
+    "Compose",
+    () =>
+      withOverride(
+        composeContainers(SEATS_IMAGE, "deploy/seats/compose.yaml"),
+        "deploy/seats/compose.tokens.yaml",
+      ),
+  ],
+  [
+    "Kubernetes",
+    () =>
+      podContainers(SEATS_IMAGE, "deploy/seats/statefulset.yaml").map((pod) => ({
+        ...pod,
+        env: { ...pod.env, TOKENS_FILE: "/etc/seats/tokens/tokens.toml" },
+      })),
+  ],
+])(
+  "with tokens, a client of seats on %s can book a seat, but cannot read the table",
+  async (platform, containers) => {
+    const authority = createAuthority("authority");
+    const tokens = temporaryFolder();
+    for (const role of ["client", "peer"]) {
+      const files = ["--append-to", join(tokens, "tokens.toml"), "--out", join(tokens, `${role}.token`)];
+      await runInProcess("token", "new", "--name", role, "--role", role, ...files);
+    }
+    const all = await LocalContainer.startAll(containers(), {
+      "seats-tls": tlsSecret("seats", "*.seats-peers.seats.svc", authority),
+      "seats-tokens": tokens,
+      "./tokens": tokens,
+    });
+    await untilReady(all);
+    const worker = tlsSecret("worker", "worker.example", authority);
+    const files = { ca: "ca.crt", cert: "tls.crt", key: "tls.key" };
+    const tls = Object.entries(files).flatMap(([flag, file]) => [`--tls-${flag}`, join(worker, file)]);
+    const run = (...args: string[]) =>
+      runInProcess(
+        ...args,
+        ...(platform === "Kubernetes" ? tls : []),
+        ...["--endpoints", all.map((node) => node.local("127.0.0.1:7001")).join()],
+        ...["--token-file", join(tokens, "client.token"), "--deadline-ms", "60000"],
+      );
+    expect(await run("call", "book", '{"seat":"12","name":"Ada"}')).toMatchObject({ status: 0 });
+    expect((await run("table", "scan", "holders")).notes).toContain("has the role client");
   },
 );
 
