@@ -2,7 +2,7 @@
 
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { parseAddress } from "../client/endpoints.js";
-import { formatAddress } from "../rpc/dialing/address.js";
+import { formatAddress, trimAddresses } from "../rpc/dialing/address.js";
 import { parseEtcdAddress, parsePeers } from "../store/config.js";
 import { messageOf } from "../util/thrown.js";
 
@@ -92,24 +92,20 @@ export function jsonOption(): Option {
   return new Option("--json", "print JSON instead of text");
 }
 
+/** Parses `host:port,host:port`. */
 export function parseEndpoints(text: string): string[] {
-  return text.split(",").map((part) => parseHostPort(part));
+  return trimAddresses(text.split(",")).map((part) => parseHostPort(part));
 }
 
 /** Parses `host:port` and normalizes it (no leading zeros in the port), so that it can be compared with member addresses. */
 export function parseHostPort(text: string): string {
-  return formatAddress(rethrowAsUsage(() => parseAddress(text)));
+  return formatAddress(rethrowAsUsage(() => parseAddress(text.trim())));
 }
 
 /** Validates `host:port` or a bare host, and returns it unchanged. */
 export function parseEtcdHostPort(text: string): string {
   rethrowAsUsage(() => parseEtcdAddress(text));
   return text;
-}
-
-/** Parses `host:port,host:port`. */
-export function parseAddressList(text: string): readonly string[] {
-  return text.split(",").map((address) => parseHostPort(address.trim()));
 }
 
 /** Parses `1=host:port,2=host:port`. */

@@ -249,7 +249,8 @@ export function checkPlacementConfig(config: AnyPlacementConfig): CheckedPlaceme
   }
   if (typeof config.dataDir !== "string" || config.dataDir === "")
     throw new PlacementConfigInvalid("data folder is empty: name a folder, as in ./data/1");
-  if (config.advertise !== undefined) requireDialable(config.advertise, "advertise", invalidConfig);
+  if (place.id !== undefined && config.advertise !== undefined)
+    requireDialable(config.advertise, "advertise", invalidConfig);
   if (config.advertiseEtcd !== undefined)
     requireDialable(config.advertiseEtcd, "advertiseEtcd", invalidConfig);
   if (config.name !== undefined && !MEMBER_NAME.test(config.name)) {

@@ -8,9 +8,9 @@ export function isSameAddress(one: string | undefined, other: string | undefined
   );
 }
 
-/** Returns the address in lower case, without leading zeros in the port. */
+/** Returns the address in lower case, without a trailing dot in the host or leading zeros in the port. Do not dial the result. */
 export function canonicalAddress(address: string): string {
-  return address.toLowerCase().replace(/:0+(?=[0-9]+$)/, ":");
+  return address.toLowerCase().replace(/\.?:0*(?=[0-9]+$)/, ":");
 }
 
 /** Returns each address once, in its first spelling. */

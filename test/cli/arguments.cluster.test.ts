@@ -57,6 +57,10 @@ describe("addresses", () => {
     },
   );
 
+  test("accepts spaces, a trailing comma and a trailing dot", () => {
+    expect(parseEndpoints(" a:1 , b.example.:2,")).toEqual(["a:1", "b.example.:2"]);
+  });
+
   test("strips leading zeros from ports", () => {
     expect(parseEndpoints("h:07001,[::1]:00080")).toEqual(["h:7001", "[::1]:80"]);
     expect(parseMember("1=h:07001")).toEqual([1n, "h:7001"]);

@@ -24,6 +24,16 @@ import { addressesFor, refusalOf, transportTo } from "../server/services/nodes.j
 import { temporaryFolder } from "../support/temporary-folder.js";
 
 describe("addresses", () => {
+  test.each(["LocalHost:7001", "localhost.:7001"])(
+    "%s is a loopback address, which needs no TLS",
+    async (own) => {
+      const place = { listen: own, advertise: ` ${own} `, addresses: [own, "localhost:7002"] };
+      expect(await findPlacementProblems({ clusterId: "c", dataDir: temporaryFolder(), ...place })).toEqual(
+        [],
+      );
+    },
+  );
+
   test.each([
     ["127.0.0.1:7001", { host: "127.0.0.1", port: 7001 }],
     ["node-1.example.com:443", { host: "node-1.example.com", port: 443 }],

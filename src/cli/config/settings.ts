@@ -10,8 +10,8 @@ import { CONSOLE_MODES } from "../../server/http/console-files.js";
 import { MEMBER_NAME, MEMBER_NAME_RULE, OPTION_RANGES } from "../../store/config.js";
 import { MAX_VALUE_BYTES } from "../../store/kv/kv-limits.js";
 import {
-  parseAddressList,
   parseClusterId,
+  parseEndpoints,
   parseEtcdHostPort,
   parseHostPort,
   parseMembers,
@@ -101,7 +101,7 @@ export const SETTINGS = {
     description: "the address at which other nodes reach `listen`",
     whenAbsent: "as in `members`, else `listen`, with this machine's name for 0.0.0.0",
   }),
-  addresses: setting("addresses", parsed("host:port,...", parseAddressList), {
+  addresses: setting("addresses", parsed<readonly string[]>("host:port,...", parseEndpoints), {
     description:
       "the addresses of all nodes, which then form or join their cluster by themselves; replaces `id`, `members` and `join`",
     whenAbsent: "none",

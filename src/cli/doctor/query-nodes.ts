@@ -8,7 +8,7 @@ import { groupDialer } from "../../protocol/group-dialer.js";
 import { addressesOf } from "../../protocol/node-addresses.js";
 import type { GroupId } from "../../raft/core/types.js";
 import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
-import { canonicalAddress } from "../../util/same-address.js";
+import { distinctAddresses, isSameAddress } from "../../util/same-address.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 
@@ -65,11 +65,9 @@ function unqueriedMembers(results: readonly NodeResult[], includeResponders: boo
 /** Returns the listed addresses that no member has, and that have not been queried yet. A node there may be about to join. */
 function unqueriedNewcomers(results: readonly NodeResult[]): string[] {
   const nodes = results.filter(hasResponded).map(({ metrics }) => metrics);
-  const known = [...results.map(({ endpoint }) => endpoint), ...addressesOf(nodes).values()].map(
-    canonicalAddress,
-  );
-  const listed = nodes.flatMap(({ addressList }) => addressList?.addresses.map(canonicalAddress) ?? []);
-  return [...new Set(listed)].filter((address) => !known.includes(address));
+  const known = [...results.map(({ endpoint }) => endpoint), ...addressesOf(nodes).values()];
+  const listed = nodes.flatMap(({ addressList }) => addressList?.addresses ?? []);
+  return distinctAddresses(listed).filter((address) => !known.some((each) => isSameAddress(each, address)));
 }
 
 async function queryNode(dialer: PeerDialer, endpoint: string, timeoutMs: number): Promise<NodeResult> {

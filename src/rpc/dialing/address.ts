@@ -9,7 +9,9 @@ export interface HostAndPort {
 }
 
 const EXAMPLE = "127.0.0.1:7001";
-const HOST = /^[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?$/;
+const HOST = /^[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?\.?$/;
+/** A trailing dot makes a name absolute. It is dropped from these hosts, because it would send them to DNS. */
+const NEEDLESS_DOT = /^(localhost|[0-9.]+)\.$/i;
 const IPV6_HOST = /^\[([0-9A-Fa-f:.%]{2,64})\]$/;
 
 /**
@@ -21,7 +23,8 @@ export function splitAddress(text: string): HostAndPort | { readonly problem: st
   if (colon < 0) return { problem: `${shown(text)} has no port: write host:port, as in ${EXAMPLE}` };
   const hostText = text.slice(0, colon);
   const portText = text.slice(colon + 1);
-  const host = IPV6_HOST.exec(hostText)?.[1] ?? (HOST.test(hostText) ? hostText : undefined);
+  const host =
+    IPV6_HOST.exec(hostText)?.[1] ?? (HOST.test(hostText) ? hostText.replace(NEEDLESS_DOT, "$1") : undefined);
   if (host === undefined) {
     return { problem: `${shown(text)} has no valid host: write host:port, as in ${EXAMPLE} or [::1]:7001` };
   }
@@ -42,6 +45,12 @@ export function addressProblem(text: string): string | undefined {
 /** The opposite of `splitAddress`. */
 export function formatAddress({ host, port }: HostAndPort): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
+}
+
+/** Removes the spaces around the items of a list that was split at commas, and the empty item after a trailing comma. */
+export function trimAddresses(items: readonly string[]): string[] {
+  const trimmed = items.map((item) => item.trim());
+  return trimmed.length > 1 && trimmed.at(-1) === "" ? trimmed.slice(0, -1) : trimmed;
 }
 
 /** Creates the error that is thrown for an invalid value. */

@@ -3,7 +3,13 @@
 import { randomInt } from "node:crypto";
 import type { NodeId } from "../../raft/core/types.js";
 import { MAX_MEMBERS } from "../../raft/runtime/membership/initialize.js";
-import { type CreateError, requireDialable } from "../../rpc/dialing/address.js";
+import {
+  type CreateError,
+  formatAddress,
+  readAddress,
+  requireDialable,
+  trimAddresses,
+} from "../../rpc/dialing/address.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { shown } from "../../util/shown.js";
 
@@ -11,7 +17,7 @@ import { shown } from "../../util/shown.js";
 export interface AddressListOptions {
   /**
    * The `host:port` of every node, including this one. Empty nodes form a cluster once all of them respond with the same list. An
-   * empty node joins a cluster that exists, and replaces the member that had its address.
+   * empty node joins a cluster that exists, and replaces the member that had its address. So the addresses must be stable.
    */
   readonly addresses: readonly string[];
   /** The `host:port` at which the others reach this node, as it is written in `addresses`. */
@@ -42,16 +48,17 @@ export function usesAddresses<Options extends { readonly id?: unknown }>(
 
 /** Accepts `unknown` values, because callers may be plain JavaScript. */
 export function readAddressList(
-  { addresses, advertise, members }: Partial<Record<"addresses" | "advertise" | "members", unknown>>,
+  { addresses: given, advertise, members }: Partial<Record<"addresses" | "advertise" | "members", unknown>>,
   createError: CreateError,
 ): AddressList {
   if (members !== undefined)
     throw createError("addresses and members are alternatives: pass only one of them");
-  if (!Array.isArray(addresses) || addresses.length === 0 || !addresses.every(isText)) {
+  if (!Array.isArray(given) || given.length === 0 || !given.every(isText)) {
     throw createError(
-      `addresses must list the host:port of every node, as in ["127.0.0.1:7001"], got ${shown(addresses)}`,
+      `addresses must list the host:port of every node, as in ["127.0.0.1:7001"], got ${shown(given)}`,
     );
   }
+  const addresses = trimAddresses(given);
   if (addresses.length > MAX_MEMBERS)
     throw createError(`addresses lists ${addresses.length} nodes, at most ${MAX_MEMBERS} are allowed`);
   for (const [at, address] of addresses.entries()) {
@@ -59,12 +66,14 @@ export function readAddressList(
     if (addresses.slice(0, at).some((earlier) => isSameAddress(earlier, address)))
       throw createError(`addresses lists ${address} twice`);
   }
-  if (!isText(advertise) || !addresses.some((address) => isSameAddress(address, advertise))) {
+  if (!isText(advertise) || !addresses.some((address) => isSameAddress(address, advertise.trim()))) {
     throw createError(
       `advertise must be the one of addresses (${addresses.join(", ")}) that leads to this node, got ${shown(advertise)}`,
     );
   }
-  return { addresses: [...addresses], advertise };
+  const dialable = (address: string): string =>
+    formatAddress(readAddress(address, "addresses:", createError));
+  return { addresses: addresses.map(dialable), advertise: dialable(advertise.trim()) };
 }
 
 function isText(value: unknown): value is string {

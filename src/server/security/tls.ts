@@ -360,5 +360,5 @@ export function requireLoopback(addresses: Readonly<Record<string, HostAndPort |
 /** Whether the host is a loopback name or address. */
 export function isLoopbackHost(host: string): boolean {
   if (isIPv6(host)) return host === "::1" || /^::ffff:127\./i.test(host);
-  return host === "localhost" || /^127\.\d+\.\d+\.\d+$/.test(host);
+  return host.toLowerCase() === "localhost" || /^127\.\d+\.\d+\.\d+$/.test(host);
 }

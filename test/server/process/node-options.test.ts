@@ -77,7 +77,10 @@ const MISTAKES: readonly (readonly [kind: keyof typeof CHECKS, change: object, m
   ["members", { given: [null] }, "members must be a list"],
   ["addresses", { addresses: "h:1,h:2" }, "addresses must list the host:port of every node"],
   ["addresses", { addresses: [] }, 'every node, as in ["127.0.0.1:7001"]'],
-  ["addresses", { addresses: ["h:1", ""] }, 'addresses: "" has no port'],
+  ["addresses", { addresses: ["h:1", "", "h:2"] }, 'addresses: "" has no port'],
+  ["addresses", { addresses: [""] }, 'addresses: "" has no port'],
+  ["addresses", { addresses: ["h:1", "h..:2"] }, '"h..:2" has no valid host'],
+  ["addresses", { addresses: ["h:1", "h.:1"] }, "addresses lists h.:1 twice"],
   ["addresses", { addresses: ["h:1", "H:01"] }, "addresses lists H:01 twice"],
   ["addresses", { addresses: members(101).map(({ address }) => address) }, "addresses lists 101 nodes"],
   [
@@ -93,6 +96,16 @@ test.each(MISTAKES.map(([kind, change, message]) => ({ kind, change, message }))
   const { kind, change, message } = mistake;
   expect(() => CHECKS[kind](change)).toThrow(message);
   expect(() => CHECKS[kind]({})).not.toThrow();
+});
+
+test.each([
+  [" h:1 , h:2", "h:1\n", ["h:1", "h:2"], "h:1"],
+  ["h:1,h:2, ", "h:1", ["h:1", "h:2"], "h:1"],
+  ["a.example.:1,b.example.:2", "a.example:1", ["a.example.:1", "b.example.:2"], "a.example:1"],
+  ["localhost.:1,127.0.0.1.:2", "LocalHost.:1", ["localhost:1", "127.0.0.1:2"], "LocalHost:1"],
+])("the list %j is accepted with advertise %j", (list, own, addresses, advertise) => {
+  const given = { addresses: list.split(","), advertise: own };
+  expect(readAddressList(given, invalid)).toEqual({ addresses, advertise });
 });
 
 test("listen defaults to the node's address in members", () => {
