@@ -59,7 +59,12 @@ export async function embedRaftNode<M extends StateMachine>(
 ): Promise<EmbeddedNode<M>> {
   const list = usesAddresses(given) ? readAddressList(given, invalid) : undefined;
   const plain = plainOptions(given, EMBED_OPTION_NAMES);
-  if (list !== undefined) Object.assign(plain, { id: newNodeId(), listen: plain.listen ?? list.advertise });
+  if (list !== undefined)
+    Object.assign(plain, {
+      id: newNodeId(),
+      advertise: list.advertise,
+      listen: plain.listen ?? list.advertise,
+    });
   const options = checkNodeOptions(resolveMachine(plain, given.logger) as EmbedOptions<M>);
   const { id, members, gateway } = options;
   const advertise = options.advertise ?? members.find((member) => member.id === id)?.address;
@@ -96,7 +101,7 @@ export async function embedRaftNode<M extends StateMachine>(
         version,
         logger,
         status: () => ({ ...statusPage(group.node.status()), ...host.machines.versions() }),
-        metrics: metricsPage(host, options, group),
+        metrics: metricsPage(host, options, group, discovery?.writeMetrics),
         authorize: (path, request) => access.authorizePage(path, request),
         probes: gateway && pagesOf(gateway.probes, readiness),
       }),

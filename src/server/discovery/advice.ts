@@ -1,5 +1,6 @@
-// What a node with `addresses` tells its operator while it waits. The decisions are in discovery.ts.
+// What a node with `addresses` tells its operator. Nothing here decides what the node does.
 
+import type { NodeId } from "../../raft/core/types.js";
 import { messageOf } from "../../util/thrown.js";
 import type { Sighting, Wait } from "./ports.js";
 
@@ -63,6 +64,13 @@ export const WAITS = {
     reason: `the cluster has no leader, and the data folders of the members at ${addresses.join(", ")} are lost or not mounted: ${WITHOUT_MAJORITY}`,
   }),
 };
+
+export function unlistedVoterWarning(id: NodeId, sighting: Sighting, hasMajority: boolean): string {
+  const cause = sighting.node === undefined ? sighting.problem : `node ${sighting.node.id} runs there`;
+  const problem = `voter ${id} at ${sighting.address} does not respond (${cause}), and is not in this node's addresses, but still counts towards the majority`;
+  const when = hasMajority ? "" : " once a majority runs again";
+  return `${problem}: if it should stay a member, start it, and list its address; only if it is gone for good, run \`placement-center member remove ${id}\`${when}`;
+}
 
 function waitToJoin(contact: string, problem: string): Wait {
   return { reason: `this node waits to join the cluster that it has met at ${contact}, but ${problem}` };

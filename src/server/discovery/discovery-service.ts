@@ -16,7 +16,7 @@ import type { LeaderCalls } from "../services/leader/leader-calls.js";
 import { requireAddress, requireId } from "../services/membership/membership-calls.js";
 import { type AdmissionOptions, admit } from "./admission.js";
 import type { Discovery } from "./discovery.js";
-import type { DiscoveryPeers } from "./ports.js";
+import { DiscoveryNotServed, type DiscoveryPeers } from "./ports.js";
 
 export interface DiscoveryRoutesOptions extends AdmissionOptions {
   readonly node: AdmissionOptions["node"] & Pick<RaftNode, "promote">;
@@ -29,7 +29,7 @@ export interface DiscoveryRoutesOptions extends AdmissionOptions {
 /** A healthy node responds within this time, and a change of the membership needs a few round trips more. */
 const DISCOVER_DEADLINE_MS = 2_000;
 const CHANGE_DEADLINE_MS = 5_000;
-/** The members of a healthy cluster make no calls, so their connections are closed. */
+/** Members make no calls while their cluster is healthy and matches their list, so idle connections are closed. */
 const IDLE_MS = 10_000;
 
 export function discoveryRoutes(options: DiscoveryRoutesOptions): Routes {
@@ -114,7 +114,7 @@ export class DiscoveryClient implements DiscoveryPeers {
       return await callUnary(dialer.dial(address), method, request, { signal, timeoutMs, headers });
     } catch (error) {
       this.#disconnect(address);
-      throw new Error(describeFailure(ConnectError.from(error), timeoutMs), { cause: error });
+      throw explain(error, timeoutMs);
     }
   }
 
@@ -127,9 +127,11 @@ export class DiscoveryClient implements DiscoveryPeers {
   }
 }
 
-function describeFailure({ code, rawMessage }: ConnectError, timeoutMs: number): string {
-  if (code === Code.DeadlineExceeded) return `no response within ${timeoutMs} ms`;
-  if (code === Code.Unimplemented) return "it does not run with `addresses`";
+function explain(cause: unknown, timeoutMs: number): Error {
+  const { code, rawMessage } = ConnectError.from(cause);
+  if (code === Code.DeadlineExceeded) return new Error(`no response within ${timeoutMs} ms`, { cause });
+  if (code === Code.Unimplemented)
+    return new DiscoveryNotServed("it does not run with `addresses`", { cause });
   // The text becomes part of the caller's own status, where "this node" would mean the caller.
-  return rawMessage.replace(/^this node\b/, "that node");
+  return new Error(rawMessage.replace(/^this node\b/, "that node"), { cause });
 }

@@ -9,12 +9,23 @@ import type { Clock, Logger } from "../../raft/runtime/ports.js";
 import { delay } from "../../util/delay.js";
 import { distinctAddresses, isSameAddress } from "../../util/same-address.js";
 import { messageOf } from "../../util/thrown.js";
+import type { MemberAddress } from "../services/membership/reachability.js";
 import { type Change, WAITS } from "./advice.js";
 import { founderAddress, isFormingCluster, obstaclesToForming } from "./forming.js";
 import { MissingMembers } from "./missing-members.js";
 import { OwnAddress } from "./own-address.js";
 import type { EmptyPhase, Joining, Phase } from "./phase.js";
-import type { DiscoveringNode, DiscoveryPeers, JoinRecord, Sighting, Visit, Wait } from "./ports.js";
+import {
+  type DiscoveringNode,
+  DiscoveryNotServed,
+  type DiscoveryPeers,
+  type JoinRecord,
+  type Sighting,
+  type Visit,
+  type Wait,
+} from "./ports.js";
+import { Twins } from "./twins.js";
+import { UnlistedVoters } from "./unlisted-voters.js";
 import { WaitLog } from "./wait-log.js";
 
 export interface DiscoveryOptions {
@@ -36,6 +47,8 @@ export class Discovery {
   readonly #waitLog: WaitLog;
   readonly #ownAddress: OwnAddress;
   readonly #missingMembers: MissingMembers;
+  readonly #unlistedVoters: UnlistedVoters;
+  readonly #twins: Twins;
   /** The phase until the node has a membership. Read it through `#phase`. */
   #emptyPhase: EmptyPhase;
   /** The write of the join record that is in flight. */
@@ -51,6 +64,8 @@ export class Discovery {
     this.#waitLog = new WaitLog(node, clock, logger);
     this.#ownAddress = new OwnAddress(options, visit);
     this.#missingMembers = new MissingMembers(node, visit);
+    this.#unlistedVoters = new UnlistedVoters(options, visit);
+    this.#twins = new Twins(options, visit);
     const { name } = this.#phase;
     if (name !== "member" && name !== "outside") this.#waitLog.report(WAITS.starting());
   }
@@ -64,6 +79,11 @@ export class Discovery {
       await delay(clock, node.electionTimeoutMs / ROUNDS_PER_ELECTION_TIMEOUT, signal);
     }
     node.reportWaiting(undefined);
+  }
+
+  /** The voters that are not in `addresses`, and have not responded for several election timeouts. */
+  get silentUnlistedVoters(): readonly MemberAddress[] {
+    return this.#options.node.isMember ? this.#unlistedVoters.silent : [];
   }
 
   /** Returns what this node tells the others about itself. */
@@ -85,12 +105,9 @@ export class Discovery {
 
   /** Takes note of another node, whichever side has opened the connection. */
   meet(other: NodeDescription): void {
-    const { address, hasData, bootstrapId } = other;
     this.#ownAddress.meet(other);
-    if (!hasData) return;
-    this.meetCluster(address);
-    const own = this.#options.node.membership.bootstrapId ?? 0n;
-    if (own !== 0n && bootstrapId !== 0n && own !== bootstrapId) this.#waitLog.reportTwin(address);
+    this.#twins.meet(other);
+    if (other.hasData) this.meetCluster(other.address);
   }
 
   /** Takes note that the node at this address belongs to a cluster with this node's cluster id. */
@@ -203,8 +220,10 @@ export class Discovery {
     return this.#ask(leader, "promoted", () => peers.promote(leader, node.id));
   }
 
-  /** Returns a wait if the cluster has no leader, and members have lost their folders. */
+  /** Compares the membership with the list. Returns a wait if the cluster has no leader, and members have lost their folders. */
   #watchMembers(): Wait | undefined {
+    this.#unlistedVoters.check();
+    this.#twins.search();
     const emptied = this.#missingMembers.call();
     const isStuck = emptied.length > 0 && this.#options.node.leaderAddress === undefined;
     return isStuck ? WAITS.forLostFolders(emptied) : undefined;
@@ -238,7 +257,7 @@ export class Discovery {
       if (isSameAddress(responder.address, address)) return { address, responder, node: responder };
       return { address, responder, problem: `the node there advertises ${responder.address}` };
     } catch (error) {
-      return { address, problem: messageOf(error) };
+      return { address, problem: messageOf(error), lacksDiscovery: error instanceof DiscoveryNotServed };
     }
   }
 }

@@ -15,6 +15,7 @@ import { advertisedAddress } from "../process/addresses.js";
 import { joiningFile } from "../process/host-folder.js";
 import type { HostProcess } from "../process/host-process.js";
 import { requireReachable } from "../services/membership/reachability.js";
+import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 import { Discovery } from "./discovery.js";
 import { DiscoveryClient, discoveryRoutes } from "./discovery-service.js";
 import type { JoinRecord } from "./ports.js";
@@ -23,6 +24,7 @@ export interface HostDiscovery {
   readonly routes: Routes;
   /** Receives the sender of a Raft request that was meant for another node at this address. */
   readonly onMisaddressed: (sender: Omit<Sender, "id">) => void;
+  readonly writeMetrics: (text: PrometheusText) => void;
   /** Call it once the listeners are open. It runs until the node fails or the process is closed. */
   start(): void;
 }
@@ -75,6 +77,11 @@ function hostDiscovery(
       // no membership (`asOf` is 0): it is empty itself, and only replies to a message from the earlier node.
       if (sender.address !== "" && parseRecords(sender.identityHeader)?.asOf !== 0n)
         discovery.meetCluster(sender.address);
+    },
+    writeMetrics: (text) => {
+      const help = "1 for each voter that does not respond, and is not in this node's addresses.";
+      for (const { id, address } of discovery.silentUnlistedVoters)
+        text.gauge("server_unlisted_voter_silent", help, 1, { voter: id.toString(), address });
     },
     start: () => {
       const stop = new AbortController();

@@ -22,6 +22,9 @@ export type DiscoveringNode = Pick<
   | "reportWaiting"
 >;
 
+/** A server has responded, but has no RaftDiscoveryService, like a node that runs with `members`. */
+export class DiscoveryNotServed extends Error {}
+
 /** The calls of RaftDiscoveryService. Each has a deadline, and rejects with a message for operators. */
 export interface DiscoveryPeers {
   discover(address: string, caller: NodeDescription): Promise<NodeDescription>;
@@ -34,6 +37,8 @@ export type Sighting = {
   readonly address: string;
   /** The node that has responded, whichever address it advertises. */
   readonly responder?: NodeDescription;
+  /** True if the call failed with `DiscoveryNotServed`. */
+  readonly lacksDiscovery?: boolean;
 } & (
   | {
       /** The responder, if it advertises the address that was called. */

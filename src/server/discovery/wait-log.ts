@@ -2,17 +2,15 @@
 // times.
 
 import type { Clock, Logger } from "../../raft/runtime/ports.js";
-import { TWIN_WARNING } from "../process/peers/twin-warning.js";
 import type { DiscoveringNode, Wait } from "./ports.js";
 
-const ELECTION_TIMEOUTS_BEFORE_WARNING = 5;
-const REPEAT_MS = 60_000;
+export const ELECTION_TIMEOUTS_BEFORE_WARNING = 5;
+export const REPEAT_WARNING_MS = 60_000;
 
 export class WaitLog {
   #reason: string | undefined;
   /** When the next warning is due. Undefined while the node makes progress. */
   #warnAtMs: number | undefined;
-  #warnOfTwinAtMs = 0;
 
   constructor(
     private readonly node: Pick<DiscoveringNode, "electionTimeoutMs" | "reportWaiting">,
@@ -31,15 +29,10 @@ export class WaitLog {
     if (isNew) logger.info({}, reason);
     if (wait?.isProgressing) return;
     const dueMs = clock.nowMs() + ELECTION_TIMEOUTS_BEFORE_WARNING * node.electionTimeoutMs;
+    // A new reason brings a repeated warning forward, and never postpones the first one.
     this.#warnAtMs = Math.min(this.#warnAtMs ?? dueMs, isNew ? dueMs : Number.POSITIVE_INFINITY);
     if (clock.nowMs() < this.#warnAtMs) return;
-    this.#warnAtMs = clock.nowMs() + REPEAT_MS;
+    this.#warnAtMs = clock.nowMs() + REPEAT_WARNING_MS;
     logger.warn({ needsAction: true }, reason);
-  }
-
-  reportTwin(address: string): void {
-    if (this.clock.nowMs() < this.#warnOfTwinAtMs) return;
-    this.#warnOfTwinAtMs = this.clock.nowMs() + REPEAT_MS;
-    this.logger.warn({ peer: address, needsAction: true }, TWIN_WARNING);
   }
 }

@@ -33,6 +33,7 @@ export function metricsPage<M extends StateMachine>(
   { access, callMemory, machines, routeMetrics, version, options }: HostProcess,
   { prometheus }: GroupSettings<M>,
   context: EmbedContext<M>,
+  writeDiscovery: ((text: PrometheusText) => void) | undefined,
 ): () => string {
   const { node, stateMachine, metrics } = context;
   const { quotaBytes = DEFAULT_SPACE_LIMITS.quotaBytes } = options.log?.space ?? {};
@@ -42,6 +43,7 @@ export function metricsPage<M extends StateMachine>(
     machines.writeMetrics(text);
     routeMetrics.writeMetrics(text);
     writeEvictions(text, callMemory);
+    writeDiscovery?.(text);
     own?.(text);
   };
   return () => prometheusText({ status: node.status(), metrics: metrics(), quotaBytes, version, more });

@@ -283,6 +283,52 @@ test("two clusters with one id warn of each other", async () => {
     await expect.poll(() => pod.warnings.join()).toContain("two clusters have this cluster id");
 });
 
+test.each([
+  ["formed", (pod: Pod) => pod.start([pod])],
+  ["began with the same node id", (pod: Pod) => pod.startWithMembers([pod])],
+])("clusters that %s apart warn of each other once they share a list", async (_, startAlone) => {
+  const [first, second] = await threePods();
+  for (const pod of [first, second]) {
+    await (await startAlone(pod)).commands.add("a", PATIENT);
+    await pod.replica.close();
+  }
+  for (const pod of [first, second]) await pod.start([first, second]);
+  for (const pod of [first, second])
+    await expect.poll(() => pod.warnings.join()).toContain("two clusters have this cluster id");
+});
+
+test("a silent voter that is not listed stays a member, and is reported until it is removed", async () => {
+  const pods = await threePods();
+  const [first, second, dropped] = pods;
+  await startCluster(pods);
+  await Promise.all(pods.map(({ replica }) => replica.close()));
+  const { httpAddress } = await first.start([first, second], { http: "127.0.0.1:0" });
+  await second.start([first, second]);
+  const { id } = dropped.replica.node;
+  const scrape = async () => (await fetch(`http://127.0.0.1:${httpAddress?.port}/metrics`)).text();
+  for (const pod of [first, second])
+    await expect.poll(() => pod.warnings.join()).toContain(`\`placement-center member remove ${id}\``);
+  expect(await scrape()).toContain(`unlisted_voter_silent{voter="${id}",address="${dropped.address}"} 1`);
+  expect(first.replica.node.membership.voters).toContain(id);
+
+  const leader = await vi.waitUntil(
+    () => [first, second].find(({ replica }) => replica.node.isLeader),
+    60_000,
+  );
+  await onceAllRespond(() => leader.replica.node.removeNode(id, PATIENT));
+  await expect.poll(scrape).not.toContain("unlisted_voter_silent");
+});
+
+test("a list may have spaces, a trailing comma and a trailing dot", async () => {
+  const [port] = await freePorts(1);
+  const addresses = ` 127.0.0.1.:${port} ,`.split(",");
+  const options = { clusterId: "pods", dataDir: temporaryFolder(), machine, logger: SILENT };
+  const replica = await embedRaftNode({ ...options, addresses, advertise: ` 127.0.0.1:${port}` });
+  closeAfterTest(replica);
+  await replica.commands.add("a", PATIENT);
+  expect([...replica.node.membership.addresses.values()]).toEqual([`127.0.0.1:${port}`]);
+});
+
 test("an empty node forms no cluster if its own address leads to a node with data", async () => {
   const [first, other] = await threePods();
   await startCluster([first]);

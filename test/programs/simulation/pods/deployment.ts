@@ -70,6 +70,10 @@ export class Deployment implements PodEnvironment {
     this.judge.watch(run, () => changes === this.#networkChanges && callers.some(stillCalls));
   }
 
+  warned(run: Run, message: string): void {
+    this.judge.warned(run, message);
+  }
+
   /** @param list by default the newest one, or by chance the one that the pod had before */
   async start(pod: Pod, list?: readonly Pod[]): Promise<void> {
     if (pod.run !== undefined) return;
@@ -89,6 +93,26 @@ export class Deployment implements PodEnvironment {
     for (const pod of this.deployed.slice(before)) await this.start(pod);
   }
 
+  /** Lowers `replicas`. The pods keep their volumes, and nobody removes their members. */
+  shrink(): void {
+    for (let count = this.random.int(1, 3); count > 0 && this.#size > 1; count -= 1) {
+      const last = this.deployed.at(-1);
+      if (last === undefined || !this.mayLose(last)) return;
+      last.stop();
+      this.#size -= 1;
+    }
+  }
+
+  /** Replaces the pod by one with a new address and an empty volume, as ECS replaces a task. */
+  async reschedule(pod: Pod): Promise<void> {
+    if (!this.mayLose(pod)) return;
+    const { pods } = this.#network;
+    pod.stop();
+    const successor = new Pod(`task-${this.#lastId}:7001`, this);
+    pods[pods.indexOf(pod)] = successor;
+    await this.start(successor);
+  }
+
   async startOver(): Promise<void> {
     if (!this.#startsOver) return;
     for (const pod of this.deployed) pod.mount();
@@ -106,6 +130,8 @@ export class Deployment implements PodEnvironment {
   changeNetwork(change: (network: PodNetwork) => unknown): void {
     this.#networkChanges += 1;
     change(this.#network);
+    const isHealthy = this.#network.cutOff.size === 0 && this.#network.wrongNames.size === 0;
+    this.judge.networkHealthySinceMs = isHealthy ? this.world.time.nowMs : Number.POSITIVE_INFINITY;
   }
 
   mayLose(pod: Pod): boolean {

@@ -10,6 +10,9 @@ const MAX_DOWN_MS = 3_000;
 /** An empty node is added within this time, unless another fault prevents it. */
 const JOIN_MS = 3_000;
 
+/** A silent voter that is not listed is reported within this time. */
+const REPORT_MS = 15_000;
+
 async function restart(
   deployment: Deployment,
   pod: Pod,
@@ -24,6 +27,13 @@ async function restart(
 
 async function startAll(deployment: Deployment): Promise<void> {
   for (const pod of deployment.deployed) await deployment.start(pod);
+}
+
+/** Gives the newest list to most pods, one after the other, and sometimes leaves them alone afterwards. */
+async function rollOut(deployment: Deployment): Promise<void> {
+  const { deployed, random } = deployment;
+  for (const pod of deployed) if (random.chance(0.8)) await restart(deployment, pod, pod.folder, deployed);
+  if (random.chance(0.3)) await deployment.pause(REPORT_MS);
 }
 
 function heal(deployment: Deployment): void {
@@ -100,6 +110,20 @@ export const FAULTS: readonly (readonly [name: string, inject: Fault])[] = [
     },
   ],
   ["growth", (deployment) => deployment.grow()],
+  [
+    "fewer replicas",
+    (deployment) => {
+      deployment.shrink();
+      return rollOut(deployment);
+    },
+  ],
+  [
+    "new address",
+    async (deployment, pod) => {
+      await deployment.reschedule(pod);
+      await rollOut(deployment);
+    },
+  ],
   ["new deployment", (deployment) => deployment.startOver()],
   ["removal", remove],
   ["join without entries", (deployment, pod) => joinWithout(deployment, pod, MessageType.MsgAppend)],

@@ -1,13 +1,22 @@
 // Checks the rules of `addresses` against what has really happened, rather than against what the nodes report.
 
 import type { NodeId } from "../../../../src/raft/core/types.js";
-import { isMember, type Membership, memberIds } from "../../../../src/raft/runtime/membership/membership.js";
+import {
+  isMember,
+  isVoter,
+  type Membership,
+  memberIds,
+} from "../../../../src/raft/runtime/membership/membership.js";
 import type { World } from "../../../../src/testing/cluster/world.js";
 import { Violated } from "../database/history.js";
 import { FLUSH_MS, type Folder, hasData, type Run } from "./pod.js";
 
 /** No call takes longer, so a node cannot act on an older response. */
 const MAX_AGE_MS = 7_000;
+
+/** Five election timeouts, and the time for a round and two calls that hang. */
+const MAX_UNREPORTED_MS = 13_000;
+const REPEAT_MS = 60_000;
 
 interface Response {
   readonly from: Run;
@@ -23,16 +32,23 @@ interface Cluster {
 
 export class Judge {
   violation: Violated | undefined;
+  /** Infinity during a fault of the network. */
+  networkHealthySinceMs = 0;
   /** The clusters by bootstrap id. */
   readonly clusters = new Map<bigint | undefined, Cluster>();
   readonly removed = new Set<NodeId>();
   /** The members that an operator has asked to remove. */
   readonly dismissed = new Set<NodeId>();
+  /** The voters whose removal a node has advised. */
+  readonly reported = new Set<NodeId>();
   readonly counts = new Map<string, number>();
   readonly #responses = new Map<Run, Map<string, Response>>();
   readonly #calledAtMs = new Map<Run, number>();
   readonly #calledFolders = new Set<Folder>();
   readonly #runs: Run[] = [];
+  /** For each run, when it has last advised the removal of each voter, and since when each unlisted voter has been down. */
+  readonly #reportedAtMs = new Map<Run, Map<NodeId, number>>();
+  readonly #downSinceMs = new Map<Run, ReadonlyMap<NodeId, number>>();
   /** The latest folder that a leader has reached under each advertised address. */
   readonly #reached = new Map<string, { readonly id: NodeId; readonly atMs: number }>();
 
@@ -91,6 +107,44 @@ export class Judge {
     );
   }
 
+  warned(run: Run, message: string): void {
+    const [, digits] = /member remove (\d+)/.exec(message) ?? [];
+    if (digits === undefined) return;
+    const { node, pod, addresses } = run;
+    const id = BigInt(digits);
+    this.world.note(pod.address, message);
+    this.count("unlisted voter");
+    const isUnlisted =
+      isVoter(node.membership, id) && !addresses.includes(node.membership.addresses.get(id) ?? "");
+    this.require(isUnlisted, "only an unlisted voter is reported", `${pod.address} reports ${id}`);
+    this.require(
+      !this.#isUndisturbed(id),
+      "a voter that responds is not reported",
+      `${pod.address} reports ${id}`,
+    );
+    this.reported.add(id);
+    this.#reportedAtMs.set(run, (this.#reportedAtMs.get(run) ?? new Map()).set(id, this.#nowMs));
+  }
+
+  /** Call it regularly, with all pods that run. */
+  checkUnlistedVoters(runs: readonly Run[]): void {
+    for (const run of runs) {
+      const { node, pod, addresses } = run;
+      const down = [...node.membership.addresses]
+        .filter(
+          ([id, address]) => node.isMember && isVoter(node.membership, id) && !addresses.includes(address),
+        )
+        .filter(([id]) => runs.every((other) => other.node.id !== id))
+        .map(([id]) => [id, this.#downSinceMs.get(run)?.get(id) ?? this.#nowMs] as const);
+      this.#downSinceMs.set(run, new Map(down));
+      for (const [id, sinceMs] of down) {
+        const reportedAtMs = this.#reportedAtMs.get(run)?.get(id) ?? Number.NEGATIVE_INFINITY;
+        const isInTime = this.#nowMs <= Math.max(sinceMs, reportedAtMs + REPEAT_MS) + MAX_UNREPORTED_MS;
+        this.require(isInTime, "a silent unlisted voter is reported", `${pod.address} says nothing of ${id}`);
+      }
+    }
+  }
+
   acknowledged({ node }: Run, text: string): void {
     this.count("write");
     this.clusters.get(node.membership.bootstrapId)?.writes.push({ text, atMs: this.#nowMs });
@@ -104,6 +158,14 @@ export class Judge {
 
   get #nowMs(): number {
     return this.world.time.nowMs;
+  }
+
+  /** Whether the node has been running on a healthy network for so long that every recent call has reached it. */
+  #isUndisturbed(id: NodeId): boolean {
+    const run = this.#runs.find(({ node, stoppedMs }) => node.id === id && stoppedMs === undefined);
+    return (
+      run !== undefined && this.#nowMs - Math.max(run.startedMs, this.networkHealthySinceMs) > MAX_AGE_MS
+    );
   }
 
   #checkForming(run: Run, isStillCalled: boolean): void {

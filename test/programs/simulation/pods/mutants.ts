@@ -90,6 +90,24 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
     find: "const wasAdded = node.term > 0n;",
     replace: "const wasAdded = node.term < 0n;",
   },
+  {
+    name: "unlisted voters left to the leader",
+    why: "nobody warns while the leader has the old list, or there is no leader",
+    find: "this.#unlistedVoters.check();",
+    replace: "if (this.#options.node.isLeader) this.#unlistedVoters.check();",
+  },
+  {
+    name: "listed voter reported",
+    why: "a node advises the removal of a member that is only down",
+    find: "!addresses.some((listed) => isSameAddress(listed, address))",
+    replace: "addresses.length > 0",
+  },
+  {
+    name: "response of an unlisted voter ignored",
+    why: "a node with a stale list advises the removal of a healthy member",
+    find: "sighting.responder?.id === voter.id || mayBeVoter",
+    replace: "mayBeVoter",
+  },
 ];
 
 export const PODS_MUTANTS = BUGS.map((bug) => ({ ...bug, name: `pods: ${bug.name}`, theme: PODS_THEME }));

@@ -43,6 +43,7 @@ export interface PodEnvironment {
   peersOf(run: () => Run): DiscoveryPeers;
   /** Called before the run's first round. */
   started(run: Run): void;
+  warned(run: Run, message: string): void;
 }
 
 export function hasData({ node }: Run): boolean {
@@ -78,7 +79,11 @@ export class Pod {
     });
     if (node === undefined) return;
     const { clock } = process;
-    const logger = { ...SILENT, info: (_: object, message: string) => world.note(address, message) };
+    const logger = {
+      ...SILENT,
+      info: (_: object, message: string) => world.note(address, message),
+      warn: (_: object, message: string) => environment.warned(run, message),
+    };
     const peers = environment.peersOf(() => run);
     const record = joinRecord(folder, () => delay(clock, process.random.between(1, FLUSH_MS)));
     const discovery = new Discovery({ node, address, addresses, peers, record, clock, logger });

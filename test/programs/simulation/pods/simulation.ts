@@ -1,6 +1,7 @@
 // One seed of pods that nobody looks after. They are wiped, stopped, started and cut off at random, from before their cluster forms,
-// with stale lists and wrong names. Then all faults end, and the pods must sort themselves out.
+// with stale lists, wrong names, fewer replicas and new addresses. Then all faults end, and the pods must sort themselves out.
 
+import type { NodeId } from "../../../../src/raft/core/types.js";
 import { DEFAULT_TICK_INTERVAL_MS } from "../../../../src/raft/runtime/options.js";
 import { World } from "../../../../src/testing/cluster/world.js";
 import { messageOf } from "../../../../src/util/thrown.js";
@@ -41,6 +42,7 @@ export async function simulatePods(seed: number, tailLines = 60): Promise<Databa
 async function play(deployment: Deployment): Promise<void> {
   const { world, judge, random } = deployment;
   world.clock.every(CALL_EVERY_MS, () => deployment.call());
+  world.clock.every(CALL_EVERY_MS, () => judge.checkUnlistedVoters(deployment.runs));
   // Short pauses put faults in the middle of forming and joining.
   const maxPauseMs = random.pick([1_500, 6_000, 6_000]);
   await deployment.startSome();
@@ -53,7 +55,7 @@ async function play(deployment: Deployment): Promise<void> {
   if (judge.violation === undefined) await settle(deployment);
 }
 
-/** Ends all faults. An operator only deletes removed folders, as the nodes advise. */
+/** Ends all faults. An operator only does what the nodes advise: delete removed folders, and remove voters that are gone. */
 async function settle(deployment: Deployment): Promise<void> {
   const { world, judge, deployed } = deployment;
   world.note("fault", "all faults end");
@@ -64,6 +66,7 @@ async function settle(deployment: Deployment): Promise<void> {
       if (judge.removed.has(pod.folder.id)) pod.mount();
       await deployment.start(pod, deployed);
     }
+    removeReportedVoter(deployment);
     await deployment.pause(1_000);
   }
   const ending = areVoters(deployment) ? "settled" : excuseOf(deployment);
@@ -74,6 +77,15 @@ async function settle(deployment: Deployment): Promise<void> {
   judge.count(ending ?? "stuck");
   // The callers read from the final members too.
   await deployment.pause(2_000);
+}
+
+function removeReportedVoter({ judge, deployed, runs }: Deployment): void {
+  const leader = runs.find(({ node }) => node.isLeader)?.node;
+  const isGone = (id: NodeId): boolean => deployed.every(({ folder }) => folder.id !== id);
+  const gone = leader?.membership.voters.find((id) => judge.reported.has(id) && isGone(id));
+  if (gone === undefined) return;
+  judge.dismissed.add(gone);
+  leader?.removeNode(gone).catch(() => {});
 }
 
 function areVoters({ deployed }: Deployment): boolean {
