@@ -10,6 +10,7 @@ import {
   type MessageShape,
 } from "@bufbuild/protobuf";
 import {
+  type CallOptions,
   Code,
   ConnectError,
   type ContextValues,
@@ -17,7 +18,6 @@ import {
   type StreamRequest,
   type StreamResponse,
   type Transport,
-  type UnaryRequest,
   type UnaryResponse,
 } from "@connectrpc/connect";
 import {
@@ -34,21 +34,24 @@ import {
   mayBeRetry,
 } from "../../protocol/retry-safety.js";
 import { GROUP_HEADER, parseGroupId } from "../../raft/transport/headers.js";
+import { ON_SILENCE } from "../../rpc/dialing/peer-dialer.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
-import { MAX_DELAY_MS, systemClock } from "../../util/system-clock.js";
+import { MAX_DELAY_MS } from "../../util/system-clock.js";
 import { abortedWith } from "../abort.js";
 import { type AttemptFailure, clientError, PlacementError } from "../error.js";
-import { type CallLimits, type CallPlan, Failover } from "../failover.js";
+import { type AttemptOptions, type CallLimits, type CallPlan, Failover } from "../failover.js";
 import { clusterIdProblem } from "../known-cluster.js";
 import { KnownNodes, type KnownNodesOptions } from "../known-nodes.js";
 import type { ClientDialer } from "../options.js";
 import { mayFollowAcceptedCopy } from "./browser-resend.js";
 import { attemptFailure, callError, invalidCall, NotSent, statesOutcome } from "./failures.js";
 import { InterceptorDeadline, limitedForStream } from "./interceptor-deadline.js";
-import { NodeMonitor } from "./node-monitor.js";
+import { NodeMonitor, type NodeTrouble } from "./node-monitor.js";
+import { NodeWatch } from "./node-watch.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 import { StreamOrigin } from "./stream-origin.js";
+import { troubleError, UnaryAttempts } from "./unary-attempts.js";
 
 /** How a platform reaches the nodes. */
 export interface Network {
@@ -63,20 +66,17 @@ type Request<M> = Pick<StreamRequest, "service" | "requestMethod" | "url" | "hea
   readonly method: M;
 };
 
-interface Call extends CallLimits {
-  /** The idempotency key that the transport has generated. An interceptor may replace it. */
-  readonly randomKey: string | undefined;
-  readonly origin?: StreamOrigin | undefined;
+/** What a call takes from its caller's headers. */
+interface CallHeaders {
+  readonly headers?: AttemptOptions["headers"] | undefined;
+  /** Whether the application has chosen the idempotency key. */
+  readonly hasOwnKey?: boolean | undefined;
 }
 
-interface Attempt {
-  readonly endpoint: string;
-  readonly transport: Transport;
-  readonly signal: AbortSignal;
-  readonly headers: Headers;
-  /** The time until the call's deadline. */
-  readonly remainingMs: number | undefined;
-}
+interface Call extends CallLimits, CallHeaders {}
+
+/** Starts an attempt on a node that has responded to a probe. */
+type Send<T> = (transport: Transport, options: AttemptOptions, endpoint: string) => Promise<T>;
 
 export const DEFAULT_DEADLINE_MS = 10_000;
 
@@ -85,6 +85,7 @@ export class FailoverTransport implements ClusterTransport {
   readonly #nodes: KnownNodes;
   readonly #failover: Failover;
   readonly #monitor: NodeMonitor;
+  readonly #watch: NodeWatch;
   readonly #interceptors: NonNullable<ClusterTransportOptions["interceptors"]>;
   #lastEndpoint: string | undefined;
 
@@ -111,11 +112,21 @@ export class FailoverTransport implements ClusterTransport {
     this.#monitor = new NodeMonitor((endpoint, timeoutMs) =>
       nodes.query(endpoint, RaftMetricsService.method.leader, timeoutMs),
     );
+    this.#watch = new NodeWatch((endpoint) => this.#monitor.troubleOf(endpoint, nodes.endpoints));
     this.#interceptors = interceptors;
   }
 
   close(): void {
     void this.#nodes.close();
+  }
+
+  call<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    { signal, timeoutMs }: Pick<CallOptions, "signal" | "timeoutMs">,
+  ): Promise<UnaryResponse<I, O>> {
+    if (this.#interceptors.length > 0) return this.unary(method, signal, timeoutMs, undefined, request);
+    return this.#sendUnary(method, request, { signal, deadlineMs: timeoutMs });
   }
 
   async unary<I extends DescMessage, O extends DescMessage>(
@@ -132,29 +143,73 @@ export class FailoverTransport implements ClusterTransport {
     const startedMs = performance.now();
     const base = requestOf(method, headers, values);
     const randomKey = ensureIdempotencyKey(method, base.header);
-    const hasOwnKey = mayBeRetry(method, base.header, randomKey);
-    const ending = abortedWith(checkedSignal(signal, invalidCall), this.#nodes.closing);
-    const deadline =
-      this.#interceptors.length > 0 ? new InterceptorDeadline(deadlineMs, ending, hasOwnKey) : undefined;
-    const send = async (request: UnaryRequest<I, O>): Promise<UnaryResponse<I, O>> => {
-      const message = snapshotOf(method.input, request.message);
-      return await this.#run(
-        request,
-        { deadlineMs, startedMs, randomKey },
-        ({ transport, signal, remainingMs, headers }) =>
-          transport.unary(method, signal, remainingMs, headers, message),
-      );
-    };
+    const send = async (
+      request: Pick<Request<DescMethod>, "header"> & Pick<Call, "signal"> & { message: MessageInitShape<I> },
+    ): Promise<UnaryResponse<I, O>> =>
+      await this.#sendUnary(method, snapshotOf(method.input, request.message), {
+        ...callHeaders(method, request.header, randomKey),
+        signal: request.signal,
+        deadlineMs,
+        startedMs,
+      });
+    const own = checkedSignal(signal, invalidCall);
+    if (this.#interceptors.length === 0)
+      return await send({ header: base.header, message: input, signal: own });
+    const ending = abortedWith(own, this.#nodes.closing);
+    const deadline = new InterceptorDeadline(deadlineMs, ending, mayBeRetry(method, base.header, randomKey));
     try {
       const response = runUnaryCall<I, O>({
         req: { ...base, stream: false, message: input },
         signal: ending.signal,
         interceptors: this.#interceptors,
-        next: deadline === undefined ? send : (request) => deadline.whileSending(() => send(request)),
+        next: (request) => deadline.whileSending(() => send(request)),
       });
-      return await (deadline === undefined ? response : Promise.race([response, deadline.expired]));
+      return await Promise.race([response, deadline.expired]);
     } finally {
       ending.abort();
+    }
+  }
+
+  /** Every unary call takes this path. */
+  async #sendUnary<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    { signal, deadlineMs, startedMs, headers, hasOwnKey }: Call,
+  ): Promise<UnaryResponse<I, O>> {
+    const attempts = new UnaryAttempts<UnaryResponse<I, O>>(
+      [signal, this.#nodes.closing],
+      (error, endpoint) => !this.#classify(method, error, endpoint).isTransient,
+    );
+    const send: Send<UnaryResponse<I, O>> = (transport, attempt, endpoint) =>
+      attempts.run(endpoint, (leave) => {
+        const onTrouble = isIdempotent(method) ? leave : undefined;
+        const values =
+          onTrouble &&
+          createContextValues().set(ON_SILENCE, (silence) => {
+            this.#monitor.noteSilence(endpoint, silence);
+            onTrouble("silent");
+          });
+        const sent = transport.unary(
+          method,
+          attempt.signal,
+          attempt.timeoutMs,
+          attempt.headers,
+          request,
+          values,
+        );
+        const stop = this.#watch.watch(endpoint, onTrouble);
+        sent.then(stop, stop);
+        return sent;
+      });
+    try {
+      const call = { signal: attempts.signal, deadlineMs, startedMs, headers, hasOwnKey };
+      return await this.#run(method, call, send, () => attempts.lateResponse);
+    } catch (error) {
+      throw signal?.aborted === true
+        ? ConnectError.from(signal.reason, Code.Canceled)
+        : ConnectError.from(error);
+    } finally {
+      attempts.end();
     }
   }
 
@@ -178,26 +233,60 @@ export class FailoverTransport implements ClusterTransport {
       ...(signal && { signal }),
       ...(deadlineMs && { timeoutMs: deadlineMs }),
       interceptors: limitedForStream(this.#interceptors, deadlineMs ?? this.#failover.deadlineMs, hasOwnKey),
-      next: (request) => this.#openStream(request, { ...limits, randomKey, origin }),
+      next: async (request) =>
+        await this.#openStream(
+          request,
+          { ...limits, ...callHeaders(method, request.header, randomKey) },
+          origin,
+        ),
     });
   }
 
   async #openStream<I extends DescMessage, O extends DescMessage>(
     request: StreamRequest<I, O>,
     call: Call,
+    origin: StreamOrigin | undefined,
   ): Promise<StreamResponse<I, O>> {
     const { method } = request;
     const single: MessageInitShape<I>[] = [];
     if (hasOneRequest(method))
       for await (const message of request.message) single.push(snapshotOf(method.input, message));
-    return this.#run(request, call, async ({ endpoint, transport, signal, remainingMs, headers }) => {
-      const input = hasOneRequest(method) ? createAsyncIterable(single) : request.message;
-      const response = await transport.stream(method, signal, call.deadlineMs && remainingMs, headers, input);
-      const messages = response.message[Symbol.asyncIterator]();
-      // A refusal arrives in place of the first message.
-      const first = hasOneRequest(method) ? await messages.next() : undefined;
-      return { ...response, message: this.#responses(method, endpoint, first, messages) };
-    });
+    const send: Send<StreamResponse<I, O>> = async (transport, { timeoutMs, headers }, endpoint) => {
+      origin?.sending(this.#nodes);
+      const ending = this.#watchStream(endpoint, request.signal, hasOneRequest(method));
+      try {
+        const input = hasOneRequest(method) ? createAsyncIterable(single) : request.message;
+        const response = await transport.stream(
+          method,
+          ending.signal,
+          call.deadlineMs && timeoutMs,
+          headers,
+          input,
+        );
+        const messages = response.message[Symbol.asyncIterator]();
+        // A refusal arrives in place of the first message.
+        const first = hasOneRequest(method) ? await messages.next() : undefined;
+        return { ...response, message: this.#responses(method, endpoint, first, messages) };
+      } catch (error) {
+        ending.abort();
+        throw error;
+      }
+    };
+    return this.#run(
+      method,
+      { ...call, signal: request.signal },
+      send,
+      () => void origin?.require(this.#nodes),
+    );
+  }
+
+  /** Returns the controller that ends an attempt of a stream. It aborts with `signal`, which does when the call ends. */
+  #watchStream(endpoint: string, signal: AbortSignal, mayAbandon: boolean): AbortController {
+    const ending = abortedWith(signal, this.#nodes.closing);
+    ending.signal.throwIfAborted();
+    const abandon = (trouble: NodeTrouble): void => ending.abort(troubleError(endpoint, trouble));
+    onAbortOf(ending.signal, this.#watch.watch(endpoint, mayAbandon ? abandon : undefined));
+    return ending;
   }
 
   async *#responses<T>(
@@ -217,32 +306,30 @@ export class FailoverTransport implements ClusterTransport {
     }
   }
 
-  /** @param request its signal aborts when the call ends, which releases the last attempt */
+  /** @param instead is called before each attempt. It may throw, or return the call's result, and nothing is sent then */
   async #run<T>(
-    { method, header, signal }: Request<DescMethod> & { readonly signal: AbortSignal },
-    { randomKey, origin, ...limits }: Call,
-    send: (attempt: Attempt) => Promise<T>,
+    method: DescMethod,
+    call: Call,
+    send: Send<T>,
+    instead: () => Promise<T> | undefined,
   ): Promise<T> {
     this.#requireOpen();
-    if (header.has(GROUP_HEADER)) {
-      throw invalidCall(`use the transport's option group instead of the header ${GROUP_HEADER}`);
-    }
-    const authorization = header.get("authorization");
+    const { headers, hasOwnKey = false } = call;
+    const authorization = headers?.["authorization"];
     // Probes use the credentials of the latest call, which may come from an interceptor.
-    this.#nodes.credentials = authorization === null ? {} : { authorization };
+    this.#nodes.credentials = authorization === undefined ? {} : { authorization };
     const isRepeatable = isIdempotent(method) && hasOneRequest(method);
     // Without a new probe, a node that has just died would cause an unknown outcome.
     if (this.#isBrowser && !isRepeatable) this.#monitor.invalidate();
     const failures: AttemptFailure[] = [];
     let hasHiddenCopy = false;
-    let ending: AbortController | undefined;
+    let wasSent = false;
     const plan: CallPlan = {
       changes: true,
       retryUnknown: isRepeatable,
       keepsOutcome: statesOutcome(method) && hasSideEffects(method),
       select: (candidates, remainingMs) => this.#monitor.select(candidates, remainingMs / 2),
       classify: (error, endpoint) => {
-        ending?.abort();
         const failure = this.#classify(method, error, endpoint);
         const mayBeResent = this.#isBrowser && hasSideEffects(method) && !(error instanceof NotSent);
         if (mayBeResent && failure.outcome === "notApplied" && mayFollowAcceptedCopy(failure)) {
@@ -251,48 +338,27 @@ export class FailoverTransport implements ClusterTransport {
         }
         failures.push(failure);
         // The messages that a request stream has handed over cannot be sent again.
-        return hasOneRequest(method) || ending === undefined ? failure : { ...failure, isTransient: false };
+        return hasOneRequest(method) || !wasSent ? failure : { ...failure, isTransient: false };
       },
     };
     try {
-      return await this.#failover.run(
-        plan,
-        { ...limits, signal },
-        (transport, { timeoutMs, headers: own }, endpoint) => {
-          origin?.require(this.#nodes);
-          this.#monitor.requireReachable(endpoint);
-          origin?.sending(this.#nodes);
-          this.#nodes.refreshWhenDue(endpoint, endpoint !== this.#lastEndpoint);
-          this.#lastEndpoint = endpoint;
-          ending = this.#beginAttempt(
-            endpoint,
-            signal,
-            isRepeatable || method.methodKind === "server_streaming",
-          );
-          const headers = new Headers(header);
-          for (const [name, value] of Object.entries(own)) headers.set(name, value);
-          return send({ endpoint, transport, headers, signal: ending.signal, remainingMs: timeoutMs });
-        },
-      );
+      return await this.#failover.run(plan, call, (transport, attempt, endpoint) => {
+        const result = instead();
+        if (result !== undefined) return result;
+        this.#monitor.requireReachable(endpoint);
+        this.#nodes.refreshWhenDue(endpoint, endpoint !== this.#lastEndpoint);
+        this.#lastEndpoint = endpoint;
+        wasSent = true;
+        const all =
+          headers === undefined ? attempt : { ...attempt, headers: { ...headers, ...attempt.headers } };
+        return send(transport, all, endpoint);
+      });
     } catch (error) {
       this.#requireOpen();
       throw error instanceof PlacementError
-        ? callError(method, error, failures, hasHiddenCopy || mayBeRetry(method, header, randomKey))
+        ? callError(method, error, failures, hasHiddenCopy || hasOwnKey)
         : error;
     }
-  }
-
-  /** Returns the controller that ends an attempt. Until then, a timer keeps the process alive, which the connections do not. */
-  #beginAttempt(endpoint: string, signal: AbortSignal, mayAbandon: boolean): AbortController {
-    const ending = abortedWith(signal, this.#nodes.closing);
-    ending.signal.throwIfAborted();
-    const abandon = (): void =>
-      ending.abort(new ConnectError("the node does not respond, or has lost its leader", Code.Unavailable));
-    const stop = mayAbandon
-      ? this.#monitor.watch(endpoint, () => this.#nodes.endpoints, abandon)
-      : systemClock.every(MAX_DELAY_MS, () => {});
-    onAbortOf(ending.signal, stop);
-    return ending;
   }
 
   #classify(method: DescMethod, error: unknown, endpoint: string): AttemptFailure {
@@ -320,6 +386,13 @@ function requestOf<M extends DescMethod>(
     header: new Headers(headers),
     contextValues,
   };
+}
+
+/** @param randomKey the idempotency key that the transport has generated. An interceptor may have replaced it */
+function callHeaders(method: DescMethod, header: Headers, randomKey: string | undefined): CallHeaders {
+  if (header.has(GROUP_HEADER))
+    throw invalidCall(`use the transport's option group instead of the header ${GROUP_HEADER}`);
+  return { headers: Object.fromEntries(header), hasOwnKey: mayBeRetry(method, header, randomKey) };
 }
 
 /** Copies a request, so that every attempt sends the same one. @throws ConnectError if it cannot be encoded */

@@ -3,7 +3,6 @@
 
 import type { LeaderResponse } from "../../gen/service_pb.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
-import type { Cancel } from "../../util/clock.js";
 import { endsWithin } from "../../util/delay.js";
 import { systemClock } from "../../util/system-clock.js";
 import { isResponse, NotSent } from "./failures.js";
@@ -13,14 +12,15 @@ const PROBE_INTERVAL_MS = 1_000;
 const PROBE_TIMEOUT_MS = 10_000;
 /** How long the leader may take to respond before other nodes are considered. */
 const LEADER_GRACE_MS = 150;
-/** A node is abandoned after this many consecutive checks in which it was unhealthy and another node was healthy. */
-const MAX_FAILED_CHECKS = 2;
 
 /** The reasons of a node that does not have the client's group. */
 const NO_REPLICA: ReadonlySet<string | undefined> = new Set(["unknownGroup", "otherCluster"]);
 
 /** A node with a higher rank is preferred. */
 const Rank = { unreachable: 0, leaderless: 1, follower: 2, leader: 3 } as const;
+
+/** Why another node would serve a call better. */
+export type NodeTrouble = "silent" | "leaderless";
 
 interface ProbeResult {
   readonly rank: number;
@@ -65,24 +65,21 @@ export class NodeMonitor {
     }
   }
 
-  /** Calls `abandon` when the node has been silent or without a leader for a while, and another node has not. */
-  watch(endpoint: string, endpoints: () => readonly string[], abandon: () => void): Cancel {
-    let failedChecks = 0;
-    let isWatching = true;
-    const check = async (): Promise<void> => {
-      await this.#survey([endpoint], PROBE_INTERVAL_MS);
-      const best = this.#rank(endpoint) >= Rank.follower ? endpoint : await this.select(endpoints());
-      if (!isWatching) return;
-      const isWorse = this.#rank(endpoint) < Rank.follower && this.#rank(best) >= Rank.follower;
-      failedChecks = isWorse ? failedChecks + 1 : 0;
-      if (failedChecks >= MAX_FAILED_CHECKS) abandon();
-      else cancel = systemClock.after(PROBE_INTERVAL_MS, check);
-    };
-    let cancel = systemClock.after(PROBE_INTERVAL_MS, check);
-    return () => {
-      isWatching = false;
-      cancel();
-    };
+  /** Records that the node's connection has fallen silent. A probe in flight may be stuck on it, so the next one does not wait. */
+  noteSilence(endpoint: string, error: unknown): void {
+    this.#probes.delete(endpoint);
+    this.#results.set(endpoint, { rank: Rank.unreachable, atMs: systemClock.nowMs(), error });
+  }
+
+  /** Resolves with undefined unless the node is silent or has no leader, while another node is healthy. */
+  async troubleOf(endpoint: string, endpoints: readonly string[]): Promise<NodeTrouble | undefined> {
+    await this.#survey([endpoint], PROBE_INTERVAL_MS);
+    // The result may expire while the others are probed.
+    const hasResponded = this.#rank(endpoint) !== Rank.unreachable;
+    if (this.#rank(endpoint) >= Rank.follower) return undefined;
+    const best = await this.select(endpoints);
+    if (this.#rank(endpoint) >= Rank.follower || this.#rank(best) < Rank.follower) return undefined;
+    return hasResponded ? "leaderless" : "silent";
   }
 
   #rank(endpoint: string): number {
@@ -116,7 +113,8 @@ export class NodeMonitor {
     const running = this.#probes.get(endpoint);
     if (running !== undefined) return running;
     this.#results.delete(endpoint);
-    const probe = this.#ask(endpoint).then((result) => {
+    const probe: Promise<void> = this.#ask(endpoint).then((result) => {
+      if (this.#probes.get(endpoint) !== probe) return;
       this.#probes.delete(endpoint);
       this.#results.set(endpoint, { ...result, atMs: systemClock.nowMs() });
     });

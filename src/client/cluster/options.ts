@@ -1,6 +1,7 @@
 // The options and the result of `clusterTransport`, which are the same in Node.js and in browsers.
 
-import type { Interceptor, Transport } from "@connectrpc/connect";
+import type { DescMessage, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
+import type { CallOptions, Interceptor, Transport, UnaryResponse } from "@connectrpc/connect";
 import type { GroupId } from "../../raft/core/types.js";
 import type { PlacementClientOptions } from "../options.js";
 
@@ -19,4 +20,10 @@ export interface ClusterTransportOptions
 export interface ClusterTransport extends Transport {
   /** Cancels the calls in flight and closes the connections. An idle transport does not keep the process alive. */
   close(): void;
+  /** @internal Like `unary`, but cheaper, for a request that nobody changes and that needs no idempotency key in a header. */
+  call<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    options: Pick<CallOptions, "signal" | "timeoutMs">,
+  ): Promise<UnaryResponse<I, O>>;
 }

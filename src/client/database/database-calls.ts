@@ -1,5 +1,6 @@
 // Calls DatabaseService on a `clusterTransport`. The client numbers its commands, so the transport's retries take effect once.
 
+import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
 import { type CallOptions, type Client, createClient } from "@connectrpc/connect";
 import {
   type DatabaseCommandRequest,
@@ -85,7 +86,7 @@ export class DatabaseCalls {
     const request = { name, argument, asText: true, ...levelOf(options) };
     const limits = new CallLimits(options, this.deadlineMs);
     if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions));
-    return decodeValue((await this.#read(limits, (call) => this.service.query(request, call))).resultText);
+    return decodeValue((await this.#read(DatabaseService.method.query, request, limits)).resultText);
   }
 
   /** Returns what one of the nodes lists. It needs no leader. */
@@ -112,7 +113,11 @@ export class DatabaseCalls {
     const call = this.#next(limits);
     const id = this.#ids.begin();
     try {
-      const response = await this.service.command({ ...request, id }, call);
+      const { message: response } = await this.transport.call(
+        DatabaseService.method.command,
+        { ...request, id },
+        call,
+      );
       this.#ids.learnWriteRevision(id, response.knownIndex);
       this.#learnedMs = systemClock.nowMs();
       return response;
@@ -126,16 +131,20 @@ export class DatabaseCalls {
   }
 
   async #describe(limits: CallLimits, consistency: ReadConsistency): Promise<DescribeDatabaseResponse> {
-    const response = await this.#read(limits, (call) => this.service.describe({ consistency }, call));
+    const response = await this.#read(DatabaseService.method.describe, { consistency }, limits);
     this.#ids.learnRevision(response.index);
     this.#learnedMs = systemClock.nowMs();
     return response;
   }
 
-  async #read<T>(limits: CallLimits, send: (call: CallOptions) => Promise<T>): Promise<T> {
+  async #read<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    limits: CallLimits,
+  ): Promise<MessageShape<O>> {
     const call = this.#next(limits);
     try {
-      return await send(call);
+      return (await this.transport.call(method, request, call)).message;
     } catch (error) {
       throw callerError(error, this.#stateOf(limits));
     }
