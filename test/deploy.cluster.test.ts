@@ -251,10 +251,11 @@ async function scrapeDatabase(): Promise<string> {
 }
 
 describe("alerts and dashboard", () => {
-  /** The labels of each metric. The initial entries are exported only after a message from a peer, with TLS, or with many groups. */
+  /** The labels of each metric. The initial entries are exported only after a message from a peer, with TLS, with many groups, or during a fault. */
   const exported = new Map<string, ReadonlySet<string>>([
     ["raftnode_network_peer_received_failures_total", new Set(["From"])],
     ["raftnode_tls_certificate_expiry_timestamp_seconds", new Set(["file"])],
+    ["raftnode_server_unlisted_voter_silent", new Set(["voter", "address"])],
     ["raftnode_groups", new Set(["state"])],
     ["raftnode_groups_without_leader", new Set()],
     ["raftnode_groups_led", new Set()],

@@ -40,6 +40,21 @@ tests:
           - { labels: '{alertname="PlacementCenterNodeWithoutLeader",instance="b"}', value: 1 }
           - { labels: '{alertname="PlacementCenterQuorumAtRisk"}', value: 1 }
 
+  - name: two nodes report a voter that is gone, and one reports a voter that restarts
+    interval: 1m
+    input_series:
+      - series: 'raftnode_server_unlisted_voter_silent{job="placement-center",instance="a",voter="4",address="d:1"}'
+        values: "1x4"
+      - series: 'raftnode_server_unlisted_voter_silent{job="placement-center",instance="b",voter="4",address="d:1"}'
+        values: "1x4"
+      - series: 'raftnode_server_unlisted_voter_silent{job="placement-center",instance="a",voter="5",address="e:1"}'
+        values: "_ _ 1 1 stale"
+    promql_expr_test:
+      - expr: count by (alertname, voter) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="PlacementCenterUnlistedVoter",voter="4"}', value: 1 }
+
   - name: groups have failed on one node, and have no leader on another, while a third has seen an election
     interval: 1m
     input_series:

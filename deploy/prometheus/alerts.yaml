@@ -31,6 +31,16 @@ groups:
           summary: "One more failure stops all writes"
           description: "{{ $value }} nodes are left. Recover the others before you restart any node."
 
+      # Such a voter is usually no longer scraped, so the two alerts above miss it. Several nodes report it, and share one alert.
+      - alert: PlacementCenterUnlistedVoter
+        expr: max by (job, voter, address) (raftnode_server_unlisted_voter_silent{job="placement-center"}) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Voter {{ $labels.voter }} at {{ $labels.address }} does not respond, and is not in a node's addresses"
+          description: "It still counts towards the majority. If it should stay a member, start it, and add its address to every list. Only if it is gone for good, run `placement-center member remove {{ $labels.voter }}`. See docs/addresses.md, A voter that is not listed."
+
       - alert: PlacementCenterNoLeader
         expr: max by (job) (raftnode_server_has_leader{job="placement-center"}) == 0
         for: 1m

@@ -81,6 +81,15 @@ export const ADDRESS_REMEDIES = {
       option`otherwise ${stop([removed])}, ${startEmpty([removed], "move its folder away and start it again")}, and it joins as a new member`,
     ],
   },
+  unlistedVoter: {
+    when: "a voter does not respond, and is not in a member's `addresses`",
+    see: "addresses.md#a-voter-that-is-not-listed",
+    options: (id: Id = "ID", hasMajority = true) => [
+      option`if it should stay a member, ${start([id], "start it or restore its network")}, and add its address to every list`,
+      option`if it has moved with its folder, run ${run("member", "update", id, "HOST:PORT")}`,
+      option`only if it is gone for good, ${hasMajority ? "" : "restore the majority first, and then "}run ${run("member", "remove", id)}`,
+    ],
+  },
   startUnjoined: {
     when: "nothing responds at a listed address that no member has",
     see: "addresses.md",

@@ -1,6 +1,7 @@
 // What a node with `addresses` tells its operator. Nothing here decides what the node does.
 
 import type { NodeId } from "../../raft/core/types.js";
+import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import type { Sighting, Wait } from "./ports.js";
 
@@ -68,8 +69,7 @@ export const WAITS = {
 export function unlistedVoterWarning(id: NodeId, sighting: Sighting, hasMajority: boolean): string {
   const cause = sighting.node === undefined ? sighting.problem : `node ${sighting.node.id} runs there`;
   const problem = `voter ${id} at ${sighting.address} does not respond (${cause}), and is not in this node's addresses, but still counts towards the majority`;
-  const when = hasMajority ? "" : " once a majority runs again";
-  return `${problem}: if it should stay a member, start it, and list its address; only if it is gone for good, run \`placement-center member remove ${id}\`${when}`;
+  return `${problem}: ${adviceOf(remedy("unlistedVoter", id, hasMajority))}`;
 }
 
 function waitToJoin(contact: string, problem: string): Wait {
