@@ -23,6 +23,7 @@ import { runBackupTask, showBytes } from "../backup/backup-task.js";
 import type * as ClusterCommands from "../backup/cluster-backup.js";
 import { databaseJson, databaseLines, warnOfDamage } from "../backup/database-status.js";
 import { etcdNotes, etcdRestoreAdvice, etcdStatusLines } from "../backup/etcd-snapshot.js";
+import { type MemberFlags, type RestoredMembers, restoredMembers } from "../backup/restored-members.js";
 import { withClient } from "../client-session.js";
 import { callEachEndpoint } from "../each-endpoint.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
@@ -44,11 +45,9 @@ interface FileOptions {
   readonly json?: boolean;
 }
 
-interface RestoreOptions extends FileOptions {
+interface RestoreFlags extends FileOptions, MemberFlags {
   readonly data: string;
-  readonly id: bigint;
   readonly clusterId: string;
-  readonly members: ReadonlyMap<bigint, string>;
   readonly group?: GroupFiles;
   readonly reuseClusterId?: boolean;
   readonly rehearsal?: boolean;
@@ -56,6 +55,8 @@ interface RestoreOptions extends FileOptions {
   readonly dryRun?: boolean;
   readonly outdated?: boolean;
 }
+
+type RestoreOptions = RestoreFlags & RestoredMembers;
 
 export function snapshotCommand(output: Output, end: (status: ExitStatus) => void): Command {
   const command = new Command("snapshot").summary("save, check and restore backups");
@@ -166,16 +167,24 @@ function verifyCommand(output: Output): Command {
 function restoreCommand(output: Output): Command {
   return new Command("restore")
     .description(
-      "Create the data folder of a node of a new cluster from a backup. Run it once for each member, with the same file and --members, then start them all. Nodes with `addresses` need it only for the first: the others join it. Writes after the backup are lost.",
+      "Create the data folder of a node of a new cluster from a backup. Run it once for each member, with the same file and --members, then start them all. For nodes with `addresses`, run it for one node only, with --advertise: the others join it. Writes after the backup are lost.",
     )
     .argument("[file]", `${FILE_ARGUMENT}; required without --group`)
     .requiredOption("--data <folder>", "the node's data folder, which must be missing or empty")
-    .requiredOption("--id <number>", "the node's id", parseNodeId)
     .requiredOption("--cluster-id <name>", "the new cluster's id; start the nodes with it", parseClusterId)
     .addOption(
-      new Option("--members <id=host:port,...>", "all nodes of the new cluster")
-        .argParser(parseMembers)
-        .makeOptionMandatory(),
+      new Option(
+        "--advertise <host:port>",
+        "for a node with `addresses`: its address, in place of --id and --members",
+      )
+        .argParser(parseHostPort)
+        .conflicts(["id", "members", "group"]),
+    )
+    .option("--id <number>", "the node's id; required without --advertise", parseNodeId)
+    .option(
+      "--members <id=host:port,...>",
+      "all nodes of the new cluster; required without --advertise",
+      parseMembers,
     )
     .option(
       "--group <id=file>",
@@ -202,9 +211,11 @@ function restoreCommand(output: Output): Command {
       "for a snapshot of etcd: etcd served clients after it was saved, so skip revisions and end all watches and leases",
     )
     .addOption(jsonOption())
-    .action(async (file: string | undefined, options: RestoreOptions) => {
+    .action(async (file: string | undefined, flags: RestoreFlags) => {
+      const hasManyGroups = file !== undefined && flags.group === undefined && isFolder(file);
+      const options = { ...flags, ...restoredMembers(flags, hasManyGroups) };
       const { data: dataDir, group, json: _, ...member } = options;
-      if (file !== undefined && group === undefined && isFolder(file))
+      if (hasManyGroups)
         return (await clusterCommands()).restoreCluster(file, { ...options, dataDir }, output);
       const files = filesOf(file, group);
       const restored = await withBackups(({ restoreGroups }, onProgress) =>

@@ -88,6 +88,19 @@ test.each(Object.keys(RESTORE))("snapshot restore requires %s", async (missing) 
   });
 });
 
+test.each([
+  [["no/backup", "--id", "1"], "cannot be used with"],
+  [["no/backup", "--members", "1=h:1"], "cannot be used with"],
+  [["--group", "7=no/backup"], "cannot be used with"],
+  [["."], "a backup of many groups"],
+])("snapshot restore rejects --advertise together with %s", async (args, problem) => {
+  const flags = ["--data", "node", "--cluster-id", "new", "--advertise", "h:1"];
+  expect(await runInProcess("snapshot", "restore", ...args, ...flags)).toMatchObject({
+    status: ExitStatus.usage,
+    notes: expect.stringContaining(problem),
+  });
+});
+
 test("recover rejects --address together with --members", async () => {
   expect(await runInProcess("recover", "no/folder", "--address", "h:1", "--members", "1=h:2")).toMatchObject({
     status: ExitStatus.usage,
