@@ -145,9 +145,11 @@ export class ClusterAdministration {
 }
 
 function clusterMembers({ membership }: Pick<MembershipResponse, "membership">): ClusterMembers {
+  const { votersIncoming = [], votersOutgoing = [] } = membership ?? {};
   return withJson({
     members: (membership?.members ?? []).map(({ id, address, learner }) => ({ id, address, learner })),
     index: membership?.index ?? 0n,
     joint: membership?.joint ?? false,
+    ...(votersOutgoing.length > 0 && { votersIncoming, votersOutgoing }),
   });
 }

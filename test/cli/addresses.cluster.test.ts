@@ -41,7 +41,8 @@ class Nodes {
   async startAt(advertise: string, clusterId: string, folder = advertise): Promise<PlacementCenter> {
     const logger = { ...SILENT, info: (fields: object) => void this.logged.push(fields) };
     const place = { addresses: this.addresses, advertise, listen: advertise, dataDir: this.path(folder) };
-    const center = await startPlacementCenter({ ...place, clusterId, logger, tickIntervalMs: TICK_MS });
+    const settings = { clusterId, logger, probes: "127.0.0.1:0", tickIntervalMs: TICK_MS };
+    const center = await startPlacementCenter({ ...place, ...settings });
     this.#running.set(advertise, center);
     return center;
   }
@@ -151,6 +152,9 @@ test("doctor's steps recover a replacement that has lost the majority of its new
 
   const quorum = (await nodes.findings()).find(({ check }) => check === "quorum");
   expect(quorum).toMatchObject({ severity: "problem", says: expect.stringContaining("1 of 2 voters") });
+  expect((await runInProcess("member", "list", "--endpoints", leader)).lines.at(-1)).toMatch(
+    /a majority of the new voters [^,]+, [^,]+, and of the former voters [^,]+, [^,]+, [^,]+$/,
+  );
   const [restart, recovery] = quorum?.remedy?.options ?? [];
   expect(restart?.steps.map((step) => "nodes" in step && addressesOf(step.nodes))).toEqual([[lost], [lost]]);
   const reports: string[] = [];
@@ -173,6 +177,20 @@ test("doctor's steps recover a replacement that has lost the majority of its new
       reports.push(nodes.path(`${address}.json`));
     }
   }
+  await nodes.untilHealthy();
+  expect((await nodes.run("get", "key", "--deadline-ms", "60000")).lines).toEqual(["kept"]);
+});
+
+test("the other nodes join one that was restored with --advertise", async () => {
+  const nodes = await Nodes.withData();
+  const [, restored = ""] = nodes.addresses;
+  const backup = nodes.path("backup");
+  await expect.poll(async () => (await nodes.run("snapshot", "save", backup)).status).toBe(0);
+  await nodes.stop();
+  nodes.wipe(nodes.addresses);
+  const flags = ["--data", nodes.path(restored), "--cluster-id", "second", "--advertise", restored];
+  expect(await runInProcess("snapshot", "restore", backup, ...flags)).toMatchObject({ status: 0 });
+  await nodes.start("second");
   await nodes.untilHealthy();
   expect((await nodes.run("get", "key", "--deadline-ms", "60000")).lines).toEqual(["kept"]);
 });

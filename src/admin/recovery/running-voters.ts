@@ -6,7 +6,7 @@ import { Code, ConnectError, createClient, type Transport } from "@connectrpc/co
 import { GroupState, RaftHostService, RaftMetricsService } from "../../gen/service_pb.js";
 import { ConnectDialer } from "../../protocol/connect-dialer.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
-import type { Membership } from "../../raft/runtime/membership/membership.js";
+import { isJoint, type Membership } from "../../raft/runtime/membership/membership.js";
 import { splitAddress } from "../../rpc/dialing/address.js";
 import { hasMajority } from "./plan-recovery.js";
 
@@ -67,7 +67,9 @@ export async function contactVoters(
     const isAlive = hasLeader || hasMajority(before, (id) => id === self || responding.includes(id));
     return isAlive && responding.length > 0 ? [[group, responding]] : [];
   };
-  const affected = changes.filter(({ before, after }) => before.voters.join() !== after.voters.join());
+  const affected = changes.filter(
+    ({ before, after }) => before.voters.join() !== after.voters.join() || isJoint(before) !== isJoint(after),
+  );
   const alive = new Map((await Promise.all(affected.map(check)).finally(() => dialer.close())).flat());
   return {
     alive,

@@ -179,16 +179,24 @@ export function printMembers(membership: ClusterMembers, { json }: ClientOptions
     output.line(line);
 }
 
-function toTable({ members, joint }: ClusterMembers): string[] {
+function toTable({ members, joint, votersIncoming = [], votersOutgoing = [] }: ClusterMembers): string[] {
   const rows = members.map(({ id, address, learner }) => [
     String(id),
     address,
     learner ? "learner" : "voter",
   ]);
   const table = formatTable(["id", "address", "role"], rows, new Set(["id"]));
-  return joint ? [...table, "", "A membership change is in progress."] : table;
+  if (!joint) return table;
+  const needs = `Writes need a majority of the new voters ${votersIncoming.join(", ")}, and of the former voters ${votersOutgoing.join(", ")}.`;
+  return [...table, "", "A membership change is in progress.", ...(votersOutgoing.length > 0 ? [needs] : [])];
 }
 
-function toJson({ members, index, joint }: ClusterMembers): object {
-  return { members: members.map(({ id, address, learner }) => ({ id, address, learner })), index, joint };
+function toJson({ members, index, joint, votersIncoming, votersOutgoing = [] }: ClusterMembers): object {
+  const listed = members.map(({ id, address, learner }) => ({ id, address, learner }));
+  return {
+    members: listed,
+    index,
+    joint,
+    ...(votersOutgoing.length > 0 && { votersIncoming, votersOutgoing }),
+  };
 }

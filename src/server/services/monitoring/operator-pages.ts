@@ -83,5 +83,7 @@ export function statusPage({ membership, progress, ...status }: NodeStatus): obj
       nextIndex: nextIdx,
       recentActive,
     }));
-  return { ...status, membership: { index: membership.index, members }, peers };
+  const { index, voters: votersIncoming, votersOutgoing } = membership;
+  const halves = votersOutgoing.length > 0 && { votersIncoming, votersOutgoing };
+  return { ...status, membership: { index, members, ...halves }, peers };
 }
