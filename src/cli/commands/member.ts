@@ -2,7 +2,7 @@
 
 import { Command, Option } from "commander";
 import { DEFAULT_PARALLEL, MAX_PARALLEL } from "../../admin/hosts/executor.js";
-import type { ClusterMember, ClusterMembers } from "../../client/client.js";
+import type { ClusterMember } from "../../client/client.js";
 import { MAX_REPLICAS } from "../../server/host/groups/place-group.js";
 import {
   addClientOptions,
@@ -15,18 +15,11 @@ import {
   parseNodeId,
   parseNodeName,
 } from "../arguments.js";
-import { withClient } from "../client-session.js";
 import { changeMembers, changeProcesses, printMembers, scopeOfNewcomer } from "../groups/change-members.js";
 import { dryRunOption, type OperationOptions, waitOption } from "../groups/host-operation.js";
+import { listMembers } from "../groups/list-members.js";
 import { queryOneGroup } from "../groups/query-host.js";
-import {
-  allGroupsOption,
-  announce,
-  type Scope,
-  type ScopeOptions,
-  scopeOf,
-  within,
-} from "../groups/scope.js";
+import { allGroupsOption, announce, type ScopeOptions, scopeOf } from "../groups/scope.js";
 import { processList } from "../groups/show-host.js";
 import { replaceMember } from "../member-replace.js";
 import { resolveNode } from "../node-names.js";
@@ -79,24 +72,14 @@ export function memberCommand(output: Output): Command {
 function addList(command: Command, output: Output): void {
   command
     .command("list")
-    .description("Show the members known to the first node that responds.")
+    .description("Show the members known to the first node that responds, or to its peers if it was removed.")
     .addOption(allGroupsOption())
     .action(async (options: ScopeOptions) => {
       const scope = await scopeOf(options, "group0IfSeen");
       announce(scope, options, output);
-      if (scope.kind !== "all") printMembers(await listMembers(scope, options), options, output);
+      if (scope.kind !== "all") printMembers(await listMembers(scope, options, output), options, output);
       else for (const line of processList(scope.host, options.json === true)) output.line(line);
     });
-}
-
-/** A node with `addresses` knows no members until it has joined, which is routine. Another endpoint's list is shown then. */
-async function listMembers(scope: Scope, options: ScopeOptions): Promise<ClusterMembers> {
-  const first = await withClient(await within(scope, options), (client) => client.members());
-  if (first.members.length > 0 || scope.kind !== "only") return first;
-  const listed = scope.nodes?.find(
-    ({ metrics }) => metrics?.addressList && metrics.membership?.members.length,
-  );
-  return listed?.metrics?.membership ?? first;
 }
 
 function addAdd(command: Command, output: Output): void {

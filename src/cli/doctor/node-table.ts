@@ -3,6 +3,7 @@
 import { tasksOfGroup } from "../../admin/diagnosis/database-tasks.js";
 import type { MetricsResponse } from "../../gen/service_pb.js";
 import { versionLabel } from "../../protocol/machine-version.js";
+import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { formatTable, toJsonLine } from "../output.js";
 import { roleName } from "../roles.js";
 import { databaseJson, databaseTable } from "./database-table.js";
@@ -50,10 +51,13 @@ export function versionCells(metrics: MetricsResponse): string[] {
     : [version, `${versionLabel(machineVersion)}`, `${versionLabel(enabledMachineVersion)}${note}`];
 }
 
-function remarksOn({ id, impairment, waitingFor }: MetricsResponse): string[] {
+function remarksOn({ id, impairment, waitingFor, removed }: MetricsResponse): string[] {
   return [
     ...(impairment === "" ? [] : [`node ${id} cannot serve: ${impairment}`]),
     ...(waitingFor === undefined ? [] : [`node ${id}: ${waitingFor}`]),
+    ...(removed && waitingFor === undefined
+      ? [`node ${id} was removed: ${adviceOf(remedy("removed", id))}`]
+      : []),
   ];
 }
 

@@ -47,7 +47,7 @@ export interface NodeStatus {
   /** The index of this node's newest snapshot, or 0 if there is none. */
   readonly snapshotIndex: LogIndex;
   readonly membership: Membership;
-  /** Whether this node is in `membership`. */
+  /** Whether this node is in `membership`, and no peer has reported its removal since. */
   readonly member: boolean;
   /** What a node with `addresses` waits for, until it is a voter or while its cluster has lost its majority. */
   readonly waitingFor?: string | undefined;

@@ -2,6 +2,7 @@
 
 import type { Entry, Snapshot } from "../../../gen/eraftpb_pb.js";
 import type { LogIndex } from "../../core/types.js";
+import { adviceOf, remedy } from "../../remedies/remedy.js";
 import type { Comparison } from "../comparison/comparison.js";
 import type { Standing } from "../comparison/standing.js";
 import type { EventHub } from "../events.js";
@@ -108,7 +109,7 @@ export class ApplyHandler implements ApplyObserver {
     peers.reportedRemoved = true;
     logger.warn(
       { needsAction: true },
-      "this node was removed from its group while it was down or unreachable",
+      `this node was removed from its group while it was down or unreachable: ${adviceOf(remedy("removed", options.id))}`,
     );
     this.#failCallsIfRemoved();
   }

@@ -25,6 +25,7 @@ import { membershipMessage } from "../membership/membership-message.js";
 import { agreementMessage, type ComparedNode, compareStatesCall } from "../state-comparison.js";
 import { StreamLimit } from "../stream-limit.js";
 import { clusterReport } from "./cluster-report.js";
+import { isRemoved } from "./removal.js";
 
 /** The part of a RaftNode that this service uses. */
 export interface ObservedNode extends ComparedNode {
@@ -193,6 +194,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     slowWriteMs: status.slowWriteMs ?? 0,
     snapshotFailure: status.snapshotFailure,
     waitingFor: status.waitingFor,
+    ...(isRemoved(status) && { removed: true }),
     addressList: addressList && { ...addressList, addresses: [...addressList.addresses] },
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",

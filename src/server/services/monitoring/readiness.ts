@@ -1,9 +1,11 @@
 // Determines whether this node should receive client traffic, for probes, load balancers and the health service. The checks run
 // on demand, and contact the leader only until this node has caught up after startup.
 
+import { adviceOf, remedy } from "../../../raft/remedies/remedy.js";
 import type { RaftNode } from "../../../raft/runtime/raft-node.js";
 import type { NodeStatus } from "../../../raft/runtime/status.js";
 import { messageOf } from "../../../util/thrown.js";
+import { isRemoved } from "./removal.js";
 
 /** The result of one readiness check. */
 export interface ReadinessCheck {
@@ -135,9 +137,7 @@ export class Readiness implements ReadinessReports {
       {
         name: "member",
         ok: member && waitingFor === undefined,
-        detail:
-          waitingFor ??
-          (member ? "the node is a member of its cluster" : "it waits to be added, or was removed"),
+        detail: waitingFor ?? describeMembership(status),
       },
       {
         name: "leader",
@@ -154,6 +154,13 @@ export class Readiness implements ReadinessReports {
       { name: "space", ok: space !== "exhausted", detail: `log space: ${space}` },
     ];
   }
+}
+
+function describeMembership(status: NodeStatus): string {
+  if (status.member) return "the node is a member of its cluster";
+  return isRemoved(status)
+    ? `this node was removed from its group: ${adviceOf(remedy("removed", status.id))}`
+    : "it waits to be added, or was removed";
 }
 
 export async function checkDisk(probeDisk: () => Promise<void>): Promise<ReadinessCheck> {

@@ -178,7 +178,7 @@ test("readiness names every failed check", async () => {
     [{}, undefined, ""],
     [{ state: "stopping" }, undefined, "running: the node is stopping"],
     [{ impairment: { kind: "applyHangs", message: "apply hangs" } }, undefined, "running: apply hangs"],
-    [{ member: false }, undefined, "member: it waits to be added, or was removed"],
+    [{ id: 4n, member: false }, undefined, "member: it waits to be added, or was removed"],
     [{ leaderId: undefined }, undefined, "leader: no leader is known"],
     [{ commit: 5_011n }, undefined, "applied: 5001 committed entries are not applied yet, limit 5000"],
     [{ space: "exhausted" }, undefined, "space: log space: exhausted"],
