@@ -44,6 +44,7 @@ export const WAITS = {
   forSnapshot: (): Wait => ({
     reason: "this node was added, and waits for the state of its leader",
     isProgressing: true,
+    isCatchingUp: true,
   }),
   forCallOfLeader: (leader: string): Wait => ({
     reason: `the leader at ${leader} has stopped calling this node; if it was removed, delete its data folder to add it again`,
@@ -52,7 +53,11 @@ export const WAITS = {
   forLeaderAsLearner: (): Wait => ({
     reason: `this node is a learner, and its cluster has no leader: ${WITHOUT_MAJORITY}`,
   }),
-  toCatchUp: (): Wait => ({ reason: "this node is a learner until it has caught up", isProgressing: true }),
+  toCatchUp: (): Wait => ({
+    reason: "this node is a learner until it has caught up",
+    isProgressing: true,
+    isCatchingUp: true,
+  }),
   afterChange: (leader: string, change: Change): Wait => ({
     reason: `the leader at ${leader} has ${change} this node`,
     isProgressing: true,
@@ -71,6 +76,9 @@ export function unlistedVoterWarning(id: NodeId, sighting: Sighting, hasMajority
   const problem = `voter ${id} at ${sighting.address} does not respond (${cause}), and is not in this node's addresses, but still counts towards the majority`;
   return `${problem}: ${adviceOf(remedy("unlistedVoter", id, hasMajority))}`;
 }
+
+export const SLOW_LEARNER_WARNING =
+  "this node has not caught up with its leader yet, and has no vote: let it run if it is still copying a large state; otherwise read the leader's log, and check that this node's disk, CPU and network keep up with the writes";
 
 function waitToJoin(contact: string, problem: string): Wait {
   return { reason: `this node waits to join the cluster that it has met at ${contact}, but ${problem}` };

@@ -65,6 +65,8 @@ export interface JoinRecord {
 export interface Wait {
   /** A sentence without a full stop. */
   readonly reason: string;
-  /** The wait ends by itself, however long it takes. */
+  /** The wait normally ends by itself. */
   readonly isProgressing?: true;
+  /** The node is copying its leader's state or log. That may take long, but may also never end. */
+  readonly isCatchingUp?: true;
 }

@@ -2,15 +2,19 @@
 // times.
 
 import type { Clock, Logger } from "../../raft/runtime/ports.js";
+import { SLOW_LEARNER_WARNING } from "./advice.js";
 import type { DiscoveringNode, Wait } from "./ports.js";
 
 export const ELECTION_TIMEOUTS_BEFORE_WARNING = 5;
 export const REPEAT_WARNING_MS = 60_000;
+const ELECTION_TIMEOUTS_TO_CATCH_UP = 60;
 
 export class WaitLog {
   #reason: string | undefined;
   /** When the next warning is due. Undefined while the node makes progress. */
   #warnAtMs: number | undefined;
+  /** When a learner should have caught up. Other waits in between do not postpone it. */
+  #warnOfLagAtMs: number | undefined;
 
   constructor(
     private readonly node: Pick<DiscoveringNode, "electionTimeoutMs" | "reportWaiting">,
@@ -25,8 +29,12 @@ export class WaitLog {
     this.#reason = reason;
     node.reportWaiting(reason);
     if (reason === undefined || wait?.isProgressing) this.#warnAtMs = undefined;
-    if (reason === undefined) return;
+    if (reason === undefined) {
+      this.#warnOfLagAtMs = undefined;
+      return;
+    }
     if (isNew) logger.info({}, reason);
+    if (wait?.isCatchingUp) this.#warnIfLagLasts();
     if (wait?.isProgressing) return;
     const dueMs = clock.nowMs() + ELECTION_TIMEOUTS_BEFORE_WARNING * node.electionTimeoutMs;
     // A new reason brings a repeated warning forward, and never postpones the first one.
@@ -34,5 +42,13 @@ export class WaitLog {
     if (clock.nowMs() < this.#warnAtMs) return;
     this.#warnAtMs = clock.nowMs() + REPEAT_WARNING_MS;
     logger.warn({ needsAction: true }, reason);
+  }
+
+  #warnIfLagLasts(): void {
+    const { node, clock, logger } = this;
+    this.#warnOfLagAtMs ??= clock.nowMs() + ELECTION_TIMEOUTS_TO_CATCH_UP * node.electionTimeoutMs;
+    if (clock.nowMs() < this.#warnOfLagAtMs) return;
+    this.#warnOfLagAtMs = clock.nowMs() + REPEAT_WARNING_MS;
+    logger.warn({ needsAction: true }, SLOW_LEARNER_WARNING);
   }
 }
