@@ -1,0 +1,74 @@
+// One node that waits to form a cluster, in simulated time. The tests supply the responses of the other nodes.
+
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { expect, onTestFinished, test } from "vitest";
+import { type NodeDescription, NodeDescriptionSchema } from "../../../src/gen/service_pb.js";
+import { DEFAULT_TICK_INTERVAL_MS } from "../../../src/raft/runtime/options.js";
+import type { RaftNode } from "../../../src/raft/runtime/raft-node.js";
+import type { DiscoveryPeers } from "../../../src/server/discovery/ports.js";
+import { World } from "../../../src/testing/cluster/world.js";
+import { delay } from "../../../src/util/delay.js";
+import { Pod } from "../../programs/simulation/pods/pod.js";
+
+interface Waiting {
+  readonly node: RaftNode;
+  readonly warnings: readonly string[];
+  readonly pass: (electionTimeouts: number) => Promise<void>;
+}
+
+/** Starts an empty node at `b:1`. */
+async function start(addresses: readonly string[], discover: DiscoveryPeers["discover"]): Promise<Waiting> {
+  const world = new World(1, DEFAULT_TICK_INTERVAL_MS);
+  const warnings: string[] = [];
+  const refuse = (): Promise<void> => Promise.reject(new Error("there is no leader"));
+  const pod = new Pod("b:1", {
+    world,
+    newFolder: () => ({ id: 1n }),
+    peersOf: () => ({ discover, join: refuse, promote: refuse }),
+    started: () => {},
+    warned: (_, message) => void warnings.push(message),
+  });
+  await world.run(pod.start(addresses));
+  onTestFinished(() => pod.stop());
+  const { node } = pod.run ?? expect.fail("the node has not started");
+  return { node, warnings, pass: (count) => world.run(delay(world.clock, count * node.electionTimeoutMs)) };
+}
+
+function other(fields: MessageInitShape<typeof NodeDescriptionSchema>): NodeDescription {
+  return Object.assign(create(NodeDescriptionSchema, fields), { id: 2n });
+}
+
+test.each<[string, DiscoveryPeers["discover"]]>([
+  ["leads back to it", async (_, caller) => caller],
+  ["refuses connections", () => Promise.reject(new Error("connection refused"))],
+  ["never responds", () => new Promise(() => {})],
+])("a founder forms its cluster without delay if its own address %s", async (_, discover) => {
+  const { node, warnings, pass } = await start(["b:1"], discover);
+  await pass(1.5);
+  expect([node.membership.voters, warnings]).toEqual([[1n], []]);
+});
+
+test("a founder waits as long as its own address sometimes leads to another empty node", async () => {
+  let calls = 0;
+  let isShared = true;
+  const { node, warnings, pass } = await start(["b:1"], async (address, caller) => {
+    calls += 1;
+    return isShared && calls % 10 === 2 ? other({ address, empty: true }) : caller;
+  });
+  await pass(30);
+  expect(node.membership.voters).toEqual([]);
+  expect(warnings).toEqual([expect.stringContaining("responds at the same address, b:1")]);
+
+  isShared = false;
+  await pass(6);
+  expect(node.membership.voters).toEqual([1n]);
+});
+
+test.each([
+  ["is writing the first membership", { founderId: 2n }],
+  ["has not won the first election", { bootstrapId: 7n }],
+])("a node says that the cluster is forming while the founder %s", async (_, fields) => {
+  const { warnings, pass } = await start(["a:1", "b:1"], async (address) => other({ address, ...fields }));
+  await pass(10);
+  expect(warnings).toEqual([expect.stringContaining("a:1 is forming the cluster")]);
+});
