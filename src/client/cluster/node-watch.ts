@@ -2,6 +2,7 @@
 // connections do not.
 
 import type { Cancel } from "../../util/clock.js";
+import { Bag } from "../../util/ring-map.js";
 import { systemClock } from "../../util/system-clock.js";
 import type { NodeTrouble } from "./node-monitor.js";
 
@@ -15,7 +16,7 @@ interface WatchedAttempt {
 }
 
 interface WatchedNode {
-  readonly attempts: Set<WatchedAttempt>;
+  readonly attempts: Bag<WatchedAttempt>;
   cancelCheck: Cancel;
 }
 
@@ -27,10 +28,9 @@ export class NodeWatch {
   /** Watches a node until the returned function is called. `onTrouble` is called after each check while the trouble lasts. */
   watch(endpoint: string, onTrouble?: (trouble: NodeTrouble) => void): Cancel {
     const node = this.#nodes.get(endpoint) ?? this.#start(endpoint);
-    const attempt: WatchedAttempt = { onTrouble, failedChecks: 0 };
-    node.attempts.add(attempt);
+    const remove = node.attempts.add({ onTrouble, failedChecks: 0 });
     return () => {
-      if (!node.attempts.delete(attempt) || node.attempts.size > 0) return;
+      if (!remove() || node.attempts.size > 0) return;
       node.cancelCheck();
       this.#nodes.delete(endpoint);
     };
@@ -41,13 +41,13 @@ export class NodeWatch {
       const trouble = await this.troubleOf(endpoint);
       if (node.attempts.size === 0) return;
       node.cancelCheck = systemClock.after(CHECK_INTERVAL_MS, check);
-      for (const attempt of node.attempts) {
+      for (const attempt of node.attempts.values()) {
         attempt.failedChecks = trouble === undefined ? 0 : attempt.failedChecks + 1;
         if (trouble !== undefined && attempt.failedChecks >= MAX_FAILED_CHECKS) attempt.onTrouble?.(trouble);
       }
     };
     const node: WatchedNode = {
-      attempts: new Set(),
+      attempts: new Bag(),
       cancelCheck: systemClock.after(CHECK_INTERVAL_MS, check),
     };
     this.#nodes.set(endpoint, node);

@@ -2,6 +2,7 @@
 // closing the connection would discard the response that it is about to send.
 
 import type { Cancel, Clock } from "../../util/clock.js";
+import { Bag } from "../../util/ring-map.js";
 import type { TransportError } from "../transport-errors.js";
 
 export type SilenceListener = (silence: TransportError) => void;
@@ -10,17 +11,16 @@ export type SilenceListener = (silence: TransportError) => void;
 const MAX_SILENCE_MS = 30_000;
 
 export class PatientCalls {
-  readonly #listeners = new Set<SilenceListener>();
+  readonly #listeners = new Bag<SilenceListener>();
   #onLastEnd: (() => void) | undefined;
 
-  /** Each call needs a listener of its own. */
   add(call: Promise<unknown>, onSilence: SilenceListener): void {
-    this.#listeners.add(onSilence);
-    const remove = (): void => {
-      this.#listeners.delete(onSilence);
+    const remove = this.#listeners.add(onSilence);
+    const end = (): void => {
+      remove();
       if (this.#listeners.size === 0) this.#onLastEnd?.();
     };
-    call.then(remove, remove);
+    call.then(end, end);
   }
 
   get isEmpty(): boolean {
@@ -34,6 +34,6 @@ export class PatientCalls {
       cancel();
       close();
     };
-    for (const listener of this.#listeners) listener(silence);
+    for (const listener of this.#listeners.values()) listener(silence);
   }
 }
