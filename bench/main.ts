@@ -30,6 +30,7 @@ export { runServiceNode } from "./service/child.js";
 export { runServiceOnEtcd } from "./service/etcd-child.js";
 export { runExampleNode } from "./service/example.js";
 export { runServiceOnPostgres } from "./service/postgres-child.js";
+export { runServiceAsClient, runServiceDatabase } from "./service/remote-child.js";
 export { runReshapeNode } from "./service/reshape.js";
 export { runStorageOpen } from "./storage.js";
 export { runStoreNode } from "./store/child.js";

@@ -5,7 +5,7 @@ import type { Benchmark } from "./report.js";
 import { compareCalls } from "./service/calls.js";
 import { measureExample } from "./service/example.js";
 import { measureLargeState, measureScan, STEPS } from "./service/large-state.js";
-import type { MachineKind, Peer } from "./service/model.js";
+import type { Kind, MachineKind, Peer } from "./service/model.js";
 import { POSTGRES_PROGRAMS } from "./service/postgres-cluster.js";
 import { Processes } from "./service/processes.js";
 import { measureReshaping } from "./service/reshape.js";
@@ -22,7 +22,8 @@ const PEERS = [
 ] as const;
 
 export const service: Benchmark = {
-  title: "a placement center as a database, on a machine in memory, on tables, on etcd and on PostgreSQL",
+  title:
+    "a placement center as a database and as its remote client, on a machine in memory, on tables, on etcd and on PostgreSQL",
   options: {
     partitions: { text: "size of the large state; calls and scans use a tenth of it", default: 1_000_000 },
     seconds: { text: "duration of each turn of calls", default: 2 },
@@ -40,7 +41,8 @@ export const service: Benchmark = {
     };
 
     if (parts.includes("calls")) {
-      const kinds = [...(alone === 1 ? [] : findPeers(note)), ...machines];
+      const kinds: Kind[] = [...(alone === 1 ? [] : findPeers(note)), ...machines];
+      if (machines.includes("database")) kinds.push("remote");
       await run(`calls: ${kinds.join(", ")}`, (processes) =>
         compareCalls(processes, kinds, tenth, seconds, report),
       );

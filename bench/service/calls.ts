@@ -1,4 +1,4 @@
-// Compares the calls of the service on each kind of machine, on etcd and on PostgreSQL. All clusters keep running, and take turns on each workload.
+// Compares the calls of the service on each kind of machine, as a remote client, on etcd and on PostgreSQL. All clusters keep running, and take turns on each workload.
 
 import { cpuSecondsOfTree, memoryOfTree } from "../process-usage.js";
 import { median, type Report } from "../report.js";
@@ -70,6 +70,7 @@ export async function compareCalls(
 async function deploy(processes: Processes, kind: Kind): Promise<Deployment> {
   if (kind === "etcd") return processes.onEtcd();
   if (kind === "postgres") return processes.onPostgres();
+  if (kind === "remote") return processes.onDatabase();
   return { nodes: await processes.embedded<LoadCalls>("runServiceNode", kind), serverPids: [] };
 }
 

@@ -1,8 +1,9 @@
-// The data and the operations of the placement center that the benchmark builds in five ways.
+// The data and the operations of the placement center that the benchmark builds in six ways.
 
 export type MachineKind = "memory" | "tables" | "database";
 export type Peer = "etcd" | "postgres";
-export type Kind = MachineKind | Peer;
+/** `remote` calls a database in other processes with `connectDatabase`. */
+export type Kind = MachineKind | Peer | "remote";
 
 export const BROKERS = 200;
 export const PARTITIONS_PER_TOPIC = 50;

@@ -11,6 +11,7 @@ import { type LoadCalls, NODES } from "./load.js";
 import type { MachineKind } from "./model.js";
 import { type PostgresSettings, SCHEMA } from "./postgres-child.js";
 import { PostgresCluster } from "./postgres-cluster.js";
+import type { RemoteSettings } from "./remote-child.js";
 
 const HOST = "127.0.0.1";
 const STOP_SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
@@ -88,6 +89,17 @@ export class Processes {
       (_, at): PostgresSettings => ({ id: at + 1, port: login.port, login }),
     );
     return { nodes: await this.#start("runServiceOnPostgres", settings), serverPids: postgres.pids };
+  }
+
+  /** Starts the nodes of a database, and as many processes of the service, which are its clients. */
+  async onDatabase(): Promise<Deployment> {
+    const servers = await this.embedded("runServiceDatabase", "database");
+    const endpoints = servers.map(({ address }) => address);
+    const settings = servers.map(({ id }): RemoteSettings => ({ id, port: 0, endpoints }));
+    return {
+      nodes: await this.#start("runServiceAsClient", settings),
+      serverPids: servers.map(({ pid }) => pid),
+    };
   }
 
   async #start<Calls extends CallMap>(
