@@ -126,13 +126,18 @@ export function routedReplica(
       ),
   ]);
   return {
-    commands: Object.fromEntries(commands),
-    queries: Object.fromEntries(queries),
+    commands: withoutConversions(Object.fromEntries(commands)),
+    queries: withoutConversions(Object.fromEntries(queries)),
     changes: (options = {}) => new ChangeFeed(stateMachine, port, stopped, options),
     whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
     ...(database && { [BATCH_SENDER]: new BatchSender(database, { port, route, setup }) }),
   };
+}
+
+/** A conversion to text or to a number would otherwise run a command or query that is named `toString` or `valueOf`. */
+function withoutConversions<T extends object>(functions: T): T {
+  return Object.defineProperty(functions, Symbol.toPrimitive, { value: () => "[object Object]" });
 }
 
 function stopSignal(node: ReplicaPort["node"]): AbortSignal {

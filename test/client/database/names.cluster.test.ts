@@ -78,9 +78,9 @@ test("a node that lists none of these names warns only of those that await and J
   expect(warnedOf("rename")).toEqual(HOOKS);
 });
 
-test("awaiting, logging or serializing a client starts no call", async () => {
-  const { db, ran, sent } = await start(["toString", "valueOf"]);
-  for (const functions of [db.commands, db.queries]) {
+test("awaiting, logging or serializing a client or a replica starts no call", async () => {
+  const { replica, db, ran, sent } = await start(["toString", "valueOf"]);
+  for (const functions of [db.commands, db.queries, replica.commands, replica.queries]) {
     expect(await functions).toBe(functions);
     expect([`${functions}`, "".concat(Object(functions) + 1), JSON.stringify(functions)]).toEqual([
       "[object Object]",
