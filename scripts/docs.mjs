@@ -18,6 +18,7 @@ const TABLES = {
   "examples/database/expiry.ts": listing,
   "examples/database/new-shape.ts": listing,
   "examples/database/pages.ts": listing,
+  "examples/database/request-ids.ts": listing,
 };
 /** The only page that may link to the repository's code. The package leaves it out, so no page may link to it either. */
 const ARCHITECTURE = "docs/architecture.md";

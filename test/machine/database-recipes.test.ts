@@ -6,6 +6,7 @@ import * as expiry from "../../examples/database/expiry.js";
 import { first, second } from "../../examples/database/new-shape.js";
 import * as pages from "../../examples/database/pages.js";
 import * as rename from "../../examples/database/rename.js";
+import * as requestIds from "../../examples/database/request-ids.js";
 import { defineDatabase, type Machine, table } from "../../src/index.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { MachineContext } from "../../src/testing/cluster/machine-driver.js";
@@ -34,6 +35,17 @@ test("the leader expires the sessions that were not renewed", async () => {
   await node.commands.renew("bob");
   await cluster.tick(320);
   expect(Array.from(node.state.sessions.range(), ([id]) => id)).toEqual(["bob"]);
+});
+
+test("a deposit with a known id is not applied again", async () => {
+  await using cluster = await testCluster({ machine: requestIds.machine, size: 1 });
+  const { deposit } = cluster.node(1).commands;
+  const first = { id: "a", account: "ada", cents: 5 };
+  expect([await deposit(first), await deposit({ ...first, id: "b" }), await deposit(first)]).toEqual([
+    5, 10, 5,
+  ]);
+  await expect(deposit({ ...first, cents: 6 })).rejects.toMatchObject({ code: "alreadyExists" });
+  expect(cluster.node(1).state.balances.get("ada")).toBe(10);
 });
 
 test("the first release converts every row, and the deployed one can read its writes meanwhile", async () => {

@@ -7,7 +7,7 @@ import { DATABASE_VERSION, formatWith, hasFeature } from "../formats.js";
 import { RecordKind, type StateRecord } from "../state/records.js";
 import { type CommandEntry, MAX_VERSION, Outcome } from "./entry-format.js";
 import { fingerprintOfBytes } from "./fingerprint.js";
-import { IdempotencyKeys, type KeyedOutcome } from "./idempotency-keys.js";
+import { type EarlyDrop, IdempotencyKeys, type KeyedOutcome } from "./idempotency-keys.js";
 import { type Session, type SessionLimits, Sessions } from "./sessions.js";
 
 /** Changing a limit changes which commands are applied, so it would need a new entry format. */
@@ -95,6 +95,10 @@ export class Ledger {
   get lastCommandIndex(): LogIndex {
     const indexes = [...this.#sessions.names()].map((name) => this.#sessions.get(name)?.lastIndex ?? 0n);
     return indexes.reduce((a, b) => maxOf(a, b), this.#sessions.forgottenRevision);
+  }
+
+  get earlyKeyDrop(): EarlyDrop | undefined {
+    return this.#keys.earlyDrop;
   }
 
   /** Returns what the first command with this idempotency key has left, if it is still retained. */
