@@ -5,6 +5,7 @@ import { type Member, type Membership, MembershipSchema } from "../../gen/servic
 import { maxOf, minOf } from "../../raft/core/types.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { checkOpenAccess } from "./check-access.js";
 import { checkAgreement } from "./check-agreement.js";
 import { checkPreviousOfGroup, checkSlowHandlers, checkTasks } from "./check-database.js";
 import {
@@ -87,6 +88,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkSlowHandlers(responses),
     ...checkLeaderTasks(responses),
     ...checkClocks(responses),
+    ...checkOpenAccess(responses),
   ];
 }
 

@@ -4,6 +4,7 @@
 import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
 import { maxOf } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
+import { checkOpenAccess } from "./check-access.js";
 import { checkAgreement } from "./check-agreement.js";
 import {
   checkClocks,
@@ -75,6 +76,7 @@ export function checkGroups(
     ...checkSlowHandlers(responses),
     ...checkLeaderTasks(responses),
     ...checkClocks(responses),
+    ...checkOpenAccess(responses),
   ];
 }
 

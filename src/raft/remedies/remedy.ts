@@ -1,6 +1,7 @@
 // The table of remedies that errors, `doctor`, the console and the manual share. Every remedy is safe to follow literally: none
 // loses an acknowledged write without saying so.
 
+import { ACCESS_REMEDIES } from "./access.js";
 import { ADDRESS_REMEDIES } from "./addresses.js";
 import { DATA_REMEDIES } from "./data.js";
 import { DIVERGENCE_REMEDIES } from "./divergence.js";
@@ -16,6 +17,7 @@ export const REMEDIES = {
   ...DATA_REMEDIES,
   ...DIVERGENCE_REMEDIES,
   ...RUNNING_REMEDIES,
+  ...ACCESS_REMEDIES,
 };
 
 type RemedyName = keyof typeof REMEDIES;

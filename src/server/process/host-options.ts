@@ -56,7 +56,10 @@ export interface HostOptions {
   readonly insecurePeers?: boolean | undefined;
   /** Access control. By default, callers on this machine or with a verified certificate have full access. */
   readonly access?: AccessOptions | undefined;
-  /** The origins, such as `https://app.example`, whose pages may call your own services at `http` and `clients`. Default: none. */
+  /**
+   * The origins, such as `https://app.example`, whose pages may call your own services at `http` and `clients`. Only tokens limit what
+   * their visitors can do. Default: none.
+   */
   readonly allowedOrigins?: readonly string[] | undefined;
   /** A structured logger, such as one of `pino`. Default: problems that need a person become process warnings. */
   readonly logger?: Logger | undefined;

@@ -33,7 +33,9 @@ import type { Caller, Identity, StoreUsers } from "../services/access/authentica
 import type { KeyUses } from "../services/access/key-limits.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 import { guardedCall } from "./guard-interceptor.js";
+import { clientsMayActAsNodes, OpenAccess } from "./open-access.js";
 import { isLoopbackHost, type TlsOptions } from "./tls.js";
+import { warnOfMisspeltServices, warnOfUnknownTlsOptions } from "./unknown-names.js";
 
 /** Options for authentication and authorization. See docs/security.md. */
 export interface AccessOptions {
@@ -75,6 +77,7 @@ export interface NodeAccessOptions {
   readonly access?: AccessOptions | undefined;
   readonly tls?: TlsOptions | undefined;
   readonly insecurePeers?: boolean | undefined;
+  readonly allowedOrigins?: readonly string[] | undefined;
   /** The addresses of this node, by option name. */
   readonly addresses: Readonly<Record<string, HostAndPort | undefined>>;
   /** Returns undefined until the store is open. */
@@ -98,6 +101,7 @@ const OPTION_NAMES: readonly string[] = [
 const READABLE_BY_ALL = 0o004;
 
 export class NodeAccess {
+  readonly openAccess: OpenAccess;
   readonly #control: AccessControl;
   readonly #tls: TlsOptions | undefined;
   readonly #tokens: WatchedFile<TokenTable> | undefined;
@@ -107,12 +111,13 @@ export class NodeAccess {
 
   private constructor(
     control: AccessControl,
-    tls: TlsOptions | undefined,
+    options: NodeAccessOptions,
     tokens: WatchedFile<TokenTable> | undefined,
     peerToken: WatchedFile<string> | undefined,
   ) {
     this.#control = control;
-    this.#tls = tls;
+    this.openAccess = new OpenAccess(options);
+    this.#tls = options.tls;
     this.#tokens = tokens;
     this.#peerToken = peerToken;
   }
@@ -121,6 +126,8 @@ export class NodeAccess {
   static async load(options: NodeAccessOptions): Promise<NodeAccess> {
     const { access = {}, tls, clock, logger } = options;
     checkAccessOptions(access);
+    warnOfUnknownTlsOptions(tls, logger);
+    warnOfMisspeltServices(access.serviceRoles, logger);
     requireAuthentication(options);
     const common = { clock, logger, intervalMs: access.reloadIntervalMs ?? DEFAULT_RELOAD_INTERVAL_MS };
     let control: AccessControl | undefined;
@@ -169,7 +176,7 @@ export class NodeAccess {
       clock,
     });
     warnOfOpenAccess(options, tokens?.current, peerToken?.current);
-    return new NodeAccess(control, tls, tokens, peerToken);
+    return new NodeAccess(control, options, tokens, peerToken);
   }
 
   /** The guard of the listener that serves peers. */
@@ -360,7 +367,7 @@ function warnOfOpenAccess(
       "callers without a token have full access: restrict them once every client has a token",
     );
   }
-  if (tls?.caFile !== undefined && tls.peerNames === undefined && tls.peer === undefined) {
+  if (clientsMayActAsNodes(tls)) {
     logger.warn(
       { needsAction: true },
       "tokens without peer names (peerNames, --tls-peer-names): every client with a certificate of the CA may act as a node of the cluster, without a token",

@@ -1,28 +1,22 @@
 // Tests `clusterTransport`, `connectDatabase` and `allowedOrigins` in Chromium, from a page of another origin.
 
-import { once } from "node:events";
-import { createServer } from "node:http";
 import { join } from "node:path";
 import { build } from "esbuild";
 import type { Page } from "playwright-core";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { startShopNode } from "../../client/database/shop.js";
 import { addressesFor } from "../../server/services/nodes.js";
 import { startWordCluster } from "../../server/services/word-cluster.js";
-import { freePorts } from "../../support/ports.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
+import { serveEmptyPage } from "./support/empty-page.js";
 import type { ShopPage } from "./support/shop-page.js";
 import type { TopicsPage } from "./support/topics-page.js";
 
 const open = useBrowser();
 
 async function openPage() {
-  const [port] = await freePorts(1);
-  const server = createServer((_, response) => response.setHeader("content-type", "text/html").end("<p>"));
-  await once(server.listen(port, "127.0.0.1"), "listening");
-  onTestFinished(() => server.close().closeAllConnections());
-  const origin = `http://127.0.0.1:${port}`;
+  const origin = await serveEmptyPage();
   return { origin, page: await open(origin) };
 }
 

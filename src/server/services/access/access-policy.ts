@@ -61,6 +61,9 @@ const BY_SERVICE: ServiceRoles = {
   "grpc.reflection.v1alpha.ServerReflection": ALL_ROLES,
 };
 
+/** The full names of the services that have roles by default. */
+export const BUILT_IN_SERVICES: readonly string[] = Object.keys(BY_SERVICE);
+
 const BY_METHOD: ServiceRoles = {
   // Clients need these to find the leader and the members.
   [methodName(RaftMetricsService.method.members)]: ALL_ROLES,

@@ -14,7 +14,10 @@ import { plainOptions } from "../../../raft/core/plain-options.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import { shown } from "../../../util/shown.js";
 
-/** What a node serves to `connectDatabase`, `raft-node call` and other clients of `DatabaseService`. The rest stays private. */
+/**
+ * What a node serves to `connectDatabase`, `raft-node call` and other clients of `DatabaseService`. Without tokens, those callers can
+ * still reach every row through other services.
+ */
 export interface ExposeOptions<M extends Machine = Machine> {
   /** The names of the commands. Default: none. */
   readonly commands?: readonly (keyof M["types"]["commands"])[] | undefined;

@@ -1,0 +1,42 @@
+// Warns of names in the security options that a node ignores. A misspelt `caFile` or `peerNames` would admit more callers.
+
+import type { Logger } from "../../raft/runtime/ports.js";
+import { closestWord } from "../../util/suggestion.js";
+import { BUILT_IN_SERVICES, type ServiceRoles } from "../services/access/access-policy.js";
+import { TLS_OPTION_NAMES, type TlsOptions } from "./tls.js";
+
+const PEER_OPTION_NAMES: readonly string[] = ["certFile", "keyFile", "caFile"] satisfies (keyof NonNullable<
+  TlsOptions["peer"]
+>)[];
+
+/** These are no errors, because a program may pass an object that also has settings of its own. */
+export function warnOfUnknownTlsOptions(tls: TlsOptions | undefined, logger: Logger): void {
+  const problems = [
+    ...unknownIn("tls", tls, TLS_OPTION_NAMES),
+    ...unknownIn("tls.peer", tls?.peer, PEER_OPTION_NAMES),
+  ];
+  for (const problem of problems) logger.warn({ needsAction: true }, problem);
+}
+
+function unknownIn(path: string, options: object | undefined, names: readonly string[]): string[] {
+  return Object.entries(options ?? {})
+    .filter(([name, value]) => value !== undefined && !names.includes(name))
+    .map(([name]) => {
+      const meant = closestWord(name, names);
+      const advice = meant === undefined ? `use ${names.join(", ")}` : `did you mean ${meant}?`;
+      return `${path}.${name} is not an option, and is ignored: ${advice}`;
+    });
+}
+
+/** Any other name may be one of the application's services, which require `admin` if their name is misspelt. */
+export function warnOfMisspeltServices(serviceRoles: ServiceRoles | undefined, logger: Logger): void {
+  for (const name of Object.keys(serviceRoles ?? {})) {
+    const meant =
+      closestWord(name, BUILT_IN_SERVICES) ?? BUILT_IN_SERVICES.find((full) => full.endsWith(`.${name}`));
+    if (meant === undefined || meant === name) continue;
+    logger.warn(
+      { needsAction: true },
+      `access.serviceRoles has ${name}, which is no built-in service: did you mean ${meant}?`,
+    );
+  }
+}
