@@ -25,6 +25,7 @@ import {
   isListed,
   usesAddresses,
 } from "./check-joining.js";
+import { checkUnlistedVoters } from "./check-list.js";
 import { checkQuorum } from "./check-quorum.js";
 import { fullNodeFinding } from "./check-space.js";
 import { tasksOfGroup } from "./database-tasks.js";
@@ -70,6 +71,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkReachability(results, responses, members, hasMajority),
     ...checkAddresses(members, presence, hasMajority || leadersAmong(responses).length > 0),
     ...checkMembership(responses, members),
+    ...checkUnlistedVoters(responses, members, hasMajority),
     ...checkWaiting(responses, hasMajority),
     ...checkQuorum(votersOf(membership), presence),
     ...checkLeader(responses, voters),
