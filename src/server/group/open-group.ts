@@ -10,6 +10,7 @@ import { Cleanup } from "../../util/cleanup.js";
 import { tryAsync } from "../../util/try-async.js";
 import type { RaftGroup, WriteResult } from "../embedded-node.js";
 import type { HostProcess } from "../process/host-process.js";
+import { isExposeOption } from "../services/exposed/exposure.js";
 import { groupContext } from "./group-context.js";
 import type { GroupSettings } from "./group-options.js";
 import type { GroupBootstrap, GroupStartup } from "./group-startup.js";
@@ -57,6 +58,7 @@ export async function openGroup<M extends StateMachine>(
     if (storage.stateMachine instanceof TypedStateMachine) {
       const stopMonitoring = host.machines.add(storage.stateMachine);
       cleanup.add(async () => stopMonitoring());
+      if ("expose" in options && isExposeOption(options.expose)) host.access.openAccess.check("expose");
     }
     const started = await startNode(startup, storage);
     if (id === 0n) host.catchUpBy(() => catchUp(started));
