@@ -19,7 +19,8 @@ import type { Database } from "./database.js";
 import { openDatabaseTables } from "./database-table.js";
 import { addsData, DatabaseFull } from "./full-disk.js";
 import { outcomeOf } from "./handler-rules.js";
-import { type Batch, isOperatorRequest } from "./operator/command.js";
+import { type Batch, batchOf } from "./operator/command.js";
+import { BATCH_OVERHEAD_BYTES } from "./operator/limits.js";
 import { writeBatch } from "./operator/write-batch.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
 import { type ParsedRequest, parsePlain, parseRequest } from "./request-input.js";
@@ -71,8 +72,11 @@ export class Evaluator {
     if (this.#pending.hasCall(callNames) || this.backend.ledger.knows(request)) return data;
     if (isUpkeep(request.name))
       return this.#run(this.#upkeep(request, position), request, callNames, position);
-    if (isOperatorRequest(data))
-      return this.#run(this.#batch(request, position), request, callNames, position);
+    const batch = batchOf(data);
+    if (batch !== undefined) {
+      const maxBytes = position.maxBytes + BATCH_OVERHEAD_BYTES;
+      return this.#run(this.#batch(batch, position), request, callNames, { ...position, maxBytes });
+    }
     return this.database.slowHandlers.time({ kind: "command", name: request.name }, () => {
       const job = this.#command(request, data, position);
       return job instanceof Promise ? job : this.#run(job, request, callNames, position);
@@ -106,8 +110,7 @@ export class Evaluator {
   }
 
   /** The entry has the rows anyway, so its input only names their table. */
-  #batch({ payload }: CommandEntry, { index }: AppendPosition): Job {
-    const batch: Batch = JSON.parse(payload.toString());
+  #batch(batch: Batch, { index }: AppendPosition): Job {
     const handler = (context: CommandContext): unknown => writeBatch(batch, this.#transaction, context);
     return { input: encodeValue({ table: batch.table }), run: (now) => outcomeOf(handler, now, index) };
   }

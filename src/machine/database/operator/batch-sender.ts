@@ -1,10 +1,11 @@
-// Proposes an operator's batches. They are never forwarded as commands, because only the leader's own mark lets one run.
+// Proposes an operator's batches. They are never forwarded as commands, because only the leader itself can attach a batch to a request.
 
 import { CommandRejected } from "../../../protocol/command-rejected.js";
 import type { StateCallOptions } from "../../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import { CommandFailed } from "../../errors.js";
 import { unvalidatedCodec } from "../../input/input.js";
+import { decodeEntry } from "../../ledger/entry-format.js";
 import { fingerprintOfBytes } from "../../ledger/fingerprint.js";
 import type { CommandRoute } from "../../replica/command-request.js";
 import { CommandSender } from "../../replica/command-sender.js";
@@ -12,10 +13,10 @@ import type { GroupSetup } from "../../replica/group-setup.js";
 import type { ReplicaServices } from "../../replica/replica-port.js";
 import type { Database } from "../database.js";
 import { DatabaseCaller } from "../database-caller.js";
-import { type Batch, type BatchResult, markAsOperatorRequest, OPERATOR_COMMAND } from "./command.js";
+import { attachBatch, type Batch, type BatchResult, OPERATOR_COMMAND } from "./command.js";
 
 const MAX_KEY_BYTES = 128;
-/** Its input is already encoded. */
+/** Its input is the number of a batch in flight. */
 const COMMAND = { name: OPERATOR_COMMAND, input: { ...unvalidatedCodec(OPERATOR_COMMAND), encode: String } };
 
 /** The property under which the replica of a database has its sender. It is no part of the typed API. */
@@ -35,6 +36,8 @@ interface Services {
 export class BatchSender {
   /** Most replicas never need one. */
   #sender: CommandSender | undefined;
+  readonly #inFlight = new Map<number, Batch>();
+  #sent = 0;
 
   constructor(
     private readonly database: Database,
@@ -53,17 +56,21 @@ export class BatchSender {
     if (Buffer.byteLength(key) > MAX_KEY_BYTES)
       throw invalid(`idempotency_key may have ${MAX_KEY_BYTES} bytes`);
     this.#sender ??= this.#createSender();
-    const payload = JSON.stringify(batch);
     // The application's own keys are in the same ledger.
     const idempotencyKey = key === "" ? undefined : `${OPERATOR_COMMAND} ${key}`;
-    const fingerprint = idempotencyKey && fingerprintOfBytes(OPERATOR_COMMAND, payload);
+    const fingerprint = idempotencyKey && fingerprintOfBytes(OPERATOR_COMMAND, JSON.stringify(batch));
+    this.#sent += 1;
+    const number = this.#sent;
+    this.#inFlight.set(number, batch);
     try {
       const options = { deadlineMs, signal, idempotencyKey };
-      return (await this.#sender.send(COMMAND, payload, options, fingerprint)) as BatchResult;
+      return (await this.#sender.send(COMMAND, number, options, fingerprint)) as BatchResult;
     } catch (error) {
       if (error instanceof CommandRejected) return { conflict: Number(error.details) };
       // The rows are valid, so it has failed for the size of its entry.
       throw error instanceof CommandFailed ? new RaftNodeError("tooLarge", error.message) : error;
+    } finally {
+      this.#inFlight.delete(number);
     }
   }
 
@@ -72,7 +79,9 @@ export class BatchSender {
     const attempt: CommandRoute["attempt"] = (command, request) => {
       request.mayRetry = port.node.isLeader;
       if (!request.mayRetry) throw new RaftNodeError("notLeader", "this node is no longer the leader");
-      markAsOperatorRequest(command);
+      const entry = decodeEntry(command);
+      if (entry?.kind === "command")
+        attachBatch(command, this.#inFlight.get(Number(entry.payload.toString())));
       return route.attempt(command, request);
     };
     const local: CommandRoute = { retrier: route.retrier, inTurn: (_, send) => send(), attempt };

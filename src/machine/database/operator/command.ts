@@ -25,15 +25,20 @@ export interface BatchResult {
   readonly index: bigint;
 }
 
-/** An application may let its clients propose any bytes, and may have a command of the same name. Neither can set this mark. */
-const MARK = Symbol("operator");
+/**
+ * A request never leaves the leader, so it carries its batch as a property. As bytes, a row could be too large for a request though it
+ * fits into an entry. An application may let its clients propose any bytes, and may have a command of the same name. Neither can set
+ * this property.
+ */
+const BATCH = Symbol("batch");
 
-type Request = Uint8Array & { [MARK]?: true };
+type Request = Uint8Array & { [BATCH]?: Batch | undefined };
 
-export function markAsOperatorRequest(request: Request): void {
-  request[MARK] = true;
+export function attachBatch(request: Request, batch: Batch | undefined): void {
+  request[BATCH] = batch;
 }
 
-export function isOperatorRequest(request: Request): boolean {
-  return request[MARK] === true;
+/** Returns undefined unless the request is an operator's. */
+export function batchOf(request: Request): Batch | undefined {
+  return request[BATCH];
 }
