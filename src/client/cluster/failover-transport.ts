@@ -44,6 +44,7 @@ import { type AttemptOptions, type CallLimits, type CallPlan, Failover } from ".
 import { clusterIdProblem } from "../known-cluster.js";
 import { KnownNodes, type KnownNodesOptions } from "../known-nodes.js";
 import type { ClientDialer } from "../options.js";
+import { withConnectionLimit } from "./browser-connections.js";
 import { mayFollowAcceptedCopy } from "./browser-resend.js";
 import { attemptFailure, callError, invalidCall, NotSent, statesOutcome } from "./failures.js";
 import { InterceptorDeadline, limitedForStream } from "./interceptor-deadline.js";
@@ -364,7 +365,9 @@ export class FailoverTransport implements ClusterTransport {
   #classify(method: DescMethod, error: unknown, endpoint: string): AttemptFailure {
     const failure = attemptFailure(method, error, endpoint, this.#nodes.neverSent);
     if (failure.isTransient && !(error instanceof NotSent)) this.#monitor.invalidate();
-    return this.#isBrowser ? { ...failure, leaderAddress: undefined } : failure;
+    if (!this.#isBrowser) return failure;
+    const awaitsProbe = error instanceof NotSent && this.#monitor.isProbing(endpoint);
+    return withConnectionLimit({ ...failure, leaderAddress: undefined }, awaitsProbe);
   }
 
   #requireOpen(): void {

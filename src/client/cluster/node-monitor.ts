@@ -58,6 +58,10 @@ export class NodeMonitor {
     if (result === undefined || result.rank === Rank.unreachable) throw new NotSent(result?.error);
   }
 
+  isProbing(endpoint: string): boolean {
+    return this.#probes.has(endpoint);
+  }
+
   /** Makes the next selection probe the nodes again. */
   invalidate(): void {
     for (const [endpoint, result] of this.#results) {

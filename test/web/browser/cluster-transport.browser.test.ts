@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { build } from "esbuild";
 import type { Page } from "playwright-core";
 import { expect, test } from "vitest";
-import { startShopNode } from "../../client/database/shop.js";
+import { startShop, startShopNode } from "../../client/database/shop.js";
 import { addressesFor } from "../../server/services/nodes.js";
 import { startWordCluster } from "../../server/services/word-cluster.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
@@ -46,6 +46,21 @@ test.runIf(hasBrowser)(
     expect([await nextResult(), await nextResult()]).toEqual([1, 3]);
   },
 );
+
+test.runIf(hasBrowser)("a call that waits behind six feeds names the browser's limit", async () => {
+  const { origin, page } = await openPage();
+  const { replica } = await startShop({ allowedOrigins: [origin], http: "127.0.0.1:0" });
+  await addBundle(page, "shop-page.ts");
+  const connect = `connectTo(["http://127.0.0.1:${replica.httpAddress?.port}"])`;
+  const clients = await page.evaluateHandle<ShopPage[]>(`Array.from({ length: 6 }, () => ${connect})`);
+  const message = await clients.evaluate(async (all) => {
+    for (const { db } of all) await db.queries.note();
+    await all[0]?.db.commands.note(1);
+    await Promise.all(all.map(({ feed }) => feed.next()));
+    return all[0]?.db.commands.note(2, { deadlineMs: 1_500 }).catch(String);
+  });
+  expect(message).toContain("six feeds");
+});
 
 test.runIf(hasBrowser).each(["cut", "freeze"] as const)(
   "a page's calls and stream move to another node (%s)",
