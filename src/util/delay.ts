@@ -1,6 +1,7 @@
 // Delays and timeouts on an injectable clock.
 
 import { onAbortOf } from "./shared-signal.js";
+import { Wakeup } from "./wakeup.js";
 
 interface Timers {
   after(delayMs: number, run: () => void): () => void;
@@ -26,4 +27,25 @@ export function endsWithin(clock: Timers, limitMs: number, work: Promise<unknown
     const cancel = clock.after(limitMs, () => resolve(false));
     work.finally(cancel).then(() => resolve(true), reject);
   });
+}
+
+/**
+ * Returns a function that waits like `endsWithin`, but never rejects. It can be called again and again, whereas each call of
+ * `endsWithin` retains memory until `work` has finished.
+ */
+export function waitsFor(work: Promise<unknown>, clock: Timers): (limitMs: number) => Promise<boolean> {
+  const wakeup = new Wakeup();
+  let hasEnded = false;
+  const end = (): void => {
+    hasEnded = true;
+    wakeup.wake();
+  };
+  work.then(end, end);
+  return async (limitMs) => {
+    if (hasEnded) return true;
+    const cancel = clock.after(limitMs, () => wakeup.wake());
+    await wakeup.wait();
+    cancel();
+    return hasEnded;
+  };
 }

@@ -14,8 +14,8 @@ export class StreamOrigin {
   readonly #histories = new WeakMap<KnownNodes, number>();
 
   /** Makes all calls with this signal count as one stream. */
-  static share(signal: AbortSignal): void {
-    resumed.set(signal, new StreamOrigin());
+  static share(signal: AbortSignal, origin: StreamOrigin = new StreamOrigin()): void {
+    resumed.set(signal, origin);
   }
 
   static of(signal: AbortSignal | undefined): StreamOrigin {

@@ -6,13 +6,13 @@ import {
   type DatabaseCommandRequest,
   DatabaseService,
   type DescribeDatabaseResponse,
+  RaftMetricsService,
   ReadConsistency,
 } from "../../gen/service_pb.js";
 import { CommandRejected } from "../../protocol/command-rejected.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { type CommandOptions, requireCommandOptions } from "../../protocol/typed/calls.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
-import type { LogIndex } from "../../raft/core/types.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import { systemClock } from "../../util/system-clock.js";
@@ -90,16 +90,28 @@ export class DatabaseCalls {
   }
 
   /** Returns what one of the nodes lists. It needs no leader. */
-  describe(): Promise<DescribeDatabaseResponse> {
-    return this.#describe(new CallLimits({}, this.deadlineMs), ReadConsistency.SERIALIZABLE);
+  describe(signal?: AbortSignal): Promise<DescribeDatabaseResponse> {
+    return this.#describe(new CallLimits({ signal }, this.deadlineMs), ReadConsistency.SERIALIZABLE);
+  }
+
+  /** Whether a node responds, whatever it exposes, rather than only a proxy. */
+  async reachesNode(signal: AbortSignal | undefined): Promise<boolean> {
+    try {
+      await createClient(RaftMetricsService, this.transport).leader({}, signal && { signal });
+      return true;
+    } catch {
+      return false;
+    }
   }
 
   /** Returns an index that is behind every acknowledged command, and before those that this client sends from now on. */
-  async position(signal: AbortSignal | undefined): Promise<LogIndex> {
+  async position(
+    signal: AbortSignal | undefined,
+  ): Promise<Pick<DescribeDatabaseResponse, "index" | "historyId">> {
     const asked = this.#describe(new CallLimits({ signal }, this.deadlineMs), ReadConsistency.LINEARIZABLE);
     this.#positions.add(asked);
     try {
-      return (await asked).index;
+      return await asked;
     } finally {
       this.#positions.delete(asked);
     }

@@ -1,9 +1,6 @@
 // Follows the change feed of a cluster, and continues on another node from the last position that it has received.
 
-import type { MessageInitShape } from "@bufbuild/protobuf";
-import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
-import type { DatabaseChangesRequestSchema, DatabaseChangesResponse } from "../../gen/service_pb.js";
-import { errorDetail } from "../../protocol/connect-errors.js";
+import type { DatabaseChangesResponse } from "../../gen/service_pb.js";
 import {
   type ChangesOptions,
   checkedPosition,
@@ -12,29 +9,35 @@ import {
 } from "../../protocol/typed/changes.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import { invalid } from "../../raft/runtime/errors.js";
+import type { Clock } from "../../util/clock.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { systemClock } from "../../util/system-clock.js";
 import { cancellable } from "../abort.js";
 import { resumeStream } from "../cluster/resume-stream.js";
 import type { DatabaseCalls } from "./database-calls.js";
+import { type ChangesRequest, FeedStreams } from "./feed-streams.js";
 import { feedError } from "./remote-errors.js";
 
-type Request = MessageInitShape<typeof DatabaseChangesRequestSchema>;
+/** A position without the time of a change needs the id of its history, to reveal a cluster that was rebuilt or recovered. */
+type Position = Partial<FeedPosition> & Pick<FeedPosition, "index"> & { readonly historyId?: Uint8Array };
 
 /** @throws RaftNodeError `invalidArgument` */
-export function remoteFeed(calls: DatabaseCalls, options: ChangesOptions): AsyncGenerator<object> {
+export function remoteFeed(
+  calls: DatabaseCalls,
+  options: ChangesOptions,
+  timers: Pick<Clock, "after"> = systemClock,
+): AsyncGenerator<object> {
   const { after, until } = options;
   checkUntil(until);
   const signal = checkedSignal(options.signal, invalid);
   // "From now on" means the time of this call, so the position is fixed before the first iteration.
-  const start: Promise<FeedPosition> =
-    after === undefined
-      ? calls.position(signal).then((index) => ({ index, now: undefined }))
-      : Promise.resolve(checkedPosition(after));
+  const start: Promise<Position> =
+    after === undefined ? calls.position(signal) : Promise.resolve(checkedPosition(after));
   start.catch(() => {});
   return cancellable(signal, async function* (ending) {
     try {
-      yield* follow(calls, await start, until, ending.signal);
+      const streams = new FeedStreams(calls, after === undefined, timers);
+      yield* follow(calls, streams, await start, until, ending.signal);
     } catch (error) {
       if (!ending.signal.aborted) throw error;
     }
@@ -43,25 +46,30 @@ export function remoteFeed(calls: DatabaseCalls, options: ChangesOptions): Async
 
 async function* follow(
   calls: DatabaseCalls,
-  start: FeedPosition,
+  streams: FeedStreams,
+  start: Position,
   until: bigint | undefined,
   signal: AbortSignal,
 ): AsyncGenerator<object> {
   let { index } = start;
   let tables: string[] = [];
-  const resume = (last: FeedPosition | DatabaseChangesResponse): Request => ({
+  let historyId = start.historyId ?? new Uint8Array();
+  const resume = (last: Position): ChangesRequest => ({
     after: last.index,
     ...(last.now !== undefined && { afterNow: last.now }),
+    historyId,
     tables,
   });
-  const request: Request = { ...resume(start), ...(until !== undefined && { until }), asText: true };
-  const advance = (response: DatabaseChangesResponse): Request => {
+  const request: ChangesRequest = { ...resume(start), ...(until !== undefined && { until }), asText: true };
+  const advance = (response: DatabaseChangesResponse): ChangesRequest => {
     ({ index } = response);
+    // A node of an earlier version sends no id.
+    if (response.historyId.length > 0 || response.now !== undefined) ({ historyId } = response);
     if (response.tables.length > 0) ({ tables } = response);
     return resume(response);
   };
   try {
-    for await (const { now, changeText } of resumeStream(awaitingGroup(calls), request, advance, {
+    for await (const { now, changeText } of resumeStream(streams.open.bind(streams), request, advance, {
       signal,
     })) {
       if (signal.aborted) return;
@@ -70,30 +78,4 @@ async function* follow(
   } catch (error) {
     throw feedError(error, index, calls.isClosed);
   }
-}
-
-/**
- * A node that restarts listens before it has opened its groups, and reports them as unknown meanwhile. So a feed that has been
- * served waits for its group, but only for the client's deadline, because the group may have been deleted.
- */
-function awaitingGroup(
-  calls: DatabaseCalls,
-): (request: Request, options?: CallOptions) => AsyncGenerator<DatabaseChangesResponse> {
-  let wasServed = false;
-  let missingSinceMs: number | undefined;
-  return async function* (request, options) {
-    try {
-      for await (const response of calls.service.changes(request, options)) {
-        wasServed = true;
-        missingSinceMs = undefined;
-        yield response;
-      }
-    } catch (error) {
-      const isMissing = wasServed && errorDetail(error)?.reason === "unknownGroup";
-      missingSinceMs = isMissing ? (missingSinceMs ?? systemClock.nowMs()) : undefined;
-      if (missingSinceMs === undefined || systemClock.nowMs() - missingSinceMs >= calls.deadlineMs)
-        throw error;
-      throw new ConnectError("the group is not open yet", Code.Unavailable);
-    }
-  };
 }

@@ -58,6 +58,9 @@ export interface ChangesOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** How often a node reports the position of an idle remote feed. Clients take a much longer silence for a dead stream. */
+export const FEED_PROGRESS_MS = 5_000;
+
 /** A place in the feed. It has a time if it is that of a change. */
 export interface FeedPosition {
   readonly index: LogIndex;

@@ -85,6 +85,6 @@ export interface GroupSettings<M extends StateMachine> extends GroupOptions<M>, 
 /** What a process knows about the others. */
 export interface ClusterView {
   readonly peerReports: PeerReports;
-  readonly identity: Pick<ClusterIdentity, "wasRecovered">;
+  readonly identity: Pick<ClusterIdentity, "wasRecovered" | "folders">;
   readonly machines: { readonly databases: Pick<DatabaseMonitor, "hasRunOn"> };
 }

@@ -10,6 +10,7 @@ import { type DatabaseMethods, type Replica, routedReplica } from "../../machine
 import type { MemberReport, ReplicaServices } from "../../machine/replica/replica-port.js";
 import { whenReadable } from "../../machine/replica/run-query.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import type { FolderRecords } from "../../protocol/folder-records.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { LeaderError } from "../../raft/routing/errors.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
@@ -64,6 +65,9 @@ export interface MachineGroupOptions<M extends Machine = Machine>
 
 const RANDOM_STEPS = 2 ** 32;
 
+/** Passes the cluster of a group from `extend` to `routes`, which is a public option and gets only the group. */
+const clusters = new WeakMap<object, ClusterView>();
+
 /** Returns options with a `stateMachine` in place of `machine`. Other options are returned unchanged. */
 export function resolveMachine<Options extends object>(
   options: Options,
@@ -85,6 +89,7 @@ export function resolveMachine<Options extends object>(
     stateMachine: (dir) => openMachine(machine, { dir, logger }),
     extend: (group, client, cluster) => {
       warnOfCollidingNames(machine, exposure, group.logger);
+      clusters.set(group, cluster);
       const port = portOf(group, options, cluster);
       Object.assign(group, routedReplica(group.stateMachine, port, client));
       if (machine.isDatabase) Object.assign(group, { read: waitingForIndexes(group.read, port) });
@@ -99,7 +104,10 @@ export function resolveMachine<Options extends object>(
 function withExposedRoutes(options: MachineGroupOptions, exposure: Exposure): MachineGroupOptions["routes"] {
   const maxInputBytes = options.nodeLimits?.maxProposalBytes ?? DEFAULT_LIMITS.maxProposalBytes;
   return (replica) => {
-    const exposed = databaseRoutes({ replica, exposure, maxInputBytes, clock: systemClock });
+    const cluster = clusters.get(replica);
+    if (cluster === undefined) throw new TypeError("the group has no typed machine");
+    const folders = (): FolderRecords => cluster.identity.folders;
+    const exposed = databaseRoutes({ replica, folders, exposure, maxInputBytes, clock: systemClock });
     const own = options.routes?.(replica);
     return (router) => {
       exposed(router);

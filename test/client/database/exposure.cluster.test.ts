@@ -186,7 +186,8 @@ test("feeds with the same view hold one copy of a change between them", async ()
     return { ...response, message };
   };
   const exposure = checkExposure(expose, shop);
-  const routes = databaseRoutes({ replica, exposure, maxInputBytes: 1_000, clock: systemClock });
+  const folders = () => ({ asOf: 0n, folders: new Map() });
+  const routes = databaseRoutes({ replica, exposure, folders, maxInputBytes: 1_000, clock: systemClock });
   const client = createClient(
     DatabaseService,
     createRouterTransport(routes, { router: { interceptors: [holding] } }),

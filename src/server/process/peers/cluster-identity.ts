@@ -5,6 +5,7 @@ import { type NodeIdentity, NodeIdentitySchema } from "../../../gen/service_pb.j
 import { NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
 import {
   areDifferentClusters,
+  type FolderRecords,
   type Folders,
   parseRecords,
   shareFolder,
@@ -39,6 +40,11 @@ export class ClusterIdentity {
     const { suspendedBy = 0n } = identities;
     const folders = identities.identityHeader();
     return create(NodeIdentitySchema, { folders, restoredFrom, rehearsal, suspendedBy, manyGroups });
+  }
+
+  /** The data folders of the cluster, and its last recovery. */
+  get folders(): FolderRecords {
+    return this.options.identities.report;
   }
 
   /** Whether the cluster may have used revisions and log indexes twice. */

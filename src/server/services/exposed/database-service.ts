@@ -18,6 +18,7 @@ import { SESSION_ID_BYTES } from "../../../machine/ledger/entry-format.js";
 import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/replica/client-id.js";
 import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/replica/decoded-input.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
+import type { FolderRecords } from "../../../protocol/folder-records.js";
 import { IDEMPOTENCY_KEY_HEADER } from "../../../protocol/retry-safety.js";
 import { CommandFailed, problemOf } from "../../../protocol/typed/errors.js";
 import { encodeValue } from "../../../protocol/values/plain-data.js";
@@ -28,8 +29,9 @@ import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { StreamLimit } from "../stream-limit.js";
-import { exposedChanges, type FeedSource } from "./exposed-feed.js";
+import { exposedChanges, type FeedSource, isReadyFor } from "./exposed-feed.js";
 import type { Exposure } from "./exposure.js";
+import { historyIdOf } from "./history-id.js";
 import { queryArgument, remoteInput } from "./remote-input.js";
 import { handlerFailed, notExposed, sessionExpired, toValue, withIssues } from "./remote-output.js";
 import { SharedResponses } from "./shared-responses.js";
@@ -38,7 +40,7 @@ import { SharedResponses } from "./shared-responses.js";
 export interface ExposedReplica extends FeedSource {
   readonly commands: object;
   readonly queries: object;
-  readonly node: { readonly commit: LogIndex };
+  readonly node: FeedSource["node"] & { readonly commit: LogIndex };
   readonly calls: Pick<LeaderCalls, "read" | "stream" | "requireMember">;
   readonly logger: Logger;
 }
@@ -49,6 +51,8 @@ export interface DatabaseRoutesOptions {
   /** The largest input, which is that of a log entry. */
   readonly maxInputBytes: number;
   readonly clock: Clock;
+  /** Returns the current records of the cluster's data folders. */
+  readonly folders: () => FolderRecords;
 }
 
 /** Each feed decodes and sends every change for itself. */
@@ -57,7 +61,7 @@ const MAX_FEEDS = 1_000;
 const MAX_MARGIN_MS = 100;
 
 export function databaseRoutes(options: DatabaseRoutesOptions): (router: ConnectRouter) => void {
-  const { replica, exposure, clock } = options;
+  const { replica, exposure, clock, folders } = options;
   const { calls } = replica;
   const feeds = new StreamLimit(
     MAX_FEEDS,
@@ -69,9 +73,10 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
       command: (request, context) => runCommand(options, request, context),
       query: (request, context) => runQuery(options, request, context),
       changes: (request, context) =>
-        calls.stream(context, (signal) => {
+        calls.stream(context, async function* (signal) {
+          if (!isReadyFor(replica, request, folders())) await calls.read(context, {}, () => {});
           calls.requireMember();
-          return feeds.run(exposedChanges(replica, exposure, request, { clock, signal, shared }));
+          yield* feeds.run(exposedChanges(replica, exposure, request, { clock, signal, shared, folders }));
         }),
       describe: (request, context) =>
         calls.read(context, request, () => ({
@@ -79,6 +84,7 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
           queries: [...exposure.queries.keys()],
           tables: [...exposure.tables],
           index: replica.stateMachine.appliedIndex,
+          historyId: historyIdOf(folders()),
         })),
     });
 }

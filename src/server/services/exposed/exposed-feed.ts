@@ -3,14 +3,16 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { DatabaseChangesRequest } from "../../../gen/service_pb.js";
 import type { Row } from "../../../machine/database/changes.js";
-import type { ChangesOptions } from "../../../protocol/typed/changes.js";
+import type { FolderRecords } from "../../../protocol/folder-records.js";
+import { type ChangesOptions, FEED_PROGRESS_MS } from "../../../protocol/typed/changes.js";
 import { ChangesCompacted, predatesDatabase } from "../../../protocol/typed/errors.js";
 import { encodeValue } from "../../../protocol/values/plain-data.js";
-import type { LogIndex } from "../../../raft/core/types.js";
+import type { LogIndex, NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
-import { endsWithin } from "../../../util/delay.js";
+import { waitsFor } from "../../../util/delay.js";
 import type { Exposure } from "./exposure.js";
+import { historyIdOf, isSameHistory } from "./history-id.js";
 import { compacted, notExposed, toValue } from "./remote-output.js";
 import type { FeedResponse, SharedResponses } from "./shared-responses.js";
 
@@ -26,8 +28,14 @@ interface AnyChange {
 
 type VisibleChange = Pick<AnyChange, "command" | "input" | "result"> & { readonly rows: readonly Row[] };
 
+type Position = Pick<FeedResponse, "index" | "now">;
+
 export interface FeedSource {
-  readonly stateMachine: { readonly appliedIndex: LogIndex };
+  readonly node: { readonly leaderId: NodeId | undefined; readonly isMember: boolean };
+  readonly stateMachine: {
+    readonly appliedIndex: LogIndex;
+    readonly history: { readonly compactedIndex: LogIndex };
+  };
   changes(options: ChangesOptions): AsyncIterableIterator<AnyChange>;
 }
 
@@ -35,17 +43,31 @@ interface FeedContext {
   readonly clock: Clock;
   readonly signal: AbortSignal;
   readonly shared: SharedResponses;
+  readonly folders: () => FolderRecords;
 }
 
 /** A reader learns the position behind hidden changes this soon. Otherwise its own could leave the history while it is up to date. */
-const PROGRESS_MS = 100;
+const HIDDEN_PROGRESS_MS = 100;
+
+/** Whether a feed can start without a leader. A node that is joining learns its members and their folders from one. */
+export function isReadyFor(
+  { node }: FeedSource,
+  request: DatabaseChangesRequest,
+  folders: FolderRecords,
+): boolean {
+  return node.isMember && hasHistoryOf(request, folders);
+}
+
+function hasHistoryOf({ after, historyId }: DatabaseChangesRequest, folders: FolderRecords): boolean {
+  return after === undefined || historyId.length === 0 || isSameHistory(historyId, folders);
+}
 
 /** It takes the next change only when the last one has been sent, so a slow reader holds one change, and delays no command. */
 export async function* exposedChanges(
   source: FeedSource,
   exposure: Exposure,
   request: DatabaseChangesRequest,
-  { clock, signal, shared }: FeedContext,
+  { clock, signal, shared, folders }: FeedContext,
 ): AsyncGenerator<FeedResponse> {
   const tables = selectedTables(exposure, request.tables);
   const { after: index = source.stateMachine.appliedIndex, until, asText } = request;
@@ -53,34 +75,45 @@ export async function* exposedChanges(
   const feed = source.changes({ after: now === undefined ? index : { index, now }, until, signal });
   const form = JSON.stringify([asText, ...tables]);
   // The decoded change stays in this function, so that a feed that waits for its reader does not hold it.
-  const nextResponse = async (): Promise<{ response: FeedResponse; isHidden: boolean } | undefined> => {
+  const nextResponse = async (): Promise<{ position: Position; response?: FeedResponse } | undefined> => {
     const { done, value: change } = await feed.next();
     if (done === true) return undefined;
     const position = { index: change.index, now: change.now };
     const visible = visiblePart(change, exposure.commands, tables);
-    if (visible === undefined) return { response: position, isHidden: true };
+    if (visible === undefined) return { position };
     const encode = (): FeedResponse => ({ ...position, ...encoded(visible, asText) });
-    return { response: shared.get(`${change.index} ${form}`, encode), isHidden: false };
+    return { position, response: shared.get(`${change.index} ${form}`, encode) };
   };
+  let position: Position = { index, ...(now !== undefined && { now }) };
+  const progress = (): FeedResponse =>
+    position.now === undefined ? { ...position, historyId: historyIdOf(folders()) } : position;
   try {
-    yield { index, ...(now !== undefined && { now }), tables: [...tables] };
-    let hidden: { readonly position: FeedResponse; readonly dueMs: number } | undefined;
+    if (!hasHistoryOf(request, folders())) {
+      const problem = "the cluster was rebuilt or recovered since";
+      throw new ChangesCompacted(index, source.stateMachine.history.compactedIndex, problem);
+    }
+    yield { ...progress(), tables: [...tables] };
+    /** Defined while the reader does not know the position, which is behind a hidden change. */
+    let dueMs: number | undefined;
     for (;;) {
-      if (hidden !== undefined && clock.nowMs() >= hidden.dueMs) {
-        yield hidden.position;
-        hidden = undefined;
+      if (dueMs !== undefined && clock.nowMs() >= dueMs) {
+        yield progress();
+        dueMs = undefined;
       }
       const next = nextResponse();
-      if (hidden !== undefined && !(await endsWithin(clock, hidden.dueMs - clock.nowMs(), next))) {
-        yield hidden.position;
-        hidden = undefined;
+      const endsWithin = waitsFor(next, clock);
+      while (!(await endsWithin(dueMs === undefined ? FEED_PROGRESS_MS : dueMs - clock.nowMs()))) {
+        // A node without a leader may be missing changes. Its silence makes the reader try again, perhaps on another node.
+        if (dueMs !== undefined || source.node.leaderId !== undefined) yield progress();
+        dueMs = undefined;
       }
-      const { response, isHidden } = (await next) ?? {};
-      if (response === undefined) return;
-      const dueMs = hidden?.dueMs ?? clock.nowMs() + PROGRESS_MS;
-      hidden = isHidden ? { position: response, dueMs } : undefined;
-      if (!isHidden) yield response;
+      const step = await next;
+      if (step === undefined) break;
+      ({ position } = step);
+      dueMs = step.response === undefined ? (dueMs ?? clock.nowMs() + HIDDEN_PROGRESS_MS) : undefined;
+      if (step.response !== undefined) yield step.response;
     }
+    if (dueMs !== undefined && !signal.aborted) yield progress();
   } catch (error) {
     throw error instanceof ChangesCompacted ? compacted(error) : error;
   } finally {

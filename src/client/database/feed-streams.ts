@@ -1,0 +1,95 @@
+// Opens the streams of one remote feed. A stream that fails or stays silent ends with `Unavailable` if the feed should reopen it.
+
+import type { MessageInitShape } from "@bufbuild/protobuf";
+import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
+import type { DatabaseChangesRequestSchema, DatabaseChangesResponse } from "../../gen/service_pb.js";
+import { FEED_PROGRESS_MS } from "../../protocol/typed/changes.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import type { Clock } from "../../util/clock.js";
+import { abortedWith } from "../abort.js";
+import { StreamOrigin } from "../cluster/stream-origin.js";
+import type { DatabaseCalls } from "./database-calls.js";
+import { FeedFailures } from "./feed-failures.js";
+
+export type ChangesRequest = MessageInitShape<typeof DatabaseChangesRequestSchema>;
+
+const SILENCE_MS = 3 * FEED_PROGRESS_MS;
+const MAX_SILENCE_MS = 8 * SILENCE_MS;
+
+export class FeedStreams {
+  readonly #failures: FeedFailures;
+  /** It doubles while no stream gets beyond its first response, because a large change can take long on a slow link. */
+  #silenceMs = SILENCE_MS;
+  /** Whether the last stream was silent from its start, as behind a proxy that holds a response back until it ends. */
+  #mayBeBuffered = false;
+
+  /** @param wasServed whether a node has given the feed its position */
+  constructor(
+    private readonly calls: DatabaseCalls,
+    wasServed: boolean,
+    private readonly timers: Pick<Clock, "after">,
+  ) {
+    this.#failures = new FeedFailures(calls, wasServed);
+  }
+
+  async *open(request: ChangesRequest, options: CallOptions = {}): AsyncGenerator<DatabaseChangesResponse> {
+    try {
+      const until = this.#mayBeBuffered ? await this.#earlyEnd(request, options.signal) : undefined;
+      yield* this.#untilSilent(until === undefined ? request : { ...request, until }, options);
+      if (until !== undefined) throw new ConnectError("the feed has caught up", Code.Unavailable);
+    } catch (error) {
+      if (!(await this.#failures.mayContinue(error, options.signal))) throw error;
+      throw new ConnectError(ConnectError.from(error).rawMessage, Code.Unavailable);
+    }
+  }
+
+  /** Returns an index at which a stream ends soon, so that a proxy passes it on. Returns undefined if this one does already. */
+  async #earlyEnd({ until }: ChangesRequest, signal: AbortSignal | undefined): Promise<LogIndex | undefined> {
+    // If the call fails, the next stream finds the reason.
+    const described = await this.calls.describe(signal).catch(() => undefined);
+    return described !== undefined && (until === undefined || described.index < until)
+      ? described.index
+      : undefined;
+  }
+
+  /** The time that the consumer takes for a response does not count as silence. */
+  async *#untilSilent(
+    request: ChangesRequest,
+    options: CallOptions,
+  ): AsyncGenerator<DatabaseChangesResponse> {
+    const ending = abortedWith(options.signal);
+    StreamOrigin.share(ending.signal, StreamOrigin.of(options.signal));
+    let hasResponded = false;
+    let isSilent = false;
+    const abandon = (): void => {
+      isSilent = true;
+      ending.abort();
+    };
+    // A stream with an end may be held back as a whole, so its first response can be as slow as any other.
+    const isEndless = request.until === undefined;
+    let cancel = this.timers.after(isEndless ? SILENCE_MS : this.#silenceMs, abandon);
+    this.#mayBeBuffered = false;
+    try {
+      for await (const response of this.calls.service.changes(request, {
+        ...options,
+        signal: ending.signal,
+      })) {
+        cancel();
+        if (hasResponded) this.#silenceMs = SILENCE_MS;
+        hasResponded = true;
+        this.#failures.noteResponse();
+        yield response;
+        cancel = this.timers.after(this.#silenceMs, abandon);
+      }
+      if (!isSilent) return;
+    } catch (error) {
+      if (!isSilent) throw error;
+    } finally {
+      cancel();
+      ending.abort();
+    }
+    this.#mayBeBuffered = !hasResponded;
+    if (hasResponded || !isEndless) this.#silenceMs = Math.min(2 * this.#silenceMs, MAX_SILENCE_MS);
+    throw new ConnectError("the stream is silent", Code.Unavailable);
+  }
+}

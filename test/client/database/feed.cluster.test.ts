@@ -1,0 +1,130 @@
+// What a remote feed does while it is idle, and when its node is replaced, joins or no longer accepts it.
+
+import { Code, ConnectError, createClient, type Interceptor } from "@connectrpc/connect";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
+import { connectDatabase as connectPage } from "../../../src/client/cluster/browser.js";
+import { ChangesCompacted } from "../../../src/client.js";
+import { DatabaseService } from "../../../src/gen/service_pb.js";
+import { outOfMemory, tooLarge } from "../../../src/rpc/calls/call.js";
+import { addressesFor, refusalOf, transportTo } from "../../server/services/nodes.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { collect, connectShop, PATIENT, type shop, startShop, startShopNode } from "./shop.js";
+
+const TEA = { item: "tea", count: 1 };
+
+describe.each(["a page", "a Node.js client"])("the feed of %s that has had no change yet", (kind) => {
+  /** Returns a feed whose two nodes have stopped, and a function that starts the first and writes beyond the feed's position. */
+  async function interrupted() {
+    const [at = expect.fail(), other = expect.fail(), http = expect.fail()] = await addressesFor(3);
+    const [dataDir, otherDir] = [temporaryFolder(), temporaryFolder()];
+    const start = (folder: string, members = [at, other]) =>
+      startShopNode(at, members, { dataDir: folder, http: http.address });
+    const startOther = () => startShopNode(other, [at, other], { dataDir: otherDir });
+    const former = await Promise.all([start(dataDir), startOther()]);
+    await former[0].commands.add(TEA);
+    const db =
+      kind === "a page"
+        ? connectPage<typeof shop>({ endpoints: [`http://${http.address}`], clusterId: "shop", ...PATIENT })
+        : connectShop([at.address]);
+    onTestFinished(() => db.close());
+    const feed = db.changes();
+    await db.queries.count("tea");
+    await Promise.all(former.map((replica) => replica.close()));
+    const restart = async (folder: string, isAlone: boolean): Promise<void> => {
+      const [replica] = await Promise.all(isAlone ? [start(folder, [at])] : [start(folder), startOther()]);
+      for (let count = 0; count < 10; count += 1) await replica.commands.add(TEA);
+    };
+    return { feed, dataDir, restart };
+  }
+
+  test("continues after a restart", async () => {
+    const { feed, dataDir, restart } = await interrupted();
+    await restart(dataDir, false);
+    expect((await feed.next()).value).toMatchObject({ result: 2 });
+  });
+
+  test("throws ChangesCompacted in a rebuilt cluster", async () => {
+    const { feed, restart } = await interrupted();
+    await restart(temporaryFolder(), true);
+    await expect(feed.next()).rejects.toThrow(ChangesCompacted);
+  });
+
+  test("throws ChangesCompacted after a recovery", async () => {
+    const { feed, dataDir, restart } = await interrupted();
+    await recoverNode(dataDir, {});
+    await restart(dataDir, true);
+    await expect(feed.next()).rejects.toThrow(ChangesCompacted);
+  });
+});
+
+test("a position is valid on a member that starts for the first time", async () => {
+  const members = await addressesFor(3);
+  const [one = expect.fail(), two = expect.fail(), late = expect.fail()] = members;
+  const [replica] = await Promise.all([startShopNode(one, members), startShopNode(two, members)]);
+  await replica.commands.add(TEA);
+  const { index: after, historyId } = await createClient(DatabaseService, transportTo(one)).describe({});
+  await startShopNode(late, members);
+  const client = createClient(DatabaseService, transportTo(late));
+  expect(await collect(client.changes({ after, historyId, until: after }))).toMatchObject([{ index: after }]);
+});
+
+test("a node that is joining tells a feed to retry, as it does a command", async () => {
+  const members = await addressesFor(3);
+  const [at = expect.fail()] = members;
+  const addresses = members.map(({ address }) => address);
+  const joining = Object({ id: undefined, members: undefined, advertise: at.address, addresses });
+  await startShopNode(at, members, { ...joining, callBudget: { defaultDeadlineMs: 200 } });
+  const client = createClient(DatabaseService, transportTo(at));
+  expect(await refusalOf(collect(client.changes({ after: 5n })))).toMatchObject({ reason: "noLeader" });
+});
+
+describe("a feed that has been served", () => {
+  const UNKNOWN_TOKEN = new ConnectError("unknown token", Code.Unauthenticated);
+
+  /** Each stream fails with the next of the errors: after its first response if it is one of the first `opened`, or else before. */
+  async function failingWith(errors: readonly ConnectError[], opened = 1, deadlineMs = PATIENT.deadlineMs) {
+    const { replica, address } = await startShop();
+    await replica.commands.add(TEA);
+    let streams = 0;
+    const failing: Interceptor = (next) => async (request) => {
+      const error = request.stream ? errors[streams++] : undefined;
+      if (error !== undefined && streams > opened) throw error;
+      const response = await next(request);
+      if (error === undefined || !response.stream) return response;
+      const message = (async function* () {
+        for await (const first of response.message) {
+          yield first;
+          throw error;
+        }
+      })();
+      return { ...response, message };
+    };
+    const db = connectShop([address], { interceptors: [failing], deadlineMs });
+    return collect(db.changes({ after: 0n, until: replica.node.commit }));
+  }
+
+  test.each([
+    ["its token is replaced", [UNKNOWN_TOKEN]],
+    ["its node has no memory", [outOfMemory(), outOfMemory()]],
+    [
+      "a proxy sends nonsense",
+      [new ConnectError("protocol error: invalid end stream", Code.InvalidArgument)],
+    ],
+  ])("continues when %s", async (_, errors) => {
+    expect(await failingWith(errors)).toMatchObject([{ result: 1 }]);
+  });
+
+  test.each([
+    ["its token is refused again", [UNKNOWN_TOKEN, UNKNOWN_TOKEN], 1],
+    ["each stream is ended for its token", [UNKNOWN_TOKEN, UNKNOWN_TOKEN], 2],
+    ["a change is too large", [tooLarge("writeMaxBytes", 1)], 1],
+  ])("ends when %s", async (_, errors, opened) => {
+    await expect(failingWith(errors, opened)).rejects.toThrow(errors[0]?.rawMessage);
+  });
+
+  test("ends when its node has not had the service for the client's deadline", async () => {
+    const errors = Array(1_000).fill(new ConnectError("HTTP 404", Code.Unimplemented));
+    await expect(failingWith(errors, 1, 2_000)).rejects.toThrow("option expose");
+  });
+});
