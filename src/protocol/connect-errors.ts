@@ -65,9 +65,13 @@ export type CallPurpose = "read" | "write";
 export interface LeaderView {
   readonly leaderId: NodeId | undefined;
   readonly leaderAddress: string | undefined;
+  /** @internal A likely reason why there is no leader. */
+  readonly copyWarning?: string | undefined;
 }
 
 export const NO_LEADER: LeaderView = { leaderId: undefined, leaderAddress: undefined };
+
+const LACKS_LEADER: ReadonlySet<ErrorReason> = new Set(["noLeader", "notLeader", "deadlineExceeded"]);
 
 /** Converts anything that was thrown during a call to the error that its client receives. */
 export function toConnectError(
@@ -79,7 +83,9 @@ export function toConnectError(
   if (error instanceof ConnectError) return copyOfPeerError(error);
   const reason = reasonOf(error);
   const { outcome } = error instanceof RaftNodeError ? error : REASONS[reason];
-  return new ConnectError(clientMessageOf(error), Code[REASONS[reason].code], undefined, [
+  const cause = LACKS_LEADER.has(reason) && leader.leaderId === undefined ? leader.copyWarning : undefined;
+  const message = cause === undefined ? clientMessageOf(error) : `${clientMessageOf(error)}; ${cause}`;
+  return new ConnectError(message, Code[REASONS[reason].code], undefined, [
     {
       desc: ErrorDetailSchema,
       value: {

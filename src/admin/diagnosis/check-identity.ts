@@ -58,7 +58,9 @@ export function checkDuplicates(results: readonly NodeResult[]): Finding[] {
     );
     if (other === undefined || metrics.incarnation === "" || other.metrics.incarnation === "") continue;
     const where = [endpoint, other.endpoint].sort().join(" and ");
-    found.set(metrics.id, `two processes run as this node: ${where}`);
+    const copy = [{ endpoint, metrics }, other].find((each) => each.metrics.copyWarning !== undefined);
+    const cause = copy === undefined ? "" : `; ${copy.endpoint} reports: ${copy.metrics.copyWarning}`;
+    found.set(metrics.id, `two processes run as this node: ${where}${cause}`);
   }
   return [...found].map(([id, says]) => problem("identity", `node ${id}`, says, remedy("duplicateNode")));
 }

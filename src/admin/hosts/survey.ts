@@ -19,6 +19,7 @@ import { isSameAddress } from "../../util/same-address.js";
 import type { HostSurvey } from "../diagnosis/check-placement.js";
 import { byCluster } from "../diagnosis/clusters.js";
 import { groupBy } from "../diagnosis/group-by.js";
+import { refuseCopy } from "./copied-process.js";
 import { HostOperationError } from "./operation.js";
 
 interface HostResponse {
@@ -54,7 +55,7 @@ export interface NoHost<Failure = FailedEndpoint> {
 
 /**
  * Returns the processes and their groups.
- * @throws HostOperationError `unreachable` if a process stops responding during the query
+ * @throws HostOperationError `unreachable` if a process stops responding during the query, or `refused` if an endpoint is a copy
  */
 export async function surveyHosts(
   dialer: PeerDialer,
@@ -84,6 +85,9 @@ export async function surveyHosts(
     }
   };
   const responses = (await Promise.all([...new Set(endpoints)].map(ask))).flat();
+  await Promise.all(
+    responses.map(({ endpoint, response }) => refuseCopy(dialer, endpoint, response, timeoutMs)),
+  );
   // Prefer the endpoint that reached the most processes. A process without groups knows no peers.
   const [best] = responses.toSorted((a, b) => respondingCount(b) - respondingCount(a));
   if (best === undefined) return { failures, singleGroupNodes };

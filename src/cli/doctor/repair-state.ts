@@ -130,6 +130,15 @@ async function findMembers(options: ClientOptions, group: bigint): Promise<Omit<
       results.flatMap((each) => (hasResponded(each) ? [] : each)),
       options,
     );
+  // The addresses in a copied folder lead to the original, whose states are not the ones to inspect or rebuild.
+  const given = results.filter(hasResponded).filter(({ endpoint }) => options.endpoints.includes(endpoint));
+  const warnings = given.map(({ metrics }) => (metrics.leaderId === 0n ? metrics.copyWarning : undefined));
+  if (warnings.length > 0 && !warnings.includes(undefined))
+    throw new CommandError(
+      ExitStatus.unavailable,
+      `${given[0]?.endpoint} has no leader: ${warnings[0]}`,
+      "noLeader",
+    );
   const [leader] = leadersAmong(responses);
   if (leader === undefined)
     throw new CommandError(

@@ -14,7 +14,7 @@ export async function listMembers(
   options: ScopeOptions,
   output: Output,
 ): Promise<ClusterMembers> {
-  const first = await withClient(await within(scope, options), (client) => client.members());
+  const first = await recordedMembers(await within(scope, options));
   const nodes = scope.kind === "only" ? (scope.nodes ?? []).flatMap(({ metrics }) => metrics ?? []) : [];
   // A node with `addresses` knows no members until it has joined, which is routine.
   const listed = nodes.find(({ addressList, membership }) => addressList && membership?.members.length);
@@ -26,6 +26,20 @@ export async function listMembers(
     newest === undefined ? "no member responds, so this list is out of date" : "this list is from its peers";
   output.note(`node ${removed.id} was removed: ${source}`);
   return newest ?? known;
+}
+
+/** A node that may run on a copied folder gives clients no addresses, but an operator who moves nodes needs them. */
+function recordedMembers(options: ScopeOptions): Promise<ClusterMembers> {
+  return withClient(options, async (client) => {
+    const given = await client.members();
+    if (given.members.every(({ address }) => address !== "")) return given;
+    const recorded = options.endpoints.map(async (endpoint) => {
+      const { membership, copyWarning } = await client.metrics(endpoint);
+      return copyWarning === undefined ? undefined : membership;
+    });
+    const found = await Promise.all(recorded.map((each) => each.catch(() => undefined)));
+    return { ...given, ...found.find((membership) => membership !== undefined) };
+  });
 }
 
 async function newestMembers(

@@ -14,6 +14,7 @@ import type { NodeId } from "../core/types.js";
 import type { ComparisonOptions, DivergenceStore } from "./comparison/options.js";
 import { invalid, RaftNodeError } from "./errors.js";
 import type { ApplyGuard } from "./loop/apply-guard.js";
+import type { AdvertisedAddress } from "./membership/own-address.js";
 import type {
   Clock,
   DurableLog,
@@ -200,6 +201,8 @@ export interface RaftNodeOptions {
   readonly comparison?: ComparisonOptions | undefined;
   /** Default: after a restart, a diverged replica serves until it has been compared again. */
   readonly divergenceStore?: DivergenceStore | undefined;
+  /** @internal Default: the recorded addresses are trusted. */
+  readonly advertised?: AdvertisedAddress | undefined;
 }
 
 export const DEFAULT_TICK_INTERVAL_MS = 100;

@@ -27,6 +27,7 @@ import {
 } from "./membership/membership-change.js";
 import { changeMembership, changeWhatIsMissing, confirmMajority } from "./membership/membership-requests.js";
 import { stepsTo, type TargetMember } from "./membership/membership-target.js";
+import { OwnAddress } from "./membership/own-address.js";
 import type { NodeMetricsView } from "./metrics.js";
 import type { RaftNodeOptions } from "./options.js";
 import type { Cancel, Snapshot } from "./ports.js";
@@ -65,12 +66,14 @@ export class RaftNode implements AsyncDisposable {
    */
   readonly fatal: Promise<Error>;
   readonly #runtime: Runtime;
+  readonly #ownAddress: OwnAddress;
   #resolveStopped: () => void = () => {};
   #stopping: Promise<void> | undefined;
   #waitingFor: string | undefined;
 
   private constructor(runtime: Runtime) {
     this.#runtime = runtime;
+    this.#ownAddress = new OwnAddress(runtime);
     this.fatal = runtime.fatal;
     this.stopped = new Promise((resolve) => {
       this.#resolveStopped = resolve;
@@ -171,7 +174,18 @@ export class RaftNode implements AsyncDisposable {
 
   get leaderAddress(): string | undefined {
     const { leaderId } = this;
-    return leaderId === undefined ? undefined : this.membership.addresses.get(leaderId);
+    if (leaderId === undefined) return undefined;
+    return (this.isLeader ? this.unconfirmedAddress : undefined) ?? this.membership.addresses.get(leaderId);
+  }
+
+  /** @internal The address of this node, if clients must not be given the recorded ones, which may lead to another cluster. */
+  get unconfirmedAddress(): string | undefined {
+    return this.#ownAddress.unconfirmed;
+  }
+
+  /** @internal Explains `unconfirmedAddress` to operators. */
+  get copyWarning(): string | undefined {
+    return this.#ownAddress.copyWarning;
   }
 
   /** The highest index that this node knows to be committed. */

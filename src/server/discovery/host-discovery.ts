@@ -58,7 +58,8 @@ function hostDiscovery(
   if (!isSameAddress(recorded, address)) {
     logger.warn(
       { advertise: address, recorded, needsAction: true },
-      "this node advertises another address than its cluster has recorded for it: correct advertise, or run `member update`",
+      "this node advertises another address than its cluster has recorded for it: correct advertise, or run `member update` if it has " +
+        "moved. If its folder is a copy, stop it, and make the copy with `snapshot restore --rehearsal`",
     );
   }
   const checks = new SenderChecks(senderChecks(host, true), network.received);

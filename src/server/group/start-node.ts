@@ -8,6 +8,7 @@ import { fromRecord } from "../../raft/runtime/membership/membership.js";
 import type { PeerInbox, StateMachine } from "../../raft/runtime/ports.js";
 import { RaftNode } from "../../raft/runtime/raft-node.js";
 import type { PeerDialer } from "../../rpc/dialing/peer-dialer.js";
+import { advertisedOf } from "../process/addresses.js";
 import { groupFolder } from "../process/host-folder.js";
 import { LeaderCalls } from "../services/leader/leader-calls.js";
 import { CleanStop } from "./clean-stop.js";
@@ -32,6 +33,9 @@ export interface StartedNode {
   readonly guard: PoisonGuard;
   readonly cleanStop: CleanStop;
 }
+
+/** A node that merely has two names for its address finds its leader within this many election timeouts. */
+const COPY_WARNING_TIMEOUTS = 5;
 
 /** @throws NodeRemoved if this node was removed from the group, or StorageFault */
 export async function startNode<M extends StateMachine>(
@@ -80,6 +84,7 @@ export async function startNode<M extends StateMachine>(
     compaction: options.compaction,
     comparison: options.comparison,
     divergenceStore,
+    advertised: advertisedOf(host.options),
   });
   // From here on the node closes its storage.
   release();
@@ -93,6 +98,14 @@ export async function startNode<M extends StateMachine>(
   const durableTerm = () => node.durableTerm;
   network.identities.adopt(id, node.membership, durableTerm);
   node.on("membership", ({ membership }) => network.identities.adopt(id, membership, durableTerm));
+
+  // One line is enough for a process with many groups.
+  if (id === 0n && node.copyWarning !== undefined) {
+    const cancel = clock.after(COPY_WARNING_TIMEOUTS * node.electionTimeoutMs, () => {
+      if (node.copyWarning !== undefined) logger.warn({ needsAction: true }, node.copyWarning);
+    });
+    cleanup.add(async () => cancel());
+  }
 
   const dialer = groupDialer(host.dialer, id);
   guard.onHold(

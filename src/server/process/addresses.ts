@@ -2,6 +2,7 @@
 
 import { hostname } from "node:os";
 import { invalid } from "../../raft/runtime/errors.js";
+import type { AdvertisedAddress } from "../../raft/runtime/membership/own-address.js";
 import { formatAddress, type HostAndPort, splitAddress } from "../../rpc/dialing/address.js";
 import { isLoopbackHost } from "../security/tls.js";
 import type { CheckedHostOptions } from "./host-options.js";
@@ -14,6 +15,12 @@ export function advertisedAddress({ advertise, listen }: AddressOptions): string
     throw invalid("with `listen: false`, advertise must be the host:port at which peers reach your server");
   }
   return formatAddress({ host: isWildcard(listen.host) ? hostname() : listen.host, port: listen.port });
+}
+
+/** Returns undefined if the address is not known before the listener is open. */
+export function advertisedOf(options: AddressOptions): AdvertisedAddress | undefined {
+  const isDerived = options.advertise === undefined;
+  return isDerived && !options.listen?.port ? undefined : { address: advertisedAddress(options), isDerived };
 }
 
 /** Returns the client address for callers that reach the process at `address`, or undefined if there is none that they can reach. */

@@ -36,9 +36,16 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
   const hasRecords = (): boolean => hasFeature(machine.commandFormats.allowed, "memberRecords");
 
   const list = async (membership = membershipMessage(node.membership)): Promise<MemberList> => {
+    const { unconfirmedAddress } = node;
     const members = membership.members.map(async ({ id, address, learner }) => {
       const member = { ID: id, isLearner: learner, peerURLs: urls(address) };
       const profile = machine.members.get(id)?.profile;
+      if (unconfirmedAddress !== undefined) {
+        // Clients replace their endpoints with this list, so it must not be empty.
+        const peerURLs = urls(id === node.id ? unconfirmedAddress : "");
+        const clientURLs = urls((await clientsAddresses()).get(address) ?? "");
+        return { ...member, name: profile?.name ?? defaultMemberName(id), peerURLs, clientURLs };
+      }
       if (profile !== undefined)
         return { ...member, name: profile.name, clientURLs: urls(profile.clientAddress || address) };
       // etcd's tools recognise a member that has not started by its empty name.

@@ -11,8 +11,10 @@ import {
 } from "../../../gen/service_pb.js";
 import { NEWEST_FORMAT } from "../../../machine/formats.js";
 import type { NodeId } from "../../../raft/core/types.js";
+import { copyWarning, isDisplaced } from "../../../raft/runtime/membership/own-address.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { usageOf } from "../../monitoring/node-usage.js";
+import { advertisedOf } from "../../process/addresses.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../services/query-peer.js";
 import type { Directory } from "../directory/directory.js";
@@ -53,9 +55,25 @@ export function ownReport(
     id: host.options.id,
     address: directory.ownAddress,
     zone: directory.zone,
-    metrics: { ...processMetrics(host), slowWriteMs, snapshotFailure },
+    metrics: {
+      ...processMetrics(host),
+      slowWriteMs,
+      snapshotFailure,
+      copyWarning: copyWarningOf(host, groups),
+    },
     groups: countGroups(groups),
   });
+}
+
+function copyWarningOf({ options }: HostProcess, groups: readonly GroupView[]): string | undefined {
+  const advertised = advertisedOf(options);
+  if (advertised === undefined) return undefined;
+  const displaced = groups.find(
+    ({ leaderId, isLeader, voters, addresses }) =>
+      (leaderId === undefined || (isLeader && voters.length === 1)) &&
+      isDisplaced(advertised, addresses.get(options.id), isLeader),
+  );
+  return displaced && copyWarning(advertised.address, displaced.addresses.get(options.id));
 }
 
 /** Returns a report for every other known process, and merges their directories into this one. Never throws. */

@@ -8,7 +8,11 @@ import { memberMetrics } from "../query-peer.js";
 
 export interface ClientsAddressesOptions {
   /** A RaftNode fits. */
-  readonly node: { readonly id: NodeId; readonly membership: Membership };
+  readonly node: {
+    readonly id: NodeId;
+    readonly membership: Membership;
+    readonly unconfirmedAddress?: string | undefined;
+  };
   /** Returns this node's client address, given its address in the membership; undefined if they are the same. */
   readonly ownAt: (address: string) => string | undefined;
   readonly dialer: PeerDialer;
@@ -34,11 +38,12 @@ export class ClientsAddresses {
 
   /**
    * Maps each address in the membership to its client address. It never fails: for a node that does not respond, it uses the last
-   * known address, or else the one in the membership.
+   * known address, or else the one in the membership. A node that may run on a copied folder lists only itself.
    */
   async list(): Promise<ReadonlyMap<string, string>> {
-    const { node, clock } = this.#options;
-    const { membership } = node;
+    const { node, clock, ownAt } = this.#options;
+    const { membership, unconfirmedAddress: own } = node;
+    if (own !== undefined) return new Map([[membership.addresses.get(node.id) ?? own, ownAt(own) ?? own]]);
     const nowMs = clock.nowMs();
     if (this.#cached?.membership !== membership || nowMs - this.#cached.atMs >= CACHE_MS) {
       this.#cached = { membership, atMs: nowMs, found: this.#queryAll(membership) };

@@ -21,3 +21,18 @@ export function membershipMessage(membership: Membership): MembershipMessage {
   const halves = joint && { votersIncoming: [...voters], votersOutgoing: [...votersOutgoing] };
   return create(MembershipSchema, { members, index, joint, ...halves });
 }
+
+/**
+ * Returns the membership without the recorded addresses, for the clients of a node that may run on a copied folder.
+ * @param own the address to give for this node, if any
+ */
+export function withoutAddresses(
+  membership: Membership,
+  id: NodeId,
+  own: string | undefined,
+): MembershipMessage {
+  const addresses = new Map(own === undefined ? [] : [[id, own]]);
+  // A client keeps the list with the highest index, so this one does not replace a complete one.
+  const index = addresses.size < membership.addresses.size ? 0n : membership.index;
+  return membershipMessage({ ...membership, addresses, index });
+}

@@ -21,7 +21,7 @@ import type { NodeRole, NodeStatus } from "../../../raft/runtime/status.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { delay } from "../../../util/delay.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
-import { membershipMessage } from "../membership/membership-message.js";
+import { membershipMessage, withoutAddresses } from "../membership/membership-message.js";
 import { agreementMessage, type ComparedNode, compareStatesCall } from "../state-comparison.js";
 import { StreamLimit } from "../stream-limit.js";
 import { clusterReport } from "./cluster-report.js";
@@ -30,6 +30,10 @@ import { isRemoved } from "./removal.js";
 /** The part of a RaftNode that this service uses. */
 export interface ObservedNode extends ComparedNode {
   status(): NodeStatus;
+  /** @internal */
+  readonly unconfirmedAddress?: string | undefined;
+  /** @internal */
+  readonly copyWarning?: string | undefined;
 }
 
 /** The version of a typed machine in this program, and the one that its group has enabled. */
@@ -139,8 +143,13 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
         }),
       members: (_, context) =>
         calls.local("read", context, () => {
-          const { membership, clusterId } = node.status();
-          return { membership: membershipMessage(membership), clusterId, identity: options.identity?.() };
+          const { id, leaderId, membership: recorded, clusterId } = node.status();
+          const { unconfirmedAddress } = node;
+          const membership =
+            unconfirmedAddress === undefined
+              ? membershipMessage(recorded)
+              : withoutAddresses(recorded, id, leaderId === id ? unconfirmedAddress : undefined);
+          return { membership, clusterId, identity: options.identity?.() };
         }),
       compareStates: compareStatesCall(node, calls),
       watchMetrics: (request, context) =>
@@ -203,6 +212,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     ...(status.agreement && { agreement: agreementMessage(status.agreement) }),
     incarnation,
     duplicateNodes: [...(duplicateNodes?.() ?? [])],
+    copyWarning: options.node.copyWarning,
     clientsAddress: clientsAddressAt?.(status.membership.addresses.get(status.id) ?? "") ?? "",
   });
 }

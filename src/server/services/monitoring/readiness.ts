@@ -39,7 +39,11 @@ export interface ReadinessReports {
 /** The options of `Readiness`. */
 export interface ReadinessOptions {
   /** Without `readIndex`, catching up is not checked. */
-  readonly node: { status(): NodeStatus } & Partial<Pick<RaftNode, "readIndex">>;
+  readonly node: {
+    status(): NodeStatus;
+    /** @internal A likely reason why there is no leader. */
+    readonly copyWarning?: string | undefined;
+  } & Partial<Pick<RaftNode, "readIndex">>;
   /** Rejects within a bounded time if the disk is not writable. */
   readonly probeDisk: () => Promise<void>;
   /** The maximum number of committed but unapplied entries on a ready node. Default 5,000. */
@@ -110,6 +114,11 @@ export class Readiness implements ReadinessReports {
     return { ready: checks.every(({ ok }) => ok), checks };
   }
 
+  #noLeader(): string {
+    const cause = this.options.node.copyWarning;
+    return cause === undefined ? "no leader is known" : `no leader is known; ${cause}`;
+  }
+
   #checkStatus(status: NodeStatus, hasCaughtUp: boolean): ReadinessCheck[] {
     const {
       state,
@@ -142,7 +151,7 @@ export class Readiness implements ReadinessReports {
       {
         name: "leader",
         ok: leaderId !== undefined,
-        detail: leaderId === undefined ? "no leader is known" : `node ${leaderId} leads`,
+        detail: leaderId === undefined ? this.#noLeader() : `node ${leaderId} leads`,
       },
       {
         name: "applied",

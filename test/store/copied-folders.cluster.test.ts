@@ -1,0 +1,92 @@
+// Nodes run at their own addresses on copies of the folders of a cluster that they can reach, as in a staging cluster made from volumes.
+
+import { cpSync, lstatSync } from "node:fs";
+import { createClient } from "@connectrpc/connect";
+import { createGrpcTransport } from "@connectrpc/connect-node";
+import { expect, onTestFinished, test } from "vitest";
+import { Cluster } from "../../src/gen/etcd/rpc_pb.js";
+import { KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
+import { errorDetail } from "../../src/protocol/connect-errors.js";
+import { startPlacementCenter } from "../../src/store/server.js";
+import { runInProcess } from "../cli/recorded-output.js";
+import { clientOf } from "../support/client.js";
+import { skipHandOver } from "../support/teardown.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { freePorts, TestCluster } from "./cluster.js";
+
+const PATIENT = { deadlineMs: 60_000 };
+const REHEARSAL = "snapshot restore --rehearsal";
+
+/** Starts a cluster, and a node on a copy of the folder of its node 1. */
+async function startWithCopy(size: number) {
+  const original = await TestCluster.start(onTestFinished, size);
+  await original.leader();
+  await original.stopNode(1n);
+  const dataDir = temporaryFolder();
+  cpSync(original.dataDir(1n), dataDir, { recursive: true, filter: (path) => !lstatSync(path).isSocket() });
+  await original.startNode(1n);
+  const address = `127.0.0.1:${(await freePorts(1))[0]}`;
+  const copy = await startPlacementCenter({
+    id: 1n,
+    clusterId: "test",
+    dataDir,
+    listen: address,
+    advertise: address,
+  });
+  onTestFinished(() => {
+    skipHandOver(copy);
+    return copy.stop();
+  });
+  const transport = createGrpcTransport({ baseUrl: `http://${address}` });
+  return { original, copy, address, transport };
+}
+
+test("a copy without a leader leads no client to the original, and names the way to make a copy", async () => {
+  const { original, address, transport } = await startWithCopy(3);
+  const client = clientOf([address], { deadlineMs: 2_000 });
+  expect((await client.members(PATIENT)).members.map((member) => member.address)).toEqual(["", "", ""]);
+  for (const key of ["a", "b"]) await expect(client.set(key, "test")).rejects.toThrow();
+  expect(await clientOf(original.endpoints, PATIENT).exists("b")).toBe(false);
+
+  await expect(createClient(KvService, transport).get({ key: "a" }, { timeoutMs: 1_000 })).rejects.toThrow(
+    REHEARSAL,
+  );
+  const { members } = await createClient(Cluster, transport).memberList({});
+  expect(members.flatMap(({ clientURLs }) => clientURLs)).toEqual([`http://${address}`]);
+
+  const command = (...args: string[]) => runInProcess(...args, "--endpoints", address);
+  expect(await command("state", "rebuild", "2", "--force")).toMatchObject({
+    notes: expect.stringContaining(REHEARSAL),
+  });
+  expect((await command("doctor")).lines.join("\n")).toContain(REHEARSAL);
+  // An operator who moves nodes needs the recorded addresses.
+  expect((await command("member", "list")).lines.join("\n")).toContain(original.address(2n));
+});
+
+test("a copy of a cluster of one node leads itself, and gives clients only its own address", async () => {
+  const { copy, address, transport } = await startWithCopy(1);
+  await copy.node.leaderKnown(PATIENT);
+  const metrics = createClient(RaftMetricsService, transport);
+  const failure: unknown = await createClient(KvService, transport)
+    .get({ key: "" })
+    .catch((error: unknown) => error);
+  const { members } = await createClient(Cluster, transport).memberList({});
+  expect({
+    member: (await metrics.members({})).membership?.members[0]?.address,
+    leader: (await metrics.leader({})).leaderAddress,
+    hint: errorDetail(failure)?.leaderAddress,
+    etcd: members[0]?.clientURLs,
+  }).toEqual({ member: address, leader: address, hint: address, etcd: [`http://${address}`] });
+});
+
+test("a node that has moved gives clients all addresses again once its cluster knows of the move", async () => {
+  const cluster = await TestCluster.start(onTestFinished, 3, { spare: 1 });
+  await cluster.leader();
+  await cluster.stopNode(3n);
+  const moved = cluster.address(4n);
+  const { node } = await cluster.startNode(3n, { join: true, at: moved });
+  await clientOf([cluster.address(1n)], PATIENT).updateAddress(3n, moved);
+  await node.readIndex(PATIENT);
+  const { members } = await clientOf([moved], PATIENT).members();
+  expect(members.map(({ address }) => address)).toEqual([cluster.address(1n), cluster.address(2n), moved]);
+});
