@@ -9,7 +9,8 @@ import {
   REASONS,
   type WriteOutcome,
 } from "../raft/runtime/outcomes.js";
-import { isTlsMismatch, TransportError } from "../rpc/transport-errors.js";
+import { isTlsMismatch } from "../rpc/transport-errors.js";
+import { isAboutResponse, rowOf } from "./failure-table.js";
 
 /** The error that a `PlacementClient` call throws. `reason` gives the cause, and `outcome` says whether a write took effect. */
 export class PlacementError extends Error {
@@ -81,7 +82,7 @@ export function failureOf(
       cause: error,
     };
   }
-  const code = error instanceof ConnectError ? error.code : Code.Unknown;
+  const { code, isRefusal = false, triesOthers = false } = rowOf(error);
   const isLate = code === Code.DeadlineExceeded;
   const lost: AttemptFailure = {
     endpoint,
@@ -95,35 +96,12 @@ export function failureOf(
   };
   if (neverSent(error))
     return { ...lost, reason: isLate ? lost.reason : "unreachable", outcome: "notApplied" };
-  if (!REFUSING_CODES.has(code) || isCutShort(error)) return lost;
-  // A response that is too large for the client does not mean that the server rejected the call.
-  const hasResponse = error instanceof ConnectError && error.cause instanceof TransportError;
-  // During a rolling upgrade, another node may already support the call.
-  const isUnimplemented = code === Code.Unimplemented;
+  if (!isRefusal) return lost;
   return {
     ...lost,
     reason: Code[code].toLowerCase(),
-    outcome: hasResponse ? lost.outcome : "notApplied",
-    isTransient: isUnimplemented,
-    isPermanentThere: isUnimplemented || lost.isPermanentThere,
+    outcome: isAboutResponse(error) ? lost.outcome : "notApplied",
+    isTransient: triesOthers,
+    isPermanentThere: triesOthers || lost.isPermanentThere,
   };
 }
-
-/** connect-es reports a response that ends too early as an invalid argument. Proxies end one like that when their node dies. */
-function isCutShort(error: unknown): boolean {
-  return (
-    error instanceof ConnectError && error.code === Code.InvalidArgument && CUT_SHORT.test(error.rawMessage)
-  );
-}
-
-const CUT_SHORT = /^protocol error: (missing EndStreamResponse|incomplete envelope|promised \d+ bytes)/;
-
-/** Codes with which any server rejects the request as it was sent. */
-const REFUSING_CODES: ReadonlySet<Code> = new Set([
-  Code.InvalidArgument,
-  Code.NotFound,
-  Code.PermissionDenied,
-  Code.Unauthenticated,
-  Code.Unimplemented,
-  Code.ResourceExhausted,
-]);

@@ -2,12 +2,7 @@
 
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import {
-  DatabaseService,
-  type ErrorDetail,
-  ErrorDetail_Outcome,
-  ErrorDetailSchema,
-} from "../../gen/service_pb.js";
+import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
 import { errorDetail, NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
 import { rejectionOf } from "../../protocol/rejections.js";
 import { hasSideEffects, isIdempotent, wasNotStarted } from "../../protocol/retry-safety.js";
@@ -15,6 +10,7 @@ import { ServiceError } from "../../raft/routing/errors.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
 import { type AttemptFailure, failureOf, type PlacementError } from "../error.js";
 import { RetriesExhausted } from "../failover.js";
+import { rowOf } from "../failure-table.js";
 
 const { NOT_APPLIED, UNKNOWN } = ErrorDetail_Outcome;
 
@@ -36,9 +32,12 @@ export function isResponse(error: unknown): boolean {
   return error.code === Code.Unimplemented || error.details.length > 0 || [...error.metadata].length > 0;
 }
 
-/** Whether the outcome in a method's errors covers the whole attempt, and another node may serve what one does not. */
-export function statesOutcome({ parent }: DescMethod): boolean {
-  return parent.typeName === DatabaseService.typeName;
+/**
+ * Whether the outcome in a method's errors covers the whole attempt, and another node may serve what one does not. The built-in
+ * services promise that. The transport relies on it only where a retry is safe anyway.
+ */
+export function statesOutcome(method: DescMethod): boolean {
+  return isBuiltIn(method) && isIdempotent(method);
 }
 
 export function attemptFailure(
@@ -53,7 +52,7 @@ export function attemptFailure(
     return { ...failureOf(cause, endpoint, false, neverSent), message: error.message, isTransient: false };
   }
   const failure = failureOf(error, endpoint, hasSideEffects(method), neverSent);
-  if (statesOutcome(method) && (errorDetail(error) !== undefined || failure.reason === "unimplemented"))
+  if (statesOutcome(method) && (errorDetail(error) !== undefined || rowOf(error).isRefusal === true))
     return failure;
   // Built-in calls share a stream, on which errors have no headers.
   const isNotStarted =
@@ -82,10 +81,14 @@ export function callError(
   const last = failures.at(-1);
   const code = codeOf(method, error, last);
   const detail = errorDetail(cause);
-  const deniesEffect = detail !== undefined || (statesOutcome(method) && cause.code === Code.Unimplemented);
+  const row = rowOf(cause);
+  const isBareRefusal = detail === undefined && statesOutcome(method) && row.isRefusal === true;
+  const deniesEffect = detail !== undefined || isBareRefusal;
   const hidesEarlierAttempt =
     deniesEffect && failures.slice(0, -1).some(({ outcome }) => outcome !== "notApplied");
-  if (code === undefined && !hidesEarlierAttempt) return cause;
+  // These codes alone do not tell the caller whether the request or the response was refused.
+  const lacksOutcome = isBareRefusal && row.isRemoteOnly !== true && hasSideEffects(method);
+  if (code === undefined && !hidesEarlierAttempt && !lacksOutcome) return cause;
   const outcome = error.outcome === "notApplied" ? NOT_APPLIED : UNKNOWN;
   const isUnsafe = code === Code.Unavailable && outcome === UNKNOWN && !isIdempotent(method);
   const note = isUnsafe
@@ -95,7 +98,7 @@ export function callError(
   result.details = [
     encoded({
       ...create(ErrorDetailSchema, detail),
-      reason: error.reason,
+      reason: isBareRefusal && code === undefined ? row.reason : error.reason,
       outcome: hasOwnKey ? UNKNOWN : outcome,
     }),
     ...(detail === undefined ? cause.details : []),

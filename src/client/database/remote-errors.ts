@@ -1,6 +1,6 @@
 // Turns the errors of DatabaseService into those that a replica throws.
 
-import { Code, ConnectError } from "@connectrpc/connect";
+import { ConnectError } from "@connectrpc/connect";
 import { type DatabaseErrorDetail, DatabaseErrorDetailSchema } from "../../gen/service_pb.js";
 import { errorDetail, statedOutcome } from "../../protocol/connect-errors.js";
 import { ChangesCompacted, CommandFailed, HANDLER_FAILED } from "../../protocol/typed/errors.js";
@@ -9,6 +9,7 @@ import { codeOf } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
 import { parseJson } from "../../util/json.js";
+import { type FailureRow, rowOf } from "../failure-table.js";
 
 export interface FailedCall {
   /** Undefined for a call that only reads. */
@@ -16,25 +17,6 @@ export interface FailedCall {
   readonly signal?: AbortSignal | undefined;
   readonly isClosed: boolean;
 }
-
-/** The reasons that a replica cannot have. No `RaftNodeError` describes them, and no retry helps. */
-const REFUSALS: ReadonlyMap<string, Code> = new Map([
-  ["unauthenticated", Code.Unauthenticated],
-  ["permissionDenied", Code.PermissionDenied],
-  ["unimplemented", Code.Unimplemented],
-  ["unknownGroup", Code.NotFound],
-  [HANDLER_FAILED, Code.Internal],
-]);
-
-/** The reasons of errors that have no ErrorDetail, such as those of a listener. */
-const REASON_OF_CODE: ReadonlyMap<Code, string> = new Map([
-  [Code.Unauthenticated, "unauthenticated"],
-  [Code.PermissionDenied, "permissionDenied"],
-  [Code.Unimplemented, "unimplemented"],
-  [Code.InvalidArgument, "invalidArgument"],
-  [Code.ResourceExhausted, "tooLarge"],
-  [Code.DeadlineExceeded, "deadlineExceeded"],
-]);
 
 const NOT_EXPOSED =
   "no node serves this call: list it in their option expose, which needs raft-node 0.5.0 or later";
@@ -48,23 +30,23 @@ export function mayRenumber(error: unknown): boolean {
 export function callerError(thrown: unknown, { command, signal, isClosed }: FailedCall): Error {
   const error = ConnectError.from(thrown);
   const detail = errorDetail(error);
-  const reason = detail?.reason ?? REASON_OF_CODE.get(error.code) ?? "connectionLost";
+  const row = rowOf(error);
+  const { reason, isRemoteOnly = false } = row;
   if (reason === HANDLER_FAILED && command !== undefined)
     return new CommandFailed(
       command,
       databaseDetail(error)?.exceededLimit || "the log of the leader has the reason",
     );
-  const refusal = REFUSALS.get(reason);
-  const stated = (detail && statedOutcome(detail)) ?? (refusal === undefined ? "unknown" : "notApplied");
+  const stated = (detail && statedOutcome(detail)) ?? (isRemoteOnly ? "notApplied" : "unknown");
   const outcome = command === undefined ? "notApplied" : stated;
   if (signal?.aborted === true)
     return new RaftNodeError("aborted", "the call was cancelled", { cause: signal.reason, outcome });
   if (isClosed) return new RaftNodeError("nodeStopped", "the client was closed", { cause: error, outcome });
   const message = reason === "unimplemented" ? `${NOT_EXPOSED} (${error.rawMessage})` : error.rawMessage;
-  if (refusal !== undefined && outcome === "notApplied")
-    return Object.assign(new ConnectError(message, refusal, error.metadata), { details: error.details });
+  if (isRemoteOnly && outcome === "notApplied")
+    return Object.assign(new ConnectError(message, row.code, error.metadata), { details: error.details });
   const issuesJson = databaseDetail(error)?.issuesJson;
-  return new RaftNodeError(replicaCode(reason, outcome === "notApplied"), message, {
+  return new RaftNodeError(replicaCode(row, outcome === "notApplied"), message, {
     cause: issuesJson ? parseJson(issuesJson) : error,
     leaderHint: (reason === "notLeader" && detail?.leaderId) || undefined,
     outcome,
@@ -88,8 +70,8 @@ export function withKeyInDoubt(error: unknown): unknown {
 }
 
 /** A cluster that cannot be reached has the same code as one without a majority. */
-function replicaCode(reason: string, isHarmless: boolean): RaftNodeErrorCode {
-  if (REFUSALS.has(reason)) return "outcomeUnknown";
+function replicaCode({ reason, isRemoteOnly }: FailureRow, isHarmless: boolean): RaftNodeErrorCode {
+  if (isRemoteOnly === true) return "outcomeUnknown";
   const code = codeOf(reason);
   if (isHarmless) return code === "outcomeUnknown" ? "noLeader" : code;
   return code === "noLeader" ? "outcomeUnknown" : code;

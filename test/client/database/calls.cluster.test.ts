@@ -75,10 +75,12 @@ test("errors keep their types, and invalid input has the issues of the schema", 
   expect(invalid.cause).toEqual([{ message: expect.any(String), path: ["count"] }]);
   await expect(db.queries.count(Object(7).valueOf())).rejects.toThrow("invalid input for query count");
   await expect(db.commands.crash()).rejects.toThrow(CommandFailed);
-  await expect(db.commands.note("x".repeat(2 ** 21))).rejects.toMatchObject({
-    code: "tooLarge",
-    outcome: "notApplied",
-  });
+  // The service refuses the first input, and the listener the second.
+  for (const length of [2 ** 21, 18 * 2 ** 20])
+    await expect(db.commands.note("x".repeat(length))).rejects.toMatchObject({
+      code: "tooLarge",
+      outcome: "notApplied",
+    });
   expect(await Promise.resolve(db.commands)).toBe(db.commands);
   db.close();
   await expect(db.commands.add(TEA)).rejects.toMatchObject({ code: "nodeStopped", outcome: "notApplied" });

@@ -1,0 +1,64 @@
+// The one table by which clients interpret a failed call. `REASONS` has the outcomes and retries of the errors that nodes describe
+// with an ErrorDetail. This adds the errors of listeners and proxies, which have only a code, and those that no replica can have.
+
+import { Code, ConnectError } from "@connectrpc/connect";
+import { errorDetail } from "../protocol/connect-errors.js";
+import { HANDLER_FAILED } from "../protocol/typed/errors.js";
+import { TransportError } from "../rpc/transport-errors.js";
+
+export interface FailureRow {
+  readonly reason: string;
+  readonly code: Code;
+  /** Any server sends this code to refuse the request as it was sent, so the attempt had no effect. */
+  readonly isRefusal?: boolean;
+  /** The refusal is that of one server. During a rolling upgrade, another may already support the call. */
+  readonly triesOthers?: boolean;
+  /** No `RaftNodeError` describes it, so `connectDatabase` throws a `ConnectError` with this code. */
+  readonly isRemoteOnly?: boolean;
+}
+
+const TOO_LARGE: FailureRow = { reason: "tooLarge", code: Code.ResourceExhausted, isRefusal: true };
+const CONNECTION_LOST: FailureRow = { reason: "connectionLost", code: Code.Unavailable };
+
+const ROWS: readonly FailureRow[] = [
+  TOO_LARGE,
+  { reason: "invalidArgument", code: Code.InvalidArgument, isRefusal: true },
+  { reason: "unauthenticated", code: Code.Unauthenticated, isRefusal: true, isRemoteOnly: true },
+  { reason: "permissionDenied", code: Code.PermissionDenied, isRefusal: true, isRemoteOnly: true },
+  { reason: "unknownGroup", code: Code.NotFound, isRefusal: true, isRemoteOnly: true },
+  {
+    reason: "unimplemented",
+    code: Code.Unimplemented,
+    isRefusal: true,
+    isRemoteOnly: true,
+    triesOthers: true,
+  },
+  { reason: HANDLER_FAILED, code: Code.Internal, isRemoteOnly: true },
+  { reason: "deadlineExceeded", code: Code.DeadlineExceeded },
+];
+
+/** connect-es reports a response that ends too early as an invalid argument. Proxies end one like that when their node dies. */
+const CUT_SHORT = /^protocol error: (missing EndStreamResponse|incomplete envelope|promised \d+ bytes)/;
+/** Connect has no code for the status with which a proxy refuses a large request. */
+const CONTENT_TOO_LARGE = /^(the peer responded with )?HTTP 413\b/;
+/** A server has run the call, and could not send its response. */
+const RESPONSE_TOO_LARGE = /is larger than configured writeMaxBytes/;
+
+/** Returns the row of an error's reason, or of its code if it has no ErrorDetail. */
+export function rowOf(error: unknown): FailureRow {
+  if (!(error instanceof ConnectError)) return CONNECTION_LOST;
+  const { code, rawMessage } = error;
+  const reason = errorDetail(error)?.reason;
+  if (reason !== undefined) return ROWS.find((row) => row.reason === reason) ?? { reason, code };
+  if (code === Code.Unknown && CONTENT_TOO_LARGE.test(rawMessage)) return TOO_LARGE;
+  // Transports report their own failures as `Internal`, too.
+  if (code === Code.Internal || (code === Code.InvalidArgument && CUT_SHORT.test(rawMessage)))
+    return CONNECTION_LOST;
+  return ROWS.find((row) => row.code === code) ?? CONNECTION_LOST;
+}
+
+/** Whether an error with the code of a refusal is about the response instead, so that the call may have had an effect. */
+export function isAboutResponse(error: unknown): boolean {
+  if (!(error instanceof ConnectError)) return false;
+  return error.cause instanceof TransportError || RESPONSE_TOO_LARGE.test(error.rawMessage);
+}
