@@ -1,5 +1,6 @@
 // Runs a command with a client, and turns each failure into a message and an exit status.
 
+import { remedyForEndpoint } from "../admin/diagnosis/endpoint-remedy.js";
 import { ClientChannel } from "../client/channel.js";
 import { PlacementClient, type PlacementClientOptions } from "../client/client.js";
 import { authorizationHeader, forSingleAttempts } from "../client/client-dialer.js";
@@ -107,10 +108,10 @@ function open<Client>(create: (settings: PlacementClientOptions) => Client, opti
   }
 }
 
-const REMEDIES: ReadonlyMap<string, Remedy> = new Map([
-  ["unreachable", remedy("nameEndpoints")],
-  ["noLeader", remedy("diagnose")],
-]);
+function usualRemedy({ reason, message }: CommandError): Remedy | undefined {
+  if (reason === "unreachable") return remedyForEndpoint(message);
+  return reason === "noLeader" ? remedy("diagnose") : undefined;
+}
 
 /** @param known replaces the advice for `unreachable`; an empty string suppresses it */
 function withAdvice(error: unknown, known: string | undefined): unknown {
@@ -120,7 +121,7 @@ function withAdvice(error: unknown, known: string | undefined): unknown {
     return known === ""
       ? error
       : new CommandError(exitStatus, `${message}; ${known}`, reason, remedy("renewCertificate"));
-  const usual = REMEDIES.get(reason);
+  const usual = usualRemedy(error);
   // A command that has added its own text to a failure has already described it.
   return usual === undefined || message.includes(adviceOf(usual))
     ? error

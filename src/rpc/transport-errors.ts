@@ -185,6 +185,21 @@ export function isTlsMismatch(error: unknown): boolean {
   );
 }
 
+const CLOSED_AT_ONCE = "closed the connection before the HTTP/2 handshake";
+
+/** Describes a server that has accepted a connection and closed it without a word. */
+export function describeEarlyClose(authority: string, usesTls: boolean): string {
+  const question = usesTls
+    ? "does it trust this certificate"
+    : "is it a --listen address, and does it require TLS";
+  return `${authority} ${CLOSED_AT_ONCE}: ${question}? Or has it reached maxConnections, because clients were never closed?`;
+}
+
+/** Whether a message has the text of `describeEarlyClose`, so that something is listening at its address. */
+export function reportsEarlyClose(message: string): boolean {
+  return message.includes(CLOSED_AT_ONCE);
+}
+
 /** Describes anything that was thrown in one line. */
 export function describeError(error: unknown): string {
   if (!(error instanceof Error)) return String(error);

@@ -29,6 +29,7 @@ import { restoreFiles } from "./file/restore-backup.js";
 import { type SnapshotSource, saveFile } from "./file/save-backup.js";
 import { withAllUnpacked, withUnpacked } from "./file/stored-forms.js";
 import { type BackupSummary, describeFile, verifyFile } from "./file/verify-backup.js";
+import { explainLostSource } from "./lost-source.js";
 import type { OnProgress } from "./state-format.js";
 import { type StoreContents, storeFormat } from "./store-format.js";
 
@@ -246,10 +247,21 @@ export async function snapshotSourceOf(
 ): Promise<SnapshotSource<StoreContents>> {
   const { allowStale = options.endpoint !== undefined, deadlineMs, signal } = options;
   const endpoint = options.endpoint ?? (await leaderAddress(client, { deadlineMs, signal }));
-  const leastRevision = allowStale ? 0n : await requiredRevision(client, endpoint, { deadlineMs, signal });
+  const fail = (error: unknown): never => {
+    throw explainLostSource(error, options.endpoint === undefined);
+  };
+  const leastRevision = allowStale
+    ? 0n
+    : await requiredRevision(client, endpoint, { deadlineMs, signal }).catch(fail);
   return {
     endpoint,
-    download: () => client.downloadSnapshot(endpoint, { take: true, linearizable: !allowStale, signal }),
+    async *download() {
+      try {
+        yield* client.downloadSnapshot(endpoint, { take: true, linearizable: !allowStale, signal });
+      } catch (error) {
+        fail(error);
+      }
+    },
     check: (contents) => {
       if (contents === undefined || contents.revision >= leastRevision) return;
       throw new BackupError(

@@ -31,6 +31,7 @@ import { fullNodeFinding } from "./check-space.js";
 import { tasksOfGroup } from "./database-tasks.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { cannotServe } from "./impairment.js";
+import { remedyForEndpoint } from "./endpoint-remedy.js";
 import { lags } from "./lag.js";
 import { isMajorityInPlace } from "./lost-majority.js";
 import { votersOf } from "./majority.js";
@@ -47,9 +48,10 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
   const responses = firstOfEachNode(allResponses);
   const [first] = responses;
   if (first === undefined) {
-    return results.map(({ endpoint, ...rest }) =>
-      problem("reachable", endpoint, "why" in rest ? rest.why : "no response", remedy("nameEndpoints")),
-    );
+    return results.map(({ endpoint, ...rest }) => {
+      const why = "why" in rest ? rest.why : "no response";
+      return problem("reachable", endpoint, why, remedyForEndpoint(why));
+    });
   }
   const mixed = checkClusterIds(allResponses);
   if (mixed !== undefined) return [mixed];

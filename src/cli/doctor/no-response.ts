@@ -1,7 +1,7 @@
 // Builds the error for a command that no node has served, because the nodes deny access or are down.
 
+import { remedyForEndpoint } from "../../admin/diagnosis/endpoint-remedy.js";
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
-import { remedy } from "../../raft/remedies/remedy.js";
 import type { ClientOptions } from "../arguments.js";
 import { REFUSALS } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
@@ -16,10 +16,11 @@ export function noResponse(
     return new CommandError(ExitStatus.failed, problems, failures[0]?.reason);
   }
   const wanted = group === undefined ? "no node responded" : `no node responded for group ${group}`;
+  const problems = failures.map(({ why }) => why).join("\n");
   return new CommandError(
     ExitStatus.unavailable,
-    `${wanted}: is one running at ${endpoints.join(", ")}?\n${failures.map(({ why }) => why).join("\n")}`,
+    `${wanted}: is one running at ${endpoints.join(", ")}?\n${problems}`,
     undefined,
-    remedy("nameEndpoints"),
+    remedyForEndpoint(problems),
   );
 }

@@ -6,6 +6,7 @@ import type { TypedMachine } from "../../protocol/typed/machine-types.js";
 import { type RemoteDatabase, remoteDatabase } from "../database/remote-database.js";
 import { TRANSPORT_OPTIONS, warnOfMisspeltOptions } from "../misspelt-options.js";
 import type { ClientDialer } from "../options.js";
+import { explainingFetch } from "./browser-fetch.js";
 import { FailoverTransport } from "./failover-transport.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 
@@ -38,8 +39,10 @@ export function clusterTransport(options: ClusterTransportOptions): ClusterTrans
       request.header.set("authorization", `Bearer ${current}`);
     return await next(request);
   };
+  const fetch = explainingFetch();
   const dialer: ClientDialer = {
-    dial: (baseUrl) => createConnectTransport({ baseUrl, useBinaryFormat: true, interceptors: [authorize] }),
+    dial: (baseUrl) =>
+      createConnectTransport({ baseUrl, useBinaryFormat: true, interceptors: [authorize], fetch }),
     neverSent: () => false,
     close: async () => {},
   };
@@ -47,6 +50,8 @@ export function clusterTransport(options: ClusterTransportOptions): ClusterTrans
 }
 
 /** @throws TypeError for an invalid option */
-export function connectDatabase<M extends TypedMachine>(options: ClusterTransportOptions): RemoteDatabase<M> {
+export function connectDatabase<M extends TypedMachine, Expose = unknown>(
+  options: ClusterTransportOptions,
+): RemoteDatabase<M, Expose> {
   return remoteDatabase(clusterTransport(options), options);
 }

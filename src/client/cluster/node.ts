@@ -23,7 +23,8 @@ export function clusterTransport(options: ClusterTransportOptions): ClusterTrans
 
 /**
  * Creates a client for the commands, queries and changes that the nodes of a database list in their option `expose`. It needs only
- * the machine's type, and connects at the first call.
+ * the machine's type, and connects at the first call. If the schema of a query transforms its argument, also pass the type of
+ * `expose`.
  *
  * @example
  * const db = connectDatabase<typeof machine>({ endpoints: ["127.0.0.1:7001"], clusterId: "seats" });
@@ -31,6 +32,8 @@ export function clusterTransport(options: ClusterTransportOptions): ClusterTrans
  *
  * @throws PlacementConfigInvalid, TlsConfigInvalid or TypeError for an invalid option
  */
-export function connectDatabase<M extends TypedMachine>(options: ClusterTransportOptions): RemoteDatabase<M> {
+export function connectDatabase<M extends TypedMachine, Expose = unknown>(
+  options: ClusterTransportOptions,
+): RemoteDatabase<M, Expose> {
   return remoteDatabase(clusterTransport(options), options);
 }

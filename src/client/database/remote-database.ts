@@ -16,15 +16,20 @@ import type { ClusterTransport, ClusterTransportOptions } from "../cluster/optio
 import { type Argument, DatabaseCalls } from "./database-calls.js";
 import { remoteFeed } from "./remote-feed.js";
 
-/** A client of a database. Write its type as `RemoteDatabase<typeof machine>`. */
-export interface RemoteDatabase<M extends TypedMachine = TypedMachine> {
+/**
+ * A client of a database. Write its type as `RemoteDatabase<typeof machine>`. With `typeof expose` as the second argument, its
+ * queries take what their schemas accept.
+ */
+export interface RemoteDatabase<M extends TypedMachine = TypedMachine, Expose = unknown> {
   /** One function for each command, as on a replica. The nodes must list it in `expose.commands`. */
   readonly commands: {
     readonly [Name in keyof M["types"]["commands"]]: CommandFunction<M["types"]["commands"][Name]>;
   };
   /** One function for each query, as on a replica. The nodes must list it in `expose.queries`. */
   readonly queries: {
-    readonly [Name in keyof M["types"]["queries"]]: QueryFunction<M["types"]["queries"][Name]>;
+    readonly [Name in keyof M["types"]["queries"]]: QueryFunction<
+      ExposedQuery<M["types"]["queries"][Name], Expose, Name>
+    >;
   };
   /**
    * Iterates over the changes of the tables in `expose.changes`, and continues on another node when its own fails. Without `after`,
@@ -37,16 +42,30 @@ export interface RemoteDatabase<M extends TypedMachine = TypedMachine> {
   close(): void;
 }
 
+/** A query as a remote caller sees it: its argument is the input of its schema, whose output the query receives. */
+type ExposedQuery<Query, Expose, Name extends PropertyKey> = Expose extends {
+  readonly queries: { readonly [_ in Name]: { readonly input: Accepting<infer Input> } };
+}
+  ? Query extends (state: never, ...input: never) => infer Result
+    ? (state: never, input: Input) => Result
+    : never
+  : Query;
+
+/** The part of a Standard Schema that has the type of its input. */
+interface Accepting<Input> {
+  readonly "~standard": { readonly types?: { readonly input: Input } | undefined };
+}
+
 /** A change with the rows of exposed tables. It has no command if that is not exposed, or if a backfill or an operator wrote them. */
 export type RemoteChange<M extends TypedMachine = TypedMachine> = (
   | Extract<Change<M>, { readonly command: PropertyKey }>
   | { readonly index: LogIndex; readonly now: number; readonly command: undefined }
 ) & { readonly rows: M["types"] extends { readonly rows: infer Rows } ? NonNullable<Rows> : unknown };
 
-export function remoteDatabase<M extends TypedMachine>(
+export function remoteDatabase<M extends TypedMachine, Expose>(
   transport: ClusterTransport,
   options: ClusterTransportOptions,
-): RemoteDatabase<M>;
+): RemoteDatabase<M, Expose>;
 export function remoteDatabase(transport: ClusterTransport, options: ClusterTransportOptions): object {
   const calls = new DatabaseCalls(transport, options.deadlineMs);
   return {

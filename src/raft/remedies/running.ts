@@ -7,6 +7,14 @@ export const RUNNING_REMEDIES = {
     when: "nothing responds at an endpoint",
     options: () => [option`start a node there, or name others with --endpoints or PLACEMENT_ENDPOINTS`],
   },
+  checkListener: {
+    when: "an endpoint accepts connections, and closes them at once",
+    see: "troubleshooting.md#a-client-gets-errors",
+    options: () => [
+      option`if the node's log says that maxConnections is reached, restart the programs that hold the connections, and make them keep one client, or close each`,
+      option`otherwise check the address and the TLS options, and that a proxy there has a running node behind it`,
+    ],
+  },
   oneCluster: {
     when: "the endpoints belong to different clusters",
     options: () => [

@@ -23,7 +23,13 @@ import type { LookupFunction } from "node:net";
 import { backoffMs } from "../../util/backoff.js";
 import type { Cancel } from "../../util/clock.js";
 import type { RpcLimits } from "../limits.js";
-import { classifyFailure, describeError, EarlierFailure, TransportError } from "../transport-errors.js";
+import {
+  classifyFailure,
+  describeEarlyClose,
+  describeError,
+  EarlierFailure,
+  TransportError,
+} from "../transport-errors.js";
 import { ConnectTimer, type ConnectTimerOptions } from "./connect-timer.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
 import { PatientCalls, type SilenceListener } from "./patient-calls.js";
@@ -407,16 +413,11 @@ export class Http2Session {
 
   #lossError(state: State, cause: unknown): TransportError {
     if (cause instanceof TransportError) return cause;
-    if (state.kind === "connecting" && (cause === undefined || isOtherProtocol(cause))) {
-      const question =
-        this.#options.tls === undefined
-          ? "is it a --listen address, and does it require TLS"
-          : "does it trust this certificate";
+    if (state.kind === "connecting" && (cause === undefined || isOtherProtocol(cause) || isReset(cause)))
       return new TransportError(
         "refused",
-        `${this.authority} closed the connection before the HTTP/2 handshake: ${question}?`,
+        describeEarlyClose(this.authority, this.#options.tls !== undefined),
       );
-    }
     if (cause === undefined) {
       return new TransportError("killed", `the session with ${this.authority} ended`);
     }
@@ -449,6 +450,11 @@ function destroySoon(session: ClientHttp2Session, reason: TransportError): void 
 /** Detects an HTTP/1.1 server, which responds to the HTTP/2 preface with text instead of frames. */
 function isOtherProtocol(cause: unknown): boolean {
   return cause instanceof Error && "code" in cause && cause.code === "ERR_HTTP2_ERROR";
+}
+
+/** A server that closes a connection with unread data resets it. Node also uses this code for an interrupted TLS handshake. */
+function isReset(cause: unknown): boolean {
+  return cause instanceof Error && "code" in cause && (cause.code === "ECONNRESET" || cause.code === "EPIPE");
 }
 
 function connectingState(session: ClientHttp2Session, cancelTimeout: Cancel): Connecting {

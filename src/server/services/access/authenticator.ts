@@ -68,6 +68,8 @@ export interface AuthenticatorOptions {
 }
 
 const BEARER = /^Bearer +([\x21-\x7e]{1,512})$/i;
+/** What a client in JavaScript sends if it has not awaited its token. */
+const PROMISED_TOKEN = "Bearer [object Promise]";
 export const HOW_TO_AUTHENTICATE =
   "send the header `authorization: Bearer TOKEN` (on the command line: --token-file, or PLACEMENT_CENTER_TOKEN in the environment)";
 
@@ -141,6 +143,12 @@ export class Authenticator {
       return new ServiceError(
         "unauthenticated",
         `this node requires an access token: ${HOW_TO_AUTHENTICATE}`,
+      );
+    }
+    if (caller.authorization === PROMISED_TOKEN) {
+      return new ServiceError(
+        "unauthenticated",
+        "the token is a promise, probably from an async function: the option token must return a string, so fetch the token beforehand",
       );
     }
     const presented = tokenOf(caller);
