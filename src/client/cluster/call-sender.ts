@@ -1,0 +1,251 @@
+// Sends the calls of a `clusterTransport` in the retry loop of PlacementClient, to nodes that have responded to a probe.
+
+import {
+  type DescMessage,
+  type DescMethod,
+  type DescMethodUnary,
+  fromBinary,
+  type MessageInitShape,
+  type MessageShape,
+} from "@bufbuild/protobuf";
+import {
+  Code,
+  ConnectError,
+  createContextValues,
+  type StreamRequest,
+  type StreamResponse,
+  type Transport,
+  type UnaryResponse,
+} from "@connectrpc/connect";
+import { createAsyncIterable } from "@connectrpc/connect/protocol";
+import { RaftMetricsService } from "../../gen/service_pb.js";
+import { hasSideEffects, isIdempotent } from "../../protocol/retry-safety.js";
+import { ON_SILENCE } from "../../rpc/dialing/peer-dialer.js";
+import { encodeInput } from "../../rpc/wire/encode-input.js";
+import { onAbortOf } from "../../util/shared-signal.js";
+import { abortedWith } from "../abort.js";
+import { type AttemptFailure, clientError, PlacementError } from "../error.js";
+import { type AttemptOptions, type CallLimits, type CallPlan, Failover } from "../failover.js";
+import type { KnownNodes } from "../known-nodes.js";
+import { withConnectionLimit } from "./browser-connections.js";
+import { mayFollowAcceptedCopy } from "./browser-resend.js";
+import { attemptFailure, callError, NotSent, statesOutcome } from "./failures.js";
+import { NodeMonitor, type NodeTrouble } from "./node-monitor.js";
+import { NodeWatch } from "./node-watch.js";
+import type { StreamOrigin } from "./stream-origin.js";
+import { troubleError, UnaryAttempts } from "./unary-attempts.js";
+
+/** What a call takes from its caller's headers. */
+export interface CallHeaders {
+  readonly headers?: AttemptOptions["headers"] | undefined;
+  /** Whether the application has chosen the idempotency key. */
+  readonly hasOwnKey?: boolean | undefined;
+}
+
+export interface Call extends CallLimits, CallHeaders {}
+
+/** Starts an attempt on a node that has responded to a probe. */
+type Send<T> = (transport: Transport, options: AttemptOptions, endpoint: string) => Promise<T>;
+
+export class CallSender {
+  readonly #isBrowser: boolean;
+  readonly #nodes: KnownNodes;
+  readonly #failover: Failover;
+  readonly #monitor: NodeMonitor;
+  readonly #watch: NodeWatch;
+  #lastEndpoint: string | undefined;
+
+  /** @param deadlineMs the deadline of calls that do not set one */
+  constructor(nodes: KnownNodes, isBrowser: boolean, deadlineMs: number) {
+    this.#isBrowser = isBrowser;
+    this.#nodes = nodes;
+    this.#failover = new Failover(nodes, deadlineMs);
+    this.#monitor = new NodeMonitor((endpoint, timeoutMs) =>
+      nodes.query(endpoint, RaftMetricsService.method.leader, timeoutMs),
+    );
+    this.#watch = new NodeWatch((endpoint) => this.#monitor.troubleOf(endpoint, nodes.endpoints));
+  }
+
+  /** @param request must not change, because every attempt encodes it */
+  async unary<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    { signal, deadlineMs, startedMs, headers, hasOwnKey }: Call,
+  ): Promise<UnaryResponse<I, O>> {
+    const attempts = new UnaryAttempts<UnaryResponse<I, O>>(
+      [signal, this.#nodes.closing],
+      (error, endpoint) => !this.#classify(method, error, endpoint).isTransient,
+    );
+    const send: Send<UnaryResponse<I, O>> = (transport, attempt, endpoint) =>
+      attempts.run(endpoint, (leave) => {
+        const onTrouble = isIdempotent(method) ? leave : undefined;
+        const values =
+          onTrouble &&
+          createContextValues().set(ON_SILENCE, (silence) => {
+            this.#monitor.noteSilence(endpoint, silence);
+            onTrouble("silent");
+          });
+        const sent = transport.unary(
+          method,
+          attempt.signal,
+          attempt.timeoutMs,
+          attempt.headers,
+          request,
+          values,
+        );
+        const stop = this.#watch.watch(endpoint, onTrouble);
+        sent.then(stop, stop);
+        return sent;
+      });
+    try {
+      const call = { signal: attempts.signal, deadlineMs, startedMs, headers, hasOwnKey };
+      return await this.#run(method, call, send, () => attempts.lateResponse);
+    } catch (error) {
+      throw signal?.aborted === true
+        ? ConnectError.from(signal.reason, Code.Canceled)
+        : ConnectError.from(error);
+    } finally {
+      attempts.end();
+    }
+  }
+
+  async stream<I extends DescMessage, O extends DescMessage>(
+    request: StreamRequest<I, O>,
+    call: Call,
+    origin: StreamOrigin | undefined,
+  ): Promise<StreamResponse<I, O>> {
+    const { method } = request;
+    const single: MessageInitShape<I>[] = [];
+    if (hasOneRequest(method))
+      for await (const message of request.message) single.push(snapshotOf(method.input, message));
+    const send: Send<StreamResponse<I, O>> = async (transport, { timeoutMs, headers }, endpoint) => {
+      origin?.sending(this.#nodes);
+      const ending = this.#watchStream(endpoint, request.signal, hasOneRequest(method));
+      try {
+        const input = hasOneRequest(method) ? createAsyncIterable(single) : request.message;
+        const response = await transport.stream(
+          method,
+          ending.signal,
+          call.deadlineMs && timeoutMs,
+          headers,
+          input,
+        );
+        const messages = response.message[Symbol.asyncIterator]();
+        // A refusal arrives in place of the first message.
+        const first = hasOneRequest(method) ? await messages.next() : undefined;
+        return { ...response, message: this.#responses(method, endpoint, first, messages) };
+      } catch (error) {
+        ending.abort();
+        throw error;
+      }
+    };
+    return this.#run(
+      method,
+      { ...call, signal: request.signal },
+      send,
+      () => void origin?.require(this.#nodes),
+    );
+  }
+
+  /** Returns the controller that ends an attempt of a stream. It aborts with `signal`, which does when the call ends. */
+  #watchStream(endpoint: string, signal: AbortSignal, mayAbandon: boolean): AbortController {
+    const ending = abortedWith(signal, this.#nodes.closing);
+    ending.signal.throwIfAborted();
+    const abandon = (trouble: NodeTrouble): void => ending.abort(troubleError(endpoint, trouble));
+    onAbortOf(ending.signal, this.#watch.watch(endpoint, mayAbandon ? abandon : undefined));
+    return ending;
+  }
+
+  async *#responses<T>(
+    method: DescMethod,
+    endpoint: string,
+    first: IteratorResult<T> | undefined,
+    rest: AsyncIterator<T>,
+  ): AsyncGenerator<T> {
+    try {
+      for (let step = first ?? (await rest.next()); step.done !== true; step = await rest.next())
+        yield step.value;
+    } catch (error) {
+      this.#requireOpen();
+      // Other nodes have not been tried, so no failure of this one is permanent.
+      const failure = { ...this.#classify(method, error, endpoint), isPermanentThere: false };
+      throw callError(method, clientError("", failure, failure.outcome), [failure]);
+    }
+  }
+
+  /** @param instead is called before each attempt. It may throw, or return the call's result, and nothing is sent then */
+  async #run<T>(
+    method: DescMethod,
+    call: Call,
+    send: Send<T>,
+    instead: () => Promise<T> | undefined,
+  ): Promise<T> {
+    this.#requireOpen();
+    const { headers, hasOwnKey = false } = call;
+    const authorization = headers?.["authorization"];
+    // Probes use the credentials of the latest call, which may come from an interceptor.
+    this.#nodes.credentials = authorization === undefined ? {} : { authorization };
+    const isRepeatable = isIdempotent(method) && hasOneRequest(method);
+    // Without a new probe, a node that has just died would cause an unknown outcome.
+    if (this.#isBrowser && !isRepeatable) this.#monitor.invalidate();
+    const failures: AttemptFailure[] = [];
+    let hasHiddenCopy = false;
+    let wasSent = false;
+    const plan: CallPlan = {
+      changes: true,
+      retryUnknown: isRepeatable,
+      keepsOutcome: statesOutcome(method) && hasSideEffects(method),
+      select: (candidates, remainingMs) => this.#monitor.select(candidates, remainingMs / 2),
+      classify: (error, endpoint) => {
+        const failure = this.#classify(method, error, endpoint);
+        const mayBeResent = this.#isBrowser && hasSideEffects(method) && !(error instanceof NotSent);
+        if (mayBeResent && failure.outcome === "notApplied" && mayFollowAcceptedCopy(failure)) {
+          hasHiddenCopy = true;
+          failures.push({ ...failure, outcome: "unknown" });
+        }
+        failures.push(failure);
+        // The messages that a request stream has handed over cannot be sent again.
+        return hasOneRequest(method) || !wasSent ? failure : { ...failure, isTransient: false };
+      },
+    };
+    try {
+      return await this.#failover.run(plan, call, (transport, attempt, endpoint) => {
+        const result = instead();
+        if (result !== undefined) return result;
+        this.#monitor.requireReachable(endpoint);
+        this.#nodes.refreshWhenDue(endpoint, endpoint !== this.#lastEndpoint);
+        this.#lastEndpoint = endpoint;
+        wasSent = true;
+        const all =
+          headers === undefined ? attempt : { ...attempt, headers: { ...headers, ...attempt.headers } };
+        return send(transport, all, endpoint);
+      });
+    } catch (error) {
+      this.#requireOpen();
+      throw error instanceof PlacementError
+        ? callError(method, error, failures, hasHiddenCopy || hasOwnKey)
+        : error;
+    }
+  }
+
+  #classify(method: DescMethod, error: unknown, endpoint: string): AttemptFailure {
+    const failure = attemptFailure(method, error, endpoint, this.#nodes.neverSent);
+    if (failure.isTransient && !(error instanceof NotSent)) this.#monitor.invalidate();
+    if (!this.#isBrowser) return failure;
+    const awaitsProbe = error instanceof NotSent && this.#monitor.isProbing(endpoint);
+    return withConnectionLimit({ ...failure, leaderAddress: undefined }, awaitsProbe);
+  }
+
+  #requireOpen(): void {
+    if (this.#nodes.isClosed) throw new ConnectError("the transport was closed", Code.Canceled);
+  }
+}
+
+/** Copies a request, so that every attempt sends the same one. @throws ConnectError if it cannot be encoded */
+export function snapshotOf<I extends DescMessage>(schema: I, message: MessageInitShape<I>): MessageShape<I> {
+  return fromBinary(schema, encodeInput(schema, message));
+}
+
+export function hasOneRequest({ methodKind }: DescMethod): boolean {
+  return methodKind === "unary" || methodKind === "server_streaming";
+}
