@@ -34,6 +34,8 @@ export interface DiscoveryOptions {
   readonly address: string;
   readonly addresses: readonly string[];
   readonly peers: DiscoveryPeers;
+  /** True for a single node whose calls every node would refuse. It does not call its own address, which would log a denied access. */
+  readonly lacksCredentials?: boolean;
   readonly record: JoinRecord;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -149,7 +151,7 @@ export class Discovery {
     const { node, address, addresses } = this.#options;
     const founder = founderAddress(addresses) ?? address;
     const isFounder = isSameAddress(founder, address);
-    if (isFounder) this.#ownAddress.call();
+    if (isFounder && !this.#options.lacksCredentials) this.#ownAddress.call();
     const others = await this.#visitOthers(addresses);
     // Nothing is awaited from here until `founding`, so the node cannot meet a cluster between this check and that phase.
     if (this.#phase.name !== "searching") return this.#round(signal);

@@ -14,6 +14,7 @@ import { senderChecks } from "../group/peer-routes.js";
 import { advertisedAddress } from "../process/addresses.js";
 import { joiningFile } from "../process/host-folder.js";
 import type { HostProcess } from "../process/host-process.js";
+import { lacksPeerCredentials } from "../security/access.js";
 import { requireReachable } from "../services/membership/reachability.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
 import { Discovery } from "./discovery.js";
@@ -53,7 +54,17 @@ function hostDiscovery(
     authorization: access.authorization,
   });
   const address = advertisedAddress(options);
-  const discovery = new Discovery({ node, address, addresses, peers, record, clock, logger });
+  const lacksCredentials = lacksPeerCredentials(options);
+  const discovery = new Discovery({
+    node,
+    address,
+    addresses,
+    peers,
+    lacksCredentials,
+    record,
+    clock,
+    logger,
+  });
   const recorded = node.membership.addresses.get(node.id) ?? address;
   if (!isSameAddress(recorded, address)) {
     logger.warn(

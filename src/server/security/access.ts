@@ -319,6 +319,15 @@ function isLocalHostHeader(host: string): boolean {
   return isLoopbackHost(name.replace(/^\[(.*)\]$/, "$1").toLowerCase());
 }
 
+/** Whether a node requires tokens, but has no credentials for its own calls. Only a node without peers may run like that. */
+export function lacksPeerCredentials({
+  access = {},
+  tls,
+}: Pick<NodeAccessOptions, "access" | "tls">): boolean {
+  const hasCredentials = (tls?.peer ?? tls)?.caFile !== undefined || access.peerTokenFile !== undefined;
+  return access.tokensFile !== undefined && access.anonymous !== true && !hasCredentials;
+}
+
 /** @throws AccessConfigInvalid if peers would reject this node, or if remote callers could not be authenticated */
 function requireAuthentication({
   access = {},
@@ -330,7 +339,7 @@ function requireAuthentication({
   if (access.anonymous === true) return;
   const isMutual = (tls?.peer ?? tls)?.caFile !== undefined;
   if (access.tokensFile !== undefined) {
-    if (isMutual || access.peerTokenFile !== undefined || !hasPeers) return;
+    if (!hasPeers || !lacksPeerCredentials({ access, tls })) return;
     throw new AccessConfigInvalid(
       "this node requires tokens but has none to authenticate to other nodes with: " +
         "configure a CA for mutual TLS (tls.caFile; --tls-ca), or a token with the role peer (access.peerTokenFile; --peer-token-file)",

@@ -338,6 +338,14 @@ test("an empty node forms no cluster if its own address leads to a node with dat
   expect(copy.replica.node.membership.voters).toEqual([]);
 });
 
+test("a single node that requires tokens forms its cluster without a denied call", async () => {
+  const tokensFile = join(temporaryFolder(), "tokens");
+  writeFileSync(tokensFile, tokenLines(createToken("admin", ["admin"])).join("\n"), { mode: 0o600 });
+  const [only] = await threePods({ access: { tokensFile } });
+  await startCluster([only]);
+  expect(only.warnings.join()).not.toContain("access denied");
+});
+
 test("joining takes the credentials of a peer, and those of a client or an operator are not enough", async () => {
   const dir = temporaryFolder();
   const write = (name: string, text: string): string => {

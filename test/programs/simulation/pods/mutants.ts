@@ -99,8 +99,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "listed voter reported",
     why: "a node advises the removal of a member that is only down",
-    find: "!addresses.some((listed) => isSameAddress(listed, address))",
-    replace: "addresses.length > 0",
+    find: "({ address }) => !addresses.some((listed) => isSameAddress(listed, address))",
+    replace: "() => true",
   },
   {
     name: "response of an unlisted voter ignored",
