@@ -194,3 +194,23 @@ test("the other nodes join one that was restored with --advertise", async () => 
   await nodes.untilHealthy();
   expect((await nodes.run("get", "key", "--deadline-ms", "60000")).lines).toEqual(["kept"]);
 });
+
+test("a folder that returns after its replacement says that it was removed", async () => {
+  const nodes = await Nodes.withData();
+  const [, , address = ""] = nodes.addresses;
+  await nodes.stop([address]);
+  const successor = (await nodes.startAt(address, "first", "unmounted")).node.id;
+  await nodes.untilHealthy();
+  await nodes.stop([address]);
+  const { node, probesAddress } = await nodes.startAt(address, "first");
+  await expect.poll(() => node.isMember).toBe(false);
+
+  expect(node.status().member).toBe(false);
+  const readyz = await (await fetch(`http://127.0.0.1:${probesAddress?.port}/readyz`)).text();
+  expect(readyz).toMatch(/\[-\] member: this node was removed.*move its data folder away/);
+  const status = await runInProcess("status", "--endpoints", address);
+  expect(status.lines.join()).toMatch(/was removed.*move its data folder away/);
+  const list = await runInProcess("member", "list", "--endpoints", address);
+  expect(list.lines.join()).toMatch(new RegExp(`${successor} +${address} +voter`));
+  expect(list.notes).toContain("was removed");
+});

@@ -570,7 +570,7 @@ export class RaftNode implements AsyncDisposable {
       applied: stateMachine.appliedIndex,
       snapshotIndex: snapshots.latest()?.metadata?.index ?? 0n,
       membership: peers.membership,
-      member: isMember(peers.membership, id),
+      member: this.isMember,
       ...(this.#waitingFor !== undefined && { waitingFor: this.#waitingFor }),
       mismatchedPeers: this.mismatchedPeers,
       promotable: core.promotable,
