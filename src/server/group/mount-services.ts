@@ -77,6 +77,7 @@ export function mountServices<M extends StateMachine>(
       clientsAddressAt: (address) => clientsAddressAt(address, host.options),
       identity: () => host.identity.describe(),
       addressList: host.options.addressList,
+      openAccess: () => access.openAccess.cause,
       duplicateNodes: () => network.duplicates.members,
       usage: () => usageOf(metrics()),
       load: () => {

@@ -39,6 +39,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
     nowMs: BigInt(Date.now()),
     outOfSpace: log.space !== "ok",
     usage: usageOf({ log, certificates: certificates?.expiry }),
+    openAccess: host.access.openAccess.cause,
     duplicateNodes: [...network.duplicates.members],
   });
 }

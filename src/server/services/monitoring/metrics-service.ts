@@ -64,6 +64,8 @@ export interface MetricsRoutesOptions {
   readonly identity?: (() => NodeIdentity) | undefined;
   /** @internal The settings of a node that runs with `addresses`. */
   readonly addressList?: { readonly addresses: readonly string[]; readonly advertise: string } | undefined;
+  /** @internal Returns why the callers of `expose` or `allowedOrigins` can reach all data. */
+  readonly openAccess?: (() => string | undefined) | undefined;
   /** An id that this process chose at startup. */
   readonly incarnation?: string | undefined;
   /** Returns the address of the client-only listener for clients that reach the node at `address`. Default: no such listener. */
@@ -205,6 +207,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     waitingFor: status.waitingFor,
     ...(isRemoved(status) && { removed: true }),
     addressList: addressList && { ...addressList, addresses: [...addressList.addresses] },
+    openAccess: options.openAccess?.(),
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",
     impairmentDetail: status.impairment?.detail,
