@@ -1,0 +1,58 @@
+// Runs a server of docs/database-client.md as a process, with the certificates and tokens that the page asks for.
+
+import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished } from "vitest";
+import { runInProcess } from "../../cli/recorded-output.js";
+import { saveFiles } from "../../e2e/script.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
+import { freePorts } from "../../support/ports.js";
+import { PROJECT_ROOT } from "../../support/source-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { TestProcess } from "../../support/test-process.js";
+
+export const SECRET = "hunter2";
+
+/** The guide's machine gets a table that no server lists. */
+const withPasswords = (code: string): string => code.replace("tables: {", "tables: { passwords: table(),");
+
+export async function startManualServer(file: string, origin = "") {
+  const folder = temporaryFolder();
+  const path = (name: string): string => join(folder, name);
+  mkdirSync(path("node_modules"));
+  symlinkSync(PROJECT_ROOT, path("node_modules/raft-node"));
+  symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), path("node_modules/zod"));
+  const authority = createAuthority("authority");
+  writeFileSync(path("ca.crt"), authority.certificate);
+  for (const [name, commonName] of Object.entries({ node: "seats-node", worker: "worker" })) {
+    const { cert, key } = authority.issue(commonName);
+    writeFileSync(path(`${name}.crt`), cert);
+    writeFileSync(path(`${name}.key`), key);
+  }
+  for (const [name, role] of Object.entries({ me: "admin", worker: "client", page: "client" })) {
+    const files = ["--append-to", path("tokens.toml"), "--out", path(`${name}.token`)];
+    await runInProcess("token", "new", "--name", name, "--role", role, ...files);
+  }
+  const [address = "", http = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+  saveFiles("docs/embedding.md", folder, withPasswords);
+  saveFiles("docs/database-client.md", folder, (code) =>
+    code
+      .replace(/\["node-1\.example.*?\]/, `["${address}"]`)
+      .replace(/\["https:\/\/node-1\.example.*?\]/, `["https://${http}"]`)
+      .replace("https://app.example", origin),
+  );
+  const env = { ADDRESSES: address, ADVERTISE: address, HTTP: http };
+  const server = new TestProcess(process.execPath, [file], { cwd: folder, env });
+  onTestFinished(() => server.kill());
+  /** Runs the command with the worker's certificate, and with the token of this name if there is one. */
+  const run = (token: string | undefined, ...args: string[]) =>
+    runInProcess(
+      ...args,
+      ...["--endpoints", address, "--deadline-ms", "60000", "--tls-ca", path("ca.crt")],
+      ...["--tls-cert", path("worker.crt"), "--tls-key", path("worker.key")],
+      ...(token === undefined ? [] : ["--token-file", path(`${token}.token`)]),
+    );
+  const putSecret = () => run("me", "table", "put", "passwords", "ada", `"${SECRET}"`);
+  await expect.poll(async () => (await putSecret()).status, { interval: 500 }).toBe(0);
+  return { folder, server, http, run };
+}

@@ -1,0 +1,19 @@
+// The manual's configuration for workers, with real processes.
+
+import { expect, onTestFinished, test } from "vitest";
+import { TestProcess } from "../../support/test-process.js";
+import { startManualServer } from "./manual-setup.js";
+
+test("a worker that is set up by the manual calls its command, and can reach no unlisted row", async () => {
+  const { folder, server, run } = await startManualServer("for-workers.mjs");
+  const worker = new TestProcess(process.execPath, ["worker.mjs"], { cwd: folder });
+  onTestFinished(() => worker.kill());
+  expect(await worker.finished).toMatchObject({ status: 0, stdout: expect.stringContaining("Ada") });
+  for (const action of ["get", "delete"]) {
+    expect((await run("worker", "table", action, "passwords", "ada")).notes).toContain("has the role client");
+    expect((await run(undefined, "table", action, "passwords", "ada")).notes).toContain(
+      "requires an access token",
+    );
+  }
+  expect(server.stderr).toBe("");
+});
