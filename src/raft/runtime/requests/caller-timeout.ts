@@ -20,6 +20,8 @@ export function mayBeTimeout(signal: AbortSignal, startedMs: number, deadlineMs:
 
 /** A noticed timeout is forgotten after this many times its length, because the refusals hide whether the callers still have it. */
 const MEMORY_FACTOR = 5;
+/** The timer of a signal can fire this much too late, because commands block the thread. */
+const TIMER_DELAY_MS = 100;
 
 /** Each backlog has its own instance. */
 export class CallerTimeout {
@@ -37,8 +39,8 @@ export class CallerTimeout {
   earlyMs(call: TimedCall, nowMs: number): number {
     const early = this.#early;
     if (early === undefined || nowMs >= early.atMs + early.forMs || !call.mayHideTimeout) return 0;
-    // A call that is past that point has shown that its caller waits longer.
-    return call.remainingMs > early.ms ? early.ms : 0;
+    // A call that is well past that point has shown that its caller waits longer.
+    return call.remainingMs > early.ms - TIMER_DELAY_MS ? early.ms : 0;
   }
 
   /** Records the end of a call that left the queue at `sentMs`. */

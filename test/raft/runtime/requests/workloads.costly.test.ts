@@ -85,6 +85,9 @@ function impatient(on: Caller["on"], cancelsAfterMs: number, commandMs = 10): Ca
 
 test.each([
   { machine: "blocking", caller: impatient("leader", 3_000) },
+  // A sole node takes calls from its queue while the timers of their signals are already due.
+  { machine: "blocking", caller: impatient("leader", 3_000, 20), size: 1 },
+  { machine: "blocking", caller: impatient("leader", 2_000, 40), size: 1 },
   { machine: "awaiting", caller: impatient("leader", 500) },
   { machine: "blocking", caller: impatient("follower", 1_000) },
   { machine: "evaluating", caller: impatient("follower", 2_000) },
@@ -92,8 +95,8 @@ test.each([
   { machine: "blocking", caller: impatient("follower", 3_000, 1) },
 ] as const)(
   "an overloaded group completes its capacity for callers that time out by signal: %j",
-  async ({ machine, caller }) => {
-    const calls = (await runWorkload({ machine, flushMs: 10, callers: [caller] })).flat();
+  async ({ caller, ...group }) => {
+    const calls = (await runWorkload({ ...group, flushMs: 10, callers: [caller] })).flat();
     const lastSeconds = calls.filter(({ sentMs, tookMs }) => Math.abs(sentMs + tookMs - 12_000) < 3_000);
     expect(countOf(lastSeconds, "applied") * caller.commandMs).toBeGreaterThan(0.8 * 6_000);
   },

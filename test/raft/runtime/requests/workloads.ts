@@ -1,4 +1,4 @@
-// Runs a workload against three nodes on simulated time, and reports what became of its calls.
+// Runs a workload against a group on simulated time, and reports what became of its calls.
 
 import { LeaderRouter } from "../../../../src/raft/routing/leader-router.js";
 import { LocalClient, type LocalClientOptions } from "../../../../src/raft/routing/local-client.js";
@@ -40,6 +40,8 @@ export interface Period {
 export interface Workload {
   /** Whether commands block in `apply`, are awaited there, or block in `evaluate` like those of a database. */
   readonly machine: "blocking" | "awaiting" | "evaluating";
+  /** The number of nodes. Default 3. */
+  readonly size?: 1 | 3;
   /** The time that each call of `apply` waits in addition. */
   readonly callMs?: number;
   readonly roundTripMs?: number;
@@ -136,12 +138,12 @@ function slowDown(clock: EventLoopClock, logs: readonly MemoryLog[], workload: W
 }
 
 async function startGroup(clock: EventLoopClock, workload: Workload) {
-  const { roundTripMs = 2 } = workload;
+  const { roundTripMs = 2, size = 3 } = workload;
   const random = new Random(1);
   const network = new MemoryNetwork(clock);
   network.latencyMs = () => roundTripMs / 2;
-  const members = IDS.map((id) => ({ id, address: `node-${id}:1` }));
-  const logs = IDS.map(() => new MemoryLog({ clock, members }));
+  const members = IDS.slice(0, size).map((id) => ({ id, address: `node-${id}:1` }));
+  const logs = members.map(() => new MemoryLog({ clock, members }));
   const nodes: RaftNode[] = [];
   for (const [at, log] of logs.entries()) {
     const snapshots = new MemorySnapshots();
@@ -160,7 +162,7 @@ async function startGroup(clock: EventLoopClock, workload: Workload) {
   }
   while (nodes.some(({ leaderId }) => leaderId === undefined)) await delay(clock, 100);
   const leader = nodes.find(({ isLeader }) => isLeader);
-  const follower = nodes.find(({ isLeader }) => !isLeader);
+  const follower = nodes.find(({ isLeader }) => !isLeader) ?? leader;
   if (leader === undefined || follower === undefined) throw new Error("no leader was elected");
   await leader.propose(Buffer.from("0"));
   const forward: LocalClientOptions["forward"] = async (address, { command, hasSignal }, request) => {
