@@ -87,6 +87,16 @@ test("a message that fills most of an entry is accepted", async () => {
     expect(await node.commands.measure(Object({ id: "x".repeat(1.4e6) }))).toBe(1.4e6);
 });
 
+test("a leader's burst of messages may fill most of its queue", async () => {
+  const limits = { maxPendingProposalBytes: 4_000_000 };
+  await using cluster = await testCluster({ machine: echoing(Old), limits });
+  const { commands } = await cluster.leader();
+  await commands["echo"]?.(leaf);
+  const order = { id: "x".repeat(30_000) };
+  const results = await Promise.all(Array.from({ length: 100 }, () => commands["echo"]?.(order)));
+  expect(results).toEqual(Array(100).fill(create(Old, order)));
+});
+
 test("a request of version 0.4.0, which has only the names of fields, gets the defaults of added ones", async () => {
   await using cluster = await testCluster({ machine: echoing(Added), size: 1 });
   const { commands, raft } = await cluster.leader();

@@ -37,7 +37,18 @@ export class DatabaseCaller implements Caller {
 
   encode(command: SentCommand, input: unknown, text?: string): EncodedCommand | Promise<EncodedCommand> {
     const payload = text === undefined ? command.input.encode(input) : requestOfText(text);
-    return payload instanceof Promise ? payload.then(asRequest) : asRequest(payload);
+    return payload instanceof Promise
+      ? payload.then((ready) => this.#asRequest(ready))
+      : this.#asRequest(payload);
+  }
+
+  /** A protobuf message needs its binary form only for another node, whose release may name the fields differently. */
+  #asRequest(payload: Payload): EncodedCommand {
+    return () => ({
+      payload: (this.node.isLeader ? withoutBinary(payload) : undefined) ?? payload,
+      parsedBy: REQUEST_MARK,
+      hasFingerprint: true,
+    });
   }
 
   onSend(entry: Uint8Array, decoded?: DecodedInput): void {
@@ -62,8 +73,4 @@ export class DatabaseCaller implements Caller {
     }
     return isUnchangedBy(command, input);
   }
-}
-
-function asRequest(payload: Payload): EncodedCommand {
-  return () => ({ payload, parsedBy: REQUEST_MARK, hasFingerprint: true });
 }
