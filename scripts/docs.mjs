@@ -15,6 +15,7 @@ const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const TABLES = {
   remedies: remediesTable,
   commands,
+  "examples/database/bulk.ts": listing,
   "examples/database/expiry.ts": listing,
   "examples/database/new-shape.ts": listing,
   "examples/database/pages.ts": listing,

@@ -2,6 +2,7 @@
 
 import { expect, test } from "vitest";
 import { z } from "zod";
+import * as bulk from "../../examples/database/bulk.js";
 import * as expiry from "../../examples/database/expiry.js";
 import { first, second } from "../../examples/database/new-shape.js";
 import * as pages from "../../examples/database/pages.js";
@@ -119,4 +120,29 @@ test("a table is renamed without losing a write or a deletion, whichever release
     if (backfill !== undefined) await Object(cluster.node(1)).waitForBackfill(backfill);
   }
   expect([...Object(cluster.node(1).state).users.range()]).toEqual([]);
+});
+
+test("bulk work completes although it is larger than the leader's queue", async () => {
+  await using cluster = await testCluster({
+    machine: bulk.machine,
+    size: 1,
+    limits: { maxPendingProposals: 150 },
+  });
+  const replica = await cluster.leader();
+  await bulk.setAll(
+    replica,
+    Array.from({ length: 400 }, (_, at) => [`product-${at}`, at]),
+  );
+  expect(await replica.queries.price("product-399")).toBe(399);
+});
+
+test("bulk work stops at a failed command, and reports it", async () => {
+  await using cluster = await testCluster({ machine: bulk.machine, size: 1 });
+  const replica = await cluster.leader();
+  const prices = Array.from({ length: 400 }, (_, at): [string, number] => [
+    `product-${at}`,
+    at === 5 ? Number.NaN : at,
+  ]);
+  await expect(bulk.setAll(replica, prices)).rejects.toMatchObject({ code: "invalidArgument" });
+  expect(await replica.queries.price("product-399")).toBeUndefined();
 });
