@@ -9,6 +9,7 @@ import { errorDetail, statedOutcome } from "../../../src/protocol/connect-errors
 import { markAsNotStarted } from "../../../src/protocol/retry-safety.js";
 import { encodeValue } from "../../../src/protocol/values/plain-data.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
+import { tooLarge } from "../../../src/rpc/calls/call.js";
 import { notExposed, sessionExpired } from "../../../src/server/services/exposed/remote-output.js";
 import { Topics } from "../../server/services/own-service.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
@@ -56,6 +57,7 @@ test.each<[string, ConnectError, string]>([
   ["unknownGroup", failsWith("unknownGroup"), "unknown"],
   ["a proxy's 404", new ConnectError("HTTP 404", Code.Unimplemented), "unknown"],
   ["invalidArgument", failsWith("invalidArgument"), "notApplied"],
+  ["a proxy's 413", new ConnectError("HTTP 413", Code.Unknown), "notApplied"],
   ["permissionDenied", failsWith("permissionDenied"), "notApplied"],
   ["an unlisted name", notExposed("command", "add"), "notApplied"],
 ])("the outcome of a page's command allows for a resent request (%s)", async (_, refusal, inBrowser) => {
@@ -64,6 +66,14 @@ test.each<[string, ConnectError, string]>([
       (error: unknown) => (error instanceof RaftNodeError ? error.outcome : "notApplied"),
     );
   expect([await outcomeOf(false), await outcomeOf(true)]).toEqual(["notApplied", inBrowser]);
+});
+
+test("a command whose response was too large to send may have been applied", async () => {
+  const { calls } = connect(false, tooLarge("writeMaxBytes", 100));
+  await expect(inSimulatedTime(() => calls.command("add", NO_INPUT))).rejects.toMatchObject({
+    code: "tooLarge",
+    outcome: "unknown",
+  });
 });
 
 test("a page retries an own method that has not started, but cannot rule out an effect", async () => {

@@ -62,6 +62,20 @@ test.runIf(hasBrowser)("a call that waits behind six feeds names the browser's l
   expect(message).toContain("six feeds");
 });
 
+test.runIf(hasBrowser)("a page learns what may keep it from a node", async () => {
+  const { origin, page } = await openPage();
+  // The browser reports the refusal on its console.
+  page.removeAllListeners("console");
+  const { replica } = await startShop({ http: "127.0.0.1:0" });
+  await addBundle(page, "shop-page.ts");
+  const failureAt = (scheme: string): Promise<string> =>
+    page.evaluate(
+      `connectTo(["${scheme}://127.0.0.1:${replica.httpAddress?.port}"]).db.queries.note(undefined, { deadlineMs: 1000 }).catch(String)`,
+    );
+  await expect.poll(() => failureAt("http")).toContain(`allowedOrigins may lack ${origin}`);
+  await expect.poll(() => failureAt("https")).toContain("may require a client certificate");
+});
+
 test.runIf(hasBrowser).each(["cut", "freeze"] as const)(
   "a page's calls and stream move to another node (%s)",
   async (fault) => {
