@@ -12,6 +12,7 @@ export class CallLimits {
   readonly signal: AbortSignal | undefined;
   readonly #deadlineMs: number;
   readonly #startedMs = systemClock.nowMs();
+  #cause = "";
 
   /** @throws RaftNodeError `invalidArgument` */
   constructor(options: StateCallOptions, defaultMs: number) {
@@ -29,15 +30,18 @@ export class CallLimits {
       throw new RaftNodeError("aborted", "the call was cancelled", { cause: signal.reason, outcome });
     const timeoutMs = this.#remainingMs;
     if (timeoutMs > 0) return { timeoutMs, ...(signal && { signal }) };
-    throw new RaftNodeError("deadlineExceeded", `no response within ${this.#deadlineMs} ms`, { outcome });
+    throw new RaftNodeError("deadlineExceeded", `no response within ${this.#deadlineMs} ms${this.#cause}`, {
+      outcome,
+    });
   }
 
-  /** Resolves when the work has ended, or the call has. */
-  async waitFor(work: Promise<unknown>): Promise<void> {
+  /** Resolves when the work has ended, or the call has. @param what explains the wait if the deadline passes during it */
+  async waitFor(work: Promise<unknown>, what: string): Promise<void> {
     const ending = abortedWith(this.signal);
     const end = (): void => ending.abort();
     work.then(end, end);
     await delay(systemClock, this.#remainingMs, ending.signal);
+    if (this.#remainingMs <= 0) this.#cause = `: the call waited for ${what}`;
     end();
   }
 

@@ -29,6 +29,7 @@ export type Argument = DatabaseCommandRequest["argument"];
  * needs a thousand other clients in this time.
  */
 const MAX_INDEX_AGE_MS = 5_000;
+const POSITION = "the position of a new feed. If the feed fails too, its error has the cause";
 const MAX_UINT32 = 0xffff_ffff;
 
 export class DatabaseCalls {
@@ -67,7 +68,7 @@ export class DatabaseCalls {
     const limits = new CallLimits(options, this.deadlineMs);
     const request = { name, argument, asText: true, ...(idempotencyKey !== undefined && { idempotencyKey }) };
     try {
-      if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions));
+      if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions), POSITION);
       for (;;) {
         if (systemClock.nowMs() - this.#learnedMs > MAX_INDEX_AGE_MS)
           await this.#describe(limits, ReadConsistency.LINEARIZABLE);
@@ -85,7 +86,7 @@ export class DatabaseCalls {
   async query(name: string, argument: Argument, options: StateReadOptions = {}): Promise<unknown> {
     const request = { name, argument, asText: true, ...levelOf(options) };
     const limits = new CallLimits(options, this.deadlineMs);
-    if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions));
+    if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions), POSITION);
     return decodeValue((await this.#read(DatabaseService.method.query, request, limits)).resultText);
   }
 

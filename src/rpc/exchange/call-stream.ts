@@ -113,6 +113,8 @@ export class CallStream {
   }
 
   #end(end: StreamEnd): void {
+    // Node counts the unsent rest of a refused request against the session's memory for good, until it resets every new stream.
+    if (end.kind === "ended" && this.stream.writableLength > MAX_SHARED_BYTES) this.stream.session?.close();
     const calls = this.#takeAll();
     if (end.kind === "refused") this.events.onRefused(end.status, calls);
     else

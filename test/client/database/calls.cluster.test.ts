@@ -86,6 +86,14 @@ test("errors keep their types, and invalid input has the issues of the schema", 
   await expect(db.commands.add(TEA)).rejects.toMatchObject({ code: "nodeStopped", outcome: "notApplied" });
 });
 
+test("a client still sends large commands after a listener has refused many", async () => {
+  const { db } = await startShop();
+  const input = "x".repeat(35 * 2 ** 20);
+  for (let count = 0; count < 5; count += 1)
+    await expect(db.commands.note(input)).rejects.toMatchObject({ code: "tooLarge" });
+  await db.commands.note("x".repeat(300_000));
+});
+
 test("a command that exceeds a limit of the library names it, as on a replica", async () => {
   const { db, replica } = await startShop();
   const calls: ((api: Api) => Promise<unknown>)[] = [

@@ -70,7 +70,7 @@ test.runIf(hasBrowser)("a page learns what may keep it from a node", async () =>
   await addBundle(page, "shop-page.ts");
   const failureAt = (scheme: string): Promise<string> =>
     page.evaluate(
-      `connectTo(["${scheme}://127.0.0.1:${replica.httpAddress?.port}"]).db.queries.note(undefined, { deadlineMs: 1000 }).catch(String)`,
+      `connectTo(["${scheme}://127.0.0.1:${replica.httpAddress?.port}"], 1000).feed.next().catch(String)`,
     );
   await expect.poll(() => failureAt("http")).toContain(`allowedOrigins may lack ${origin}`);
   await expect.poll(() => failureAt("https")).toContain("may require a client certificate");

@@ -3,8 +3,8 @@
 import { connectDatabase } from "raft-node/client";
 import type { shop } from "../../../client/database/shop.js";
 
-function connectTo(endpoints: string[]) {
-  const db = connectDatabase<typeof shop>({ endpoints, clusterId: "shop", deadlineMs: 60_000 });
+function connectTo(endpoints: string[], deadlineMs = 60_000) {
+  const db = connectDatabase<typeof shop>({ endpoints, clusterId: "shop", deadlineMs });
   return { db, feed: db.changes() };
 }
 
