@@ -1,13 +1,13 @@
 // What a remote feed does while it is idle, and when its node is replaced, joins or no longer accepts it.
 
 import { Code, ConnectError, createClient, type Interceptor } from "@connectrpc/connect";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
 import { connectDatabase as connectPage } from "../../../src/client/cluster/browser.js";
-import { ChangesCompacted } from "../../../src/client.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
 import { outOfMemory, tooLarge } from "../../../src/rpc/calls/call.js";
 import { addressesFor, refusalOf, transportTo } from "../../server/services/nodes.js";
+import { SERVERS } from "../../support/own-servers.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { collect, connectShop, PATIENT, type shop, startShop, startShopNode } from "./shop.js";
 
@@ -47,14 +47,14 @@ describe.each(["a page", "a Node.js client"])("the feed of %s that has had no ch
   test("throws ChangesCompacted in a rebuilt cluster", async () => {
     const { feed, restart } = await interrupted();
     await restart(temporaryFolder(), true);
-    await expect(feed.next()).rejects.toThrow(ChangesCompacted);
+    await expect(feed.next()).rejects.toMatchObject({ name: "ChangesCompacted" });
   });
 
   test("throws ChangesCompacted after a recovery", async () => {
     const { feed, dataDir, restart } = await interrupted();
     await recoverNode(dataDir, {});
     await restart(dataDir, true);
-    await expect(feed.next()).rejects.toThrow(ChangesCompacted);
+    await expect(feed.next()).rejects.toMatchObject({ name: "ChangesCompacted" });
   });
 });
 
@@ -77,6 +77,15 @@ test("a node that is joining tells a feed to retry, as it does a command", async
   await startShopNode(at, members, { ...joining, callBudget: { defaultDeadlineMs: 200 } });
   const client = createClient(DatabaseService, transportTo(at));
   expect(await refusalOf(collect(client.changes({ after: 5n })))).toMatchObject({ reason: "noLeader" });
+});
+
+test("a mounted node asks proxies not to buffer its feed", async () => {
+  const { replica, address } = await startShop({ listen: false });
+  const server = await SERVERS.connectNodeAdapter(replica.adapterOptions(), replica.address.port);
+  onTestFinished(() => server.close());
+  const onHeader = vi.fn((headers: Headers) => headers.get("x-accel-buffering"));
+  await collect(createClient(DatabaseService, transportTo({ address })).changes({ until: 0n }, { onHeader }));
+  expect(onHeader).toHaveReturnedWith("no");
 });
 
 describe("a feed that has been served", () => {

@@ -30,7 +30,7 @@ describe.each(["a page", "a Node.js client"])("%s", (kind) => {
         ? pageTransport({ ...options, endpoints: [`http://${proxy.address}`] })
         : clusterTransport(options);
     onTestFinished(() => transport.close());
-    const db = remoteDatabase<typeof shop>(transport, options);
+    const db = remoteDatabase<typeof shop, unknown>(transport, options);
     const after = await replica.read(({ appliedIndex }) => appliedIndex, PATIENT);
     const feed = remoteFeed(new DatabaseCalls(transport, PATIENT.deadlineMs), { after }, HASTY);
     await replica.commands.add(TEA);
