@@ -2,7 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Member, type Membership, MembershipSchema } from "../../gen/service_pb.js";
-import { maxOf, minOf } from "../../raft/core/types.js";
+import { minOf } from "../../raft/core/types.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { checkOpenAccess } from "./check-access.js";
@@ -29,10 +29,10 @@ import { checkUnlistedVoters } from "./check-list.js";
 import { checkQuorum } from "./check-quorum.js";
 import { fullNodeFinding } from "./check-space.js";
 import { tasksOfGroup } from "./database-tasks.js";
+import { remedyForEndpoint } from "./endpoint-remedy.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { cannotServe } from "./impairment.js";
-import { remedyForEndpoint } from "./endpoint-remedy.js";
-import { lags } from "./lag.js";
+import { highestCommit, lags } from "./lag.js";
 import { isMajorityInPlace } from "./lost-majority.js";
 import { votersOf } from "./majority.js";
 import { hasResponded, leadersAmong, type NodeResponse, type NodeResult, newestTerm } from "./node-result.js";
@@ -226,7 +226,7 @@ function checkProgress(
   earlierCommit: bigint,
 ): Finding[] {
   const leader = leadersAmong(responses)[0]?.metrics;
-  const commit = responses.reduce((most, { metrics }) => maxOf(most, metrics.commit), 0n);
+  const commit = highestCommit(responses.map(({ metrics }) => metrics));
   const findings: Finding[] = [];
   for (const response of responses) {
     const { id, applied, pendingProposals, waitingFor } = response.metrics;

@@ -2,7 +2,6 @@
 // share is reported once.
 
 import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
-import { maxOf } from "../../raft/core/types.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { checkOpenAccess } from "./check-access.js";
 import { checkAgreement } from "./check-agreement.js";
@@ -24,7 +23,7 @@ import { countOf, type Finding, ok, passing, problem, warning } from "./finding.
 import { groupBy } from "./group-by.js";
 import { type GroupView, type HostFacts, hasMajority, isRunning, named, viewsOf } from "./group-view.js";
 import { cannotServe } from "./impairment.js";
-import { lags } from "./lag.js";
+import { highestCommit, lags } from "./lag.js";
 import { hasResponded, type NodeResult } from "./node-result.js";
 
 const ALL = "cluster";
@@ -202,7 +201,7 @@ function followedLeader({ processId, leaderId }: GroupReport): string {
 
 function checkLag(views: readonly GroupView[], earlierCommits: ReadonlyMap<bigint, bigint>): Finding[] {
   const behind = views.flatMap(({ id, voters, reports }) => {
-    const commit = reports.reduce((most, report) => maxOf(most, report.commit), 0n);
+    const commit = highestCommit(reports);
     // Older versions report neither a term nor an applied index.
     const able = reports.filter((report) => isRunning(report) && report.term !== 0n);
     return able

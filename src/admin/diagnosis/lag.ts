@@ -1,6 +1,7 @@
 // Decides whether a replica lags. A few entries may be a moment's work or a minute's, so one look shows only a long backlog. A
 // second look shows whether the replica has meanwhile applied what was committed at the first.
 
+import type { MetricsResponse } from "../../gen/service_pb.js";
 import { type GroupId, type LogIndex, maxOf } from "../../raft/core/types.js";
 
 /** A replica that is further behind than this lags, however fast it is. */
@@ -14,6 +15,14 @@ export interface ReplicaProgress {
   readonly group: GroupId;
   readonly commit: LogIndex;
   readonly applied: LogIndex;
+}
+
+/** Returns the highest commit index of one group. That of a forked replica counts the entries of another history. */
+export function highestCommit(replicas: readonly Pick<MetricsResponse, "commit" | "agreement">[]): LogIndex {
+  return replicas.reduce(
+    (most, { commit, agreement }) => (agreement?.forked ? most : maxOf(most, commit)),
+    0n,
+  );
 }
 
 /** Returns the highest commit index of each group. */

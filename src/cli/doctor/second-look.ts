@@ -29,13 +29,13 @@ export async function lookTwiceIfBehind(query: () => Promise<Responses>, clock: 
   return { responses: await query(), earlierCommits: commitsOf(replicas) };
 }
 
-/** Leaves out the replicas that follow no leader, which other checks report. */
+/** Leaves out the replicas that follow no leader or have another history, which other checks report. */
 function progressOf(responses: Responses): ReplicaProgress[] {
   const reports =
     "groups" in responses
       ? responses.groups
       : responses.filter(hasResponded).map(({ metrics }) => ({ ...metrics, id: 0n }));
   return reports
-    .filter(({ leaderId }) => leaderId !== 0n)
+    .filter(({ leaderId, agreement }) => leaderId !== 0n && agreement?.forked !== true)
     .map(({ id: group, commit, applied }) => ({ group, commit, applied }));
 }

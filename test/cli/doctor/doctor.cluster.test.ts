@@ -20,6 +20,7 @@ import {
   MetricsResponseSchema,
   NodeIdentitySchema,
   Role,
+  StateAgreementSchema,
 } from "../../../src/gen/service_pb.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/store/server.js";
@@ -46,6 +47,8 @@ interface Facts extends Omit<Partial<MetricsResponse>, "$typeName" | "$unknown" 
 function members(voters: readonly bigint[], learners: readonly bigint[] = []) {
   return [...voters, ...learners].map((id) => ({ id, address: `h:${id}`, learner: learners.includes(id) }));
 }
+
+const FORKED = create(StateAgreementSchema, { divergedIndex: 7n, quarantined: true, forked: true });
 
 function response(
   id: bigint,
@@ -298,6 +301,11 @@ describe("cluster findings", () => {
       "a node lags",
       [response(1n), response(2n), response(3n, { applied: 10n })],
       [/^passing lag node 3: it has applied 10 of 5000/],
+    ],
+    [
+      "a node has committed more entries than its leader, in another history",
+      [response(1n), response(2n), response(3n, { commit: 9_000n, applied: 9_000n, agreement: FORKED })],
+      [/^problem agreement node 3: it has committed another entry than its leader at index 7/],
     ],
     [
       "a learner has caught up",
