@@ -62,7 +62,7 @@ export type RemoteChange<M extends TypedMachine = TypedMachine> = (
   | { readonly index: LogIndex; readonly now: number; readonly command: undefined }
 ) & { readonly rows: M["types"] extends { readonly rows: infer Rows } ? NonNullable<Rows> : unknown };
 
-export function remoteDatabase<M extends TypedMachine, Expose>(
+export function remoteDatabase<M extends TypedMachine, Expose = unknown>(
   transport: ClusterTransport,
   options: ClusterTransportOptions,
 ): RemoteDatabase<M, Expose>;
