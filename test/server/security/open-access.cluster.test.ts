@@ -1,0 +1,136 @@
+// The warnings of a node and of `doctor` about callers that can reach more than the node lists.
+
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { startRaftHost } from "../../../src/index.js";
+import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
+import { runInProcess } from "../../cli/recorded-output.js";
+import { expose, shop, startShop } from "../../client/database/shop.js";
+import { createAuthority } from "../../raft/transport/support/certificates.js";
+import { RecordingLogger } from "../../raft/transport/support/doubles.js";
+import { closeAfterTest } from "../../support/teardown.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { addressesFor } from "../services/nodes.js";
+
+function securityFiles() {
+  const folder = temporaryFolder();
+  const file = (name: string, text: string): string => {
+    writeFileSync(join(folder, name), text);
+    return join(folder, name);
+  };
+  const { cert, key, ca } = createAuthority("authority").issue("node");
+  const admin = createToken("me", ["admin"]);
+  return {
+    tls: { certFile: file("node.crt", cert), keyFile: file("node.key", key), caFile: file("ca.crt", ca) },
+    access: { tokensFile: file("tokens.toml", tokenLines(admin).join("\n")) },
+    adminFile: file("me.token", admin.token),
+  };
+}
+
+type Files = ReturnType<typeof securityFiles>;
+type Options = NonNullable<Parameters<typeof startShop>[0]>;
+
+const PAGES = { http: "127.0.0.1:0", allowedOrigins: ["https://app.example"] };
+
+function actionsIn({ lines }: RecordingLogger): string[] {
+  return lines.filter(({ fields }) => "needsAction" in fields).map(({ message }) => message);
+}
+
+async function accessFindings(address: string, ...flags: string[]): Promise<string[]> {
+  const { lines } = await runInProcess("doctor", "--json", "--wait-ms", "60000", "-e", address, ...flags);
+  const { healthy, findings } = JSON.parse(lines.join(""));
+  expect(healthy).toBe(true);
+  return findings.flatMap(({ check, says }: Record<string, string>) => (check === "access" ? says : []));
+}
+
+test.for<[string, (files: Files) => Options, string?, string?]>([
+  ["expose with certificates", ({ tls }) => ({ tls }), "expose does not limit", "no tokens"],
+  ["expose on a trusted network", () => ({ insecurePeers: true }), "expose does not limit", "no tokens"],
+  [
+    "expose for anonymous callers",
+    () => ({ access: { anonymous: true } }),
+    "expose does not limit",
+    "no tokens",
+  ],
+  [
+    "allowedOrigins alone",
+    () => ({ ...PAGES, expose: undefined }),
+    "allowedOrigins does not limit",
+    "no tokens",
+  ],
+  ["both options", () => PAGES, "allowedOrigins does not limit", "no tokens"],
+  [
+    "optional tokens",
+    ({ access }) => ({ access: { ...access, anonymous: true } }),
+    "without a token",
+    "without a token",
+  ],
+  [
+    "tokens without peer names",
+    ({ access, tls }) => ({ access, tls }),
+    "without peer names",
+    "may act as a node",
+  ],
+  [
+    "tokens and peer names",
+    ({ access, tls }) => ({ ...PAGES, access, tls: { ...tls, peerNames: ["node"] } }),
+  ],
+  ["expose for its own machine", () => ({})],
+  ["neither option", () => ({ insecurePeers: true, expose: undefined })],
+])("the log and doctor warn once if callers can reach all data: %s", async ([, optionsOf, logged, found]) => {
+  const files = securityFiles();
+  const [options, logger] = [optionsOf(files), new RecordingLogger()];
+  const { address } = await startShop({ ...options, logger });
+  const { caFile, certFile, keyFile } = files.tls;
+  const tls = options.tls ? ["--tls-ca", caFile, "--tls-cert", certFile, "--tls-key", keyFile] : [];
+  const only = (text: string | undefined) => (text === undefined ? [] : [expect.stringContaining(text)]);
+  expect(actionsIn(logger)).toEqual(only(logged));
+  expect(await accessFindings(address, "--token-file", files.adminFile, ...tls)).toEqual(only(found));
+});
+
+test("a node with many groups warns once, and so does doctor", async () => {
+  const members = await addressesFor(1);
+  const [{ address } = expect.fail("there is no address")] = members;
+  const logger = new RecordingLogger();
+  const host = await startRaftHost({
+    id: 1,
+    clusterId: "shop",
+    dataDir: temporaryFolder(),
+    listen: address,
+    insecurePeers: true,
+    machine: shop,
+    expose,
+    logger,
+  });
+  closeAfterTest(host);
+  for (const id of [1, 2]) await host.createGroup({ id, members });
+  expect(actionsIn(logger)).toEqual([expect.stringContaining("expose does not limit")]);
+  expect(await accessFindings(address)).toEqual([expect.stringContaining("no tokens")]);
+});
+
+test("a node warns of the unknown names in tls and serviceRoles, and refuses those in access", async () => {
+  const { tls, access } = securityFiles();
+  const logger = new RecordingLogger();
+  const mistakes = { optionalClientCerts: true, cafile: "ca.crt", unset: undefined };
+  const peer = { ...securityFiles().tls, peerNames: ["node"] };
+  const names = [
+    "DatabaseService",
+    "raftnode.v1.DatabaseServce",
+    "raftnode.v1.TableService",
+    "shop.v1.KvService",
+  ];
+  const serviceRoles = Object.fromEntries(names.map((name) => [name, ["admin"] as const]));
+  await startShop({ tls: { ...tls, ...mistakes, peer }, access: { ...access, serviceRoles }, logger });
+  expect(actionsIn(logger)).toEqual(
+    [
+      /^tls.optionalClientCerts is not an option.*optionalClientCertificates/,
+      /^tls.cafile is not an option.*did you mean caFile/,
+      /^tls.peer.peerNames is not an option/,
+      /has DatabaseService.*did you mean raftnode.v1.DatabaseService/,
+      /has raftnode.v1.DatabaseServce.*did you mean raftnode.v1.DatabaseService/,
+    ].map((pattern) => expect.stringMatching(pattern)),
+  );
+  const misspelt = { anonymous: false, tokenFile: access.tokensFile };
+  await expect(startShop({ access: misspelt })).rejects.toThrow("access.tokenFile is not an option");
+});
