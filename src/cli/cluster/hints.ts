@@ -10,7 +10,7 @@ function commandName(): string {
   const name = programName();
   const script = process.argv[1] ?? name;
   // npm installs the program under this name, either in the project or on the PATH.
-  if (basename(script) === name) return script.includes("node_modules") ? `npx ${name}` : name;
+  if (basename(script) === name) return script.includes("node_modules") ? `npx --no-install ${name}` : name;
   const shown = relative(process.cwd(), script);
   return `node ${quote(shown.startsWith("..") ? script : shown)}`;
 }

@@ -22,8 +22,8 @@ const newCluster = (port?: number) => findCluster("no/such/folder", { port, http
 
 test.each([
   ["/usr/bin/placement-center", "placement-center"],
-  ["/shop/node_modules/.bin/placement-center", "npx placement-center"],
-  ["/shop/node_modules/.bin/raft-node", "npx raft-node"],
+  ["/shop/node_modules/.bin/placement-center", "npx --no-install placement-center"],
+  ["/shop/node_modules/.bin/raft-node", "npx --no-install raft-node"],
   [join(process.cwd(), "dist", "cli", "main.js"), "node dist/cli/main.js"],
   ["/some where/main.js", "node '/some where/main.js'"],
 ])("when invoked as %s, examples use %s", (script, own) => {
