@@ -51,3 +51,12 @@ test.each([
   const { rows, notes } = await read(fixture(name), { keyFields: [key], escapes: "json" });
   expect([rows.length, notes[0]]).toEqual([count, expect.stringMatching(advice)]);
 });
+
+test.each([
+  ["sqlite3's .dump", "PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n", /script of SQLite.*'\.read FILE'/],
+  ["pg_dump", "--\n-- PostgreSQL database dump\n--\n", /role does not exist.*createuser/],
+  ["mysql", "id\tname\n1\tAda\n", /row_to_json.*JSON_OBJECT/],
+  ["mariadb-dump", "/*M!999999\\- enable the sandbox mode */ \n", /row_to_json.*JSON_OBJECT/],
+])("the default output of %s is refused, with a way to get JSON", async (_, start, advice) => {
+  expect(await read(start)).toEqual({ rows: [], notes: [expect.stringMatching(advice)] });
+});

@@ -9,8 +9,13 @@ import type { Fields } from "./exact-json.js";
 const MAX_SHOWN_LENGTH = 40;
 
 export const PG_ARCHIVE = `an archive of pg_dump: ${viaPostgres("pg_restore -O -x -d scratch FILE")}`;
+/** A script names the owners of its tables, and psql has no option to ignore them. */
+const MISSING_ROLE =
+  "If a role does not exist, run `createuser --no-login ROLE && dropdb scratch`, and try again";
 /** A dump can drop its original database, or connect to it. In a transaction, it stops before that. */
-const PG_SCRIPT = `a script of pg_dump: ${viaPostgres("psql -1 -v ON_ERROR_STOP=1 -d scratch -f FILE >&2")}`;
+const PG_SCRIPT = `a script of pg_dump: ${viaPostgres("psql -1 -v ON_ERROR_STOP=1 -d scratch -f FILE >&2")}. ${MISSING_ROLE}`;
+const SQLITE_SCRIPT =
+  "a script of SQLite: print a table as JSON with `sqlite3 -json :memory: '.read FILE' 'SELECT * FROM TABLE'`";
 
 /** The first bytes in hexadecimal of files that are not JSON text, and what to do. */
 const BINARY_FORMATS: readonly (readonly [RegExp, string])[] = [
@@ -43,11 +48,12 @@ export function notARow(sample: string, startsFile: boolean): string {
   if (start === "\\N") return `${problem}: COPY writes that for NULL, as when json_agg finds no rows`;
   if (start.startsWith("\\")) return `${problem}: ${COPY_ADVICE}`;
   if (start.includes("\0")) return `${problem}: the file mixes UTF-8 and UTF-16, or is not text`;
-  return `${problem}: give JSON Lines or a JSON array, without CSV, comments or headings. psql omits its headings with -At, and mysql with -N`;
+  return `${problem}: give JSON Lines or a JSON array, without CSV, comments or headings. To get that from a database, select row_to_json in psql with -At, or JSON_OBJECT in mysql with -N --default-character-set=utf8mb4`;
 }
 
 function textFormatOf(sample: string): string | undefined {
   if (/^--\s+-- PostgreSQL database dump/.test(sample)) return PG_SCRIPT;
+  if (sample.startsWith("PRAGMA foreign_keys=")) return SQLITE_SCRIPT;
   if (sample.startsWith('"{""'))
     return "JSON within CSV: repeat the COPY without CSV, and pass --escapes copy";
   const line = firstLineOf(sample);
@@ -55,7 +61,7 @@ function textFormatOf(sample: string): string | undefined {
   if (/^(#|\/|--|\w+\()|\t/.test(line) || !/[,;]/.test(line)) return undefined;
   const separator = line.split(";").length > line.split(",").length ? ";" : ",";
   const command = `sqlite3 :memory: '.mode csv' '.separator ${separator}' '.import FILE t' '.mode json' 'SELECT * FROM t'`;
-  return `probably CSV: if its first line names the fields, print it as JSON with \`${command}\`. Every value becomes a string`;
+  return `probably CSV: if its first line names the fields, print it as JSON with \`${command}\`. Every value becomes a string, and a blank line becomes a row`;
 }
 
 function firstLineOf(text: string): string {
