@@ -144,6 +144,17 @@ const miniTransform = <Output>(transform: (text: string) => Output) =>
 const endless = (): mini.ZodMiniType<string, string> =>
   mini.union([miniTransform(lower), mini.lazy(endless)]);
 
+/** Each level of this schema is created when an input reaches it. */
+const treeOf = (leaf: z.ZodString): z.ZodType =>
+  z.object({ leaf, children: z.array(z.lazy(() => treeOf(leaf))) });
+
+test("a recursive schema that a function creates accepts its input", async () => {
+  const commands = { save: { input: treeOf(z.string()), apply: () => "saved" } };
+  await using cluster = await testCluster({ machine: defineDatabase({ tables, commands }), size: 1 });
+  const tree = { leaf: "a", children: [{ leaf: "b", children: [] }] };
+  expect(await cluster.node(1).commands.save(tree)).toBe("saved");
+});
+
 test.each<[string, StandardSchema<string, string>]>([
   ["zod without a callback", z.string().toLowerCase()],
   ["zod with a refinement and a transform", z.string().refine(Boolean).transform(lower)],
@@ -186,6 +197,7 @@ test.each<[string, StandardSchema<string, unknown>]>([
     ),
   ],
   ["a check inside a lazy schema", z.lazy(() => z.string().superRefine(async (text) => JSON.parse(text)))],
+  ["a check of a compiled schema", z.compile(z.string().superRefine(async (text) => JSON.parse(text)))],
   ["a codec", z.codec(z.string(), z.unknown(), { decode: parseLater, encode: String })],
   [
     "a refinement deep inside an object",

@@ -20,7 +20,12 @@ interface Definition extends Record<string, unknown> {
 }
 
 interface Part {
-  readonly _zod: { readonly def: Definition; readonly innerType?: unknown };
+  readonly _zod: {
+    readonly def: Definition;
+    readonly innerType?: unknown;
+    /** The names of its classes. */
+    readonly traits?: ReadonlySet<string>;
+  };
 }
 
 interface ZodSchema extends StandardSchema {
@@ -28,7 +33,8 @@ interface ZodSchema extends StandardSchema {
   clone(): ZodSchema;
 }
 
-/** A lazy schema or a getter can create new parts without end. */
+/** A lazy schema or a getter can create new parts without end. zod keeps them, and a long chain of them overflows its stack. */
+const MAX_DEPTH = 24;
 const MAX_PARTS = 10_000;
 
 /** A program may have replaced the standard method, which must then be called. A clone has zod's own. */
@@ -49,11 +55,11 @@ export function zodValidator(schema: ZodSchema): Validate {
 }
 
 function chooseValidator(schema: ZodSchema): Validate {
-  const definitions = definitionsIn(schema);
+  const { parts, isComplete } = partsOf(schema);
   // The standard method is several times faster, because only a synchronous run uses zod's compiled code.
-  if (definitions.length < MAX_PARTS && !definitions.some(mayReturnPromise))
-    return schema["~standard"].validate;
-  const transforms = definitions.filter(({ type }) => type === "transform");
+  if (isComplete && !parts.some(mayReturnPromise)) return schema["~standard"].validate;
+  // A wrapper may share its definition with the schema that it wraps.
+  const transforms = [...new Set(parts.filter(isMiniTransform).map(({ _zod }) => _zod.def))];
   // Only the public methods give issues their messages. A second parse could have another result, so this clone parses nothing.
   const reporter = schema.clone();
   reporter._zod.run = ({ value }) => value as Payload;
@@ -64,13 +70,16 @@ function chooseValidator(schema: ZodSchema): Validate {
   };
 }
 
-/** With `async`, every transform of zod/mini would return a promise, so it is only set once a callback has really returned one. */
+/**
+ * With `async`, every transform of zod/mini would return a promise, so it is then only set once a callback has really returned one.
+ * Other schemas get it at once, because without it, `z.compile` tries a synchronous run too.
+ */
 function parse(
   schema: ZodSchema,
   value: unknown,
   transforms: readonly Definition[],
 ): Payload | Promise<Payload> {
-  const context: Context = { async: undefined };
+  const context: Context = { async: transforms.length === 0 ? true : undefined };
   const restorers = transforms.map((definition) => watchTransform(definition, context));
   try {
     return schema._zod.run({ value, issues: [] }, context);
@@ -92,18 +101,22 @@ function watchTransform(definition: Definition, context: Context): () => void {
   return () => Reflect.set(definition, "transform", transform);
 }
 
-function mayReturnPromise({ type, check, transform }: Definition): boolean {
-  return type === "promise" || check === "custom" || transform !== undefined;
+function mayReturnPromise({ _zod: { def } }: Part): boolean {
+  return def["type"] === "promise" || def["check"] === "custom" || def.transform !== undefined;
 }
 
-function definitionsIn(schema: Part): Definition[] {
-  const parts = new Set([schema]);
-  for (const part of parts) {
-    if (parts.size >= MAX_PARTS) break;
-    for (const child of childrenOf(part)) parts.add(child);
+function isMiniTransform({ _zod: { def, traits } }: Part): boolean {
+  return def["type"] === "transform" && traits?.has("ZodTransform") !== true;
+}
+
+function partsOf(schema: Part): { readonly parts: readonly Part[]; readonly isComplete: boolean } {
+  const depths = new Map([[schema, 0]]);
+  for (const [part, depth] of depths) {
+    if (depth >= MAX_DEPTH || depths.size >= MAX_PARTS)
+      return { parts: [...depths.keys()], isComplete: false };
+    for (const child of childrenOf(part)) if (!depths.has(child)) depths.set(child, depth + 1);
   }
-  // A wrapper may share its definition with the schema that it wraps.
-  return [...new Set(Array.from(parts, ({ _zod }) => _zod.def))];
+  return { parts: [...depths.keys()], isComplete: true };
 }
 
 function childrenOf({ _zod: { def, innerType } }: Part): Part[] {
