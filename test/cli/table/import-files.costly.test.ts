@@ -61,6 +61,8 @@ test.each<[string | Buffer, RegExp]>([
   ['{"id":9007199254740993}', /would round the number 9007199254740993/],
   ['{"id":2,"n":[-9007199254740993.00]}', /would round/],
   ['{"id":2,"n":9.007199254740993e15}', /would round/],
+  // A double holds this id, but prints as the one below.
+  ['{"id":2,"n":1152921504606846976}', /would round/],
   ['{"id":2,"n":1152921504606847000}', /would round/],
   ['{"id":2,"n":675127116845989889.0}', /would round/],
   ['{"id":2,"n":6.75127116845989889e17}', /would round/],

@@ -2,6 +2,7 @@
 
 import { isRounded } from "../../../protocol/values/json-text.js";
 
+const INTEGER = /^-?\d+$/;
 const NUMBER = /^-?(\d+)\.?(\d*)(?:e(.+))?$/i;
 /** With this many digits, a program prints a double exactly enough to read it back. */
 const ROUND_TRIP_DIGITS = 17;
@@ -21,16 +22,23 @@ export function isDouble(literal: string): boolean {
   const number = Number(literal);
   const written = decimalOf(literal);
   if (number === 0 || !Number.isFinite(number)) return written.digits === "";
-  if (!isRounded(literal) && isRoundedFrom(number, written)) return true;
+  if (!isRounded(literal) && formsOf(number, literal).some((form) => isSame(decimalOf(form), written)))
+    return true;
   return literal.includes(".") && isSqliteReal(number, written);
 }
 
-/** JavaScript prints the fewest digits that identify a double, and C's `%.17g` prints more. */
-function isRoundedFrom(number: number, { digits, exponent }: Decimal): boolean {
-  const forms = [String(number)];
-  if (digits.length >= ROUND_TRIP_DIGITS)
-    forms.push(number.toPrecision(Math.min(digits.length, MAX_PRECISION)));
-  return forms.map(decimalOf).some((form) => form.digits === digits && form.exponent === exponent);
+/**
+ * JavaScript prints the fewest digits that identify a double, and C's `%.17g` prints more. A long integer is more likely an id,
+ * which JavaScript would print with other digits.
+ */
+function formsOf(number: number, literal: string): string[] {
+  const { length } = decimalOf(literal).digits;
+  if (length < ROUND_TRIP_DIGITS || INTEGER.test(literal)) return [String(number)];
+  return [String(number), number.toPrecision(Math.min(length, MAX_PRECISION))];
+}
+
+function isSame(one: Decimal, other: Decimal): boolean {
+  return one.digits === other.digits && one.exponent === other.exponent;
 }
 
 function isSqliteReal(number: number, written: Decimal): boolean {
