@@ -30,7 +30,7 @@ export const WAITS = {
   }),
 
   besideDataAtOwnAddress: (address: string): Wait => ({
-    reason: `this node forms no cluster, because it has met a node with data that advertises the same address, ${address}: stop this node and keep that node's data folder, or ${ONE_ADDRESS_EACH}`,
+    reason: `this node forms no cluster, because it has met a node with data that advertises the same address, ${address}: stop this node and keep that node's data folder, or ${ONE_ADDRESS_EACH}; only if that node has stopped for good and you give up its data, delete this node's data folder and start it again`,
   }),
   forLeaderOfCluster: (contact: string): Wait => waitToJoin(contact, `it has no leader: ${WITHOUT_MAJORITY}`),
   /** The nodes with data may run well and only refuse this node, so the advice must not suggest that the data is lost. */

@@ -171,11 +171,12 @@ export class Discovery {
   async #found(others: readonly NodeDescription[]): Promise<void> {
     const { node, addresses, logger } = this.#options;
     const members = [this.describe(), ...others].map(({ id, address }) => ({ id, address }));
+    const searching = this.#emptyPhase;
     this.#emptyPhase = { name: "founding" };
     try {
       await node.initialize(members);
     } catch (error) {
-      this.#emptyPhase = SEARCHING;
+      this.#emptyPhase = searching;
       throw error;
     }
     logger.info({ addresses }, "formed a new cluster, because all listed nodes are empty");

@@ -1,10 +1,11 @@
 // One node that waits to form a cluster, in simulated time. The tests supply the responses of the other nodes.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { type NodeDescription, NodeDescriptionSchema } from "../../../src/gen/service_pb.js";
 import { DEFAULT_TICK_INTERVAL_MS } from "../../../src/raft/runtime/options.js";
 import type { RaftNode } from "../../../src/raft/runtime/raft-node.js";
+import type { Discovery } from "../../../src/server/discovery/discovery.js";
 import type { DiscoveryPeers } from "../../../src/server/discovery/ports.js";
 import { World } from "../../../src/testing/cluster/world.js";
 import { delay } from "../../../src/util/delay.js";
@@ -12,6 +13,7 @@ import { Pod } from "../../programs/simulation/pods/pod.js";
 
 interface Waiting {
   readonly node: RaftNode;
+  readonly discovery: Discovery;
   readonly warnings: readonly string[];
   readonly pass: (electionTimeouts: number) => Promise<void>;
 }
@@ -30,8 +32,13 @@ async function start(addresses: readonly string[], discover: DiscoveryPeers["dis
   });
   await world.run(pod.start(addresses));
   onTestFinished(() => pod.stop());
-  const { node } = pod.run ?? expect.fail("the node has not started");
-  return { node, warnings, pass: (count) => world.run(delay(world.clock, count * node.electionTimeoutMs)) };
+  const { node, discovery } = pod.run ?? expect.fail("the node has not started");
+  return {
+    node,
+    discovery,
+    warnings,
+    pass: (count) => world.run(delay(world.clock, count * node.electionTimeoutMs)),
+  };
 }
 
 function other(fields: MessageInitShape<typeof NodeDescriptionSchema>): NodeDescription {
@@ -62,6 +69,26 @@ test("a founder waits as long as its own address sometimes leads to another empt
   isShared = false;
   await pass(6);
   expect(node.membership.voters).toEqual([1n]);
+});
+
+test("a founder that has outlasted a node with data at its address forms no cluster, and says how to start over", async () => {
+  let isReplaced = false;
+  const { node, warnings, pass } = await start(["b:1"], async (address, caller) =>
+    isReplaced ? caller : other({ address, hasData: true }),
+  );
+  await pass(1);
+  isReplaced = true;
+  await pass(30);
+  expect(node.membership.voters).toEqual([]);
+  expect(warnings).toEqual([expect.stringMatching(/only if .* delete this node's data folder/)]);
+});
+
+test("a founder that has failed to write the first membership still names itself as the founder", async () => {
+  const { node, discovery, pass } = await start(["b:1"], async (_, caller) => caller);
+  vi.spyOn(node, "initialize").mockRejectedValue(new Error("the disk is full"));
+  await pass(1.1);
+  expect(node.waitingFor).toBe("the disk is full");
+  expect(discovery.describe()).toMatchObject({ empty: true, founderId: node.id });
 });
 
 test.each([
