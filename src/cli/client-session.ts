@@ -3,7 +3,7 @@
 import { remedyForEndpoint } from "../admin/diagnosis/endpoint-remedy.js";
 import { ClientChannel } from "../client/channel.js";
 import { PlacementClient, type PlacementClientOptions } from "../client/client.js";
-import { authorizationHeader, forSingleAttempts } from "../client/client-dialer.js";
+import { authorizationHeader, SLOW_LINK_MS } from "../client/client-dialer.js";
 import { clusterTransport } from "../client/cluster/node.js";
 import { DatabaseCalls } from "../client/database/database-calls.js";
 import { PlacementConfigInvalid } from "../client/endpoints.js";
@@ -80,7 +80,7 @@ export async function withDialer<Result>(
 ): Promise<Result> {
   const tls = readClientTls(options);
   const dialer = new ConnectDialer({
-    ...forSingleAttempts(options.deadlineMs),
+    slowLinkMs: SLOW_LINK_MS,
     tls: tls && (() => tls),
     authorization: authorizationHeader(readToken(options)),
   });

@@ -3,13 +3,12 @@
 import { bearer } from "../protocol/bearer.js";
 import { ConnectDialer, type ConnectDialerOptions } from "../protocol/connect-dialer.js";
 import { type ConnectionTls, clientTls } from "../rpc/dialing/tls.js";
-import { DEFAULT_RPC_LIMITS } from "../rpc/limits.js";
 import type { PlacementClientOptions } from "./options.js";
 
 /** The stream that a client's calls share makes its connection look busy to a server, so the client closes idle ones itself. */
 const IDLE_MS = 300_000;
 /** TCP, TLS and HTTP/2 need three round trips, and a client may be far from the nodes. */
-const SLOW_LINK_MS = 5_000;
+export const SLOW_LINK_MS = 5_000;
 
 export function clientDialer(
   { tls, token }: Pick<PlacementClientOptions, "tls" | "token">,
@@ -22,16 +21,6 @@ export function clientDialer(
     tls: tlsForConnections(tls),
     authorization: authorizationHeader(token),
   });
-}
-
-/**
- * Returns the options of a dialer whose calls each need one particular node, and are not retried. They wait longer for a connection,
- * but fail before their deadline, so that the error names the connection.
- */
-export function forSingleAttempts(deadlineMs: number): ConnectDialerOptions {
-  const stepMs = Math.ceil(Math.min(deadlineMs, SLOW_LINK_MS) / 2);
-  const connectTimeoutMs = Math.max(DEFAULT_RPC_LIMITS.connectTimeoutMs, stepMs);
-  return { limits: { connectTimeoutMs }, slowLinkMs: SLOW_LINK_MS };
 }
 
 /** Returns a function that gives the current value of the `authorization` header. */

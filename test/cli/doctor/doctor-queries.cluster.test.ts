@@ -1,7 +1,9 @@
 // Which nodes `doctor` and `status` query, how they read a node's HTTP pages, and how findings are printed.
 
+import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { createServer, type RequestListener } from "node:http";
+import { createServer as createTcpServer } from "node:net";
 import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
@@ -13,7 +15,8 @@ import { printFindings } from "../../../src/cli/doctor/print-findings.js";
 import { queryNodes } from "../../../src/cli/doctor/query-nodes.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
-import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
+import { freePorts } from "../../support/ports.js";
+import { inSimulatedTime, inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
@@ -72,6 +75,15 @@ test("retries with the rest of the deadline if no node responds quickly", async 
   }
   // The queries of three seconds ask whether the node has many groups.
   expect(given).toEqual([1_500, 3_000, 2_000, 3_000, 3_000, 2_000, 10_000]);
+});
+
+test("a frozen node is reported after the connect timeout, whatever the deadline is", async () => {
+  const server = createTcpServer((socket) => socket.on("error", () => {}).resume());
+  const [port] = await freePorts(1);
+  await once(server.listen(port, "127.0.0.1"), "listening");
+  onTestFinished(() => void server.close());
+  const options = { ...TWO_NODES, endpoints: [`127.0.0.1:${port}`] };
+  expect(JSON.stringify(await inSimulatedTime(() => queryNodes(options)))).toContain("within 1000 ms");
 });
 
 /** Each listed node responds after its delay in milliseconds, with its clock read halfway through. Other nodes are unreachable. */

@@ -1,6 +1,6 @@
 // Connects to the processes of a running cluster with many groups, and surveys them.
 
-import { clientDialer, forSingleAttempts } from "../../../client/client-dialer.js";
+import { clientDialer } from "../../../client/client-dialer.js";
 import type { PlacementClientOptions } from "../../../client/options.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { messageOf } from "../../../util/thrown.js";
@@ -19,7 +19,7 @@ export function withConnections<T>(
   cluster: ClusterAccess,
   work: (dialer: PeerDialer) => Promise<T>,
 ): Promise<T> {
-  const connections = clientDialer(cluster, forSingleAttempts(cluster.deadlineMs ?? DEFAULT_DEADLINE_MS));
+  const connections = clientDialer(cluster);
   const dialer: PeerDialer = {
     dial: (address) => connections.dial(address),
     neverSent: (error) => connections.neverSent(error),
