@@ -2,7 +2,9 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { errorDetail } from "../../protocol/connect-errors.js";
+import { isTlsMismatch } from "../../rpc/transport-errors.js";
 import { systemClock } from "../../util/system-clock.js";
+import { isResponse } from "../cluster/failures.js";
 import type { DatabaseCalls } from "./database-calls.js";
 
 /** These errors have no ErrorDetail, and proxies or an overloaded node use the same codes. */
@@ -17,13 +19,16 @@ const FINAL_REASONS: ReadonlySet<string | undefined> = new Set([
   "tooLarge",
 ]);
 
+/** A node that is starting has these reasons, but so does one that was removed, or whose group was deleted. */
+const NO_REPLICA: ReadonlySet<string | undefined> = new Set(["unknownGroup", "notMember"]);
+
 export class FeedFailures {
   /** Whether the current stream has had a response. */
   #isOpen = false;
   /** Whether a node has refused the caller in an open stream, and no stream has got further since. */
   #wasRefused = false;
-  /** Since when nodes have responded that they do not have the group or the service. */
-  #missingSinceMs: number | undefined;
+  /** Since when every stream has failed for a cause that may never pass. */
+  #stuckSinceMs: number | undefined;
 
   /** @param wasServed whether a node has given the feed its position. Until then, an error suggests a wrong option. */
   constructor(
@@ -35,18 +40,19 @@ export class FeedFailures {
     if (this.#isOpen) this.#wasRefused = false;
     this.#isOpen = true;
     this.wasServed = true;
-    this.#missingSinceMs = undefined;
+    this.#stuckSinceMs = undefined;
   }
 
   /** Call this when a stream has failed. */
   async mayContinue(thrown: unknown, signal: AbortSignal | undefined): Promise<boolean> {
     const error = ConnectError.from(thrown);
     const reason = errorDetail(error)?.reason;
-    const [wasOpen, missingSinceMs = systemClock.nowMs()] = [this.#isOpen, this.#missingSinceMs];
+    const [wasOpen, stuckSinceMs = systemClock.nowMs()] = [this.#isOpen, this.#stuckSinceMs];
     this.#isOpen = false;
-    this.#missingSinceMs = undefined;
+    this.#stuckSinceMs = undefined;
     if (error.code === Code.Unavailable) return true;
-    if (this.calls.isClosed || !this.wasServed || FINAL_REASONS.has(reason)) return false;
+    if (this.calls.isClosed || !this.wasServed || FINAL_REASONS.has(reason) || isTlsMismatch(error))
+      return false;
     if (NOT_EXPOSED.test(error.rawMessage) || TOO_LARGE.test(error.rawMessage)) return false;
     if (error.code === Code.Unauthenticated || error.code === Code.PermissionDenied) {
       // The token of an open stream may have been replaced by one that the client already has.
@@ -54,13 +60,14 @@ export class FeedFailures {
       this.#wasRefused = true;
       return isFirstRefusal;
     }
-    // A proxy without a node responds with 404, as a node without the option `expose` does.
-    const isMissing =
-      reason === "unknownGroup" ||
+    const mayLast =
+      NO_REPLICA.has(reason) ||
+      // The error is the client's own, such as that of an interceptor.
+      !isResponse(error) ||
+      // A proxy without a node responds with 404, as a node without the option `expose` does.
       (error.code === Code.Unimplemented && (await this.calls.reachesNode(signal)));
-    if (!isMissing) return true;
-    // A node listens before it has opened its groups. But the group or the option may also be gone for good.
-    this.#missingSinceMs = missingSinceMs;
-    return systemClock.nowMs() - missingSinceMs < this.calls.deadlineMs;
+    if (!mayLast) return true;
+    this.#stuckSinceMs = stuckSinceMs;
+    return systemClock.nowMs() - stuckSinceMs < this.calls.deadlineMs;
   }
 }

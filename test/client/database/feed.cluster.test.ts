@@ -5,6 +5,8 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { recoverNode } from "../../../src/admin/recovery/recover-node.js";
 import { connectDatabase as connectPage } from "../../../src/client/cluster/browser.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
+import { NO_LEADER, toConnectError } from "../../../src/protocol/connect-errors.js";
+import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { outOfMemory, tooLarge } from "../../../src/rpc/calls/call.js";
 import { addressesFor, refusalOf, transportTo } from "../../server/services/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
@@ -90,9 +92,14 @@ test("a mounted node asks proxies not to buffer its feed", async () => {
 
 describe("a feed that has been served", () => {
   const UNKNOWN_TOKEN = new ConnectError("unknown token", Code.Unauthenticated);
+  const NO_MEMBER = toConnectError(new ServiceError("notMember", "this node was removed"), "read", NO_LEADER);
+  const UNTRUSTED = ConnectError.from(
+    Object.assign(new Error("certificate has expired"), { code: "CERT_HAS_EXPIRED" }),
+    Code.FailedPrecondition,
+  );
 
   /** Each stream fails with the next of the errors: after its first response if it is one of the first `opened`, or else before. */
-  async function failingWith(errors: readonly ConnectError[], opened = 1, deadlineMs = PATIENT.deadlineMs) {
+  async function failingWith(errors: readonly Error[], opened = 1, deadlineMs = PATIENT.deadlineMs) {
     const { replica, address } = await startShop();
     await replica.commands.add(TEA);
     let streams = 0;
@@ -128,12 +135,17 @@ describe("a feed that has been served", () => {
     ["its token is refused again", [UNKNOWN_TOKEN, UNKNOWN_TOKEN], 1],
     ["each stream is ended for its token", [UNKNOWN_TOKEN, UNKNOWN_TOKEN], 2],
     ["a change is too large", [tooLarge("writeMaxBytes", 1)], 1],
+    ["it does not trust its node's certificate", [UNTRUSTED], 1],
   ])("ends when %s", async (_, errors, opened) => {
     await expect(failingWith(errors, opened)).rejects.toThrow(errors[0]?.rawMessage);
   });
 
-  test("ends when its node has not had the service for the client's deadline", async () => {
-    const errors = Array(1_000).fill(new ConnectError("HTTP 404", Code.Unimplemented));
-    await expect(failingWith(errors, 1, 2_000)).rejects.toThrow("option expose");
+  test.each([
+    ["its node lacks the service", new ConnectError("HTTP 404", Code.Unimplemented), "option expose"],
+    ["its node is no member", NO_MEMBER, "was removed"],
+    ["an interceptor throws", new Error("logged out"), "logged out"],
+  ])("ends when, for the client's deadline, %s", async (_, error, message) => {
+    // The pauses between this many streams add up to more than the deadline.
+    await expect(failingWith(Array(15).fill(error), 1, 2_000)).rejects.toThrow(message);
   });
 });
