@@ -13,7 +13,6 @@ import type { MemberAddress } from "../services/membership/reachability.js";
 import { type Change, WAITS } from "./advice.js";
 import { founderAddress, isFormingCluster, obstaclesToForming } from "./forming.js";
 import { MissingMembers } from "./missing-members.js";
-import { OwnAddress } from "./own-address.js";
 import type { EmptyPhase, Joining, Phase } from "./phase.js";
 import {
   type DiscoveringNode,
@@ -24,6 +23,7 @@ import {
   type Visit,
   type Wait,
 } from "./ports.js";
+import { SharedAddress } from "./shared-address.js";
 import { Twins } from "./twins.js";
 import { UnlistedVoters } from "./unlisted-voters.js";
 import { WaitLog } from "./wait-log.js";
@@ -47,7 +47,7 @@ const SEARCHING: EmptyPhase = { name: "searching", founderId: 0n };
 export class Discovery {
   readonly #options: DiscoveryOptions;
   readonly #waitLog: WaitLog;
-  readonly #ownAddress: OwnAddress;
+  readonly #sharedAddress: SharedAddress;
   readonly #missingMembers: MissingMembers;
   readonly #unlistedVoters: UnlistedVoters;
   readonly #twins: Twins;
@@ -64,7 +64,7 @@ export class Discovery {
     this.#emptyPhase =
       record.address === undefined ? SEARCHING : { name: "joining", contact: record.address };
     this.#waitLog = new WaitLog(node, clock, logger);
-    this.#ownAddress = new OwnAddress(options, visit);
+    this.#sharedAddress = new SharedAddress(options, visit);
     this.#missingMembers = new MissingMembers(node, visit);
     this.#unlistedVoters = new UnlistedVoters(options, visit);
     this.#twins = new Twins(options, visit);
@@ -107,7 +107,7 @@ export class Discovery {
 
   /** Takes note of another node, whichever side has opened the connection. */
   meet(other: NodeDescription): void {
-    this.#ownAddress.meet(other);
+    this.#sharedAddress.meet(other);
     this.#twins.meet(other);
     if (other.hasData) this.meetCluster(other.address);
   }
@@ -151,7 +151,7 @@ export class Discovery {
     const { node, address, addresses } = this.#options;
     const founder = founderAddress(addresses) ?? address;
     const isFounder = isSameAddress(founder, address);
-    if (isFounder && !this.#options.lacksCredentials) this.#ownAddress.call();
+    if (isFounder && !this.#options.lacksCredentials) this.#sharedAddress.call();
     const others = await this.#visitOthers(addresses);
     // Nothing is awaited from here until `founding`, so the node cannot meet a cluster between this check and that phase.
     if (this.#phase.name !== "searching") return this.#round(signal);
@@ -161,7 +161,7 @@ export class Discovery {
     const obstacles = obstaclesToForming(this.describe(), others);
     if (obstacles.length > 0) return WAITS.forListedNodes(obstacles);
     if (!isFounder) return WAITS.forFounder(founder);
-    if (this.#ownAddress.isShared) return WAITS.forOwnAddress(address);
+    if (this.#sharedAddress.isDetected) return WAITS.forOwnAddress(address);
     // The list may be stale, so the members of an earlier cluster get one election timeout to call.
     if (this.#rounds < ROUNDS_PER_ELECTION_TIMEOUT) return WAITS.starting();
     await this.#found(others.flatMap((other) => other.node ?? []));

@@ -9,23 +9,23 @@ import type { DiscoveringNode, Visit } from "./ports.js";
 /** A shared address leads to this node now and then, so one such response does not show that the other process has gone. */
 const ELECTION_TIMEOUTS_TO_FORGET = 5;
 
-export interface OwnAddressOptions {
+export interface SharedAddressOptions {
   readonly node: Pick<DiscoveringNode, "id" | "electionTimeoutMs">;
   readonly address: string;
   readonly clock: Pick<Clock, "nowMs">;
 }
 
-export class OwnAddress {
+export class SharedAddress {
   #isCalling = false;
   #sharedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(
-    private readonly options: OwnAddressOptions,
+    private readonly options: SharedAddressOptions,
     private readonly visit: Visit,
   ) {}
 
   /** Whether another node has recently responded at this address, or advertised it. */
-  get isShared(): boolean {
+  get isDetected(): boolean {
     const { node, clock } = this.options;
     return clock.nowMs() - this.#sharedAtMs < ELECTION_TIMEOUTS_TO_FORGET * node.electionTimeoutMs;
   }
