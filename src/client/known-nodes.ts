@@ -146,7 +146,9 @@ export class KnownNodes {
 
   /** Refreshes the members' addresses in the background from a responsive node, because the configured nodes may be replaced. */
   refreshWhenDue(endpoint: string, hadFailures: boolean): void {
-    if (!this.#isDue("one", hadFailures ? REFRESH_AFTER_FAILURE_MS : REFRESH_MS)) return;
+    // A node may have no addresses to give until it has a leader.
+    const isUrgent = hadFailures || this.#newestMembers?.addresses.length === 0;
+    if (!this.#isDue("one", isUrgent ? REFRESH_AFTER_FAILURE_MS : REFRESH_MS)) return;
     this.#refresh("one", async () => this.#learn(await this.#ask(endpoint, this.#headers)));
   }
 

@@ -110,6 +110,17 @@ test("a client tracks the current members in addition to its configured endpoint
   expect(await learn("d:1")).toEqual(["a:1", "d:1"]);
 });
 
+test("a client asks again within seconds if its node has given it no addresses", async () => {
+  const started = start(["a:1"]);
+  const { client, cluster } = started;
+  expect(await teacherOf(started)("", "")).toEqual(["a:1"]);
+  cluster.members = ["a:1", "b:1"];
+  await vi.advanceTimersByTimeAsync(2_000);
+  await inTime(client.get("k"));
+  await turnsUntil(() => client.endpoints.length > 1);
+  expect(client.endpoints).toEqual(["a:1", "b:1"]);
+});
+
 test("a client that only watches discovers new members without reconnecting", async () => {
   const started = start(["a:1"]);
   const updates = started.client.watch({ prefix: "" })[Symbol.asyncIterator]();
