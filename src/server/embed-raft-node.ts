@@ -68,10 +68,11 @@ export async function embedRaftNode<M extends StateMachine>(
   const options = checkNodeOptions(resolveMachine(plain, given.logger) as EmbedOptions<M>);
   const { id, members, gateway } = options;
   const advertise = options.advertise ?? members.find((member) => member.id === id)?.address;
+  const isAdvertiseFromMembers = advertise !== options.advertise;
   const kind = { hasPeers: (list?.addresses ?? members).length !== 1, manyGroups: false };
   const addressLog = list && new AddressLogger(options.logger ?? DEFAULT_LOGGER);
   const ofList = list && { addressList: list, logger: addressLog };
-  return prepareProcess({ ...options, advertise, ...ofList }, kind, async (host) => {
+  return prepareProcess({ ...options, advertise, isAdvertiseFromMembers, ...ofList }, kind, async (host) => {
     const { access, logger, version } = host;
     if (list === undefined && members.length === 0 && "addresses" in given) warnOfIgnoredAddresses(logger);
     const discover = list && (await prepareDiscovery(host, list.addresses));

@@ -48,9 +48,9 @@ test("a copy without a leader leads no client to the original, and names the way
   for (const key of ["a", "b"]) await expect(client.set(key, "test")).rejects.toThrow();
   expect(await clientOf(original.endpoints, PATIENT).exists("b")).toBe(false);
 
-  await expect(createClient(KvService, transport).get({ key: "a" }, { timeoutMs: 1_000 })).rejects.toThrow(
-    REHEARSAL,
-  );
+  // Only the node has a timer, so that its response is awaited on a slow machine.
+  const headers = { "grpc-timeout": "1S" };
+  await expect(createClient(KvService, transport).get({ key: "a" }, { headers })).rejects.toThrow(REHEARSAL);
   const { members } = await createClient(Cluster, transport).memberList({});
   expect(members.flatMap(({ clientURLs }) => clientURLs)).toEqual([`http://${address}`]);
 
@@ -64,7 +64,7 @@ test("a copy without a leader leads no client to the original, and names the way
 });
 
 test("a copy of a cluster of one node leads itself, and gives clients only its own address", async () => {
-  const { copy, address, transport } = await startWithCopy(1);
+  const { original, copy, address, transport } = await startWithCopy(1);
   await copy.node.leaderKnown(PATIENT);
   const metrics = createClient(RaftMetricsService, transport);
   const failure: unknown = await createClient(KvService, transport)
@@ -77,6 +77,22 @@ test("a copy of a cluster of one node leads itself, and gives clients only its o
     hint: errorDetail(failure)?.leaderAddress,
     etcd: members[0]?.clientURLs,
   }).toEqual({ member: address, leader: address, hint: address, etcd: [`http://${address}`] });
+  // An operator who has moved the node must see that `member update` is still due.
+  const { lines } = await runInProcess("member", "list", "--endpoints", address, "--deadline-ms", "60000");
+  expect(lines.join("\n")).toContain(original.address(1n));
+});
+
+test("a sole voter that has moved gives clients its new address, although its option members still has the old one", async () => {
+  const [before = "", after = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+  const options = { id: 1n, clusterId: "test", dataDir: temporaryFolder(), members: new Map([[1n, before]]) };
+  await (await startPlacementCenter({ ...options, listen: before })).stop();
+  const moved = await startPlacementCenter({ ...options, listen: after });
+  onTestFinished(() => moved.stop());
+  await moved.node.leaderKnown(PATIENT);
+  await moved.node.updateAddress(1n, after, PATIENT);
+  const client = clientOf([after], PATIENT);
+  expect((await client.leader()).address).toBe(after);
+  expect((await client.members()).members).toMatchObject([{ address: after }]);
 });
 
 test("a node that has moved gives clients all addresses again once its cluster knows of the move", async () => {

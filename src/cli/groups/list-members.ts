@@ -18,7 +18,12 @@ export async function listMembers(
   const nodes = scope.kind === "only" ? (scope.nodes ?? []).flatMap(({ metrics }) => metrics ?? []) : [];
   // A node with `addresses` knows no members until it has joined, which is routine.
   const listed = nodes.find(({ addressList, membership }) => addressList && membership?.members.length);
-  const known = first.members.length > 0 ? first : (listed?.membership ?? first);
+  const given = first.members.length > 0 ? first : (listed?.membership ?? first);
+  // A sole voter gives clients its advertised address in place of the recorded one.
+  const displaced = nodes.find(
+    ({ copyWarning, membership }) => copyWarning && membership?.index === given.index,
+  );
+  const known = displaced?.membership ?? given;
   const removed = nodes.find(({ removed, membership }) => removed && membership?.index === known.index);
   if (removed === undefined) return known;
   const newest = await newestMembers(removed, options);

@@ -4,6 +4,7 @@ import { hostname } from "node:os";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { AdvertisedAddress } from "../../raft/runtime/membership/own-address.js";
 import { formatAddress, type HostAndPort, splitAddress } from "../../rpc/dialing/address.js";
+import { isSameAddress } from "../../util/same-address.js";
 import { isLoopbackHost } from "../security/tls.js";
 import type { CheckedHostOptions } from "./host-options.js";
 
@@ -18,9 +19,13 @@ export function advertisedAddress({ advertise, listen }: AddressOptions): string
 }
 
 /** Returns undefined if the address is not known before the listener is open. */
-export function advertisedOf(options: AddressOptions): AdvertisedAddress | undefined {
-  const isDerived = options.advertise === undefined;
-  return isDerived && !options.listen?.port ? undefined : { address: advertisedAddress(options), isDerived };
+export function advertisedOf(options: CheckedHostOptions): AdvertisedAddress | undefined {
+  const { advertise, listen, isAdvertiseFromMembers = false } = options;
+  if (advertise === undefined)
+    return listen?.port ? { address: advertisedAddress(options), isDerived: true } : undefined;
+  // `members` is for the first start, so it keeps the old address of a node that has moved.
+  const listensThere = listen !== undefined && isSameAddress(formatAddress(listen), advertise);
+  return { address: advertise, isDerived: isAdvertiseFromMembers && !listensThere };
 }
 
 /** Returns the client address for callers that reach the process at `address`, or undefined if there is none that they can reach. */

@@ -108,6 +108,8 @@ export type CheckedHostOptions = Omit<HostOptions, "id" | "listen" | "http" | "c
   readonly id: NodeId;
   /** If it is set, `id` is only for an empty folder. Any other folder keeps its own. */
   readonly addressList?: AddressList | undefined;
+  /** True if `advertise` was not given, and is this node's entry in `members`. */
+  readonly isAdvertiseFromMembers?: boolean | undefined;
   /** Undefined if the application's server serves the node. `advertise` is set then. */
   readonly listen: HostAndPort | undefined;
   readonly http: HostAndPort | undefined;

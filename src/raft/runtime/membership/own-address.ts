@@ -11,7 +11,7 @@ import type { Peers } from "./peers.js";
 /** The address at which a process expects to be reached. */
 export interface AdvertisedAddress {
   readonly address: string;
-  /** True if it was derived from the listener, so that the recorded address may be a better name for it. */
+  /** True if it was derived from other options, so that the recorded address may be the better one. */
   readonly isDerived: boolean;
 }
 
@@ -33,7 +33,8 @@ export function isDisplaced(
 export function copyWarning(advertised: string, recorded: string | undefined): string {
   return (
     `this node advertises ${advertised}, but its folder records ${recorded}. If it runs on a copy of another cluster's folder, stop ` +
-    "it, and make the copy with `snapshot restore --rehearsal`. If it has moved, see docs/operations.md, Move a node"
+    "it, and make the copy with `snapshot restore --rehearsal`. If the recorded address leads to this very node, set advertise to " +
+    "it. If the node has moved, see docs/operations.md, Move a node"
   );
 }
 
