@@ -1,4 +1,4 @@
-// One node that waits to form a cluster, in simulated time. The tests supply the responses of the other nodes.
+// The discovery of one node, in simulated time. The tests supply the responses of the other nodes.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -6,7 +6,7 @@ import { type NodeDescription, NodeDescriptionSchema } from "../../../src/gen/se
 import { DEFAULT_TICK_INTERVAL_MS } from "../../../src/raft/runtime/options.js";
 import type { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import type { Discovery } from "../../../src/server/discovery/discovery.js";
-import type { DiscoveryPeers } from "../../../src/server/discovery/ports.js";
+import { DiscoveryNotServed, type DiscoveryPeers } from "../../../src/server/discovery/ports.js";
 import { World } from "../../../src/testing/cluster/world.js";
 import { delay } from "../../../src/util/delay.js";
 import { Pod } from "../../programs/simulation/pods/pod.js";
@@ -98,4 +98,14 @@ test.each([
   const { warnings, pass } = await start(["a:1", "b:1"], async (address) => other({ address, ...fields }));
   await pass(10);
   expect(warnings).toEqual([expect.stringContaining("a:1 is forming the cluster")]);
+});
+
+test.each([
+  ["reports an unlisted voter that refuses connections", new Error("connection refused"), 1],
+  ["does not report an unlisted voter that runs with `members`", new DiscoveryNotServed(), 0],
+])("a follower %s", async (_, error, count) => {
+  const { node, warnings, pass } = await start(["b:1"], () => Promise.reject(error));
+  const members = ["b:1", "c:1"].map((address, at) => ({ id: at + 1, address }));
+  await Promise.all([node.initialize(members), pass(10)]);
+  expect(warnings).toEqual(Array(count).fill(expect.stringContaining("member remove 2")));
 });
