@@ -89,7 +89,7 @@ export async function* exposedChanges(
     position.now === undefined ? { ...position, historyId: historyIdOf(folders()) } : position;
   try {
     if (!hasHistoryOf(request, folders())) {
-      const problem = "the cluster was rebuilt or recovered since";
+      const problem = "the cluster was rebuilt or recovered since, or all of its nodes were replaced";
       throw new ChangesCompacted(index, source.stateMachine.history.compactedIndex, problem);
     }
     yield { ...progress(), tables: [...tables] };

@@ -1,5 +1,5 @@
 // Identifies the history that a log index belongs to, because a rebuilt or recovered cluster uses the same indexes again. The id
-// has one digest for each data folder, so it stays valid while members are replaced. Callers do not learn the folders' ids.
+// has one digest for each data folder, so it stays valid while one of those folders remains. Callers do not learn their ids.
 
 import { hash } from "node:crypto";
 import type { FolderRecords } from "../../../protocol/folder-records.js";
