@@ -39,7 +39,10 @@ export interface TlsOptions {
    * still a peer or a certified client. Requires `caFile`. Default false.
    */
   readonly optionalClientCertificates?: boolean | undefined;
-  /** A peer's certificate must have one of these names as its common name or as a DNS name. Requires `caFile`. Default: any name. */
+  /**
+   * A peer's certificate must have one of these names as its common name or as a DNS name. Requires `caFile` or `peer`.
+   * Default: any name.
+   */
   readonly peerNames?: readonly string[] | undefined;
   /**
    * Separate certificates for `listen` and for the connections to other nodes. The other files then apply only to `http` and
@@ -120,6 +123,9 @@ export class Certificates {
       throw new TlsConfigInvalid(
         "optional client certificates (--tls-optional-client-certs) need the CA that signs them (caFile, --tls-ca)",
       );
+    }
+    if (files.peerNames !== undefined && !Array.isArray(files.peerNames)) {
+      throw new TlsConfigInvalid('tls.peerNames must be a list, as in ["node-1", "node-2"]');
     }
     if (files.peerNames?.length === 0) {
       throw new TlsConfigInvalid("the list of peer names is empty: list the peers, or omit it");

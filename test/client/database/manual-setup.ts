@@ -16,7 +16,7 @@ export const SECRET = "hunter2";
 /** The guide's machine gets a table that no server lists. */
 const withPasswords = (code: string): string => code.replace("tables: {", "tables: { passwords: table(),");
 
-export async function startManualServer(file: string, origin = "") {
+export async function startManualServer(file: string, origin = "", edit = (code: string): string => code) {
   const folder = temporaryFolder();
   const path = (name: string): string => join(folder, name);
   mkdirSync(path("node_modules"));
@@ -29,6 +29,9 @@ export async function startManualServer(file: string, origin = "") {
     writeFileSync(path(`${name}.crt`), cert);
     writeFileSync(path(`${name}.key`), key);
   }
+  const { cert, key } = createAuthority("public authority").issue("public");
+  writeFileSync(path("public.crt"), cert);
+  writeFileSync(path("public.key"), key);
   for (const [name, role] of Object.entries({ me: "admin", worker: "client", page: "client" })) {
     const files = ["--append-to", path("tokens.toml"), "--out", path(`${name}.token`)];
     await runInProcess("token", "new", "--name", name, "--role", role, ...files);
@@ -36,7 +39,7 @@ export async function startManualServer(file: string, origin = "") {
   const [address = "", http = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
   saveFiles("docs/embedding.md", folder, withPasswords);
   saveFiles("docs/database-client.md", folder, (code) =>
-    code
+    edit(code)
       .replace(/\["node-1\.example.*?\]/, `["${address}"]`)
       .replace(/\["https:\/\/node-1\.example.*?\]/, `["https://${http}"]`)
       .replace("https://app.example", origin),

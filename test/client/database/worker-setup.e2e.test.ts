@@ -17,3 +17,22 @@ test("a worker that is set up by the manual calls its command, and can reach no 
   }
   expect(server.stderr).toBe("");
 });
+
+test("a worker does not become a node when the nodes get a public certificate for pages", async () => {
+  const withPublicCertificate = (code: string): string =>
+    code
+      .replace(
+        /certFile:.*?"ca\.crt",/s,
+        (files) => `certFile: "public.crt", keyFile: "public.key", peer: { ${files} },`,
+      )
+      .replace("optionalClientCertificates: true,", "");
+  const { server, run } = await startManualServer(
+    "for-pages.mjs",
+    "https://app.example",
+    withPublicCertificate,
+  );
+  expect((await run("worker", "call", "book", '{"seat":12,"name":"Ada"}')).status).toBe(0);
+  // A node needs no token to list the members.
+  expect((await run(undefined, "member", "list")).notes).toContain("requires an access token");
+  expect(server.stderr).toBe("");
+});

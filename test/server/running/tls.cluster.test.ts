@@ -420,6 +420,7 @@ describe("invalid TLS configuration", () => {
     ["an invalid CA file", () => pair({}, { ca: "hello" }), /ca\.crt: it has no PEM certificate/],
     ["peer names without a CA", () => ({ ...pair({ peerNames: ["a"] }), caFile: undefined }), /--tls-ca/],
     ["an empty list of peer names", () => pair({ peerNames: [] }), /is empty/],
+    ["peer names that are no list", () => pair(JSON.parse('{ "peerNames": "node-1" }')), /must be a list/],
   ])("rejects %s", async (_, tls, message) => {
     const refused = embed({ tls: tls() });
     await expect(refused).rejects.toThrow(TlsConfigInvalid);
