@@ -1,6 +1,12 @@
 // Parses the addresses that users give to a client.
 
-import { formatAddress, type HostAndPort, readAddress, requireDialable } from "../rpc/dialing/address.js";
+import {
+  formatAddress,
+  type HostAndPort,
+  readAddress,
+  requireDialable,
+  trimAddresses,
+} from "../rpc/dialing/address.js";
 
 /** Thrown for an invalid placement center or client configuration. The message names the wrong value and what is allowed. */
 export class PlacementConfigInvalid extends Error {
@@ -21,16 +27,16 @@ export function parseAddress(text: string, name = "address"): HostAndPort {
  * @throws PlacementConfigInvalid
  */
 export function parseEndpoints(given: unknown): readonly string[] {
-  const endpoints = typeof given === "string" ? given.split(",").map((part) => part.trim()) : given;
+  const endpoints = typeof given === "string" ? given.split(",") : given;
   if (!Array.isArray(endpoints) || endpoints.length === 0) {
     throw invalidConfig("endpoints is empty: name at least one node, as in 127.0.0.1:7001");
   }
-  return endpoints.map((endpoint: unknown) => {
-    requireDialable(endpoint, "endpoint", invalidConfig);
-    return typeof endpoint === "string"
-      ? endpoint
-      : formatAddress(readAddress(endpoint, "endpoint", invalidConfig));
-  });
+  const texts = endpoints.map((endpoint: unknown) =>
+    typeof endpoint === "string" ? endpoint : formatAddress(readAddress(endpoint, "endpoint", invalidConfig)),
+  );
+  const trimmed = trimAddresses(texts);
+  for (const endpoint of trimmed) requireDialable(endpoint, "endpoint", invalidConfig);
+  return trimmed;
 }
 
 export function invalidConfig(message: string): PlacementConfigInvalid {
