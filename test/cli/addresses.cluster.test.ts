@@ -181,6 +181,24 @@ test("doctor's steps recover a replacement that has lost the majority of its new
   expect((await nodes.run("get", "key", "--deadline-ms", "60000")).lines).toEqual(["kept"]);
 });
 
+test("recover rewrites the addresses of swapped folders, and then names the nodes by their new ones", async () => {
+  const nodes = await Nodes.withData();
+  const [a = "", b = "", c = ""] = nodes.addresses;
+  await nodes.stop();
+  const moves = new Map([
+    [a, a],
+    [b, c],
+    [c, b],
+  ]);
+  const members = [...moves].map((move) => move.join("=")).join();
+  for (const [from, to] of moves) {
+    const ran = await runInProcess("recover", nodes.path(from), "--confirm", "first", "--members", members);
+    expect(ran.lines[0]).toContain(`(${to}) is recovered`);
+  }
+  for (const [from, to] of moves) await nodes.startAt(to, "first", from);
+  await nodes.untilHealthy();
+});
+
 test("the other nodes join one that was restored with --advertise", async () => {
   const nodes = await Nodes.withData();
   const [, restored = ""] = nodes.addresses;
@@ -193,6 +211,24 @@ test("the other nodes join one that was restored with --advertise", async () => 
   await nodes.start("second");
   await nodes.untilHealthy();
   expect((await nodes.run("get", "key", "--deadline-ms", "60000")).lines).toEqual(["kept"]);
+});
+
+test("doctor's advice repairs a node that was restored with the address of another", async () => {
+  const nodes = await Nodes.withData();
+  const [other = "", restored = ""] = nodes.addresses;
+  const backup = nodes.path("backup");
+  await expect.poll(async () => (await nodes.run("snapshot", "save", backup)).status).toBe(0);
+  await nodes.stop();
+  nodes.wipe(nodes.addresses);
+  const flags = ["--data", nodes.path(restored), "--cluster-id", "second", "--advertise", other];
+  expect(await runInProcess("snapshot", "restore", backup, ...flags)).toMatchObject({ status: 0 });
+  await nodes.start("second");
+  const update = ["member", "update", `${nodes.nodeAt(restored).id}`, restored];
+  const advice = async () =>
+    (await nodes.findings()).flatMap(({ remedy }) => remedy?.options[0]?.steps ?? []);
+  await expect.poll(advice).toContainEqual(expect.objectContaining({ args: update }));
+  await expect.poll(async () => (await nodes.run(...update)).status).toBe(0);
+  await nodes.untilHealthy();
 });
 
 test("a folder that returns after its replacement says that it was removed", async () => {

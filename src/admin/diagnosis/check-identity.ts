@@ -1,6 +1,6 @@
 // Checks that all nodes belong to one cluster, and that each member is a single process at its registered address.
 
-import type { Member } from "../../gen/service_pb.js";
+import type { Member, MetricsResponse } from "../../gen/service_pb.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { BOOTSTRAP_INDEX } from "../../raft/runtime/membership/membership.js";
 import { isSameAddress } from "../../util/same-address.js";
@@ -137,7 +137,9 @@ export function presenceOfMembers(results: readonly NodeResult[], members: reado
     if (occupant !== undefined) occupants.set(id, occupant.id);
     const found = responses.find(({ metrics }) => metrics.id === id);
     const isReached =
-      leader?.id === id || leader?.peers.find((peer) => peer.id === id)?.recentActive === true;
+      leader?.id === id
+        ? responses.length === 1 || mayBeReachedAt(address, leader)
+        : leader?.peers.find((peer) => peer.id === id)?.recentActive === true;
     // A member's former address may belong to another node by now.
     const isElsewhere =
       silent.has(address) || responses.some((other) => other.endpoint === address && other.metrics.id !== id);
@@ -159,6 +161,15 @@ export function presenceOfMembers(results: readonly NodeResult[], members: reado
     empty,
     learners,
   };
+}
+
+/** A sole voter leads even if its folder records a wrong address, as after a restore with another node's. Nobody can join it then. */
+function mayBeReachedAt(address: string, { id, addressList, peers }: MetricsResponse): boolean {
+  return (
+    addressList === undefined ||
+    isSameAddress(addressList.advertise, address) ||
+    peers.some((peer) => peer.id !== id && peer.recentActive)
+  );
 }
 
 /**

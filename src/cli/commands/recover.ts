@@ -121,6 +121,8 @@ async function recover(folder: string, options: RecoverOptions, output: Output):
   else if (plan.isComplete) output.line(`node ${nodeId} needs no change`);
   else if (auditFile === undefined) for (const line of planLines(plan)) output.line(line);
   else {
+    // The addresses may have changed.
+    await showAddressesInFolder(folder, options, output);
     output.line(`node ${nodeId} is recovered; the changes are recorded in ${auditFile}`);
     output.line(`next: ${nextStep(plan)}`);
   }
