@@ -115,7 +115,7 @@ export const ADDRESS_REMEDIES = {
       { awaited, rejoining }: LostMembers = { awaited: lost, rejoining: lost },
     ) => [
       option`nothing can be written until more voters run: ${stop(awaited, "stop all empty nodes that run in their place")}, and then ${start(awaited)} with the former data folders`,
-      option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop([...survivors, ...rejoining], "stop all nodes")}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from ${nodesNamed(survivors)}, run ${runOn(survivors, "recover", "FOLDER", "--lost", lost.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each survivor, ${start(survivors, "start the survivors with the new cluster id")}, and ${startEmpty(rejoining, "start the other nodes with that id too, after you have moved their folders away")}`,
+      option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop([...survivors, ...rejoining], "stop all nodes")} (if that would delete their disks, save backups first), collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from ${nodesNamed(survivors)}, run ${runOn(survivors, "recover", "FOLDER", "--lost", lost.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each survivor, ${start(survivors, "start the survivors with the new cluster id")}, and ${startEmpty(rejoining, "start the other nodes with that id too, after you have moved their folders away")}`,
     ],
   },
 } satisfies Record<string, RemedyEntry>;
