@@ -22,15 +22,18 @@ import { collect, connectShop, PATIENT, type shop, startShop } from "./shop.js";
 
 const TEA = { item: "tea", count: 1 };
 
-test("an async token function is named as the cause", async () => {
+test.each<[string, (token: string) => unknown, string]>([
+  ["an async token function", (token) => async () => token, "probably from an async function"],
+  ["a token that ends with a line break", (token) => `${token}\n`, "the line break at the end of its file"],
+])("%s is named as the cause", async (_, optionOf, cause) => {
   const created = createToken("client", ["client"]);
   const tokensFile = join(temporaryFolder(), "tokens.toml");
   writeFileSync(tokensFile, tokenLines(created).join("\n"));
   const { address } = await startShop({ access: { tokensFile } });
-  const db = connectShop([address], Object({ token: async () => created.token }));
+  const db = connectShop([address], Object({ token: optionOf(created.token) }));
   await expect(db.commands.add(TEA)).rejects.toMatchObject({
     code: Code.Unauthenticated,
-    message: expect.stringContaining("probably from an async function"),
+    message: expect.stringContaining(cause),
   });
 });
 

@@ -155,7 +155,7 @@ export class Authenticator {
     if (presented === undefined) {
       return new ServiceError(
         "unauthenticated",
-        `the header authorization has no bearer token: ${HOW_TO_AUTHENTICATE}`,
+        `the header authorization has no bearer token, or one with white space, such as the line break at the end of its file: ${HOW_TO_AUTHENTICATE}`,
       );
     }
     const entry = tokens.find(presented);
