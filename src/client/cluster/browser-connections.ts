@@ -5,8 +5,8 @@ import { errorDetail } from "../../protocol/connect-errors.js";
 import type { AttemptFailure } from "../error.js";
 
 const ALL_CONNECTIONS_BUSY =
-  "over HTTP/1.1, a browser sends no more requests to an address while its tabs have six feeds or streams open there: " +
-  "if that is the cause, close some, or use HTTP/2";
+  "the node may be frozen or busy, or this browser's tabs may have six feeds or streams open at that address, " +
+  "which block all other requests over HTTP/1.1: in that case, close some, or use HTTP/2";
 
 /**
  * Adds that cause to the message of an attempt that got neither a response nor a network error.

@@ -2,7 +2,10 @@
 
 import { messageOf } from "../../util/thrown.js";
 
-/** Returns a `fetch` whose errors name what can keep a page from a node, until that node has responded once. */
+/** The default `client_max_body_size` of nginx. Its 413 has no CORS headers, so a page of another origin does not see it. */
+const PROXY_LIMIT_BYTES = 1024 * 1024;
+
+/** Returns a `fetch` whose errors name what can keep a page from a node that has never responded, or stop a large request. */
 export function explainingFetch(): typeof fetch {
   const responded = new Set<string>();
   return async (url, init) => {
@@ -12,10 +15,16 @@ export function explainingFetch(): typeof fetch {
       responded.add(node.origin);
       return response;
     } catch (error) {
-      if (!(error instanceof TypeError) || responded.has(node.origin)) throw error;
-      throw new TypeError(`${messageOf(error)}: ${probableCauses(node)}`, { cause: error });
+      const causes = responded.has(node.origin) ? sizeAsCause(init?.body) : probableCauses(node);
+      if (!(error instanceof TypeError) || causes === undefined) throw error;
+      throw new TypeError(`${messageOf(error)}: ${causes}`, { cause: error });
     }
   };
+}
+
+function sizeAsCause(body: unknown): string | undefined {
+  if (!(body instanceof Uint8Array) || body.length <= PROXY_LIMIT_BYTES) return undefined;
+  return `the node may be down, or a proxy may refuse a request of ${body.length} bytes (see client_max_body_size in nginx)`;
 }
 
 function probableCauses({ origin, protocol }: URL): string {
