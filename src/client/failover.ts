@@ -33,6 +33,12 @@ export interface CallLimits {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** The limits of a call whose steps share one deadline. */
+export interface StartedCall extends CallLimits {
+  readonly deadlineMs: number;
+  readonly startedMs: number;
+}
+
 export interface AttemptOptions {
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;

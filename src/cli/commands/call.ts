@@ -76,7 +76,7 @@ async function run(
 ): Promise<unknown> {
   const limits = new CallLimits({}, totalMs);
   const kind = given ?? kindOf(name, await calls.describe());
-  const { timeoutMs: deadlineMs } = limits.next();
+  const deadlineMs = limits.requireTime();
   if (kind === "command") return calls.command(name, argument, { idempotencyKey, deadlineMs });
   if (idempotencyKey === undefined) return calls.query(name, argument, { deadlineMs });
   throw new CommandError(ExitStatus.usage, `${name} is a query, which takes no --idempotency-key`);

@@ -197,7 +197,7 @@ export class CallSender {
       keepsOutcome: statesOutcome(method) && hasSideEffects(method),
       select: (candidates, remainingMs) => this.#monitor.select(candidates, remainingMs / 2),
       classify: (error, endpoint) => {
-        const failure = this.#classify(method, error, endpoint);
+        const failure = this.#withKnownCause(this.#classify(method, error, endpoint), error, failures);
         const mayBeResent = this.#isBrowser && hasSideEffects(method) && !(error instanceof NotSent);
         if (mayBeResent && failure.outcome === "notApplied" && mayFollowAcceptedCopy(failure)) {
           hasHiddenCopy = true;
@@ -232,8 +232,22 @@ export class CallSender {
     const failure = attemptFailure(method, error, endpoint, this.#nodes.neverSent);
     if (failure.isTransient && !(error instanceof NotSent)) this.#monitor.invalidate();
     if (!this.#isBrowser) return failure;
-    const awaitsProbe = error instanceof NotSent && this.#monitor.isProbing(endpoint);
-    return withConnectionLimit({ ...failure, leaderAddress: undefined }, awaitsProbe);
+    return withConnectionLimit({ ...failure, leaderAddress: undefined }, this.#awaitsProbe(error, endpoint));
+  }
+
+  /** A probe that is still in flight explains nothing, so the node's earlier failure in this call remains the cause. */
+  #withKnownCause(
+    failure: AttemptFailure,
+    error: unknown,
+    earlier: readonly AttemptFailure[],
+  ): AttemptFailure {
+    if (!this.#awaitsProbe(error, failure.endpoint)) return failure;
+    const { message } = earlier.findLast(({ endpoint }) => endpoint === failure.endpoint) ?? failure;
+    return { ...failure, message };
+  }
+
+  #awaitsProbe(error: unknown, endpoint: string): boolean {
+    return error instanceof NotSent && this.#monitor.isProbing(endpoint);
   }
 
   #requireOpen(): void {

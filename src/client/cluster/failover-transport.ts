@@ -9,7 +9,6 @@ import type {
   MessageInitShape,
 } from "@bufbuild/protobuf";
 import {
-  type CallOptions,
   type ContextValues,
   createContextValues,
   type StreamRequest,
@@ -22,6 +21,7 @@ import { GROUP_HEADER, parseGroupId } from "../../raft/transport/headers.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { MAX_DELAY_MS } from "../../util/system-clock.js";
 import { abortedWith } from "../abort.js";
+import type { StartedCall } from "../failover.js";
 import { clusterIdProblem } from "../known-cluster.js";
 import { KnownNodes, type KnownNodesOptions } from "../known-nodes.js";
 import type { ClientDialer } from "../options.js";
@@ -81,10 +81,10 @@ export class FailoverTransport implements ClusterTransport {
   call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
-    { signal, timeoutMs }: Pick<CallOptions, "signal" | "timeoutMs">,
+    limits: StartedCall,
   ): Promise<UnaryResponse<I, O>> {
-    if (this.#interceptors.length > 0) return this.unary(method, signal, timeoutMs, undefined, request);
-    return this.#sender.unary(method, request, { signal, deadlineMs: timeoutMs });
+    if (this.#interceptors.length > 0) return this.#unary(requestOf(method, undefined), request, limits);
+    return this.#sender.unary(method, request, limits);
   }
 
   async unary<I extends DescMessage, O extends DescMessage>(
@@ -98,8 +98,17 @@ export class FailoverTransport implements ClusterTransport {
     // In Connect, a timeout of 0 means no deadline.
     const deadlineMs =
       timeoutMs !== undefined && timeoutMs <= 0 ? MAX_DELAY_MS : (timeoutMs ?? this.#deadlineMs);
-    const startedMs = performance.now();
-    const base = requestOf(method, headers, values);
+    const limits = { signal, deadlineMs, startedMs: performance.now() };
+    return await this.#unary(requestOf(method, headers, values), input, limits);
+  }
+
+  async #unary<I extends DescMessage, O extends DescMessage>(
+    base: Request<DescMethodUnary<I, O>>,
+    input: MessageInitShape<I>,
+    limits: StartedCall,
+  ): Promise<UnaryResponse<I, O>> {
+    const { method } = base;
+    const { signal, deadlineMs, startedMs } = limits;
     const randomKey = ensureIdempotencyKey(method, base.header);
     const send = async (
       request: Pick<Request<DescMethod>, "header"> & Pick<Call, "signal"> & { message: MessageInitShape<I> },
@@ -114,7 +123,7 @@ export class FailoverTransport implements ClusterTransport {
     if (this.#interceptors.length === 0)
       return await send({ header: base.header, message: input, signal: own });
     const ending = abortedWith(own, this.#nodes.closing);
-    const deadline = new InterceptorDeadline(deadlineMs, ending, mayBeRetry(method, base.header, randomKey));
+    const deadline = new InterceptorDeadline(limits, ending, mayBeRetry(method, base.header, randomKey));
     try {
       const response = runUnaryCall<I, O>({
         req: { ...base, stream: false, message: input },

@@ -5,6 +5,7 @@ import type { Interceptor } from "@connectrpc/connect";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { systemClock } from "../../util/system-clock.js";
 import { untilAborted } from "../../util/until-aborted.js";
+import type { StartedCall } from "../failover.js";
 import { interceptorTimeout } from "./failures.js";
 
 /** The time in which the retry loop's own error can pass back through the interceptors. */
@@ -17,7 +18,7 @@ export class InterceptorDeadline {
   #hasBeenSent = false;
 
   /** @param ending is aborted at the deadline, and must be aborted when the call ends */
-  constructor(deadlineMs: number, ending: AbortController, hasOwnKey: boolean) {
+  constructor({ deadlineMs, startedMs }: StartedCall, ending: AbortController, hasOwnKey: boolean) {
     this.expired = new Promise((_, reject) => {
       const check = (wasSending: boolean): void => {
         const isSending = this.#sending > 0;
@@ -29,7 +30,10 @@ export class InterceptorDeadline {
         reject(error);
         ending.abort(error);
       };
-      let cancel = systemClock.after(deadlineMs, () => check(false));
+      let cancel = systemClock.after(
+        Math.max(0, Math.ceil(startedMs + deadlineMs - systemClock.nowMs())),
+        () => check(false),
+      );
       if (ending.signal.aborted) cancel();
       else onAbortOf(ending.signal, () => cancel());
     });

@@ -1,8 +1,9 @@
 // The options and the result of `clusterTransport`, which are the same in Node.js and in browsers.
 
 import type { DescMessage, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
-import type { CallOptions, Interceptor, Transport, UnaryResponse } from "@connectrpc/connect";
+import type { Interceptor, Transport, UnaryResponse } from "@connectrpc/connect";
 import type { GroupId } from "../../raft/core/types.js";
+import type { StartedCall } from "../failover.js";
 import type { PlacementClientOptions } from "../options.js";
 
 /** Options of `clusterTransport`. In a browser, `endpoints` lists the URLs of all nodes, and the browser handles TLS. */
@@ -24,6 +25,6 @@ export interface ClusterTransport extends Transport {
   call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
-    options: Pick<CallOptions, "signal" | "timeoutMs">,
+    limits: StartedCall,
   ): Promise<UnaryResponse<I, O>>;
 }

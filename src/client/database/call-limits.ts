@@ -1,12 +1,12 @@
 // The deadline and the cancellation of a call, which all of its RPCs share.
 
-import type { CallOptions } from "@connectrpc/connect";
 import type { StateCallOptions } from "../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import { delay } from "../../util/delay.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { MAX_DELAY_MS, systemClock } from "../../util/system-clock.js";
 import { abortedWith } from "../abort.js";
+import type { StartedCall } from "../failover.js";
 
 export class CallLimits {
   readonly signal: AbortSignal | undefined;
@@ -22,16 +22,24 @@ export class CallLimits {
     this.signal = checkedSignal(options.signal, invalid);
   }
 
-  /** Returns the options of the next RPC. @throws RaftNodeError `aborted` or `deadlineExceeded` if there must be none */
-  next(): CallOptions {
+  /** Returns the limits of the next RPC. @throws RaftNodeError `aborted` or `deadlineExceeded` if there must be none */
+  next(): StartedCall {
     const { signal } = this;
-    const outcome = "notApplied";
     if (signal?.aborted === true)
-      throw new RaftNodeError("aborted", "the call was cancelled", { cause: signal.reason, outcome });
-    const timeoutMs = this.#remainingMs;
-    if (timeoutMs > 0) return { timeoutMs, ...(signal && { signal }) };
+      throw new RaftNodeError("aborted", "the call was cancelled", {
+        cause: signal.reason,
+        outcome: "notApplied",
+      });
+    this.requireTime();
+    return { signal, deadlineMs: this.#deadlineMs, startedMs: this.#startedMs };
+  }
+
+  /** Returns the milliseconds that remain. @throws RaftNodeError `deadlineExceeded` if there are none */
+  requireTime(): number {
+    const remainingMs = this.#remainingMs;
+    if (remainingMs > 0) return remainingMs;
     throw new RaftNodeError("deadlineExceeded", `no response within ${this.#deadlineMs} ms${this.#cause}`, {
-      outcome,
+      outcome: "notApplied",
     });
   }
 

@@ -1,7 +1,7 @@
 // Calls DatabaseService on a `clusterTransport`. The client numbers its commands, so the transport's retries take effect once.
 
 import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
-import { type CallOptions, type Client, createClient } from "@connectrpc/connect";
+import { type Client, createClient } from "@connectrpc/connect";
 import {
   type DatabaseCommandRequest,
   DatabaseService,
@@ -18,6 +18,7 @@ import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import { systemClock } from "../../util/system-clock.js";
 import { DEFAULT_DEADLINE_MS } from "../cluster/failover-transport.js";
 import type { ClusterTransport } from "../cluster/options.js";
+import type { StartedCall } from "../failover.js";
 import { WriteIds } from "../write-ids.js";
 import { CallLimits } from "./call-limits.js";
 import { callerError, type FailedCall, mayRenumber, withKeyInDoubt } from "./remote-errors.js";
@@ -163,7 +164,7 @@ export class DatabaseCalls {
     }
   }
 
-  #next(limits: CallLimits): CallOptions {
+  #next(limits: CallLimits): StartedCall {
     if (!this.#isClosed) return limits.next();
     throw new RaftNodeError("nodeStopped", "the client was closed", { outcome: "notApplied" });
   }
