@@ -75,6 +75,7 @@ export class CallSender {
     const attempts = new UnaryAttempts<UnaryResponse<I, O>>(
       [signal, this.#nodes.closing],
       (error, endpoint) => !this.#classify(method, error, endpoint).isTransient,
+      isBuiltInWrite(method),
     );
     const send: Send<UnaryResponse<I, O>> = (transport, attempt, endpoint) =>
       attempts.run(endpoint, (leave) => {
@@ -194,7 +195,7 @@ export class CallSender {
     const plan: CallPlan = {
       changes: true,
       retryUnknown: isRepeatable,
-      keepsOutcome: statesOutcome(method) && hasSideEffects(method),
+      keepsOutcome: isBuiltInWrite(method),
       select: (candidates, remainingMs) => this.#monitor.select(candidates, remainingMs / 2),
       classify: (error, endpoint) => {
         const failure = this.#withKnownCause(this.#classify(method, error, endpoint), error, failures);
@@ -253,6 +254,10 @@ export class CallSender {
   #requireOpen(): void {
     if (this.#nodes.isClosed) throw new ConnectError("the transport was closed", Code.Canceled);
   }
+}
+
+function isBuiltInWrite(method: DescMethod): boolean {
+  return statesOutcome(method) && hasSideEffects(method);
 }
 
 /** Copies a request, so that every attempt sends the same one. @throws ConnectError if it cannot be encoded */

@@ -1,6 +1,6 @@
 // The attempts of one unary call. A node that runs a slow query is as silent as a frozen one, so the call moves on to another node,
 // but leaves its attempt open, and takes the first response. If that node falls silent too, the call itself is the likely cause,
-// and it goes to no further node.
+// and it goes to no further node, unless that would spare none.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Cancel } from "../../util/clock.js";
@@ -42,10 +42,12 @@ export class UnaryAttempts<T> {
   /**
    * @param sources cancel the call
    * @param isFinal whether no other attempt could do better than one that has failed with this error
+   * @param runsOnLeader whether every node passes the call to the leader, so that trying more nodes blocks no more of them
    */
   constructor(
     sources: readonly (AbortSignal | undefined)[],
     private readonly isFinal: (error: unknown, endpoint: string) => boolean,
+    private readonly runsOnLeader: boolean,
   ) {
     const cancel = (): void => this.#ending.end();
     for (const source of sources) {
@@ -96,7 +98,7 @@ export class UnaryAttempts<T> {
       attempt.isSilent = true;
       this.#silent += 1;
     }
-    if (this.#silent >= MAX_SILENT_ATTEMPTS) return;
+    if (this.#silent >= MAX_SILENT_ATTEMPTS && !this.runsOnLeader) return;
     this.#current = undefined;
     attempt.reject(troubleError(attempt.endpoint, trouble));
   }

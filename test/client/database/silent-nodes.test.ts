@@ -16,14 +16,15 @@ const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout
 /** One run of the query: how long it blocks its node, and the error that it then throws. */
 type Run = readonly [blocksMs: number, error?: Error];
 
-/** Sends one query to five nodes. Further runs are like the last one. */
-function query(...script: readonly Run[]) {
+/** Sends one call to five nodes. Further runs are like the last one. */
+function send(kind: "query" | "command", script: readonly Run[]) {
   const runs: AbortSignal[] = [];
   const routes = (router: ConnectRouter): void => {
     let blocked: Promise<void> | undefined;
     router
       .rpc(RaftMetricsService.method.leader, async () => (await blocked) ?? { leaderId: 1n })
-      .rpc(DatabaseService.method.query, async (_, { signal }) => {
+      .rpc(DatabaseService.method.describe, () => ({}))
+      .rpc(DatabaseService.method[kind], async (_, { signal }) => {
         const run = runs.push(signal);
         const [blocksMs, error] = script[Math.min(run, script.length) - 1] ?? [0];
         blocked = pause(blocksMs);
@@ -43,7 +44,7 @@ function query(...script: readonly Run[]) {
   onTestFinished(() => calls.close());
   return inSimulatedTime(async () => {
     const startedMs = performance.now();
-    const result = await calls.query("report", { case: undefined }).catch((error: Error) => error.message);
+    const result = await calls[kind]("report", { case: undefined }).catch((error: Error) => error.message);
     return { result, runs: runs.length, seconds: Math.round((performance.now() - startedMs) / 1_000) };
   });
 }
@@ -64,7 +65,13 @@ test.each<[string, Run[], { result: RegExp; runs: number; seconds: number }]>([
     { result: /^run 3$/, runs: 3, seconds: 15 },
   ],
 ])("%s", async (_, script, { result, runs, seconds }) => {
-  const seen = await query(...script);
+  const seen = await send("query", script);
   expect(seen).toMatchObject({ result: expect.stringMatching(result), runs });
   expect(seen.seconds).toBeLessThanOrEqual(seconds);
+});
+
+test("a command leaves two frozen nodes", async () => {
+  const seen = await send("command", [[FOREVER], [FOREVER], [0]]);
+  expect(seen.result).toBe("run 3");
+  expect(seen.seconds).toBeLessThanOrEqual(10);
 });
