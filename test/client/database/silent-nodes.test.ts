@@ -1,6 +1,6 @@
 // Tests how a query leaves nodes that are frozen, without blocking one node after another if it is slow itself.
 
-import { type ConnectRouter, createRouterTransport } from "@connectrpc/connect";
+import { type ConnectRouter, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { FailoverTransport } from "../../../src/client/cluster/failover-transport.js";
 import { DatabaseCalls } from "../../../src/client/database/database-calls.js";
@@ -24,7 +24,7 @@ function send(kind: "query" | "command", script: readonly Run[]) {
     router
       .rpc(RaftMetricsService.method.leader, async () => (await blocked) ?? { leaderId: 1n })
       .rpc(DatabaseService.method.describe, () => ({}))
-      .rpc(DatabaseService.method[kind], async (_, { signal }) => {
+      .rpc(DatabaseService.method[kind], async (_: unknown, { signal }: HandlerContext) => {
         const run = runs.push(signal);
         const [blocksMs, error] = script[Math.min(run, script.length) - 1] ?? [0];
         blocked = pause(blocksMs);
