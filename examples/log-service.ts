@@ -127,7 +127,7 @@ export async function startLogService(
       };
       const isCatalog = group === BigInt(CATALOG);
       return {
-        // How long a request waits while a leader is being elected.
+        // How long a request waits for an election, or under overload. Clients need a longer timeout.
         callBudget: { defaultDeadlineMs: 20_000 },
         stateMachine: () => new MemoryStateMachine(isCatalog ? new Catalog(createAll) : new Partition()),
       };

@@ -68,6 +68,7 @@ const replica = await embedRaftNode({
   logger: app.log,
 });
 
+// Under overload, a call can take its whole deadline, so keep that below the timeout of your clients.
 app.put("/seats/:seat", ({ params, body }) =>
   replica.commands.book({ seat: params.seat, name: body?.name }, { deadlineMs: 3_000 }),
 );
