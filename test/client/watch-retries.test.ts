@@ -94,7 +94,9 @@ test("a watch resumes from the next revision with the same options, after a back
 });
 
 test("a watch does not refresh the members on every response", async () => {
-  const { client, callsOf } = scriptedClient(inOrder("Watch", [MARK, MARK, MARK]));
+  const members = { membership: { members: [{ address: "a:1" }] } };
+  const watches = inOrder("Watch", [MARK, MARK, MARK]);
+  const { client, callsOf } = scriptedClient((call) => (call.method === "Members" ? members : watches(call)));
   const updates = client.watch({ key: "k" });
   for (let marks = 0; marks < 3; marks += 1) {
     await updates.next();
