@@ -15,7 +15,7 @@ const PINNED_VERSION = "3.5.9";
 
 const OPTIONS_MODULE = new URL("../../../../dist/raft/storage/lmdb/environment-options.js", import.meta.url)
   .href;
-const PROLOGUE = `
+const OPENING = `
   import { open } from "lmdb";
   import { writeSync } from "node:fs";
   const { environmentOptions } = await import(process.argv[2]);
@@ -25,8 +25,8 @@ const PROLOGUE = `
   const batch = (value) => root.batch(() => root.put(key, Buffer.from(value)));
   const seen = () => root.get(key)?.toString() ?? "nothing";
   const print = (line) => writeSync(1, line + "\\n");
-  await batch("first");
 `;
+const PROLOGUE = `${OPENING} await batch("first");`;
 
 interface Pinned {
   readonly output: readonly string[];
@@ -144,23 +144,29 @@ describe("lmdb with the log's options", () => {
     expect(pinned.output).toEqual(["rejected", "first"]);
   });
 
-  // lmdb 3.5.6 wrote the text of this error past the end of its buffer.
+  // lmdb 3.5.6 wrote the text of this error past the end of its buffer, if the position and the sizes in it were large.
   test.skipIf(process.platform === "win32")("failed writes leave the heap intact", () => {
-    const script = `
-      await root.batch(() => { for (let at = 0; at < 20; at += 1) root.put(Buffer.of(at), Buffer.alloc(500_000)); });
-      let rejected = 0;
-      for (let at = 0; at < 200; at += 1) {
-        await root.batch(() => { root.put(key, Buffer.alloc(4_000_000)); }).catch((error) => {
-          rejected += 1;
-          return Promise.resolve(error.commitError).catch(() => {});
-        });
-      }
-      print(rejected);
-      await root.close();
-    `;
-    const node = [process.execPath, "--input-type=module", "-e", PROLOGUE + script];
-    const limited = ["-c", 'ulimit -c 0 -f 12000; exec "$@"', "bash", ...node];
-    const child = spawnSync("bash", [...limited, temporaryFolder(), OPTIONS_MODULE], { encoding: "utf8" });
-    expect([child.status, child.stdout.trim()], child.stderr.slice(-500)).toEqual([0, "200"]);
+    const folder = temporaryFolder();
+    const countRejected = (batches: number, fileLimit: string): string => {
+      const script = `
+        let rejected = 0;
+        for (let at = 0; at < ${batches}; at += 1) {
+          const fill = () => { for (const name of "abcd") root.put(Buffer.from(name + at), Buffer.alloc(3_000_000)); };
+          await root.batch(fill).catch((error) => {
+            rejected += 1;
+            return Promise.resolve(error.commitError).catch(() => {});
+          });
+        }
+        print(rejected);
+        await root.close();
+      `;
+      const node = [process.execPath, "--input-type=module", "-e", OPENING + script, folder, OPTIONS_MODULE];
+      const args = ["-c", `ulimit -c 0 -f ${fileLimit}; exec "$@"`, "bash", ...node];
+      const child = spawnSync("bash", args, { encoding: "utf8" });
+      expect(child.status, child.stderr.slice(-500)).toBe(0);
+      return child.stdout.trim();
+    };
+    // The file is then larger than the limit, so each write fails as a whole.
+    expect([countRejected(1, "hard"), countRejected(100, "1000")]).toEqual(["0", "100"]);
   });
 });
