@@ -1,12 +1,13 @@
-// Limits the unapplied entries of a leader whose state machine is behind. An entry must be applied even if its caller has given up,
-// and queries wait for it, so a backlog is better kept in the queue. A leader that is not behind appends everything.
+// The window is the number of entries that a leader may have appended but not yet applied. It is unlimited until the state machine
+// falls behind. Further proposals then stay queued, where they can still be refused. Once appended, an entry must be applied even
+// if its caller has given up, and queries wait for it.
 
 import { Latency } from "../../../util/latency.js";
 import type { LogIndex } from "../../core/types.js";
 import type { Clock } from "../ports.js";
 import type { DeadlineMargin } from "./deadline-margin.js";
 
-/** The state machine is behind once it has not caught up for this long. The window then holds this much work for it. */
+/** The state machine is behind once committed entries have been waiting for this long. The window holds at least as much work. */
 const BEHIND_MS = 120;
 /** Until a call has missed its deadline, the window is this many times as wide, so that `apply` never lacks work. */
 const WIDE_FACTOR = 4;
@@ -19,11 +20,11 @@ export class AppendWindow {
   /** The time from appending an entry to committing it. */
   readonly #commit = new Latency();
   #batchStartedMs = 0;
-  /** The time of the quickest batch in this backlog. A batch of any size may take that long. */
+  /** The shortest time that applying a batch has taken in this backlog. Even a batch of one entry might take that long. */
   #quickestMs = 0;
-  /** The time that a batch is known to take at any size: that of the last smallest one, or of a quicker one since. */
+  /** The fixed cost of applying a batch: the time of the last one with at most two entries, or of a quicker one since. */
   #fixedMs = 0;
-  /** The end of the first batch that left committed entries waiting. One slow command is no backlog. */
+  /** Since when every applied batch has left committed entries waiting. It is the end of a batch, so one slow command does not count. */
   #waitingSinceMs = Number.POSITIVE_INFINITY;
   /** Moving sums of the applied entries, and of the time that they took. */
   readonly #recent = { entries: 0, ms: 0 };
@@ -48,14 +49,14 @@ export class AppendWindow {
     return 1 + Math.ceil((this.#spanMs * this.#recent.entries) / this.#recent.ms);
   }
 
-  /** The time of the work that the window holds. */
+  /** How long the state machine should need to apply a full window. */
   get #spanMs(): number {
     const batchMs = this.#isOverloaded ? this.#fixedMs : Math.max(this.#quickestMs, this.#fixedMs);
-    // One batch is in progress, and the next may be twice as large. Other entries are on their way to a majority.
+    // The window covers the batch being applied, a next one of twice its size, and the entries that are not committed yet.
     return (this.#isOverloaded ? 1 : WIDE_FACTOR) * (BEHIND_MS + 3 * batchMs) + 2 * this.#commit.ms;
   }
 
-  /** Puts the window in force while the state machine is behind, and from then on until no backlog is left. */
+  /** The limit begins when the state machine falls behind, and ends when it has caught up and the queue is empty. */
   update({ hasBacklog, isOverloaded }: Pick<DeadlineMargin, "hasBacklog" | "isOverloaded">): void {
     this.#isOverloaded = isOverloaded;
     this.#isInForce = this.isBehind || (this.#isInForce && hasBacklog);
@@ -79,9 +80,9 @@ export class AppendWindow {
     if (index <= this.#applied) return;
     const nowMs = this.clock.nowMs();
     const recent = this.#recent;
-    // Commands from before a backlog say nothing about those in it.
+    // The averages restart with each backlog, because earlier commands may have had a different cost.
     const continues = this.#isInForce || this.#waitingSinceMs <= nowMs;
-    // A narrow window follows a longer average, because a quick moment would overfill it.
+    // Under overload the speed is averaged over a longer time, or a few quick batches would let in too many entries.
     const averagedMs = this.#isOverloaded ? WIDE_FACTOR * this.#spanMs : BEHIND_MS;
     const weight = continues ? Math.min(1, averagedMs / recent.ms) : 0;
     const entries = Number(index - this.#applied);
@@ -89,7 +90,7 @@ export class AppendWindow {
     recent.entries = weight * recent.entries + entries;
     recent.ms = weight * recent.ms + batchMs;
     if (!continues || batchMs < this.#quickestMs) this.#quickestMs = batchMs;
-    // The window never shrinks below two entries.
+    // A batch of two counts as the smallest, because the window never shrinks below two entries.
     if (entries <= 2 || batchMs < this.#fixedMs) this.#fixedMs = batchMs;
     this.#batchStartedMs = nowMs;
     this.#applied = index;
@@ -97,14 +98,14 @@ export class AppendWindow {
       index < this.#committed ? Math.min(this.#waitingSinceMs, nowMs) : Number.POSITIVE_INFINITY;
   }
 
-  /** A snapshot has replaced the entries up to `index`, which is no measurement of applying them. */
+  /** A snapshot has replaced the entries up to `index`. They were not applied, so they do not count towards the speed. */
   skipped(index: LogIndex): void {
     this.#batchStartedMs = this.clock.nowMs();
     this.#waitingSinceMs = Number.POSITIVE_INFINITY;
     this.#applied = index;
   }
 
-  /** The entry that is being timed may never be committed. */
+  /** Stops timing the commit of an entry, because the new leader may never commit it. */
   leaderChanged(): void {
     this.#probe = undefined;
   }

@@ -40,7 +40,7 @@ export class AutomaticTransfer {
     // There are no writes while the group sleeps.
     if (!isLeader || nowMs < this.#notBeforeMs || isAsleep || this.transfers.inProgress) return;
     if (reason === "outOfSpace" && ledForMs < MIN_LEADERSHIP_MS) return;
-    // This node's vote would wait for the disk too. Only `diskLags` shows that the others can do without it.
+    // A successor may need this node's vote, which a hanging disk cannot store. With `diskLags`, the others are known to be a majority.
     if (reason === "logWriteHangs") return;
     const { progress = [], firstIndex } = this.context.coreStatus();
     const eligible = progress.filter(

@@ -4,7 +4,7 @@
 export interface TimedCall {
   readonly deadlineMs: number;
   readonly remainingMs: number;
-  /** See `mayBeTimeout`. */
+  /** Whether the call's signal may be a timeout that is shorter than its deadline. See `mayBeTimeout`. */
   readonly mayHideTimeout: boolean;
   readonly isCancelled: boolean;
 }
@@ -18,12 +18,12 @@ export function mayBeTimeout(signal: AbortSignal, startedMs: number, deadlineMs:
   return firstMs === undefined || startedMs - firstMs < deadlineMs;
 }
 
-/** A noticed timeout is forgotten after this many times its length, because the refusals hide whether the callers still have it. */
+/** A noticed timeout is forgotten after this many times its length: refused calls cannot show whether callers still use it. */
 const MEMORY_FACTOR = 5;
 /** The timer of a signal can fire this much too late, because commands block the thread. */
 const TIMER_DELAY_MS = 100;
 
-/** Each backlog has its own instance. */
+/** Estimates the callers' timeout during one backlog. A call is wasted if it is cancelled soon after it has left the queue. */
 export class CallerTimeout {
   /** The wasted calls have outnumbered the others by this many, without a break since `#sinceMs`. */
   #excess = 0;
@@ -39,7 +39,7 @@ export class CallerTimeout {
   earlyMs(call: TimedCall, nowMs: number): number {
     const early = this.#early;
     if (early === undefined || nowMs >= early.atMs + early.forMs || !call.mayHideTimeout) return 0;
-    // A call that is well past that point has shown that its caller waits longer.
+    // A call that is still pending well after the estimated timeout has a caller that waits longer.
     return call.remainingMs > early.ms - TIMER_DELAY_MS ? early.ms : 0;
   }
 
@@ -55,7 +55,8 @@ export class CallerTimeout {
     if (this.#excess === 0) this.#sinceMs = nowMs;
     this.#excess = Math.max(0, this.#excess + (isWasted ? 1 : -1));
     const isRelapse = this.#early !== undefined && nowMs < this.#early.atMs + 2 * this.#early.forMs;
-    // Callers also cancel whole jobs, so the waste must have lasted for all of this call's time. A relapse needs less proof.
+    // A burst of cancellations is no timeout, so calls must have been wasted ever since this one started. If a timeout was noticed
+    // recently, it is enough that they have been wasted since this one left the queue.
     if (!isWasted || this.#sinceMs >= (isRelapse ? sentMs : startedMs)) return;
     const forMs = Math.min(deadlineMs, MEMORY_FACTOR * (nowMs - startedMs));
     this.#early = { ms: remainingMs, atMs: nowMs, forMs };

@@ -136,7 +136,7 @@ export class Calls {
   #cancelTimer: Cancel | undefined;
   #timerAtMs = Number.POSITIVE_INFINITY;
 
-  /** @param usualMax see `maxSlots` of `RingMap` */
+  /** @param usualMax how many calls are usually pending at most. More are allowed, but are slower to look up */
   constructor(
     readonly clock: Clock,
     private readonly defaultDeadlineMs: number,
@@ -150,7 +150,7 @@ export class Calls {
     return this.#open.size === 0;
   }
 
-  /** Whether that is true of any call that may wait for `apply`. */
+  /** Whether any pending call has used half of its time. Calls of the kind `wait` do not count. */
   get hasUsedHalfOfDeadline(): boolean {
     const nowMs = this.clock.nowMs();
     for (const { kind, startedMs, deadlineAtMs } of this.#open.values())

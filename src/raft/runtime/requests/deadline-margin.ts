@@ -1,11 +1,12 @@
 // Decides whether the call at the front of a queue has too little time left to finish. Nothing is refused until calls that left the
-// queue have really ended too late, so a backlog that fits loses nothing. Refusals are not recorded, and cause no others.
+// queue have really ended too late, so a backlog whose calls all finish in time loses none. Only calls that were started are
+// measured, so refusing one call does not make the next refusal more likely.
 
 import { Latency } from "../../../util/latency.js";
 import type { Clock } from "../ports.js";
 import { CallerTimeout, type TimedCall } from "./caller-timeout.js";
 
-/** A call may always wait for this share of its deadline. Otherwise refusals could empty the queue, which ends an overload. */
+/** A call may always wait for this share of its deadline. Otherwise refusals could empty the queue, and the overload would seem over. */
 const MIN_WAIT_SHARE = 0.25;
 
 export class DeadlineMargin {
@@ -49,7 +50,7 @@ export class DeadlineMargin {
   /** Records the end of a call that left the queue at `sentMs`. */
   ended(call: TimedCall, sentMs: number): void {
     const nowMs = this.clock.nowMs();
-    // A cancelled call would have taken longer.
+    // The time of a cancelled call is only a lower bound, so it counts only if it exceeds the estimate.
     if (!call.isCancelled || nowMs - sentMs > this.#latency.ms) this.#latency.record(sentMs, nowMs);
     if (this.#timeout === undefined) return;
     this.#timeout.ended(call, sentMs, nowMs);

@@ -23,9 +23,9 @@ export class EntryCalls<C extends EntryWaiter> {
   #queued: C[] = [];
   /** The number of queued calls that have already ended. */
   #endedInQueue = 0;
-  /** At most this many calls at the front of the queue were put back. */
+  /** The position in the queue at which `putBack` inserts the next call. */
   #putBack = 0;
-  /** The calls that have left the queue until they are put back. */
+  /** The calls between `setAside` and `putBack`, which are neither in the queue nor in the log. */
   readonly #setAside = new Set<C>();
   /** The latest call for each index. */
   readonly #appended = new RingMap<C>();
@@ -90,10 +90,10 @@ export class EntryCalls<C extends EntryWaiter> {
     return queued;
   }
 
-  /** Removes the pending calls at the front of the queue, up to the first one that `accepts` leaves there. */
+  /** Removes pending calls from the front of the queue for as long as `accepts` returns true. */
   removeWhile(accepts: (call: C) => boolean): void {
     const queued = this.#queued;
-    // `accepts` may end calls, which compacts the queue.
+    // The queue is detached first, because `accepts` may end calls, and `ended` would then compact it during the search.
     this.#queued = [];
     const stop = queued.findIndex((each) => !each.call.settled && !accepts(each));
     const front = queued.splice(0, stop < 0 ? queued.length : stop);
@@ -103,7 +103,7 @@ export class EntryCalls<C extends EntryWaiter> {
     this.#queued = this.#queued.length === 0 ? queued : queued.concat(this.#queued);
   }
 
-  /** Records that a removed call waits for something other than the log. */
+  /** Records that a call was taken from the queue but cannot be appended yet, as when its evaluation has to wait. */
   setAside(waiter: C): void {
     if (!waiter.call.settled) this.#setAside.add(waiter);
   }

@@ -1,4 +1,5 @@
-// Lets the state machine of a leader replace the proposals of one flush with the data of their entries.
+// Calls `StateMachine.evaluate` on the leader, which turns a proposed command into the data of its log entry. An instance serves
+// the proposals of one cycle, and tracks the index that each entry will get.
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex } from "../../core/types.js";
@@ -39,7 +40,7 @@ export class Evaluation {
     );
   }
 
-  /** Returns the data of the next entry, the reason for a refusal, or a promise that resolves when to ask again. */
+  /** Returns the data of the next entry, the reason for a refusal, or a promise after which the command must be evaluated again. */
   next(command: Uint8Array, mustNotGrow: boolean): Uint8Array | RaftNodeError | Promise<void> {
     const { raft, maxBytes } = this;
     try {

@@ -1,4 +1,4 @@
-// Tracks pending commands. They are queued until the window has room for them, proposed in batches, and resolved when their entry
+// Tracks pending commands. They are queued until the `AppendWindow` has room, proposed in batches, and resolved when their entry
 // is applied on this node. They keep waiting when the leader is deposed, because the next leader may still commit them.
 
 import type { Entry } from "../../../gen/eraftpb_pb.js";
@@ -21,7 +21,7 @@ import { droppedBy, noSpace, notLeader, overloaded, tooManyWaiting } from "./req
 const NO_CONTEXT = new Uint8Array(0);
 /** With fewer pending proposals the node has CPU time to spare, so waiting for a larger batch would only add latency. */
 const BUSY_PROPOSALS = 8;
-/** A batch of this weight costs little more than its entries. Each of them weighs its size plus `ENTRY_WEIGHT`. */
+/** From this weight on, a larger batch would hardly be cheaper per entry. An entry weighs its size in bytes plus `ENTRY_WEIGHT`. */
 const FULL_BATCH_WEIGHT = 64 * 1024;
 const ENTRY_WEIGHT = 512;
 
@@ -94,7 +94,7 @@ export class Proposals {
   readonly #entries: EntryCalls<Proposal>;
   readonly #window: AppendWindow;
   readonly #margin: DeadlineMargin;
-  /** The groups of a process share the time for evaluating. */
+  /** Limits the time that all groups of the process spend evaluating commands in one turn of the event loop. */
   readonly #lane: Lane;
   #isInLane = false;
   #traces: ProposalTraces | undefined;
@@ -219,7 +219,7 @@ export class Proposals {
   /** Takes the proposals to append now from the queue, and refuses those that have waited too long to be applied in time. */
   #take(unapplied: number, isWindowed: boolean, evaluation: Evaluation | undefined): readonly Proposal[] {
     const size = isWindowed ? this.#window.size : Number.POSITIVE_INFINITY;
-    // The core refuses what is left in the queue when a transfer begins, so those get a slice in any case.
+    // Just before a transfer, proposals are evaluated even if the lane has no time left, because the core would refuse them later.
     let hasTime = evaluation === undefined || !isWindowed || this.#lane.hasTime;
     const isSliceOver = this.#lane.slice();
     const taken: Proposal[] = [];
@@ -235,7 +235,7 @@ export class Proposals {
       hasTime = !isSliceOver();
       return true;
     });
-    // The state machine may have cancelled a call, whose caller then knows that it is not applied.
+    // A call may have been cancelled during an evaluation. Its caller was told that it is not applied, so it must not be appended.
     return evaluation === undefined ? taken : taken.filter(({ call }) => !call.settled);
   }
 
@@ -321,7 +321,7 @@ export class Proposals {
 
   /** Called by the proposal itself. */
   expired({ entryId }: Proposal): RaftNodeError | undefined {
-    // Behind patient calls, one with a short deadline never reaches the front of the queue.
+    // A call can expire behind others with longer deadlines, before `#take` could refuse it. That counts as a refusal too.
     if (entryId === undefined && this.#margin.hasBacklog) this.context.metrics.count("proposalsRefused");
     if (entryId === undefined || (this.context.isLeader && this.context.term === entryId.term))
       return undefined;

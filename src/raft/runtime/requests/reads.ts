@@ -1,6 +1,6 @@
 // Linearizable reads. All waiting reads share one ReadIndex round. Reads that arrive while a round is in flight share the next
 // one, because a round can only confirm reads that began before it. If the response is lost with the leader or on the network,
-// the round is retried with a new context. With the same context, a late response to the first attempt would confirm later reads.
+// the round is retried with a new context (its id). Otherwise a late response to the first attempt would confirm later reads.
 
 import { sameBytes } from "../../../util/bytes.js";
 import type { RawNode } from "../../core/raw-node.js";
@@ -194,7 +194,7 @@ export class Reads {
       if (round === undefined || !sameBytes(round.context, requestCtx)) continue;
       this.#round = undefined;
       const { askedMs, term, epoch } = round;
-      // Keep the older proof. It is applied first, so that some proof takes effect regularly even under load.
+      // A proof takes effect once its index is applied. If newer proofs replaced a waiting one, none might take effect under load.
       this.#pendingProof ??= { askedMs, index, term, epoch };
       for (const read of round.reads) {
         read.index = index;

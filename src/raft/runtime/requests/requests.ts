@@ -60,7 +60,7 @@ export class Requests {
     this.leaderWaits = new LeaderWaits(context);
   }
 
-  /** A transfer must not overtake queued proposals, because the core would then reject them. */
+  /** Whether proposals should wait for a larger batch. They do not once a transfer is requested, as the core would then reject them. */
   get prefersLargerBatch(): boolean {
     return this.proposals.prefersLargerBatch && !this.transfers.inProgress;
   }
@@ -72,7 +72,7 @@ export class Requests {
   flush(node: RawNode, acceptsEntries: boolean): void {
     const { role } = node.raft;
     if (acceptsEntries || role.kind !== "leader" || role.transferTarget !== undefined) {
-      // The core rejects proposals during a transfer, so the earlier ones do not wait for the window.
+      // The core rejects proposals during a transfer, so those that were queued before it are appended even if the window is full.
       this.proposals.flush(node, role.kind === "leader" && !this.transfers.inProgress);
       this.confChanges.flush(node);
     }
