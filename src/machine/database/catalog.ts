@@ -13,12 +13,12 @@ export interface IndexSpec {
 export interface Cursor {
   readonly start: string;
   readonly end: string;
-  /** How many it has visited. */
+  /** The number of records that the pass has visited. */
   readonly rows: number;
 }
 
 export interface StoredIndex extends IndexSpec {
-  /** It is part of the index's record keys, and is never used again. */
+  /** The ID is part of the keys of the index's records. The ID of a removed index is not reused. */
   readonly id: number;
   readonly state: "building" | "ready" | "removing";
   readonly cursor: Cursor;
@@ -29,7 +29,7 @@ export interface StoredBackfill {
   readonly table: string;
   readonly isComplete: boolean;
   readonly cursor: Cursor;
-  /** Why the last batch has stopped. */
+  /** Set if `apply` threw in the last batch. The backfill is paused in front of that row. */
   readonly failure?: { readonly row: string; readonly error: string } | undefined;
 }
 

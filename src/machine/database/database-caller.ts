@@ -19,7 +19,7 @@ import { encodeBeginning, REQUEST_MARK } from "./proposals.js";
 import { requestOfText, withoutBinary } from "./request-input.js";
 
 export class DatabaseCaller implements Caller {
-  /** This node may not have applied that entry yet. */
+  /** Whether this node has committed the entry that makes the state a database. It may not have applied it yet. */
   #hasWrittenBeginning = false;
 
   constructor(
@@ -68,7 +68,7 @@ export class DatabaseCaller implements Caller {
     try {
       if (fingerprintOfBytes(name, encodePlain(name, input)) !== ofParsed) return false;
     } catch {
-      // A schema produces only plain data.
+      // The input is not plain data, so it cannot equal the output of a schema.
       return false;
     }
     return isUnchangedBy(command, input);

@@ -37,13 +37,13 @@ import { isUpkeep } from "./upkeep/commands.js";
 import { decodeWrites, type WritesEntry } from "./writes-entry.js";
 
 export class DatabaseEngine implements Engine {
-  /** What the node reports to the other members. There is never anything to enable. */
+  /** The node reports these versions to the other members. They are equal, so the leader never enables a newer one. */
   readonly commandFormats: CommandFormats = {
     newest: DATABASE_VERSION,
     allowed: DATABASE_VERSION,
     allow: encodeEnableVersion,
   };
-  /** Only a node that leads needs one. */
+  /** Only the leader runs handlers, so the evaluator is created for the first request. */
   #evaluator: Evaluator | undefined;
 
   constructor(
@@ -71,7 +71,7 @@ export class DatabaseEngine implements Engine {
     return new DatabaseCaller(this.database, node);
   }
 
-  /** A request is checked when it is evaluated. */
+  /** Checks only the kind of the entry. `evaluate` checks the name and the input of a request. */
   checkProposal(entry: MachineEntry): void {
     if (entry.kind === "migration") throw invalid("only the leader can propose a migration");
     if (isForDatabase(entry) || this.#hasBegun) return;
@@ -89,7 +89,7 @@ export class DatabaseEngine implements Engine {
     return (caller ?? emptyContext()).runInAsyncScope(() => evaluator.evaluate(request, data, position));
   }
 
-  /** It runs none of the user's code. */
+  /** Stores the writes that the leader has recorded in the entry. No handler runs here. */
   apply(logged: Command): Uint8Array {
     const writes = this.#hasBegun ? decodeWrites(logged.data) : undefined;
     return Buffer.from(writes === undefined ? this.#applyOther(logged) : this.#applyWrites(writes, logged));
@@ -150,7 +150,7 @@ export class DatabaseEngine implements Engine {
     return this.backend.close();
   }
 
-  /** A new state is blank until the first command's node has proposed its beginning. */
+  /** Whether the entry that makes the state a database has been applied. A node proposes it before its first command. */
   get #hasBegun(): boolean {
     return this.backend.ledger.isDatabase;
   }

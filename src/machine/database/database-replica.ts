@@ -38,7 +38,7 @@ export function strictly(command: CompiledCommand, send: SendCommand): SendComma
     }).catch(async (error: unknown) => {
       if (!(error instanceof RaftNodeError) || error.code !== "invalidArgument") throw error;
       if (Array.isArray(error.cause)) throw error;
-      // The schema's issues are not forwarded. An asynchronous schema is not asked again, because it may take long.
+      // An error from another node lacks the schema's issues, so this node validates the input too, unless it would have to wait.
       const own = refusalOf(command, input);
       throw own?.message === error.message && error.outcome === "notApplied" ? own : error;
     });
@@ -81,7 +81,7 @@ export function startUpkeep(database: Database, { port, route, setup, stopped }:
 
 type WholeNode = UpkeepParts["node"] & Pick<RaftNode, "compact" | "status" | "takeSnapshot">;
 
-/** A database needs more of its node than the type of a port asks for. */
+/** Returns the port's node, after checking that it has the members that a database uses and `ReplicaPort` does not require. */
 export function wholeNodeOf({ node }: ReplicaServices): WholeNode {
   if (isWholeNode(node)) return node;
   throw invalid("the port of a database needs a RaftNode as its node");

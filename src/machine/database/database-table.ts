@@ -81,7 +81,7 @@ class IndexedTable extends RecordTable {
   }
 
   protected override encode(value: unknown, { isStrict, maxLength }: EncodeOptions): string {
-    // A spread would cost half as much as encoding a short row.
+    // The options are listed one by one, because spreading them would add half to the time of encoding a short row.
     return super.encode(value, { isStrict, maxLength, acceptsDefaults: true });
   }
 
@@ -103,7 +103,7 @@ class IndexedTable extends RecordTable {
     );
   }
 
-  /** A handler that raises the indexed field of each row meets that row again and again. */
+  /** Warns if the range meets a row that the handler has moved ahead in the index, because such a loop may never end. */
   *#noticingMoves(
     rows: Iterable<StateRecord>,
     name: string,
@@ -137,7 +137,7 @@ class IndexedTable extends RecordTable {
       { table: this.name },
       `the field ${field} of after is a string, but a Date in table ${this.name}. If the row has travelled as JSON, pages can be wrong: convert it back to a Date`,
     );
-    // Strings sort behind all dates. While the index has both, the row may also have been converted since it was read.
+    // If the index has strings in this field too, the row may really have had one when it was read. Otherwise it stands for a Date.
     const earlier = index.fields.slice(0, index.fields.indexOf(field)).map((name) => given[name]);
     if (this.#hasStringAfter(index, earlier)) return position;
     return this.#positionInIndex(index, [key, { ...given, [field]: new Date(given[field]) }]);
@@ -150,7 +150,7 @@ class IndexedTable extends RecordTable {
     return row !== undefined;
   }
 
-  /** A tuple key looks like a row, and would start every page at the beginning. */
+  /** Refuses a tuple key that was passed in place of a `[key, value]` row. Only its first part would count, so pages would repeat. */
   #positionInTable(row: readonly unknown[]): string {
     if (row.every(isKeyPart) && this.has(row) && !this.has(row[0])) throw notARow(row);
     return encodeBound(row[0]);
@@ -197,7 +197,7 @@ function notARow(after: unknown): TypeError {
   );
 }
 
-/** No row has such a key. */
+/** Returns undefined if the key is too long to be stored, because no row can have it. */
 function unlessTooLong<T>(lookUp: () => T): T | undefined {
   try {
     return lookUp();

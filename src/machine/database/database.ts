@@ -12,7 +12,7 @@ export class Database {
   catalog: Catalog = EMPTY_CATALOG;
   /** Counts the rows that this node's handlers have inserted where a build or a backfill has yet to go. */
   insertedAhead = 0;
-  /** Whether `previous` still applies. */
+  /** Whether the state still belongs to the machine that the definition names as `previous`. */
   needsMoveIn = false;
   /** Whether this node, or a new member that gets its log, could still apply a command of `previous`. */
   needsPrevious = false;

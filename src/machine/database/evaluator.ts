@@ -109,7 +109,7 @@ export class Evaluator {
     return { input: payload, run };
   }
 
-  /** The entry has the rows anyway, so its input only names their table. */
+  /** Returns the job for an operator's batch. The rows are among the entry's writes, so its input only names the table. */
   #batch(batch: Batch, { index }: AppendPosition): Job {
     const handler = (context: CommandContext): unknown => writeBatch(batch, this.#transaction, context);
     return { input: encodeValue({ table: batch.table }), run: (now) => outcomeOf(handler, now, index) };
@@ -182,7 +182,7 @@ export class Evaluator {
       transaction.end();
     }
     this.database.insertedAhead = transaction.insertedAhead;
-    // A handler may have caught an error of the storage.
+    // A storage error must not go unnoticed, even if the handler has caught it.
     this.backend.requireIntact();
     pending.add({ index, id, nowMs, changes: finished.changes, callNames });
     if (!isUpkeep(name))
@@ -194,12 +194,12 @@ export class Evaluator {
     if (thrown instanceof DatabaseFull) throw thrown;
     if (thrown instanceof NotYetReadable) throw new RaftNodeError("proposalDropped", thrown.message);
     const message = reportFailure(this.context.logger, { command, index }, thrown);
-    // A character takes up to three bytes.
+    // The message may fill half of the entry, and a character takes up to three bytes.
     return Outcome.failed + message.slice(0, Math.min(MAX_MESSAGE_LENGTH, maxBytes / 6));
   }
 }
 
-/** It neither throws nor rejects. */
+/** Runs the command's schema on the input. An exception of the schema is returned as `error`. */
 function validate(
   command: CompiledCommand,
   payload: Buffer,

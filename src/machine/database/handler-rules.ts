@@ -28,7 +28,7 @@ export function outcomeOf(
 
 export function requireNoPromise(result: unknown): void {
   if (!types.isPromise(result)) return;
-  // Its next use of a table throws, and an unhandled rejection would end the process.
+  // The promise rejects when the handler next uses a table, and an unhandled rejection would end the process.
   result.catch(() => {});
   throw new TypeError(
     "apply returned a promise: do asynchronous work first, and pass its result to a command",

@@ -44,7 +44,7 @@ export class PendingWrites {
     this.records = new BufferedRecords(applied.records);
   }
 
-  /** The entry on whose state the next handler runs. */
+  /** The ID of the last entry whose writes the next handler sees. */
   get lastId(): string {
     return this.#entries.at(-1)?.id ?? this.#root;
   }
@@ -62,7 +62,7 @@ export class PendingWrites {
     if (term !== this.#term) this.#restart([]);
     this.#term = term;
     this.dropApplied();
-    // The core has refused the others.
+    // If an index is offered again, the Raft core has refused the entries that were made for it and for later ones.
     if ((this.#entries.at(-1)?.index ?? 0n) >= index)
       this.#restart(this.#entries.filter((entry) => entry.index < index));
   }

@@ -11,7 +11,7 @@ import { encodeMessageInput } from "../input/protobuf-input.js";
 const OBJECT_START = '{"$":"object"';
 /** Protobuf identifies fields by number, so a message also travels in binary. Version 0.4.0 ignores that, and reads the names. */
 const BINARY_START = `${OBJECT_START},"protobuf":"`;
-/** The ledger takes a request for a retry if its text is the output that a schema has produced before. No output ends like this. */
+/** Ends every request, so that its text never equals the output of a schema. The ledger would mistake such a match for a retry. */
 const END = " ";
 
 export function requestCodec(command: string, message: DescMessage | undefined): InputCodec {
@@ -24,7 +24,7 @@ export function requestCodec(command: string, message: DescMessage | undefined):
 
 /** @param text the stored form of an input */
 export function requestOfText(text: string): string {
-  // The request may wait in a queue. Unlike a concatenation, `join` lets go of the many pieces of the text.
+  // `join` makes a flat string. With `+`, V8 would retain every piece of the text while the request waits in a queue.
   return [text === "" ? '{"$":"undefined"}' : text, END].join("");
 }
 
@@ -39,7 +39,7 @@ function messageText(command: string, schema: DescMessage, input: unknown): stri
   }
 }
 
-/** It has no binary form if this release's schema refuses the input. The leader's may still accept it. */
+/** Returns the start of a request. It omits the binary form if this release's schema refuses the input, which the leader's may accept. */
 function startOf(schema: DescMessage, input: object): string {
   try {
     const binary = Buffer.from(encodeMessageInput(schema, Object(rebuilt(schema, input, toMessage))));

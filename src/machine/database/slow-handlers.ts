@@ -28,7 +28,7 @@ export class SlowHandlers {
     private readonly logger: Logger,
   ) {}
 
-  /** Those that were slow in the last hour. */
+  /** The handlers that were slow in the last hour. */
   get recent(): SlowHandler[] {
     return [...this.#runs.values()].filter(({ endedMs }) => this.clock.nowMs() - endedMs < REMEMBERED_MS);
   }

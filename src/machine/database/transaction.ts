@@ -154,7 +154,7 @@ export class Transaction implements RecordAccess {
     this.#entry.undo.set(key, value, before);
   }
 
-  /** Under a budget, `put` has refused getters and hidden fields. Only a proxy or a prototype could then show other fields. */
+  /** Whether the row has the same fields as its stored text, which then need not be decoded. A handler's `put` refuses getters. */
   #readsAsStored(row: unknown): boolean {
     if (!this.#budget.isLimited || !isObject(row) || types.isProxy(row)) return false;
     return Object.getPrototypeOf(row) === Object.prototype;
@@ -170,7 +170,7 @@ export class Transaction implements RecordAccess {
   }
 }
 
-/** The records contain writes that may never be committed. */
+/** A handler's tables show writes that may never be committed, so no other code may read them. */
 function usedAfterReturn(): TypeError {
   return new TypeError("the tables of a handler cannot be used after it has returned");
 }

@@ -2,7 +2,7 @@
 
 import { NotYetReadable } from "../errors.js";
 
-/** Handlers and queries are synchronous, so this belongs to the one that is running. */
+/** The error that was thrown to the running handler or query. They are synchronous, so one variable serves all of them. */
 let interruption: NotYetReadable | undefined;
 
 export function unfinishedIndex(table: string, index: string): NotYetReadable {

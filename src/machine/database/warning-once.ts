@@ -4,7 +4,7 @@ import type { Logger } from "../../raft/runtime/ports.js";
 
 export type Warn = (fields: object, message: string) => void;
 
-/** Logs each message once. Messages may contain names from the definition, but no data. */
+/** Logs each message once. Every message is remembered, so it must not contain keys or values of rows. */
 export function warningOnce(logger: Logger): Warn {
   const reported = new Set<string>();
   return (fields, message) => {

@@ -9,7 +9,7 @@ import { RecordKind } from "../state/records.js";
 const WRITES = 0xc6;
 const HEADER_BYTES = 9;
 const LENGTH_BYTES = 4;
-/** It stands for the length of a deleted record's value. */
+/** A deleted record has this number in place of the length of its value. */
 const DELETED = 0xffff_ffff;
 /** The command, the two IDs and the outcome. */
 const FIELDS_BEFORE_CHANGES = 4;
@@ -20,7 +20,7 @@ export interface WritesEntry<Command = CommandEntry> {
   readonly index: LogIndex;
   /** Identifies this run of the handler. Index and term do not, because the core can refuse an entry after its handler has run. */
   readonly id: string;
-  /** The entry on whose state the handler has run. This one has no effect on any other state. */
+  /** The `id` of the last entry whose writes the handler saw. This entry takes effect only if that one was the last to do so. */
   readonly base: string;
   /** It has the input that the leader's schema has produced, and the `context.now` of the handler. */
   readonly command: Command;

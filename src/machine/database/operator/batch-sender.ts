@@ -16,7 +16,7 @@ import { DatabaseCaller } from "../database-caller.js";
 import { attachBatch, type Batch, type BatchResult, OPERATOR_COMMAND } from "./command.js";
 
 const MAX_KEY_BYTES = 128;
-/** Its input is the number of a batch in flight. */
+/** The input of this command is only the batch's key in `#inFlight`. The batch is attached to the entry later. */
 const COMMAND = { name: OPERATOR_COMMAND, input: { ...unvalidatedCodec(OPERATOR_COMMAND), encode: String } };
 
 /** The property under which the replica of a database has its sender. It is no part of the typed API. */
@@ -34,7 +34,7 @@ interface Services {
 }
 
 export class BatchSender {
-  /** Most replicas never need one. */
+  /** The sender is created for the first batch, because most replicas never get one. */
   #sender: CommandSender | undefined;
   readonly #inFlight = new Map<number, Batch>();
   #sent = 0;
@@ -56,7 +56,7 @@ export class BatchSender {
     if (Buffer.byteLength(key) > MAX_KEY_BYTES)
       throw invalid(`idempotency_key may have ${MAX_KEY_BYTES} bytes`);
     this.#sender ??= this.#createSender();
-    // The application's own keys are in the same ledger.
+    // The prefix keeps the key apart from the application's idempotency keys, which are in the same ledger.
     const idempotencyKey = key === "" ? undefined : `${OPERATOR_COMMAND} ${key}`;
     const fingerprint = idempotencyKey && fingerprintOfBytes(OPERATOR_COMMAND, JSON.stringify(batch));
     this.#sent += 1;
@@ -67,7 +67,7 @@ export class BatchSender {
       return (await this.#sender.send(COMMAND, number, options, fingerprint)) as BatchResult;
     } catch (error) {
       if (error instanceof CommandRejected) return { conflict: Number(error.details) };
-      // The rows are valid, so it has failed for the size of its entry.
+      // The rows were validated before, so the command can fail only because its entry is too large.
       throw error instanceof CommandFailed ? new RaftNodeError("tooLarge", error.message) : error;
     } finally {
       this.#inFlight.delete(number);

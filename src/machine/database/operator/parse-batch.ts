@@ -10,7 +10,7 @@ import { encodeKey } from "../../tables/table-keys.js";
 import type { Batch, RowWrite } from "./command.js";
 import { MAX_BATCH_LENGTH, MAX_BATCH_ROWS } from "./limits.js";
 
-/** A message may quote the request, whatever its size. */
+/** An error message is cut to this length, because it may quote a request of any size. */
 const MAX_PROBLEM_LENGTH = 500;
 
 /** @throws RaftNodeError `invalidArgument` or `tooLarge` */

@@ -83,7 +83,7 @@ export class TableReader {
     return withArguments(() => table?.has(key)) ? toJsonText(table?.get(key)) : undefined;
   }
 
-  /** A page ends with its slice of time, so it comes from one state. */
+  /** Reads a page synchronously, so that all rows come from one state. The page ends early if its time slice is used up. */
   scan(request: ScanRowsRequest): Page {
     const { table: name, index, reverse } = request;
     if (request.limit > MAX_PAGE_ROWS)
@@ -170,7 +170,7 @@ function withArguments<Result>(read: () => Result): Result {
   }
 }
 
-/** Returns the row with only what decides its position. */
+/** Returns the token of the next page: the key and the indexed fields of the last row. */
 function tokenAfter([key, value]: readonly [unknown, unknown], fields: readonly string[]): string {
   return toJsonText([
     key,

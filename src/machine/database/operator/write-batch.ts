@@ -39,7 +39,7 @@ function effectOf(
   return isEqual(before, value) ? "unchanged" : "conflict";
 }
 
-/** Tools reorder fields, and the text of a row does not show which of its objects are shared. */
+/** Compares stored values by content. Their texts can differ in the order of fields, and in which objects are shared. */
 function isEqual(one: string, other: string): boolean {
   if (one === other) return true;
   const [hash, otherHash] = [one, other].map((text) => fingerprintOfInput("", decodeValue(text)));

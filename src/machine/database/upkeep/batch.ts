@@ -12,10 +12,10 @@ import type { SlowHandlers } from "../slow-handlers.js";
 import type { Transaction } from "../transaction.js";
 import { sizeOfChange } from "../writes-entry.js";
 
-/** Commands wait behind a batch, on the leader and on the way to the followers. */
+/** Batches are small, because commands wait behind them, on the leader and on the way to the followers. */
 const MAX_BATCH_BYTES = 128 * 1024;
 const MAX_BATCH_ROWS = 2_000;
-/** The next batch reads again what this one has read ahead. */
+/** Few records are read at a time, because the next batch has to read those again that this one did not visit. */
 const PAGE_RECORDS = 64;
 /** The part of an entry that is left for the catalog. */
 const RESERVED_BYTES = 64 * 1024;

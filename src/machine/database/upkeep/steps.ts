@@ -83,7 +83,7 @@ function continueBackfill(name: string, context: UpkeepContext): void {
   const { transaction, tables, schema, logger, slowHandlers, now, index } = context;
   const backfill = schema.backfills.get(name);
   const stored = findBackfill(transaction.catalog, name);
-  // The command was forwarded to a new leader, which plans for itself.
+  // Since the command was sent, the backfill may have ended, or a node whose release lacks it may have become the leader.
   if (backfill === undefined || stored?.isComplete === true) return;
   const { table } = backfill;
   const prefix = tablePrefix(table);
@@ -96,7 +96,7 @@ function continueBackfill(name: string, context: UpkeepContext): void {
       () => transaction.run(() => backfill.apply(tables, row, { now, index })),
     );
     requireNoPromise(result);
-    // An arrow function may return the boolean of `delete`, or the condition in front of a `put`.
+    // Booleans and falsy values are accepted, because `=> table.delete(key)` and `=> condition && table.put(key, row)` return them.
     if (result && result !== true)
       throw new TypeError("apply returned a value, which has no effect: put the row instead");
     const writes = transaction.writesSince(savepoint);
@@ -136,7 +136,7 @@ function hasLostChange(value: unknown, [key, text]: StateRecord, writes: readonl
     const current = encodeValue(value);
     return current !== text && !writes.some((write) => write.value === current);
   } catch {
-    // It was plain data when it was read.
+    // The value could be encoded when it was read, so `apply` has changed it.
     return true;
   }
 }

@@ -11,7 +11,7 @@ import type { UpkeepCommand } from "./commands.js";
 import { nextUpkeep } from "./plan.js";
 
 const RETRY_MS = 500;
-/** A command may have corrected the row in the meantime. A new leader, which may run a corrected release, tries at once. */
+/** A backfill that threw is retried after this time, in case a command has corrected the row. A new leader retries at once. */
 const PAUSE_MS = 30_000;
 /** A pass ends only if it visits rows faster than commands insert them ahead of it. */
 const VISITS_PER_INSERT = 2;
@@ -72,7 +72,7 @@ export class Upkeep {
     this.#isRunning = false;
   }
 
-  /** Batches queue up behind commands, so one at a time would get an ever smaller share as the load grows. */
+  /** Sends enough batches at once to outpace the inserts. Batches queue behind commands, so a single one would fall behind under load. */
   async #sendBatches(command: UpkeepCommand): Promise<void> {
     const { database, send } = this.parts;
     const [visitedBefore, insertedBefore] = [visitedRows(database.catalog), database.insertedAhead];
