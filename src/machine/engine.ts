@@ -4,13 +4,13 @@
 import type { LogIndex } from "../raft/core/types.js";
 import type { Clock, Command, CommandFormats, Logger, StateMachine } from "../raft/runtime/ports.js";
 import type { Database } from "./database/database.js";
-import type { CommandMetrics } from "./inspection/command-metrics.js";
 import type { MachineEntry } from "./ledger/entry-format.js";
 import type { Machine } from "./machine.js";
-import type { Caller } from "./replica/caller.js";
-import type { ReplicaServices } from "./replica/replica-port.js";
+import type { CommandMetrics } from "./metrics/command-metrics.js";
+import type { Snapshot } from "./program/program-record.js";
+import type { ReplicaServices } from "./sending/replica-port.js";
+import type { Submitter } from "./sending/submitter.js";
 import type { StateBackend } from "./state/backend.js";
-import type { Snapshot } from "./state/program-record.js";
 
 export type SliceClock = Pick<Clock, "nowMs" | "soon">;
 
@@ -34,7 +34,7 @@ export interface Engine {
   readonly status?: EngineStatus;
 
   /** Returns the part of the engine that sends commands from this node. @param stopped is aborted when the node stops */
-  connect(port: ReplicaServices, stopped: AbortSignal): Caller;
+  connect(port: ReplicaServices, stopped: AbortSignal): Submitter;
   /** See `StateMachine.checkProposal`. */
   checkProposal(entry: MachineEntry): void;
   readonly evaluate?: StateMachine["evaluate"];

@@ -28,11 +28,10 @@ export type {
   ReadonlyState,
 } from "./definition.js";
 export { ChangesCompacted, CommandFailed, type Rejection } from "./errors.js";
-export type { Change, ChangesOptions } from "./feed/change-feed.js";
 export type { InputSchema } from "./input/input.js";
 export type { Machine } from "./machine.js";
 export { type OpenMachineOptions, openMachine } from "./open-machine.js";
-export type { CommandOptions } from "./replica/command-sender.js";
+export type { Change, ChangesOptions } from "./replica/change-feed.js";
 export {
   type HeartbeatOptions,
   type HeartbeatTracker,
@@ -40,8 +39,9 @@ export {
   trackHeartbeats,
 } from "./replica/heartbeats.js";
 export { type CommandFunction, createReplica, type Replica } from "./replica/replica.js";
-export type { MemberReport, ReplicaPort } from "./replica/replica-port.js";
 export type { LeaderContext, LeaderTask, LeaderWork } from "./replica/while-leader.js";
+export type { CommandOptions } from "./sending/command-sender.js";
+export type { MemberReport, ReplicaPort } from "./sending/replica-port.js";
 export type {
   KeyPrefix,
   ReadonlyTable,

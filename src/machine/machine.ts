@@ -5,7 +5,6 @@ import type { DescMessage } from "@bufbuild/protobuf";
 import { useNodeUtil } from "../protocol/values/platform.js";
 import { plainOptions } from "../raft/core/plain-options.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
-import type { DatabaseSchema } from "./database/schema.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
 import { ChangeHistory } from "./feed/change-history.js";
 import { type InputCodec, inputCodec, isInputSchema } from "./input/input.js";
@@ -14,6 +13,7 @@ import type { StateBackend } from "./state/backend.js";
 import { DurableBackend } from "./state/durable-backend.js";
 import type { RecordStore } from "./state/record-store.js";
 import { openTables } from "./tables/table.js";
+import type { IndexFields } from "./tables/table-definition.js";
 
 // Every handler belongs to a machine, so this runs before any of them.
 useNodeUtil({ isDeepStrictEqual, types });
@@ -30,6 +30,19 @@ export interface CompiledCommand {
   /** It is set if the schema is that of a protobuf message. */
   readonly message?: DescMessage | undefined;
   readonly apply: (state: unknown, input: unknown, context: CommandContext) => unknown;
+}
+
+export interface CompiledBackfill {
+  readonly table: string;
+  readonly apply: (tables: unknown, row: unknown, context: Pick<CommandContext, "now" | "index">) => unknown;
+}
+
+/** What a release declares about its database, apart from commands and queries. */
+export interface DatabaseSchema {
+  /** The indexes of each table. */
+  readonly tables: ReadonlyMap<string, IndexFields>;
+  /** They run in this order. */
+  readonly backfills: ReadonlyMap<string, CompiledBackfill>;
 }
 
 export type Query = (state: unknown, input: unknown) => unknown;

@@ -12,8 +12,8 @@ import type { MachineTypes } from "./definition.js";
 import type { Engine, EngineContext, SliceClock } from "./engine.js";
 import type { Machine } from "./machine.js";
 import { MoveIn } from "./move-in/move-in.js";
-import { ProgramRecord } from "./state/program-record.js";
-import { type ProgramFile, programFileIn, requireProgramFor } from "./state/required-program.js";
+import { ProgramRecord } from "./program/program-record.js";
+import { type ProgramFile, programFileIn, requireProgramFor } from "./program/required-program.js";
 import { TypedStateMachine } from "./typed-state-machine.js";
 
 /** The options of `openMachine`. */

@@ -13,20 +13,20 @@ import type {
 import { emptyContext } from "../util/async-context.js";
 import { Lane } from "../util/lane.js";
 import type { Database } from "./database/database.js";
-import { decodeWrites } from "./database/writes-entry.js";
 import type { MachineTypes } from "./definition.js";
 import type { Engine, EngineContext, SliceClock } from "./engine.js";
 import { RuntimeLimitExceeded } from "./errors.js";
 import type { ChangeHistory } from "./feed/change-history.js";
 import { OpenFeeds } from "./feed/open-feeds.js";
 import { hasFeature } from "./formats.js";
-import type { CommandMetrics } from "./inspection/command-metrics.js";
 import { decodeEntry } from "./ledger/entry-format.js";
 import type { Ledger } from "./ledger/ledger.js";
+import { decodeWrites } from "./ledger/writes-entry.js";
 import type { Machine } from "./machine.js";
-import { TaskHealth } from "./replica/task-health.js";
+import type { CommandMetrics } from "./metrics/command-metrics.js";
+import { TaskHealth } from "./metrics/task-health.js";
+import type { ProgramRecord } from "./program/program-record.js";
 import type { StateBackend } from "./state/backend.js";
-import type { ProgramRecord } from "./state/program-record.js";
 import { needsSetup, setupEntry } from "./state/setup-entry.js";
 import { readRecords, writeRecords } from "./state/snapshot-body.js";
 

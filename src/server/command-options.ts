@@ -1,8 +1,8 @@
 // Connects a call to an application's Connect service with the typed commands that it runs.
 
 import type { HandlerContext } from "@connectrpc/connect";
-import { CALL_KEYS, CallKeys, type OptionsWithKeys } from "../machine/replica/call-keys.js";
-import type { CommandOptions } from "../machine/replica/command-sender.js";
+import { CALL_KEYS, CallKeys, type OptionsWithKeys } from "../machine/sending/call-keys.js";
+import type { CommandOptions } from "../machine/sending/command-sender.js";
 import { IDEMPOTENCY_KEY_HEADER } from "../protocol/retry-safety.js";
 
 /** Each run of a handler has its own request headers, which copies of its context share. */

@@ -7,7 +7,7 @@ import { test } from "vitest";
 import { z } from "zod";
 import { NotYetReadable } from "../../src/machine/errors.js";
 import { type Backfill, type DatabaseTransaction, defineDatabase, table } from "../../src/machine/index.js";
-import { RecordKind } from "../../src/machine/state/records.js";
+import { RecordKind } from "../../src/machine/records.js";
 import { readRecords } from "../../src/machine/state/snapshot-body.js";
 import type { NodeId } from "../../src/raft/core/types.js";
 import { SILENT } from "../../src/raft/runtime/options.js";

@@ -8,7 +8,6 @@ import { z as z3 } from "zod/v3";
 import { ConfStateSchema } from "../../src/gen/eraftpb_pb.js";
 import type { StrictCommands } from "../../src/machine/database/definition.js";
 import { encodeBeginning } from "../../src/machine/database/proposals.js";
-import { decodeWrites } from "../../src/machine/database/writes-entry.js";
 import {
   type Change,
   CommandFailed,
@@ -19,7 +18,8 @@ import {
   table,
 } from "../../src/machine/index.js";
 import type { StandardSchema } from "../../src/machine/input/standard-schema.js";
-import { CommandMetrics } from "../../src/machine/inspection/command-metrics.js";
+import { decodeWrites } from "../../src/machine/ledger/writes-entry.js";
+import { CommandMetrics } from "../../src/machine/metrics/command-metrics.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { SpaceState } from "../../src/raft/runtime/ports.js";
 import { testCluster } from "../../src/testing.js";

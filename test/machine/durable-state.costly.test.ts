@@ -10,11 +10,11 @@ import {
   type TableRangeOptions,
   table,
 } from "../../src/machine/index.js";
+import type { StateRecord } from "../../src/machine/records.js";
 import { BufferedRecords } from "../../src/machine/state/buffered-records.js";
 import { LmdbRecordStore } from "../../src/machine/state/lmdb-record-store.js";
 import { MemoryRecordStore } from "../../src/machine/state/memory-record-store.js";
 import { type FilePin, PinnedView } from "../../src/machine/state/pinned-view.js";
-import type { StateRecord } from "../../src/machine/state/records.js";
 import type { KeyPart } from "../../src/machine/tables/table-keys.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { Logger } from "../../src/raft/runtime/ports.js";

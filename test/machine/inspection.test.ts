@@ -2,9 +2,9 @@
 
 import fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { CommandMetrics } from "../../src/machine/inspection/command-metrics.js";
-import { keyText, parseKey } from "../../src/machine/inspection/key-text.js";
 import { readState } from "../../src/machine/inspection/read-state.js";
+import { CommandMetrics } from "../../src/machine/metrics/command-metrics.js";
+import { keyText, parseKey } from "../../src/machine/tables/key-text.js";
 import { propertyRuns } from "../support/property.js";
 
 function read(state: object, path: string[], start = "", limit = 0): ReturnType<typeof readState> {

@@ -2,14 +2,14 @@
 
 import fc from "fast-check";
 import { expect, onTestFinished, test } from "vitest";
-import { decodeWrites, encodeWrites } from "../../src/machine/database/writes-entry.js";
 import { ChangeHistory } from "../../src/machine/feed/change-history.js";
 import { decodeHistory, StoredHistory } from "../../src/machine/feed/stored-history.js";
 import { defineDatabase, table } from "../../src/machine/index.js";
 import { encodeCommand } from "../../src/machine/ledger/entry-format.js";
+import { decodeWrites, encodeWrites } from "../../src/machine/ledger/writes-entry.js";
+import type { RecordChange } from "../../src/machine/records.js";
+import { RecordKind, type StateRecord } from "../../src/machine/records.js";
 import { LmdbRecordStore } from "../../src/machine/state/lmdb-record-store.js";
-import type { RecordChange } from "../../src/machine/state/record-store.js";
-import { RecordKind, type StateRecord } from "../../src/machine/state/records.js";
 import { bytesToDecode, stepsToEncode } from "../../src/machine/tables/row-cost.js";
 import { decodeKey, encodeKey } from "../../src/machine/tables/table-keys.js";
 import { testCluster } from "../../src/testing.js";

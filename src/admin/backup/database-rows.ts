@@ -2,8 +2,8 @@
 
 import { hasFeature, isSupportedFormat } from "../../machine/formats.js";
 import { Ledger } from "../../machine/ledger/ledger.js";
-import { RecordKind, type StateRecord } from "../../machine/state/records.js";
-import { parseProgram } from "../../machine/state/required-program.js";
+import { parseProgram } from "../../machine/program/required-program.js";
+import { RecordKind, type StateRecord } from "../../machine/records.js";
 import { readRecords, startsAsRecords } from "../../machine/state/snapshot-body.js";
 
 /** The rows of a larger slice outlive the young generation of the heap, which doubles the memory in use. */

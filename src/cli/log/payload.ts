@@ -5,8 +5,8 @@ import { ConfChangeType, type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { MembershipContextSchema } from "../../gen/records/raft_pb.js";
 import { KvCommandSchema } from "../../gen/records/store_pb.js";
 import type { KeyRange } from "../../gen/service_pb.js";
-import { decodeWrites } from "../../machine/database/writes-entry.js";
 import { decodeEntry } from "../../machine/ledger/entry-format.js";
+import { decodeWrites } from "../../machine/ledger/writes-entry.js";
 import { decodeConfChange } from "../../raft/core/confchange/conf-change.js";
 import { summarizeTypedEntry, summarizeWrites } from "./typed-entry.js";
 

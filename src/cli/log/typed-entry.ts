@@ -7,12 +7,12 @@ import { type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { type Row, rowsOf } from "../../machine/database/changes.js";
 import { OPERATOR_COMMAND } from "../../machine/database/operator/command.js";
 import { isUpkeep } from "../../machine/database/upkeep/commands.js";
-import { decodeWrites, type WritesEntry } from "../../machine/database/writes-entry.js";
 import { hasFeature, machineVersionName } from "../../machine/formats.js";
-import { keyText } from "../../machine/inspection/key-text.js";
 import { valueText } from "../../machine/inspection/value-text.js";
 import { decodeEntry, type MachineEntry, Outcome } from "../../machine/ledger/entry-format.js";
-import { RecordKind } from "../../machine/state/records.js";
+import { decodeWrites, type WritesEntry } from "../../machine/ledger/writes-entry.js";
+import { RecordKind } from "../../machine/records.js";
+import { keyText } from "../../machine/tables/key-text.js";
 import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 
 const SUMMARY_LENGTH = 200;

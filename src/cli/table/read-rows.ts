@@ -1,7 +1,7 @@
 // `placement-center table list`, `get` and `scan`.
 
 import type { TableInfo } from "../../gen/service_pb.js";
-import { keyText } from "../../machine/inspection/key-text.js";
+import { keyText } from "../../machine/tables/key-text.js";
 import { toJsonText } from "../../protocol/values/json-text.js";
 import type { ClientOptions } from "../arguments.js";
 import { ExitStatus } from "../exit-status.js";

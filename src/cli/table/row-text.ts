@@ -1,6 +1,6 @@
 // The keys and rows of a table on a command line and in the output.
 
-import { keyText, parseKey } from "../../machine/inspection/key-text.js";
+import { keyText, parseKey } from "../../machine/tables/key-text.js";
 import { encodeKey } from "../../machine/tables/table-keys.js";
 import { parseJsonText, requireExactNumbers, storedToJsonText } from "../../protocol/values/json-text.js";
 import { messageOf } from "../../util/thrown.js";

@@ -20,11 +20,11 @@ import {
   type SetupEntry,
 } from "../ledger/entry-format.js";
 import type { Machine } from "../machine.js";
-import type { Caller } from "../replica/caller.js";
+import type { Snapshot } from "../program/program-record.js";
+import { otherStorage, requireProgramFor } from "../program/required-program.js";
+import type { Submitter } from "../sending/submitter.js";
 import type { StateBackend } from "../state/backend.js";
-import type { Snapshot } from "../state/program-record.js";
-import { otherStorage, requireProgramFor } from "../state/required-program.js";
-import { CommandCaller } from "./command-caller.js";
+import { CommandSubmitter } from "./command-submitter.js";
 import { execute } from "./execute.js";
 import { Migrator } from "./migration/migrator.js";
 import { VersionedState } from "./versioned-state.js";
@@ -76,8 +76,8 @@ export class CommandEngine implements Engine, EngineStatus {
     return this.#undeclaredNames.size > 0;
   }
 
-  connect(): Caller {
-    return new CommandCaller(this.context.machine, this);
+  connect(): Submitter {
+    return new CommandSubmitter(this.context.machine, this);
   }
 
   checkProposal(entry: MachineEntry): void {

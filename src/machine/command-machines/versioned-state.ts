@@ -6,11 +6,11 @@ import type { LogIndex } from "../../raft/core/types.js";
 import type { EngineContext } from "../engine.js";
 import { ChangeHistory } from "../feed/change-history.js";
 import type { Machine } from "../machine.js";
+import { inBatches } from "../records.js";
 import type { StateBackend } from "../state/backend.js";
 import { DurableBackend } from "../state/durable-backend.js";
 import { openStore } from "../state/open-store.js";
 import { MACHINE_FILE, type RecordBatches } from "../state/record-store.js";
-import { inBatches } from "../state/records.js";
 import { openTables, type RecordAccess } from "../tables/table.js";
 
 export type OpenTables = (definition: Machine, records: RecordAccess) => DurableBackend["state"];

@@ -1,7 +1,7 @@
 // What a request brings along if its caller is on the leader: the async context for its schema and handler, and its decoded input.
 
 import { type AsyncContext, currentContext } from "../../util/async-context.js";
-import type { DecodedInput } from "../replica/decoded-input.js";
+import type { DecodedInput } from "../sending/decoded-input.js";
 
 /** A `WeakMap` with a backlog of requests would slow down every garbage collection. */
 const CALLER = Symbol("caller");

@@ -1,7 +1,7 @@
 // The catalog is one record of a database. It has the indexes and backfills, their progress, and what each member's release
 // declares. It is replicated like a row, so any leader can maintain an index and continue the work of its predecessor.
 
-import { RecordKind } from "../state/records.js";
+import { RecordKind } from "../records.js";
 
 /** An index is identified by its table and fields. Its name exists only in the program. */
 export interface IndexSpec {

@@ -1,10 +1,10 @@
 // Decodes a log entry of a database for the change feed. It needs no definition, because any release may have written the entry.
 
 import { decodeValue } from "../../protocol/values/plain-data.js";
-import { RecordKind } from "../state/records.js";
+import type { WritesEntry } from "../ledger/writes-entry.js";
+import { RecordKind } from "../records.js";
 import { decodeKey } from "../tables/table-keys.js";
 import { isUpkeep } from "./upkeep/commands.js";
-import type { WritesEntry } from "./writes-entry.js";
 
 export interface Row {
   readonly table: string;

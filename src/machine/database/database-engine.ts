@@ -16,25 +16,24 @@ import {
   NOT_A_COMMAND,
   Outcome,
 } from "../ledger/entry-format.js";
-import type { Machine } from "../machine.js";
-import type { Caller } from "../replica/caller.js";
-import type { ReplicaServices } from "../replica/replica-port.js";
+import { decodeWrites, type WritesEntry } from "../ledger/writes-entry.js";
+import type { DatabaseSchema, Machine } from "../machine.js";
+import type { Snapshot } from "../program/program-record.js";
+import { needsPrevious, requireSupportedFormat } from "../program/required-program.js";
+import { RecordKind } from "../records.js";
+import type { ReplicaServices } from "../sending/replica-port.js";
+import type { Submitter } from "../sending/submitter.js";
 import { DurableBackend } from "../state/durable-backend.js";
 import { openStore } from "../state/open-store.js";
-import type { Snapshot } from "../state/program-record.js";
-import { RecordKind } from "../state/records.js";
-import { needsPrevious, requireSupportedFormat } from "../state/required-program.js";
 import { callerOf } from "./caller-context.js";
 import { CatalogReader } from "./catalog.js";
 import { Database } from "./database.js";
-import { DatabaseCaller } from "./database-caller.js";
+import { DatabaseSubmitter } from "./database-submitter.js";
 import { openDatabaseTables } from "./database-table.js";
 import { Evaluator } from "./evaluator.js";
 import { isForDatabase, isRequest, makesDatabase, REQUEST_MARK, requestIn } from "./proposals.js";
-import type { DatabaseSchema } from "./schema.js";
 import { SlowHandlers } from "./slow-handlers.js";
 import { isUpkeep } from "./upkeep/commands.js";
-import { decodeWrites, type WritesEntry } from "./writes-entry.js";
 
 export class DatabaseEngine implements Engine {
   /** The node reports these versions to the other members. They are equal, so the leader never enables a newer one. */
@@ -67,8 +66,8 @@ export class DatabaseEngine implements Engine {
     return this.context.machine;
   }
 
-  connect({ node }: ReplicaServices): Caller {
-    return new DatabaseCaller(this.database, node);
+  connect({ node }: ReplicaServices): Submitter {
+    return new DatabaseSubmitter(this.database, node);
   }
 
   /** Checks only the kind of the entry. `evaluate` checks the name and the input of a request. */

@@ -4,11 +4,16 @@ import { DATABASE_VERSION } from "../../protocol/machine-version.js";
 import type { MachineTypes } from "../definition.js";
 import { unvalidatedCodec } from "../input/input.js";
 import { decodeEntry } from "../ledger/entry-format.js";
-import { type DecodedCommand, type DefinitionRules, Machine, type UncheckedDefinition } from "../machine.js";
+import { decodeWrites } from "../ledger/writes-entry.js";
+import {
+  type DatabaseSchema,
+  type DecodedCommand,
+  type DefinitionRules,
+  Machine,
+  type UncheckedDefinition,
+} from "../machine.js";
 import { isRequest } from "./proposals.js";
 import { requestCodec } from "./request-input.js";
-import type { DatabaseSchema } from "./schema.js";
-import { decodeWrites } from "./writes-entry.js";
 
 const RULES: DefinitionRules = {
   commandOptions: { owner: "a database's command", names: ["input", "apply"] },

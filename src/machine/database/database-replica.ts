@@ -10,13 +10,13 @@ import { shown } from "../../util/shown.js";
 import { tryAsync } from "../../util/try-async.js";
 import { unvalidatedCodec } from "../input/input.js";
 import type { CompiledCommand } from "../machine.js";
-import type { CommandRoute } from "../replica/command-request.js";
-import { type CommandOptions, CommandSender } from "../replica/command-sender.js";
-import type { GroupSetup } from "../replica/group-setup.js";
-import type { ReplicaServices } from "../replica/replica-port.js";
+import type { CommandRoute } from "../sending/command-request.js";
+import { type CommandOptions, CommandSender } from "../sending/command-sender.js";
+import type { GroupSetup } from "../sending/group-setup.js";
+import type { ReplicaServices } from "../sending/replica-port.js";
 import { findBackfill } from "./catalog.js";
 import type { Database } from "./database.js";
-import { DatabaseCaller } from "./database-caller.js";
+import { DatabaseSubmitter } from "./database-submitter.js";
 import { warnOfUndeclaredBackfills } from "./undeclared-backfills.js";
 import type { UpkeepCommand } from "./upkeep/commands.js";
 import { Upkeep, type UpkeepParts } from "./upkeep/upkeep.js";
@@ -69,7 +69,7 @@ export function startUpkeep(database: Database, { port, route, setup, stopped }:
     inTurn: (_, send) => send(),
     attempt: (command, request) => route.attempt(command, request, { alwaysForward: true }),
   };
-  const sender = new CommandSender(port, forwarding, setup, new DatabaseCaller(database, node));
+  const sender = new CommandSender(port, forwarding, setup, new DatabaseSubmitter(database, node));
   const catchUp = (): Promise<void> => port.read(() => {}, { deadlineMs });
   const send = async ({ name, input }: UpkeepCommand): Promise<void> => {
     await sender.send({ name, input: unvalidatedCodec(name) }, input, { deadlineMs });

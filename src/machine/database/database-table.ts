@@ -4,7 +4,8 @@ import { types } from "node:util";
 import type { EncodeOptions } from "../../protocol/values/plain-data.js";
 import type { Bounds } from "../../util/rows.js";
 import { shown } from "../../util/shown.js";
-import type { StateRecord } from "../state/records.js";
+import type { DatabaseSchema } from "../machine.js";
+import type { StateRecord } from "../records.js";
 import { type CheckedPage, readStrictRangeOptions } from "../tables/range-options.js";
 import { AFTER_PREFIX, pageFor, type RecordAccess, RecordTable, tablePrefix } from "../tables/table.js";
 import type { IndexFields } from "../tables/table-definition.js";
@@ -12,7 +13,6 @@ import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../tables
 import { CatalogReader, findIndex, type StoredIndex } from "./catalog.js";
 import { encodeIndexValue, positionOf, positionOfRecord, rowsInIndex } from "./index-records.js";
 import { RangeWrites, type WriteLog } from "./range-writes.js";
-import type { DatabaseSchema } from "./schema.js";
 import { Transaction } from "./transaction.js";
 import { unfinishedIndex } from "./unfinished-index.js";
 import { type Warn, warningOnce } from "./warning-once.js";

@@ -1,8 +1,8 @@
 // What upkeep and monitoring see of a database on one node. It exists before the state is a database, and the engine updates it.
 
 import type { Cancel } from "../../raft/runtime/ports.js";
+import type { DatabaseSchema } from "../machine.js";
 import { type Catalog, EMPTY_CATALOG } from "./catalog.js";
-import type { DatabaseSchema } from "./schema.js";
 import type { SlowHandlers } from "./slow-handlers.js";
 
 export class Database {

@@ -3,7 +3,14 @@
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { shown } from "../../util/shown.js";
 import type { ChangeHistoryLimits, MigrationOptions, QueryDefinitions } from "../definition.js";
-import { entriesOf, type Machine, requireKnownOptions, requireSynchronous, tablesOf } from "../machine.js";
+import {
+  type CompiledBackfill,
+  entriesOf,
+  type Machine,
+  requireKnownOptions,
+  requireSynchronous,
+  tablesOf,
+} from "../machine.js";
 import type { Transaction } from "../tables/table.js";
 import { type IndexFields, indexesOf, type TableDefinition } from "../tables/table-definition.js";
 import { databaseMachine } from "./database-machine.js";
@@ -18,7 +25,6 @@ import type {
   RowChange,
   StrictCommands,
 } from "./definition.js";
-import type { CompiledBackfill } from "./schema.js";
 import { isUpkeep } from "./upkeep/commands.js";
 
 /** The argument of `defineDatabase`. */

@@ -5,15 +5,16 @@ import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { AppendPosition } from "../../raft/runtime/ports.js";
 import type { CommandContext } from "../definition.js";
 import type { EngineContext } from "../engine.js";
-import { NotYetReadable } from "../errors.js";
-import { MAX_MESSAGE_LENGTH, reportFailure } from "../handlers/handler-failure.js";
+import { MAX_MESSAGE_LENGTH, NotYetReadable } from "../errors.js";
+import { reportFailure } from "../handlers/handler-failure.js";
 import type { Payload } from "../input/input.js";
 import { type CommandEntry, encodeCommand, Outcome } from "../ledger/entry-format.js";
 import { timeAfter } from "../ledger/ledger.js";
+import { encodeWrites } from "../ledger/writes-entry.js";
 import type { CompiledCommand } from "../machine.js";
-import type { DecodedInput } from "../replica/decoded-input.js";
+import type { RecordChange } from "../records.js";
+import type { DecodedInput } from "../sending/decoded-input.js";
 import type { DurableBackend } from "../state/durable-backend.js";
-import type { RecordChange } from "../state/record-store.js";
 import { decodedInputOf } from "./caller-context.js";
 import type { Database } from "./database.js";
 import { openDatabaseTables } from "./database-table.js";
@@ -27,7 +28,6 @@ import { type ParsedRequest, parsePlain, parseRequest } from "./request-input.js
 import { Transaction } from "./transaction.js";
 import { isUpkeep, type UpkeepCommand } from "./upkeep/commands.js";
 import { runUpkeep } from "./upkeep/steps.js";
-import { encodeWrites } from "./writes-entry.js";
 
 /** The work of one entry. */
 interface Job {

@@ -1,8 +1,7 @@
 // While the leader's disk is full, a database accepts only the entries that add no data.
 
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { RecordChange } from "../state/record-store.js";
-import { RecordKind } from "../state/records.js";
+import { type RecordChange, RecordKind } from "../records.js";
 
 /** The catalog does not count, because it records the progress of a backfill that deletes rows. */
 export function addsData([key, value]: RecordChange): boolean {

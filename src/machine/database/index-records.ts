@@ -9,7 +9,7 @@ import { isObject } from "../../protocol/values/object-kinds.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Bounds } from "../../util/rows.js";
 import { SortedRows } from "../../util/sorted-rows.js";
-import { RecordKind, type StateRecord } from "../state/records.js";
+import { RecordKind, type StateRecord } from "../records.js";
 import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../tables/table.js";
 import { encodePart, isKeyPart } from "../tables/table-keys.js";
 import type { StoredIndex } from "./catalog.js";

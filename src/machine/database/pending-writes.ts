@@ -6,8 +6,8 @@
 import type { LogIndex, Term } from "../../raft/core/types.js";
 import type { CommandEntry } from "../ledger/entry-format.js";
 import type { Ledger } from "../ledger/ledger.js";
+import type { RecordChange } from "../records.js";
 import { BufferedRecords, type RecordSource } from "../state/buffered-records.js";
-import type { RecordChange } from "../state/record-store.js";
 
 export interface AppliedState {
   readonly records: RecordSource;

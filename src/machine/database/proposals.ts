@@ -6,7 +6,7 @@ import type { AppendPosition } from "../../raft/runtime/ports.js";
 import { noSpace } from "../../raft/runtime/requests/request-errors.js";
 import { formatWith, isSupportedFormat } from "../formats.js";
 import { type CommandEntry, decodeEntry, encodeSetup, type MachineEntry } from "../ledger/entry-format.js";
-import { startsAsWrites } from "./writes-entry.js";
+import { startsAsWrites } from "../ledger/writes-entry.js";
 
 /** The `parsedBy` of a request: no schema has parsed its input yet. */
 export const REQUEST_MARK = DATABASE_VERSION;

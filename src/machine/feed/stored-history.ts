@@ -2,8 +2,8 @@
 
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Work } from "../../util/work.js";
-import { keepOnlyRows, startsAsWrites } from "../database/writes-entry.js";
-import { RecordKind, type StateRecord } from "../state/records.js";
+import { keepOnlyRows, startsAsWrites } from "../ledger/writes-entry.js";
+import { RecordKind, type StateRecord } from "../records.js";
 import type { AppliedCommand, ChangeHistory } from "./change-history.js";
 
 /** A stored change is its index, its time and the lengths of its data and outcome, followed by those. */

@@ -3,8 +3,7 @@
 import { messageWithPath, pathOfCulprit } from "../../protocol/values/value-path.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Logger } from "../../raft/runtime/ports.js";
-
-export const MAX_MESSAGE_LENGTH = 4_096;
+import { MAX_MESSAGE_LENGTH } from "../errors.js";
 
 /** Logs the exception, and returns its message. */
 export function reportFailure(

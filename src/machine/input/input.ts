@@ -13,7 +13,7 @@ import { messageWithPath } from "../../protocol/values/value-path.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { abridged } from "../../util/shown.js";
 import { messageOf } from "../../util/thrown.js";
-import { MAX_MESSAGE_LENGTH } from "../handlers/handler-failure.js";
+import { MAX_MESSAGE_LENGTH } from "../errors.js";
 import { decodeMessageInput, encodeMessageInput } from "./protobuf-input.js";
 import type { Issue, StandardSchema, Validate, Validation } from "./standard-schema.js";
 import { isZodSchema, zodValidator } from "./zod-validator.js";

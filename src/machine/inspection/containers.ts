@@ -3,9 +3,9 @@
 import { type Fields, isObject, kindOf } from "../../protocol/values/object-kinds.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import { messageOf } from "../../util/thrown.js";
+import { keyText, parseKey } from "../tables/key-text.js";
 import { RecordTable } from "../tables/table.js";
 import { encodeKey, MAX_KEY_BYTES } from "../tables/table-keys.js";
-import { keyText, parseKey } from "./key-text.js";
 
 export interface Child {
   /** The segment of a path that selects the child. */

@@ -4,7 +4,7 @@ import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import { type LogIndex, maxOf } from "../../raft/core/types.js";
 import { finish, type Work } from "../../util/work.js";
 import { DATABASE_VERSION, formatWith, hasFeature } from "../formats.js";
-import { RecordKind, type StateRecord } from "../state/records.js";
+import { RecordKind, type StateRecord } from "../records.js";
 import { type CommandEntry, MAX_VERSION, Outcome } from "./entry-format.js";
 import { fingerprintOfBytes } from "./fingerprint.js";
 import { type EarlyDrop, IdempotencyKeys, type KeyedOutcome } from "./idempotency-keys.js";

@@ -6,25 +6,24 @@ import type { AppendPosition, Command, CommandFormats, FormatProposer } from "..
 import { CommandEngine } from "../command-machines/command-engine.js";
 import { VersionedState } from "../command-machines/versioned-state.js";
 import { Database } from "../database/database.js";
-import { DatabaseCaller } from "../database/database-caller.js";
 import { DatabaseEngine } from "../database/database-engine.js";
 import { wholeNodeOf } from "../database/database-replica.js";
+import { DatabaseSubmitter } from "../database/database-submitter.js";
 import { openDatabaseTables } from "../database/database-table.js";
 import { encodeBeginning, isForDatabase, makesDatabase, requestIn } from "../database/proposals.js";
-import type { DatabaseSchema } from "../database/schema.js";
 import { SlowHandlers } from "../database/slow-handlers.js";
 import type { Engine, EngineContext, EngineStatus } from "../engine.js";
 import { decodeEntry, type MachineEntry, Outcome } from "../ledger/entry-format.js";
-import type { Machine } from "../machine.js";
-import type { Caller } from "../replica/caller.js";
-import type { ReplicaServices } from "../replica/replica-port.js";
+import type { DatabaseSchema, Machine } from "../machine.js";
+import type { Snapshot } from "../program/program-record.js";
+import { otherStorage } from "../program/required-program.js";
+import { inBatches } from "../records.js";
+import type { ReplicaServices } from "../sending/replica-port.js";
+import type { Submitter } from "../sending/submitter.js";
 import type { StateBackend } from "../state/backend.js";
-import type { Snapshot } from "../state/program-record.js";
-import { inBatches } from "../state/records.js";
-import { otherStorage } from "../state/required-program.js";
 import { openTables } from "../tables/table.js";
 import { MOVE_IN, MoveInGate } from "./gate.js";
-import { MoveInCaller } from "./move-in-caller.js";
+import { MoveInSubmitter } from "./move-in-submitter.js";
 import { discardPreviousLog } from "./previous-log.js";
 
 export class MoveIn implements Engine {
@@ -76,7 +75,7 @@ export class MoveIn implements Engine {
     return this.#next;
   }
 
-  connect(port: ReplicaServices, stopped: AbortSignal): Caller {
+  connect(port: ReplicaServices, stopped: AbortSignal): Submitter {
     const { database, previous, context } = this;
     const parts = { node: wholeNodeOf(port), engine: this, clock: port.clock, logger: port.logger, stopped };
     void this.#movedAt.then(async (index) => {
@@ -84,7 +83,7 @@ export class MoveIn implements Engine {
       this.#isLogDiscarded = true;
       database.needsPrevious = database.needsMoveIn;
     });
-    return new MoveInCaller(context.machine, previous, new DatabaseCaller(database, port.node), port);
+    return new MoveInSubmitter(context.machine, previous, new DatabaseSubmitter(database, port.node), port);
   }
 
   checkProposal(entry: MachineEntry): void {

@@ -13,14 +13,14 @@ import {
 } from "../database/database-replica.js";
 import { BATCH_SENDER, BatchSender } from "../database/operator/batch-sender.js";
 import type { MachineTypes } from "../definition.js";
-import { type Change, ChangeFeed, type ChangesOptions } from "../feed/change-feed.js";
 import type { CompiledCommand, Machine } from "../machine.js";
+import { type CommandRoute, routeOf } from "../sending/command-request.js";
+import { CommandSender } from "../sending/command-sender.js";
+import { GroupSetup } from "../sending/group-setup.js";
+import { KeyedCommands } from "../sending/keyed-commands.js";
+import type { ReplicaPort, ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import { type CommandRoute, routeOf } from "./command-request.js";
-import { CommandSender } from "./command-sender.js";
-import { GroupSetup } from "./group-setup.js";
-import { KeyedCommands } from "./keyed-commands.js";
-import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
+import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
 import { runQuery } from "./run-query.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
 
@@ -99,10 +99,10 @@ export function routedReplica(
   const { machine, database, engine } = stateMachine;
   stateMachine.feeds.isUrgent = () => port.node.hasUrgentCalls === true;
   const stopped = stopSignal(port.node);
-  const caller = engine.connect(port, stopped);
-  const setup = new GroupSetup(stateMachine, port, route, caller);
-  const sender = new CommandSender(port, route, setup, caller);
-  const keyed = new KeyedCommands(sender, stateMachine, port, caller);
+  const submitter = engine.connect(port, stopped);
+  const setup = new GroupSetup(stateMachine, port, route, submitter);
+  const sender = new CommandSender(port, route, setup, submitter);
+  const keyed = new KeyedCommands(sender, stateMachine, port, submitter);
   if (database !== undefined) startUpkeep(database, { port, route, setup, stopped });
   const commandFunction = (command: CompiledCommand): unknown => {
     const send: SendCommand = (input, options) =>
@@ -120,7 +120,7 @@ export function routedReplica(
       runQuery(
         stateMachine,
         port,
-        { name, resolve: () => caller.resolveQuery?.(name) ?? query },
+        { name, resolve: () => submitter.resolveQuery?.(name) ?? query },
         input,
         options,
       ),

@@ -6,8 +6,8 @@ import { delay } from "../../util/delay.js";
 import { requiringIndexes } from "../database/unfinished-index.js";
 import { NotYetReadable } from "../errors.js";
 import type { Query } from "../machine.js";
+import type { ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import type { ReplicaServices } from "./replica-port.js";
 
 const RETRY_MS = 100;
 

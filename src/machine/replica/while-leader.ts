@@ -6,9 +6,9 @@ import { currentContext } from "../../util/async-context.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { SerialQueue } from "../../util/serial-queue.js";
-import type { CommandSender } from "./command-sender.js";
-import type { ReplicaPort } from "./replica-port.js";
-import type { TaskHealth } from "./task-health.js";
+import type { TaskHealth } from "../metrics/task-health.js";
+import type { CommandSender } from "../sending/command-sender.js";
+import type { ReplicaPort } from "../sending/replica-port.js";
 
 /** The argument of a `whileLeader` task. */
 export interface LeaderContext {
@@ -52,7 +52,7 @@ export function whileLeader(port: Port, health: TaskHealth, sender: Sender, work
   const { node } = port;
   let current: { readonly term: Term; readonly controller: AbortController } | undefined;
   const runs = new SerialQueue();
-  const caller = currentContext();
+  const asyncContext = currentContext();
 
   const abort = (reason: string): void => {
     current?.controller.abort(new RaftNodeError("aborted", reason));
@@ -70,7 +70,7 @@ export function whileLeader(port: Port, health: TaskHealth, sender: Sender, work
     senders.set(signal, sender);
     void runs.add(() => runInTerm(port, health, work, term, signal).finally(() => health.ended(signal)));
   };
-  const unsubscribe = node.on("role", () => caller.runInAsyncScope(followLeadership));
+  const unsubscribe = node.on("role", () => asyncContext.runInAsyncScope(followLeadership));
   followLeadership();
 
   const close = (): Promise<void> => {

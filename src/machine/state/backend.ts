@@ -6,7 +6,7 @@ import type { Work, WorkClock } from "../../util/work.js";
 import type { ChangeHistory } from "../feed/change-history.js";
 import type { Budget } from "../handlers/budget.js";
 import type { Ledger } from "../ledger/ledger.js";
-import type { StateRecord } from "./records.js";
+import type { StateRecord } from "../records.js";
 
 export interface StateBackend<State> {
   readonly inMemory: boolean;

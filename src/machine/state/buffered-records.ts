@@ -4,9 +4,9 @@
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Bounds, Chunk, Row } from "../../util/rows.js";
 import { type BufferedRow, type WriteBatch, WriteBuffers } from "../../util/write-buffer.js";
+import type { StateRecord } from "../records.js";
 import { EmptySpans } from "./empty-spans.js";
 import type { RecordStore } from "./record-store.js";
-import type { StateRecord } from "./records.js";
 
 const FIRST_PAGE_RECORDS = 8;
 const PAGE_GROWTH = 8;

@@ -5,11 +5,11 @@ import { isObject } from "../../protocol/values/object-kinds.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { ContentRecord, StateContents } from "../../raft/runtime/ports.js";
 import { hash32 } from "../../util/hash32.js";
+import { RecordKind } from "../records.js";
 import { decodeKey } from "../tables/table-keys.js";
 import type { PinnedRecords } from "./backend.js";
 import { ObjectMap } from "./object-tables.js";
 import { type Listing, PinnedValues } from "./pinned-values.js";
-import { RecordKind } from "./records.js";
 
 /** An object with at most this many values inside is one record. Whether it is shared or copied then makes no difference. */
 const MAX_INLINE_VALUES = 32;

@@ -13,12 +13,12 @@ import { decodeHistory, StoredHistory } from "../feed/stored-history.js";
 import { hasFeature } from "../formats.js";
 import { Budget } from "../handlers/budget.js";
 import { Ledger } from "../ledger/ledger.js";
+import { inBatches, type RecordChange, RecordKind, type StateRecord } from "../records.js";
 import type { RecordAccess, RecordTable } from "../tables/table.js";
 import type { PinnedRecords, StateBackend } from "./backend.js";
 import { BufferedRecords, type RecordSource } from "./buffered-records.js";
 import { storedContents, tableContents } from "./contents.js";
-import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
-import { inBatches, RecordKind, type StateRecord } from "./records.js";
+import type { RecordBatches, RecordStore } from "./record-store.js";
 import { UndoLog } from "./undo-log.js";
 
 const MIB = 1024 * 1024;

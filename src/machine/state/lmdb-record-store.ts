@@ -17,10 +17,10 @@ import { isMissing, makeFolderDurable, requireSpaceFor } from "../../raft/storag
 import { type Bounds, binaryString, type RowKey } from "../../util/rows.js";
 import { systemClock } from "../../util/system-clock.js";
 import { mapInSlices, runInTurns } from "../../util/work.js";
+import { type RecordChange, type StateRecord, weightOf } from "../records.js";
 import type { PinnedRecords } from "./backend.js";
 import { type FilePin, PinnedView } from "./pinned-view.js";
-import { MACHINE_FILE, type RecordBatches, type RecordChange, type RecordStore } from "./record-store.js";
-import { type StateRecord, weightOf } from "./records.js";
+import { MACHINE_FILE, type RecordBatches, type RecordStore } from "./record-store.js";
 
 const INCOMING_PREFIX = "incoming";
 const FILE_FORMAT = 1;

@@ -3,9 +3,9 @@
 import type { LogIndex } from "../../raft/core/types.js";
 import type { Bounds } from "../../util/rows.js";
 import { SortedRows } from "../../util/sorted-rows.js";
+import type { RecordChange, StateRecord } from "../records.js";
 import type { PinnedRecords } from "./backend.js";
-import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
-import type { StateRecord } from "./records.js";
+import type { RecordBatches, RecordStore } from "./record-store.js";
 
 export class MemoryRecordStore implements RecordStore {
   readonly inMemory = true;

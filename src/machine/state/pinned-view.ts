@@ -2,9 +2,9 @@
 // file would grow with every write. A view therefore moves its pin forward after each write, and keeps the earlier values of the
 // changed records that it has yet to read.
 
+import { type StateRecord, weightOf } from "../records.js";
 import type { PinnedRecords } from "./backend.js";
 import { BufferedRecords, type RecordSource } from "./buffered-records.js";
-import { type StateRecord, weightOf } from "./records.js";
 
 /** With this much memory in earlier values, the pin stays where it is, and the file grows instead. */
 const MAX_EARLIER_BYTES = 32 * 1024 * 1024;

@@ -3,13 +3,10 @@
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateOwner } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
+import type { RecordChange, StateRecord } from "../records.js";
 import type { PinnedRecords } from "./backend.js";
-import type { StateRecord } from "./records.js";
 
 export const MACHINE_FILE = "machine.mdb";
-
-/** The value undefined deletes the record. */
-export type RecordChange = readonly [key: string, value: string | undefined];
 
 export type RecordBatches = AsyncIterable<readonly StateRecord[]>;
 

@@ -4,7 +4,7 @@ import { constants } from "node:buffer";
 import { StringDecoder } from "node:string_decoder";
 import type { SnapshotSink } from "../../raft/runtime/ports.js";
 import { runInBackground, type Work, type WorkClock } from "../../util/work.js";
-import { inBatches, RecordKind, type StateRecord } from "./records.js";
+import { inBatches, RecordKind, type StateRecord } from "../records.js";
 
 const MAGIC = Buffer.from("RNMACH\x00\x01", "latin1");
 const LENGTHS_BYTES = 6;

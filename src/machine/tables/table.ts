@@ -4,7 +4,7 @@ import { decodeValue, type EncodeOptions, encodeValue } from "../../protocol/val
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
 import { type Budget, Cost, MAX_BYTES } from "../handlers/budget.js";
-import { RecordKind, type StateRecord } from "../state/records.js";
+import { RecordKind, type StateRecord } from "../records.js";
 import { type CheckedRange, readRangeOptions } from "./range-options.js";
 import { bytesToDecode, stepsToEncode } from "./row-cost.js";
 import type { TableDefinition } from "./table-definition.js";

@@ -20,7 +20,7 @@ import { decodeMessage, encodeMessage } from "../../util/protobuf/codec.js";
 import { messageOf } from "../../util/thrown.js";
 import type { Encoded } from "../wire/byte-chain.js";
 import { decodedBinaryBytes } from "./decoded-size.js";
-import { decodedJsonBytes, withExactNumbers } from "./json-text.js";
+import { decodedJsonBytes, withExactNumbers } from "./json-scan.js";
 import { ownEncoding } from "./shared-encoding.js";
 import { encodeJson } from "./sliced-json.js";
 

@@ -1,7 +1,7 @@
 // Finds out how a new group may begin on a node whose database has `previous`. The other members may still run only the earlier
 // machine, or may already have deleted it.
 
-import type { Beginning } from "../../machine/replica/replica-port.js";
+import type { Beginning } from "../../machine/sending/replica-port.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { RaftGroup } from "../embedded-node.js";
 import type { DatabaseMonitor } from "../monitoring/database-monitor.js";

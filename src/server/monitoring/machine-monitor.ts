@@ -1,6 +1,6 @@
 // Reports the versions of the typed machines in a process, and the metrics of their commands and leader tasks.
 
-import { CommandMetrics } from "../../machine/inspection/command-metrics.js";
+import { CommandMetrics } from "../../machine/metrics/command-metrics.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { Cancel, Logger } from "../../raft/runtime/ports.js";
 import { summaryOf } from "../../util/visible-text.js";

@@ -6,7 +6,7 @@ import { hasFeature, versionName } from "../../machine/formats.js";
 import { decodeEntry, Outcome } from "../../machine/ledger/entry-format.js";
 import type { Machine } from "../../machine/machine.js";
 import { openWithProgramFile } from "../../machine/open-machine.js";
-import { PROGRAM_FILE, type ProgramFile } from "../../machine/state/required-program.js";
+import { PROGRAM_FILE, type ProgramFile } from "../../machine/program/required-program.js";
 import { RecordTable } from "../../machine/tables/table.js";
 import { CommandRejected } from "../../protocol/command-rejected.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";

@@ -1,6 +1,6 @@
 // Gives some typed commands an idempotency key, and sends them again much later: to other nodes, after faults, and to other releases.
 
-import type { CommandOptions } from "../../machine/replica/command-sender.js";
+import type { CommandOptions } from "../../machine/sending/command-sender.js";
 import { CommandRejected } from "../../protocol/command-rejected.js";
 import { copyValue } from "../../protocol/values/plain-data.js";
 import { plainOptions } from "../../raft/core/plain-options.js";

@@ -1,6 +1,6 @@
 // Turns the records of a table into the lines of an export.
 
-import type { StateRecord } from "../../../machine/state/records.js";
+import type { StateRecord } from "../../../machine/records.js";
 import { tablePrefix } from "../../../machine/tables/table.js";
 import { decodeKey } from "../../../machine/tables/table-keys.js";
 import { toJsonText } from "../../../protocol/values/json-text.js";

@@ -11,9 +11,9 @@ import { decodeHistory, StoredHistory } from "../../feed/stored-history.js";
 import { hasFeature } from "../../formats.js";
 import { Budget } from "../../handlers/budget.js";
 import { Ledger } from "../../ledger/ledger.js";
+import { isLedgerKey, RecordKind, type StateRecord } from "../../records.js";
 import type { InitialRecorder, PinnedRecords, StateBackend } from "../../state/backend.js";
 import { formatOfValues, stateRecords } from "../../state/contents.js";
-import { isLedgerKey, RecordKind, type StateRecord } from "../../state/records.js";
 import {
   decodeInitialState,
   InitialFields,

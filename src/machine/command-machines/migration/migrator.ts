@@ -25,7 +25,7 @@ import {
   type MigrationEntry,
 } from "../../ledger/entry-format.js";
 import type { Machine } from "../../machine.js";
-import { inBatches, RecordKind, type StateRecord } from "../../state/records.js";
+import { inBatches, RecordKind, type StateRecord } from "../../records.js";
 import { setupEntry } from "../../state/setup-entry.js";
 import type { VersionedState } from "../versioned-state.js";
 import { Draft } from "./draft.js";

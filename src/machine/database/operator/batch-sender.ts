@@ -7,12 +7,12 @@ import { CommandFailed } from "../../errors.js";
 import { unvalidatedCodec } from "../../input/input.js";
 import { decodeEntry } from "../../ledger/entry-format.js";
 import { fingerprintOfBytes } from "../../ledger/fingerprint.js";
-import type { CommandRoute } from "../../replica/command-request.js";
-import { CommandSender } from "../../replica/command-sender.js";
-import type { GroupSetup } from "../../replica/group-setup.js";
-import type { ReplicaServices } from "../../replica/replica-port.js";
+import type { CommandRoute } from "../../sending/command-request.js";
+import { CommandSender } from "../../sending/command-sender.js";
+import type { GroupSetup } from "../../sending/group-setup.js";
+import type { ReplicaServices } from "../../sending/replica-port.js";
 import type { Database } from "../database.js";
-import { DatabaseCaller } from "../database-caller.js";
+import { DatabaseSubmitter } from "../database-submitter.js";
 import { attachBatch, type Batch, type BatchResult, OPERATOR_COMMAND } from "./command.js";
 
 const MAX_KEY_BYTES = 128;
@@ -85,6 +85,6 @@ export class BatchSender {
       return route.attempt(command, request);
     };
     const local: CommandRoute = { retrier: route.retrier, inTurn: (_, send) => send(), attempt };
-    return new CommandSender(port, local, setup, new DatabaseCaller(this.database, port.node));
+    return new CommandSender(port, local, setup, new DatabaseSubmitter(this.database, port.node));
   }
 }

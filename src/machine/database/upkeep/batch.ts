@@ -3,14 +3,14 @@
 import type { LogIndex } from "../../../raft/core/types.js";
 import type { Logger } from "../../../raft/runtime/ports.js";
 import { Lane, type WorkClock } from "../../../util/lane.js";
-import type { StateRecord } from "../../state/records.js";
+import { sizeOfChange } from "../../ledger/writes-entry.js";
+import type { DatabaseSchema } from "../../machine.js";
+import type { StateRecord } from "../../records.js";
 import { AFTER_PREFIX } from "../../tables/table.js";
 import type { Cursor } from "../catalog.js";
 import { addsData, DatabaseFull } from "../full-disk.js";
-import type { DatabaseSchema } from "../schema.js";
 import type { SlowHandlers } from "../slow-handlers.js";
 import type { Transaction } from "../transaction.js";
-import { sizeOfChange } from "../writes-entry.js";
 
 /** Batches are small, because commands wait behind them, on the leader and on the way to the followers. */
 const MAX_BATCH_BYTES = 128 * 1024;

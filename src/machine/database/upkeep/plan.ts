@@ -1,8 +1,8 @@
 // Decides which upkeep is due. It depends only on the catalog, the membership and this node's release.
 
 import { isDeepStrictEqual } from "node:util";
+import type { DatabaseSchema } from "../../machine.js";
 import { type Catalog, type Declaration, findBackfill, isSameIndex, type StoredIndex } from "../catalog.js";
-import type { DatabaseSchema } from "../schema.js";
 import type { UpkeepCommand } from "./commands.js";
 
 export interface Situation {

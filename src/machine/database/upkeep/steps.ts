@@ -3,9 +3,9 @@
 import { decodeValue, encodeValue } from "../../../protocol/values/plain-data.js";
 import { summaryOf } from "../../../util/visible-text.js";
 import { describeThrown } from "../../handlers/handler-failure.js";
-import { keyText } from "../../inspection/key-text.js";
-import type { StateRecord } from "../../state/records.js";
+import type { StateRecord } from "../../records.js";
 import type { Write } from "../../state/undo-log.js";
+import { keyText } from "../../tables/key-text.js";
 import { tablePrefix } from "../../tables/table.js";
 import { decodeKey } from "../../tables/table-keys.js";
 import {

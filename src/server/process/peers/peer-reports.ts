@@ -2,7 +2,7 @@
 // so the groups share the responses.
 
 import type { MetricsResponse } from "../../../gen/service_pb.js";
-import type { MemberReport } from "../../../machine/replica/replica-port.js";
+import type { MemberReport } from "../../../machine/sending/replica-port.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import type { Clock, PeerLiveness } from "../../../raft/runtime/ports.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";

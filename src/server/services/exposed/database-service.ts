@@ -15,8 +15,8 @@ import {
 } from "../../../gen/service_pb.js";
 import { MAX_RESULT_LENGTH } from "../../../machine/handlers/budget.js";
 import { SESSION_ID_BYTES } from "../../../machine/ledger/entry-format.js";
-import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/replica/client-id.js";
-import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/replica/decoded-input.js";
+import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/sending/client-id.js";
+import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/sending/decoded-input.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
 import type { FolderRecords } from "../../../protocol/folder-records.js";
 import { IDEMPOTENCY_KEY_HEADER } from "../../../protocol/retry-safety.js";

@@ -9,7 +9,7 @@ import {
   parseRequest,
   requestCodec,
 } from "../../../machine/database/request-input.js";
-import { DecodedInput } from "../../../machine/replica/decoded-input.js";
+import { DecodedInput } from "../../../machine/sending/decoded-input.js";
 import { parseJsonText, requireExactNumbers } from "../../../protocol/values/json-text.js";
 import { contentsOf, isObject, kindOf } from "../../../protocol/values/object-kinds.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";

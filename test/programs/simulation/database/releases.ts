@@ -1,7 +1,6 @@
 // Every start of a node gets a new release: other handlers, command names and schemas, and another index.
 
 import { z } from "zod";
-import { decodeWrites } from "../../../../src/machine/database/writes-entry.js";
 import {
   type CommandContext,
   type DatabaseTransaction,
@@ -10,6 +9,7 @@ import {
   table,
 } from "../../../../src/machine/index.js";
 import { Outcome, outcomeText } from "../../../../src/machine/ledger/entry-format.js";
+import { decodeWrites } from "../../../../src/machine/ledger/writes-entry.js";
 import type { LogIndex, Term } from "../../../../src/raft/core/types.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import type { StateMachine } from "../../../../src/raft/runtime/ports.js";

@@ -5,10 +5,10 @@ import type { RoutedRequest } from "../../raft/routing/request.js";
 import { factsOf, withFacts } from "../../raft/runtime/error-facts.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import type { Caller, Preparation } from "./caller.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
 import { GroupClock } from "./group-clock.js";
 import type { MemberReport, ReplicaServices } from "./replica-port.js";
+import type { Preparation, Submitter } from "./submitter.js";
 
 const REPEAT_MS = 60_000;
 /** While a member does not respond, or holds the setup back. */
@@ -28,7 +28,7 @@ export class GroupSetup {
     private readonly stateMachine: Pick<TypedStateMachine, "ledger">,
     private readonly port: ReplicaServices,
     private readonly route: CommandRoute,
-    private readonly caller: Caller,
+    private readonly submitter: Submitter,
   ) {
     this.#clock = new GroupClock(port);
   }
@@ -63,7 +63,7 @@ export class GroupSetup {
     const detail = { cause, leaderHint: cause.leaderHint, outcome: "notApplied" } as const;
     const isLate = ["noLeader", "outcomeUnknown", "deadlineExceeded", "readDropped"].includes(cause.code);
     if (!isLate) return withFacts(new RaftNodeError(cause.code, cause.message, detail), factsOf(cause));
-    const { obstacle } = this.caller;
+    const { obstacle } = this.submitter;
     if (obstacle !== undefined) return new RaftNodeError("proposalDropped", obstacle, detail);
     const last = this.#write?.attempts.last;
     if (last?.reason === "proposalDropped")
@@ -72,7 +72,7 @@ export class GroupSetup {
   }
 
   async #run(deadlineMs: number): Promise<void> {
-    const { port, route, caller } = this;
+    const { port, route, submitter } = this;
     const preparation: Preparation = {
       catchUp: () => port.read(() => {}, { deadlineMs }),
       retry: (attempt) => {
@@ -81,14 +81,14 @@ export class GroupSetup {
         return route.retrier.run(request, () => attempt((entry) => route.attempt(entry, request)));
       },
     };
-    await caller.begin?.(preparation);
+    await submitter.begin?.(preparation);
     let reports = await this.#survey(false);
     while (reports === undefined) {
       await preparation.catchUp();
       reports = await this.#survey(true);
     }
     const formats = reports.map((report) => report?.format ?? 1);
-    const isComplete = await caller.setUp(preparation, formats);
+    const isComplete = await submitter.setUp(preparation, formats);
     this.#isSetUp = true;
     if (isComplete && !reports.includes(undefined)) this.#repeatAtMs = port.clock.nowMs() + REPEAT_MS;
   }

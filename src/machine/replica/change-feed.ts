@@ -15,13 +15,13 @@ import { quarantined } from "../../raft/runtime/requests/request-errors.js";
 import { Lane } from "../../util/lane.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { changeOf } from "../database/changes.js";
-import { decodeWrites } from "../database/writes-entry.js";
 import { ChangesCompacted } from "../errors.js";
+import type { AppliedCommand } from "../feed/change-history.js";
+import type { OpenFeed } from "../feed/open-feeds.js";
 import { outcomeText } from "../ledger/entry-format.js";
-import type { ReplicaServices } from "../replica/replica-port.js";
+import { decodeWrites } from "../ledger/writes-entry.js";
+import type { ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
-import type { AppliedCommand } from "./change-history.js";
-import type { OpenFeed } from "./open-feeds.js";
 
 export type { Change, ChangesOptions };
 

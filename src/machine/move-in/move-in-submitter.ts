@@ -2,21 +2,21 @@
 // skip `previous` altogether.
 
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import { CommandCaller, isRetryIn } from "../command-machines/command-caller.js";
 import type { CommandEngine } from "../command-machines/command-engine.js";
-import type { DatabaseCaller } from "../database/database-caller.js";
+import { CommandSubmitter, isRetryIn } from "../command-machines/command-submitter.js";
+import type { DatabaseSubmitter } from "../database/database-submitter.js";
 import { encodeBeginning } from "../database/proposals.js";
 import type { Payload } from "../input/input.js";
 import type { Machine } from "../machine.js";
-import type { Call, Fingerprints, Preparation, SentCommand } from "../replica/caller.js";
-import type { DecodedInput } from "../replica/decoded-input.js";
-import type { ReplicaServices } from "../replica/replica-port.js";
+import type { DecodedInput } from "../sending/decoded-input.js";
+import type { ReplicaServices } from "../sending/replica-port.js";
+import type { Call, Fingerprints, Preparation, SentCommand } from "../sending/submitter.js";
 
-export class MoveInCaller extends CommandCaller {
+export class MoveInSubmitter extends CommandSubmitter {
   constructor(
     machine: Machine,
     previous: CommandEngine,
-    private readonly next: DatabaseCaller,
+    private readonly next: DatabaseSubmitter,
     private readonly port: Pick<ReplicaServices, "surveyBeginning">,
   ) {
     super(machine, previous);

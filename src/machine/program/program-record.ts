@@ -4,9 +4,9 @@ import type { Logger } from "../../raft/runtime/ports.js";
 import { hasFeature } from "../formats.js";
 import { Ledger } from "../ledger/ledger.js";
 import type { Machine } from "../machine.js";
-import type { PinnedRecords, StateBackend } from "./backend.js";
-import type { RecordBatches } from "./record-store.js";
-import { RecordKind, type StateRecord } from "./records.js";
+import { RecordKind, type StateRecord } from "../records.js";
+import type { PinnedRecords, StateBackend } from "../state/backend.js";
+import type { RecordBatches } from "../state/record-store.js";
 import {
   type ProgramFile,
   parseProgram,

@@ -40,7 +40,7 @@ export interface Preparation {
   retry(attempt: (propose: (entry: Uint8Array) => Promise<unknown>) => Promise<unknown>): Promise<unknown>;
 }
 
-export interface Caller {
+export interface Submitter {
   /** Runs in each preparation before the other members are asked. */
   begin?(preparation: Preparation): Promise<void>;
   /**

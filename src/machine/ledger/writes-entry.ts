@@ -2,9 +2,8 @@
 // describes the bytes.
 
 import type { LogIndex } from "../../raft/core/types.js";
-import { type CommandEntry, decodeEntry } from "../ledger/entry-format.js";
-import type { RecordChange } from "../state/record-store.js";
-import { RecordKind } from "../state/records.js";
+import { type RecordChange, RecordKind } from "../records.js";
+import { type CommandEntry, decodeEntry } from "./entry-format.js";
 
 const WRITES = 0xc6;
 const HEADER_BYTES = 9;

@@ -1,9 +1,12 @@
 // A typed machine stores everything as records, and its snapshot is a stream of them. docs/file-formats.md describes the bytes.
 
-import { runInBackground, type Work, type WorkClock } from "../../util/work.js";
+import { runInBackground, type Work, type WorkClock } from "../util/work.js";
 
 /** The key has one character for each byte. The value is text. */
 export type StateRecord = readonly [key: string, value: string];
+
+/** The value undefined deletes the record. */
+export type RecordChange = readonly [key: string, value: string | undefined];
 
 /** The first character of a record's key. The change history sorts before the ledger, and that before the user's state. */
 export const RecordKind = {

@@ -20,12 +20,12 @@ import {
   SKIPPED_OUTCOME,
 } from "../ledger/entry-format.js";
 import type { WriteId } from "../ledger/sessions.js";
-import type { Caller, CommandForm, EncodedCommand, SentCommand } from "./caller.js";
 import { CLIENT_ID, type OptionsWithId, SessionExpired } from "./client-id.js";
 import { CommandRequest, type CommandRoute } from "./command-request.js";
 import { DECODED_INPUT, type DecodedInput, type OptionsWithInput } from "./decoded-input.js";
 import type { GroupSetup } from "./group-setup.js";
 import type { ReplicaServices } from "./replica-port.js";
+import type { CommandForm, EncodedCommand, SentCommand, Submitter } from "./submitter.js";
 
 export type { CommandOptions };
 
@@ -94,7 +94,7 @@ export class CommandSender {
     private readonly port: ReplicaServices,
     private readonly route: CommandRoute,
     private readonly setup: GroupSetup,
-    private readonly caller: Caller,
+    private readonly submitter: Submitter,
   ) {
     const bytes = Array.from({ length: SESSION_ID_BYTES }, () => Math.floor(port.random() * 256));
     this.#session = String.fromCharCode(...bytes);
@@ -123,7 +123,7 @@ export class CommandSender {
       const decoded = options[DECODED_INPUT];
       const run = (encoded: EncodedCommand, key = ownKey): Promise<unknown> =>
         this.#run(request, { command, key, fingerprint, encoded, decoded });
-      const encoded = this.caller.encode(command, input, decoded?.text);
+      const encoded = this.submitter.encode(command, input, decoded?.text);
       if (pendingKey === undefined && !(encoded instanceof Promise)) return run(encoded);
       const problem =
         pendingKey === undefined
@@ -136,7 +136,7 @@ export class CommandSender {
   /** A waiting command retains these closures, so they are created where they cannot capture its input. */
   #run(request: NumberedCommand, contents: Contents): Promise<unknown> {
     return this.route.retrier.run(request, () => {
-      this.caller.requireAvailable?.(contents.command);
+      this.submitter.requireAvailable?.(contents.command);
       // A command that is refused while it waits for its turn takes no number, and is never encoded.
       const propose = (): Promise<unknown> => this.#propose(request, contents, contents.encoded());
       const send = (): Promise<unknown> => this.route.inTurn(request, propose);
@@ -145,13 +145,13 @@ export class CommandSender {
   }
 
   #propose(request: NumberedCommand, contents: Contents, form: CommandForm): Promise<unknown> {
-    const { port, setup, caller } = this;
+    const { port, setup, submitter } = this;
     const { name } = contents.command;
     const fingerprint = form.hasFingerprint ? contents.fingerprint : undefined;
     const id = request.id(maxOf(this.#knownIndex, port.node.commit), fingerprint, form.parsedBy);
     const entry = encodeCommand(id, setup.nowMs(), contents.key, name, form.payload);
-    caller.onSend?.(entry, contents.decoded);
-    const shorter = caller.shorten?.(form.payload);
+    submitter.onSend?.(entry, contents.decoded);
+    const shorter = submitter.shorten?.(form.payload);
     const retryShorter = (error: unknown): Promise<unknown> => {
       if (shorter === undefined || request.failureOf(error)?.reason !== "tooLarge") throw error;
       return this.#propose(request, contents, { ...form, payload: shorter });
@@ -169,7 +169,7 @@ export class CommandSender {
   #resultOf(request: NumberedCommand, name: string, { index, result }: ProposeResult): unknown {
     this.#knownIndex = maxOf(this.#knownIndex, index);
     const outcome = outcomeText(result);
-    const problem = this.caller.whyDropped(name, outcome);
+    const problem = this.submitter.whyDropped(name, outcome);
     if (problem !== undefined) throw new RaftNodeError("proposalDropped", problem);
     request.releaseId();
     // After its session has expired, a command can start again under a new ID, unless an attempt may have been applied.

@@ -17,19 +17,19 @@ import { fingerprintOfBytes, fingerprintOfParsed } from "../ledger/fingerprint.j
 import type { Machine, Query } from "../machine.js";
 import {
   type Call,
-  type Caller,
   type CommandForm,
   type EncodedCommand,
   type Fingerprints,
   isUnchangedBy,
   type Preparation,
   type SentCommand,
-} from "../replica/caller.js";
+  type Submitter,
+} from "../sending/submitter.js";
 import { needsSetup, setupEntry } from "../state/setup-entry.js";
 
 type Payloads = ReadonlyMap<Machine, Payload>;
 
-export class CommandCaller implements Caller {
+export class CommandSubmitter implements Submitter {
   /** The format of the last setup entry that this node has written, which it may not have applied yet. */
   #writtenFormat = 0;
   /** The version that the leader has named in a response. This node may still be migrating to it. */

@@ -3,22 +3,22 @@
 import { encodePlain, type Payload } from "../input/input.js";
 import { Outcome } from "../ledger/entry-format.js";
 import { fingerprintOfBytes } from "../ledger/fingerprint.js";
+import type { DecodedInput } from "../sending/decoded-input.js";
 import {
   type Call,
-  type Caller,
   type EncodedCommand,
   type Fingerprints,
   isUnchangedBy,
   type Preparation,
   type SentCommand,
-} from "../replica/caller.js";
-import type { DecodedInput } from "../replica/decoded-input.js";
+  type Submitter,
+} from "../sending/submitter.js";
 import { setCaller } from "./caller-context.js";
 import type { Database } from "./database.js";
 import { encodeBeginning, REQUEST_MARK } from "./proposals.js";
 import { requestOfText, withoutBinary } from "./request-input.js";
 
-export class DatabaseCaller implements Caller {
+export class DatabaseSubmitter implements Submitter {
   /** Whether this node has committed the entry that makes the state a database. It may not have applied it yet. */
   #hasWrittenBeginning = false;
 

@@ -10,10 +10,10 @@ import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CALL_KEYS, type OptionsWithKeys } from "./call-keys.js";
-import type { Call, Caller } from "./caller.js";
 import { CommandRequest } from "./command-request.js";
 import { type CommandOptions, type CommandSender, resultOf } from "./command-sender.js";
 import type { ReplicaServices } from "./replica-port.js";
+import type { Call, Submitter } from "./submitter.js";
 
 const UNCHECKED = "; the node could not check whether an earlier call with this idempotencyKey was applied";
 
@@ -22,7 +22,7 @@ export class KeyedCommands {
     private readonly sender: CommandSender,
     private readonly stateMachine: Pick<TypedStateMachine, "ledger">,
     private readonly port: ReplicaServices,
-    private readonly caller: Caller,
+    private readonly submitter: Submitter,
   ) {}
 
   /** Uses the next key of the command's call, unless the handler has chosen another key. */
@@ -98,7 +98,7 @@ export class KeyedCommands {
   async #isRetryOf(first: KeyedOutcome, passed: Call): Promise<boolean> {
     const known = first.fingerprint.split(",");
     const [ofParsed, ofPassed] = [known[0], known.at(-1)];
-    return passed.fingerprint === ofPassed || this.caller.isRetryOf({ ofParsed, ofPassed }, passed);
+    return passed.fingerprint === ofPassed || this.submitter.isRetryOf({ ofParsed, ofPassed }, passed);
   }
 }
 
