@@ -1,4 +1,5 @@
-// The leader's side of joining: it adds an empty node as a learner, and removes the member whose folder that node has replaced.
+// The leader's side of joining: it adds a newcomer, an empty node that asks to join, as a learner. If a silent member has the
+// newcomer's address, that member is taken to have lost its data folder, and the same change removes it.
 
 import type { NodeDescription } from "../../gen/service_pb.js";
 import type { NodeId } from "../../raft/core/types.js";
@@ -23,13 +24,13 @@ export interface AdmissionOptions {
     | "confirmMajority"
     | "changeMembership"
   >;
-  /** Rejects unless this very node responds at the address, and can read the cluster's log. */
+  /** Rejects unless the node with the given id responds at the address, and can read the cluster's log. */
   readonly requireReachable: (member: MemberAddress, call: CallOptions) => Promise<void>;
   readonly logger: Logger;
 }
 
 /**
- * Does nothing if the caller is a member already. The runtime refuses a change while another one is pending.
+ * Does nothing if the newcomer is a member already. The runtime refuses a change while another one is pending.
  * @throws RaftNodeError `notLeader`, `membershipRefused`, or any other error of `RaftNode.readIndex` or `changeMembership`
  */
 export async function admit(
@@ -40,7 +41,7 @@ export async function admit(
   if (!node.isLeader) throw notLeader(node.leaderId);
   if (isMember(node.membership, id)) return;
   if (node.hasRemoved(id)) throw refused("it was removed; to add it again, delete its data folder");
-  // A wrong DNS record may have led the caller here from another cluster with the same id.
+  // A wrong DNS record may have led the newcomer here, although it belongs to another cluster with the same cluster id.
   if (addresses.every((listed) => memberAt(node.membership, listed) === undefined))
     throw refused("none of its addresses is that of a member; correct them, or the cluster id");
   await requireReachable({ id, address }, call);

@@ -5,7 +5,7 @@ import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { messageOf } from "../../util/thrown.js";
 import type { Sighting, Wait } from "./ports.js";
 
-/** As soon as there is a majority, the leader replaces the members at whose addresses empty nodes run. */
+/** Empty nodes must stop first: once there is a leader again, it removes each member at whose address an empty node runs. */
 const WITH_FOLDERS = "with their data folders (first stop every empty node whose folder will return)";
 const WITHOUT_MAJORITY = `if that lasts, start a majority of its voters ${WITH_FOLDERS}, or else recover it (docs/recovery.md)`;
 const ONE_ADDRESS_EACH = "give each process an address that leads only to it (docs/addresses.md)";
@@ -33,7 +33,7 @@ export const WAITS = {
     reason: `this node forms no cluster, because it has met a node with data that advertises the same address, ${address}: stop this node and keep that node's data folder, or ${ONE_ADDRESS_EACH}; only if that node has stopped for good and you give up its data, delete this node's data folder and start it again`,
   }),
   forLeaderOfCluster: (contact: string): Wait => waitToJoin(contact, `it has no leader: ${WITHOUT_MAJORITY}`),
-  /** The nodes with data may run well and only refuse this node, so the advice must not suggest that the data is lost. */
+  /** The nodes with data may be healthy and only refuse this node's calls, so the advice must not suggest that the data is lost. */
   forNodeWithData: (contact: string, others: readonly Sighting[]): Wait => {
     const causes = others.map(
       (other) => `${other.address} (${other.node === undefined ? other.problem : "it has no data"})`,

@@ -22,14 +22,14 @@ export interface DiscoveryRoutesOptions extends AdmissionOptions {
   readonly node: AdmissionOptions["node"] & Pick<RaftNode, "promote">;
   readonly discovery: Pick<Discovery, "meet" | "describe">;
   readonly calls: Pick<LeaderCalls, "own">;
-  /** Throws unless the caller may act as a node of this cluster. */
+  /** Throws unless the sender of the request may act as a node of this cluster. */
   readonly requirePeer: (context: HandlerContext) => void;
 }
 
-/** A healthy node responds within this time, and a change of the membership needs a few round trips more. */
+/** A healthy node responds within the first deadline. `join` and `promote` get the second, because they wait for a commit. */
 const DISCOVER_DEADLINE_MS = 2_000;
 const CHANGE_DEADLINE_MS = 5_000;
-/** Members make no calls while their cluster is healthy and matches their list, so idle connections are closed. */
+/** Members make no calls while their cluster is healthy and its membership matches `addresses`, so idle connections are closed. */
 const IDLE_MS = 10_000;
 
 export function discoveryRoutes(options: DiscoveryRoutesOptions): Routes {
@@ -40,13 +40,13 @@ export function discoveryRoutes(options: DiscoveryRoutesOptions): Routes {
   };
   return (router) =>
     router.service(RaftDiscoveryService, {
-      discover: ({ caller }, context) =>
+      discover: ({ caller: peer }, context) =>
         serve(context, async () => {
-          discovery.meet(requireDescription(caller));
+          discovery.meet(requireDescription(peer));
           return { node: discovery.describe() };
         }),
-      join: ({ caller }, context) =>
-        serve(context, (call) => admit(options, requireDescription(caller), call).then(() => ({}))),
+      join: ({ caller: newcomer }, context) =>
+        serve(context, (call) => admit(options, requireDescription(newcomer), call).then(() => ({}))),
       promote: ({ nodeId }, context) =>
         serve(context, (call) => node.promote(requireId(nodeId), call).then(() => ({}))),
     });
@@ -62,7 +62,7 @@ function requireDescription(node: NodeDescription | undefined): NodeDescription 
   return node;
 }
 
-/** A connection is closed after any failure, because its name may have led to the wrong server, and may lead elsewhere by now. */
+/** Closes a connection after any failure, so that the next call resolves the host name again: it may have led to the wrong server. */
 export class DiscoveryClient implements DiscoveryPeers {
   readonly #dialers = new Map<string, ConnectDialer>();
   readonly #closing = new Set<Promise<void>>();
@@ -73,19 +73,20 @@ export class DiscoveryClient implements DiscoveryPeers {
     private readonly dialing: ConnectDialerOptions,
   ) {}
 
-  async discover(address: string, caller: NodeDescription): Promise<NodeDescription> {
+  async discover(address: string, own: NodeDescription): Promise<NodeDescription> {
     const { discover } = RaftDiscoveryService.method;
     const node = requireDescription(
-      (await this.#call(address, discover, { caller }, DISCOVER_DEADLINE_MS)).node,
+      (await this.#call(address, discover, { caller: own }, DISCOVER_DEADLINE_MS)).node,
     );
-    // If several processes share the caller's own address, only a new connection can lead to another one of them.
-    const isOwn = isSameAddress(address, caller.address);
+    // Only a new connection can reach another process: one that shares this node's address, or the right one after a wrong one.
+    const isOwn = isSameAddress(address, own.address);
     if (isOwn || !isSameAddress(node.address, address)) this.#disconnect(address);
     return node;
   }
 
-  async join(leaderAddress: string, caller: NodeDescription): Promise<void> {
-    await this.#call(leaderAddress, RaftDiscoveryService.method.join, { caller }, CHANGE_DEADLINE_MS);
+  async join(leaderAddress: string, newcomer: NodeDescription): Promise<void> {
+    const { join } = RaftDiscoveryService.method;
+    await this.#call(leaderAddress, join, { caller: newcomer }, CHANGE_DEADLINE_MS);
   }
 
   async promote(leaderAddress: string, nodeId: NodeId): Promise<void> {
@@ -132,6 +133,6 @@ function explain(cause: unknown, timeoutMs: number): Error {
   if (code === Code.DeadlineExceeded) return new Error(`no response within ${timeoutMs} ms`, { cause });
   if (code === Code.Unimplemented)
     return new DiscoveryNotServed("it does not run with `addresses`", { cause });
-  // The text becomes part of the caller's own status, where "this node" would mean the caller.
+  // The remote node calls itself "this node", which would mislead in the local node's status and log, where the text appears.
   return new Error(rawMessage.replace(/^this node\b/, "that node"), { cause });
 }

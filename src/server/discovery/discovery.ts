@@ -1,6 +1,6 @@
-// Takes a node that has only a list of addresses from an empty folder to a vote: it forms a cluster with the others, or joins the
-// one that exists. It works in rounds, each of which does the next step of the node's phase (phase.ts). What must survive a crash
-// is on disk before the node acts on it. See docs/decisions/0051.
+// Makes a voter of a node that has only an empty folder and a list, the option `addresses`. The node forms a cluster with the listed
+// nodes, or joins theirs. It works in rounds, each of which does the next step of the node's phase (phase.ts). What must survive
+// a crash is on disk before the node acts on it. See docs/decisions/0051.
 
 import { create } from "@bufbuild/protobuf";
 import { type NodeDescription, NodeDescriptionSchema } from "../../gen/service_pb.js";
@@ -34,7 +34,7 @@ export interface DiscoveryOptions {
   readonly address: string;
   readonly addresses: readonly string[];
   readonly peers: DiscoveryPeers;
-  /** True for a single node whose calls every node would refuse. It does not call its own address, which would log a denied access. */
+  /** True for a single node that requires tokens, but has none. It skips the call to its own address, which it would deny and log. */
   readonly lacksCredentials?: boolean;
   readonly record: JoinRecord;
   readonly clock: Clock;
@@ -105,14 +105,14 @@ export class Discovery {
     });
   }
 
-  /** Takes note of another node, whichever side has opened the connection. */
+  /** Handles the description of a node that has called this one, or has responded to its call. */
   meet(other: NodeDescription): void {
     this.#sharedAddress.meet(other);
     this.#twins.meet(other);
     if (other.hasData) this.meetCluster(other.address);
   }
 
-  /** Takes note that the node at this address belongs to a cluster with this node's cluster id. */
+  /** Call it when the node at this address shows that the cluster exists. An empty node then joins, and never forms a cluster. */
   meetCluster(address: string): void {
     const { name } = this.#phase;
     if (name !== "searching" && name !== "joining") return;
@@ -128,7 +128,7 @@ export class Discovery {
     return { name: record.address === undefined ? "member" : "learning" };
   }
 
-  /** Returns what the node waits for afterwards, if anything. */
+  /** Does the next step of the current phase. Returns what the node then waits for, if anything. */
   async #round(signal: AbortSignal): Promise<Wait | undefined> {
     const phase = this.#phase;
     switch (phase.name) {
@@ -153,7 +153,7 @@ export class Discovery {
     const isFounder = isSameAddress(founder, address);
     if (isFounder && !this.#options.lacksCredentials) this.#sharedAddress.call();
     const others = await this.#visitOthers(addresses);
-    // Nothing is awaited from here until `founding`, so the node cannot meet a cluster between this check and that phase.
+    // The node may have met a cluster during the calls. It cannot after this check, because nothing is awaited until `founding`.
     if (this.#phase.name !== "searching") return this.#round(signal);
     const atFounder = others.find((other) => isSameAddress(other.address, founder))?.node;
     this.#emptyPhase = { name: "searching", founderId: isFounder ? node.id : (atFounder?.id ?? 0n) };
@@ -162,7 +162,7 @@ export class Discovery {
     if (obstacles.length > 0) return WAITS.forListedNodes(obstacles);
     if (!isFounder) return WAITS.forFounder(founder);
     if (this.#sharedAddress.isDetected) return WAITS.forOwnAddress(address);
-    // The list may be stale, so the members of an earlier cluster get one election timeout to call.
+    // A stale list may omit the running members of an existing cluster, so they get one election timeout to call this node.
     if (this.#rounds < ROUNDS_PER_ELECTION_TIMEOUT) return WAITS.starting();
     await this.#found(others.flatMap((other) => other.node ?? []));
     return undefined;
@@ -188,9 +188,9 @@ export class Discovery {
     await this.#recordContact(contact);
     const others = await this.#visitOthers([...addresses, contact]);
     if (this.#phase.name !== "joining") return WAITS.starting();
-    // A node gets a term only from a leader that has added it. If it asked to be added again, it could undo its own removal.
+    // Only members get a term, so this node was added if it has one. It must not ask again: an operator may have removed it since.
     const wasAdded = node.term > 0n;
-    // An added node knows its leader's id from the first heartbeat. The membership, which has the addresses, comes with the snapshot.
+    // A heartbeat has given the node its leader's id. It stays `joining` until the leader's snapshot brings the membership.
     if (wasAdded && node.leaderId !== undefined) return WAITS.forSnapshot();
     const leader = others.map((other) => other.node?.leaderAddress).find(Boolean);
     if (leader !== undefined) {
@@ -223,7 +223,7 @@ export class Discovery {
     return this.#ask(leader, "promoted", () => peers.promote(leader, node.id));
   }
 
-  /** Compares the membership with the list. Returns a wait if the cluster has no leader, and members have lost their folders. */
+  /** Looks for unlisted voters, a second cluster and lost folders. Returns a wait if folders are lost and there is no leader. */
   #watchMembers(): Wait | undefined {
     this.#unlistedVoters.check();
     this.#twins.search();

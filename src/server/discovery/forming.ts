@@ -5,8 +5,8 @@ import { canonicalAddress } from "../../util/same-address.js";
 import type { Sighting } from "./ports.js";
 
 /**
- * Returns the lowest address. Only the node there, the founder, may form the cluster: two nodes could each act on responses from a
- * different time, and form two clusters.
+ * Returns the lowest address. Only the node there, the founder, may form the cluster. If any node could, two of them
+ * might each find all others empty, and form two clusters.
  */
 export function founderAddress(addresses: readonly string[]): string | undefined {
   const [lowest] = normalized(addresses);
@@ -18,7 +18,7 @@ export function isFormingCluster({ id, empty, hasData, founderId, bootstrapId }:
   return !empty && !hasData && (founderId === id || bootstrapId !== 0n);
 }
 
-/** Returns why each of the other listed nodes keeps a cluster from forming. It may form if there is no reason. */
+/** Returns the address and the reason for each listed node that keeps a cluster from forming, or nothing if all are ready. */
 export function obstaclesToForming(own: NodeDescription, others: readonly Sighting[]): string[] {
   return others.flatMap((sighting) => {
     const obstacle = sighting.node === undefined ? sighting.problem : objectionOf(sighting.node, own);
@@ -30,7 +30,7 @@ function objectionOf(node: NodeDescription, own: NodeDescription): string | unde
   if (!node.empty) return "it belongs to a cluster, or has met one";
   if (normalized(node.addresses).join() !== normalized(own.addresses).join())
     return `it lists other addresses: ${node.addresses.join(", ")}`;
-  // Both must mean the same founder, because its address may lead to different nodes.
+  // Both nodes must have found the same id at the founder's address, because a name may lead each of them to another process.
   return node.founderId === own.founderId
     ? undefined
     : `it has not reached ${founderAddress(own.addresses)} yet`;

@@ -30,7 +30,7 @@ export interface HostDiscovery {
   start(): void;
 }
 
-/** Returns the function that sets discovery up once group 0 is open. @throws a file system error */
+/** Reads the join record. Call the returned function once the node's replica (group 0) is open. @throws a file system error */
 export async function prepareDiscovery(
   host: HostProcess,
   addresses: readonly string[],
@@ -85,8 +85,8 @@ function hostDiscovery(
       requireReachable: (member, call) => requireReachable([member], reachability, call),
     }),
     onMisaddressed: (sender) => {
-      // A request for another id shows that a cluster knows this address with an earlier folder. The exception is a sender that has
-      // no membership (`asOf` is 0): it is empty itself, and only replies to a message from the earlier node.
+      // The request was meant for a node that ran at this address before, so its cluster exists. A sender without a membership
+      // (`asOf` is 0) does not count: it is empty itself, and only replies to a message from that earlier node.
       if (sender.address !== "" && parseRecords(sender.identityHeader)?.asOf !== 0n)
         discovery.meetCluster(sender.address);
     },

@@ -17,10 +17,10 @@ export class MissingMembers {
     private readonly visit: Visit,
   ) {}
 
-  /** Starts the calls without waiting, so that a slow one delays no other. Returns the addresses that were found emptied before. */
+  /** Does not wait for the calls, so a slow one delays no other. Returns the addresses where earlier calls met an empty node. */
   call(): readonly string[] {
     const { node } = this;
-    // Only a leader hears from every member. A follower leaves the calls to it, and calls all members while it has none.
+    // Only a leader hears from every member. Any other node calls nobody while it has a leader, and all members while it has none.
     const isMissing = (id: NodeId): boolean =>
       node.isLeader ? !node.isActive(id) : id !== node.id && node.leaderAddress === undefined;
     const missing = new Map([...node.membership.addresses].filter(([id]) => isMissing(id)));

@@ -1,4 +1,4 @@
-// Calls some addresses at intervals. It does not wait for the calls, so a slow one delays neither the others nor the round.
+// Calls some addresses at intervals. It does not wait for the calls, so a slow one delays neither the others nor discovery's loop.
 
 import type { Clock } from "../../raft/runtime/ports.js";
 import type { Sighting, Visit } from "./ports.js";
@@ -13,7 +13,7 @@ export class PeriodicVisits {
     private readonly intervalMs: number,
   ) {}
 
-  /** Starts the calls that are due, and forgets all other addresses. An address that is new is called at once. */
+  /** Starts the calls that are due, and forgets the addresses that are no longer given. A new address is called at once. */
   call(addresses: readonly string[], onResult?: (sighting: Sighting) => void): void {
     for (const [address, dueAtMs] of this.#dueAtMs)
       if (!addresses.includes(address) && Number.isFinite(dueAtMs)) this.#dueAtMs.delete(address);

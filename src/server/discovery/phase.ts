@@ -15,7 +15,7 @@ export type Phase = EmptyPhase | MemberPhase;
 /** The node knows of no cluster, and asks the listed nodes whether they are empty too. */
 export interface Searching {
   readonly name: "searching";
-  /** The node that it has last found at the founder's address, or 0. */
+  /** The id that it has last found at the lowest listed address, or 0. Only that node, the founder, may form the cluster. */
   readonly founderId: NodeId;
 }
 
@@ -34,7 +34,7 @@ export interface Joining {
 /** These phases follow from the membership and the `JoinRecord`, so the node does not keep them in memory. */
 interface MemberPhase {
   /**
-   * - `learning`: it has been added, and asks for its vote once it has caught up.
+   * - `learning`: it has been added as a learner, and asks the leader to promote it to a voter once it has caught up.
    * - `member`: it votes, or an operator has demoted it.
    * - `outside`: its membership does not include it, because it was removed, or has not applied its own addition yet.
    */

@@ -27,8 +27,8 @@ export class DiscoveryNotServed extends Error {}
 
 /** The calls of RaftDiscoveryService. Each has a deadline, and rejects with a message for operators. */
 export interface DiscoveryPeers {
-  discover(address: string, caller: NodeDescription): Promise<NodeDescription>;
-  join(leaderAddress: string, caller: NodeDescription): Promise<void>;
+  discover(address: string, own: NodeDescription): Promise<NodeDescription>;
+  join(leaderAddress: string, newcomer: NodeDescription): Promise<void>;
   promote(leaderAddress: string, id: NodeId): Promise<void>;
 }
 
@@ -55,7 +55,7 @@ export type Visit = (address: string) => Promise<Sighting>;
  * and promote it. The record is cleared when the node is a voter, so a node that is demoted later stays a learner.
  */
 export interface JoinRecord {
-  /** The address of the node that it has met. Undefined if there is no record. */
+  /** The address at which the node first met its cluster. Undefined if there is no record. */
   readonly address: string | undefined;
   save(address: string): Promise<void>;
   clear(): Promise<void>;
@@ -65,8 +65,8 @@ export interface JoinRecord {
 export interface Wait {
   /** A sentence without a full stop. */
   readonly reason: string;
-  /** The wait normally ends by itself. */
+  /** The wait normally ends by itself, so its reason is never logged as a warning. */
   readonly isProgressing?: true;
-  /** The node is copying its leader's state or log. That may take long, but may also never end. */
+  /** The node is copying its leader's state or log. That may take long, so `WaitLog` warns of it much later than of other waits. */
   readonly isCatchingUp?: true;
 }

@@ -6,7 +6,7 @@ import type { Clock } from "../../raft/runtime/ports.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { DiscoveringNode, Visit } from "./ports.js";
 
-/** A shared address leads to this node now and then, so one such response does not show that the other process has gone. */
+/** Some calls to a shared address reach this node itself, so another process counts as gone only when it is unseen for this long. */
 const ELECTION_TIMEOUTS_TO_FORGET = 5;
 
 export interface SharedAddressOptions {
@@ -30,12 +30,12 @@ export class SharedAddress {
     return clock.nowMs() - this.#sharedAtMs < ELECTION_TIMEOUTS_TO_FORGET * node.electionTimeoutMs;
   }
 
-  /** Takes note of a node that has called or responded. */
+  /** Checks whether a node that has called or responded advertises this node's address. */
   meet(other: NodeDescription): void {
     if (isSameAddress(other.address, this.options.address)) this.#found(other);
   }
 
-  /** Does not wait for the response, because many nodes cannot reach their own name, and their calls only time out. */
+  /** Calls this node's own address to see who responds. It does not wait, because in many networks such a call only times out. */
   call(): void {
     if (this.#isCalling) return;
     this.#isCalling = true;

@@ -1,5 +1,5 @@
-// Detects a twin: a second cluster with this cluster's id. Raft talks only to members, so it never meets a twin at a listed address
-// that no member has, as when a restore has run in every pod.
+// Detects a twin: a second cluster with this cluster's id. Twins arise, for example, when a backup is restored in every pod.
+// Raft talks only to members and would not notice them, so this class calls the other listed addresses.
 
 import type { NodeDescription } from "../../gen/service_pb.js";
 import type { Clock, Logger } from "../../raft/runtime/ports.js";
@@ -51,8 +51,8 @@ export class Twins {
     const { bootstrapId = 0n } = node.membership;
     if (!other.hasData) return false;
     if (bootstrapId !== 0n && other.bootstrapId !== 0n && bootstrapId !== other.bootstrapId) return true;
-    // Clusters that were restored from one backup with one node id have the same bootstrap id. In a single cluster, the leader
-    // calls only one address for each id, so two nodes with one id cannot both have a leader.
+    // The bootstrap id identifies a cluster's first members and state, so it is equal after two restores of one backup under one node
+    // id. A leader calls only one address for each id, so two nodes with one id that both have a leader are in different clusters.
     const hasSameId = other.id === node.id && !isSameAddress(other.address, address);
     return hasSameId && node.leaderId !== undefined && other.leaderAddress !== "";
   }

@@ -1,5 +1,5 @@
-// Warns of voters that do not respond and are not in this node's `addresses`, as after `replicas` was lowered. Nothing will start
-// them again, yet they count towards the majority. Only a person can tell that case from a stale list, so nobody is removed.
+// Warns of voters that do not respond and are not in this node's `addresses`, as after a StatefulSet was scaled down. Nothing will
+// start them again, yet they count towards the majority. Only a person can tell that case from a stale list, so nobody is removed.
 //
 // Every node checks its own list, because the leader may still have the old one, or there may be no leader.
 
@@ -67,7 +67,8 @@ export class UnlistedVoters {
   #onResult(sighting: Sighting): void {
     const voter = this.#suspects().find(({ address }) => address === sighting.address);
     if (voter === undefined) return;
-    // A node with `members` does not say who it is. It may be the voter, unless this node leads and would have heard from it.
+    // A node that runs with the option `members` has no discovery service, so its id is unknown. It may be the voter, unless this
+    // node is the leader, which would have heard from the voter through Raft.
     const mayBeVoter = sighting.lacksDiscovery === true && !this.#options.node.isLeader;
     if (sighting.responder?.id === voter.id || mayBeVoter) this.#silences.delete(voter.id);
     else this.#onSilence(voter, sighting);

@@ -13,7 +13,7 @@ export class WaitLog {
   #reason: string | undefined;
   /** When the next warning is due. Undefined while the node makes progress. */
   #warnAtMs: number | undefined;
-  /** When a learner should have caught up. Other waits in between do not postpone it. */
+  /** When to warn that this learner has not caught up. It is reset only when the node waits for nothing, not by a new reason. */
   #warnOfLagAtMs: number | undefined;
 
   constructor(
@@ -37,7 +37,7 @@ export class WaitLog {
     if (wait?.isCatchingUp) this.#warnIfLagLasts();
     if (wait?.isProgressing) return;
     const dueMs = clock.nowMs() + ELECTION_TIMEOUTS_BEFORE_WARNING * node.electionTimeoutMs;
-    // A new reason brings a repeated warning forward, and never postpones the first one.
+    // A new reason need not wait for `REPEAT_WARNING_MS`. It never postpones a warning, or changing reasons would never cause one.
     this.#warnAtMs = Math.min(this.#warnAtMs ?? dueMs, isNew ? dueMs : Number.POSITIVE_INFINITY);
     if (clock.nowMs() < this.#warnAtMs) return;
     this.#warnAtMs = clock.nowMs() + REPEAT_WARNING_MS;

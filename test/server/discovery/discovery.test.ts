@@ -46,7 +46,7 @@ function other(fields: MessageInitShape<typeof NodeDescriptionSchema>): NodeDesc
 }
 
 test.each<[string, DiscoveryPeers["discover"]]>([
-  ["leads back to it", async (_, caller) => caller],
+  ["leads back to it", async (_, own) => own],
   ["refuses connections", () => Promise.reject(new Error("connection refused"))],
   ["never responds", () => new Promise(() => {})],
 ])("a founder forms its cluster without delay if its own address %s", async (_, discover) => {
@@ -58,9 +58,9 @@ test.each<[string, DiscoveryPeers["discover"]]>([
 test("a founder waits as long as its own address sometimes leads to another empty node", async () => {
   let calls = 0;
   let isShared = true;
-  const { node, warnings, pass } = await start(["b:1"], async (address, caller) => {
+  const { node, warnings, pass } = await start(["b:1"], async (address, own) => {
     calls += 1;
-    return isShared && calls % 10 === 2 ? other({ address, empty: true }) : caller;
+    return isShared && calls % 10 === 2 ? other({ address, empty: true }) : own;
   });
   await pass(30);
   expect(node.membership.voters).toEqual([]);
@@ -73,8 +73,8 @@ test("a founder waits as long as its own address sometimes leads to another empt
 
 test("a founder that has outlasted a node with data at its address forms no cluster, and says how to start over", async () => {
   let isReplaced = false;
-  const { node, warnings, pass } = await start(["b:1"], async (address, caller) =>
-    isReplaced ? caller : other({ address, hasData: true }),
+  const { node, warnings, pass } = await start(["b:1"], async (address, own) =>
+    isReplaced ? own : other({ address, hasData: true }),
   );
   await pass(1);
   isReplaced = true;
@@ -84,7 +84,7 @@ test("a founder that has outlasted a node with data at its address forms no clus
 });
 
 test("a founder that has failed to write the first membership still names itself as the founder", async () => {
-  const { node, discovery, pass } = await start(["b:1"], async (_, caller) => caller);
+  const { node, discovery, pass } = await start(["b:1"], async (_, own) => own);
   vi.spyOn(node, "initialize").mockRejectedValue(new Error("the disk is full"));
   await pass(1.1);
   expect(node.waitingFor).toBe("the disk is full");

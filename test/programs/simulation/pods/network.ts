@@ -62,21 +62,21 @@ export class PodNetwork extends MemoryNetwork {
   peersOf(self: () => Run): DiscoveryPeers {
     const { judge } = this;
     return {
-      discover: async (address, caller) => {
+      discover: async (address, peer) => {
         const from = self();
         const [to, node] = await this.#call(from, address, async (to) => {
-          to.discovery.meet(caller);
-          if (caller.hasData) judge.calledByCluster(to);
+          to.discovery.meet(peer);
+          if (peer.hasData) judge.calledByCluster(to);
           judge.responded(to, from, address);
           return [to, to.discovery.describe()] as const;
         });
         if (node.hasData && to !== from) judge.calledByCluster(from);
         return node;
       },
-      join: (address, caller) =>
+      join: (address, newcomer) =>
         this.#call(self(), address, (leader) => {
           const requireReachable = (member: MemberAddress) => this.#requireReachable(leader, member);
-          return admit({ node: leader.node, requireReachable, logger: SILENT }, caller, {});
+          return admit({ node: leader.node, requireReachable, logger: SILENT }, newcomer, {});
         }),
       promote: async (address, id) => {
         judge.asksForVote(self());
