@@ -1,0 +1,88 @@
+// Checks which definitions and which wrappers of a replica the types accept, and how the compiler explains a refusal.
+
+import { spawnSync } from "node:child_process";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, expectTypeOf, test } from "vitest";
+import { defineDatabase, defineMachine, type Machine, type Replica, table } from "../../src/machine/index.js";
+import type { Mistake } from "../../src/protocol/typed/mistake.js";
+import { PROJECT_ROOT } from "../support/source-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+
+const tables = { rows: table<string, { readonly zone: string; readonly tags: string[] }>() };
+
+/** Compiles a program against the built declarations, and returns the text of each error. */
+function compilerErrors(program: string): string[] {
+  const file = join(temporaryFolder(), "program.mts");
+  const library = JSON.stringify(join(PROJECT_ROOT, "dist/index.js"));
+  writeFileSync(file, `import { defineDatabase, table } from ${library};\n${program}`);
+  const compiler = join(PROJECT_ROOT, "node_modules/typescript/bin/tsc");
+  const flags =
+    "--ignoreConfig --noEmit --strict --skipLibCheck --module nodenext --types node --pretty false";
+  const { stdout } = spawnSync(process.execPath, [compiler, ...flags.split(" "), file], {
+    cwd: PROJECT_ROOT,
+    encoding: "utf8",
+  });
+  return stdout.split(/error TS\d+: /).slice(1);
+}
+
+test("the compiler says what is wrong with an async function, an unknown option and an index on an array", () => {
+  const errors = compilerErrors(`
+    const tables = { rows: table<string, { zone: string; tags: string[] }>() };
+    defineDatabase({ tables, commands: { put: { async apply() {} } } });
+    defineDatabase({ tables, commands: {}, queries: { one: async () => 1 } });
+    defineDatabase({ tables, commands: {}, backfills: { fill: { table: "rows", async apply() {} } } });
+    defineDatabase({ tables, commands: { put: { apply() {}, handler() {} } } });
+    tables.rows.index("byTag", ["tags"]);
+  `);
+  expect(errors).toEqual([
+    expect.stringContaining("a handler must not be async"),
+    expect.stringContaining("a query must not be async"),
+    expect.stringContaining("a backfill must not be async"),
+    expect.stringContaining("a command has only the options input and apply"),
+    expect.stringContaining("an index needs a top-level field that holds a string"),
+  ]);
+});
+
+test("a generic function can define queries and backfills that return its type parameter", () => {
+  const storeOf = <Value>() =>
+    defineDatabase({
+      tables: { rows: table<string, Value>() },
+      commands: {},
+      queries: { get: ({ rows }, key: string) => rows.get(key) },
+      backfills: { touch: { table: "rows", apply: ({ rows }, [key]) => rows.get(key) } },
+    });
+  const machine = storeOf<number>();
+  expectTypeOf<Replica<typeof machine>["queries"]["get"]>().returns.resolves.toEqualTypeOf<
+    number | undefined
+  >();
+});
+
+test("the call of a query whose argument has no type says so", () => {
+  const machine = defineDatabase({
+    tables,
+    commands: {},
+    queries: { get: ({ rows }, key) => rows.get(key) },
+  });
+  expectTypeOf<Parameters<Replica<typeof machine>["queries"]["get"]>[0]>().toEqualTypeOf<
+    Mistake<"declare the type of the query's argument, as in (state, id: string) => ...">
+  >();
+});
+
+test("only the replica of a database needs waitForBackfill", () => {
+  const counter = defineMachine({ initial: { count: 0 }, commands: {} });
+  const database = defineDatabase({
+    tables,
+    commands: {},
+    backfills: { fill: { table: "rows", apply() {} } },
+  });
+  const wrap = <M extends Machine>({ commands, queries, changes, whileLeader }: Replica<M>): Replica<M> => ({
+    commands,
+    queries,
+    changes,
+    whileLeader,
+  });
+  expectTypeOf(wrap).toBeFunction();
+  expectTypeOf<Omit<Replica<typeof counter>, "waitForBackfill">>().toExtend<Replica<typeof counter>>();
+  expectTypeOf<Parameters<Replica<typeof database>["waitForBackfill"]>[0]>().toEqualTypeOf<"fill">();
+});
