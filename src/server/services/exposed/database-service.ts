@@ -24,9 +24,11 @@ import { CommandFailed, problemOf } from "../../../protocol/typed/errors.js";
 import { encodeValue } from "../../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
-import type { StateCallOptions, StateReadOptions } from "../../../raft/routing/local-client.js";
+import type { StateReadOptions } from "../../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
+import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
+import { lazyContextOf } from "../leader/lazy-call-context.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { StreamLimit } from "../stream-limit.js";
 import { exposedChanges, type FeedSource, isReadyFor } from "./exposed-feed.js";
@@ -59,6 +61,11 @@ export interface DatabaseRoutesOptions {
 const MAX_FEEDS = 1_000;
 /** The replica gives up this much earlier than the caller, who then learns the reason and the outcome. */
 const MAX_MARGIN_MS = 100;
+/** Any other level is linearizable. */
+const CONSISTENCIES = new Map<ReadConsistency, StateReadOptions["consistency"]>([
+  [ReadConsistency.LEADER_LEASE, "leaderLease"],
+  [ReadConsistency.SERIALIZABLE, "serializable"],
+]);
 
 export function databaseRoutes(options: DatabaseRoutesOptions): (router: ConnectRouter) => void {
   const { replica, exposure, clock, folders } = options;
@@ -101,7 +108,8 @@ async function runCommand(
   // `clusterTransport` adds a random header to every call. Storing those would displace the application's own keys.
   const headerKey = id === undefined ? context.requestHeader.get(IDEMPOTENCY_KEY_HEADER) : undefined;
   const options: OptionsWithId & OptionsWithInput = {
-    ...limitsOf(context),
+    signal: context.signal,
+    deadlineMs: deadlineOf(context),
     idempotencyKey: ownKey ?? headerKey ?? undefined,
     [CLIENT_ID]: id && clientIdOf(id),
     // A protobuf message travels to the leader in a form of its own.
@@ -136,7 +144,7 @@ async function runQuery(
   const input = remoteInput(argument, { subject, message: query?.message, maxLength: maxInputBytes });
   try {
     const parsed = await queryArgument(name, query, input.value);
-    const result = await call(replica.queries, name, parsed, { ...limitsOf(context), ...levelOf(request) });
+    const result = await call(replica.queries, name, parsed, queryOptions(request, context));
     const resultText = encodeValue(result);
     const refuse = (problem: string): Error => new RaftNodeError("tooLarge", problem);
     if (resultText.length > MAX_RESULT_LENGTH)
@@ -182,15 +190,23 @@ function clientIdOf({
   return { session, sequence, finishedBelow, knownRevision };
 }
 
-function limitsOf(context: HandlerContext): StateCallOptions {
+function deadlineOf(context: HandlerContext): number | undefined {
   const timeoutMs = context.timeoutMs();
-  const deadlineMs =
-    timeoutMs === undefined ? undefined : Math.max(1, timeoutMs - Math.min(MAX_MARGIN_MS, timeoutMs / 10));
-  return { signal: context.signal, deadlineMs };
+  if (timeoutMs === undefined) return undefined;
+  return Math.max(1, timeoutMs - Math.min(MAX_MARGIN_MS, timeoutMs / 10));
 }
 
-function levelOf({ consistency, maxStalenessMs }: DatabaseQueryRequest): StateReadOptions {
-  if (consistency === ReadConsistency.LEADER_LEASE) return { consistency: "leaderLease" };
-  if (consistency !== ReadConsistency.SERIALIZABLE) return {};
-  return { consistency: "serializable", maxStalenessMs: maxStalenessMs || undefined };
+function queryOptions(
+  request: DatabaseQueryRequest,
+  context: HandlerContext,
+): StateReadOptions & CallOptions {
+  // The context's signal and its timer would cost more than a small query.
+  const ending = lazyContextOf(context)?.ending;
+  return {
+    ending,
+    signal: ending === undefined ? context.signal : undefined,
+    deadlineMs: deadlineOf(context),
+    consistency: CONSISTENCIES.get(request.consistency),
+    maxStalenessMs: request.maxStalenessMs || undefined,
+  };
 }
