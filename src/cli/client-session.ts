@@ -3,11 +3,12 @@
 import { remedyForEndpoint } from "../admin/diagnosis/endpoint-remedy.js";
 import { ClientChannel } from "../client/channel.js";
 import { PlacementClient, type PlacementClientOptions } from "../client/client.js";
-import { authorizationHeader, SLOW_LINK_MS } from "../client/client-dialer.js";
+import { SLOW_LINK_MS } from "../client/client-dialer.js";
 import { clusterTransport } from "../client/cluster/node.js";
 import { DatabaseCalls } from "../client/database/database-calls.js";
 import { PlacementConfigInvalid } from "../client/endpoints.js";
 import { PlacementError } from "../client/error.js";
+import { authorizationHeader } from "../protocol/bearer.js";
 import { ConnectDialer } from "../protocol/connect-dialer.js";
 import { adviceOf, type Remedy, remedy } from "../raft/remedies/remedy.js";
 import { isTlsMismatch } from "../rpc/transport-errors.js";

@@ -1,6 +1,6 @@
 // Creates the dialer of a client, with its token and its certificate.
 
-import { bearer } from "../protocol/bearer.js";
+import { authorizationHeader } from "../protocol/bearer.js";
 import { ConnectDialer, type ConnectDialerOptions } from "../protocol/connect-dialer.js";
 import { type ConnectionTls, clientTls } from "../rpc/dialing/tls.js";
 import type { PlacementClientOptions } from "./options.js";
@@ -21,14 +21,6 @@ export function clientDialer(
     tls: tlsForConnections(tls),
     authorization: authorizationHeader(token),
   });
-}
-
-/** Returns a function that gives the current value of the `authorization` header. */
-export function authorizationHeader(token: PlacementClientOptions["token"]): () => string | undefined {
-  return () => {
-    const current = typeof token === "function" ? token() : token;
-    return current === undefined ? undefined : bearer(current);
-  };
 }
 
 export function tlsForConnections(tls: PlacementClientOptions["tls"]): (() => ConnectionTls) | undefined {

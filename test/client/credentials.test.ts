@@ -2,7 +2,8 @@
 
 import { expect, test } from "vitest";
 import { PlacementClient } from "../../src/client/client.js";
-import { authorizationHeader, tlsForConnections } from "../../src/client/client-dialer.js";
+import { tlsForConnections } from "../../src/client/client-dialer.js";
+import { authorizationHeader } from "../../src/protocol/bearer.js";
 import { TlsConfigInvalid } from "../../src/rpc/dialing/tls.js";
 
 test("the authorization header uses the current token, or is omitted without one", () => {

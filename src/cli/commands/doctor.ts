@@ -3,7 +3,7 @@
 import { Command, Option } from "commander";
 import { type Finding, problem } from "../../admin/diagnosis/finding.js";
 import { hasResponded } from "../../admin/diagnosis/node-result.js";
-import { authorizationHeader } from "../../client/client-dialer.js";
+import { authorizationHeader } from "../../protocol/bearer.js";
 import { addressesOf } from "../../protocol/node-addresses.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { systemClock } from "../../util/system-clock.js";

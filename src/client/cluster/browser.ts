@@ -2,6 +2,7 @@
 
 import type { Interceptor } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
+import { authorizationHeader } from "../../protocol/bearer.js";
 import type { TypedMachine } from "../../protocol/typed/machine-types.js";
 import { type RemoteDatabase, remoteDatabase } from "../database/remote-database.js";
 import { TRANSPORT_OPTIONS, warnOfMisspeltOptions } from "../misspelt-options.js";
@@ -33,10 +34,11 @@ export function clusterTransport(options: ClusterTransportOptions): ClusterTrans
       "in a browser, endpoints must list the nodes' URLs, as in https://node-1.example:8001",
     );
   }
+  const authorization = authorizationHeader(token);
   const authorize: Interceptor = (next) => async (request) => {
-    const current = typeof token === "function" ? token() : token;
+    const current = authorization();
     if (current !== undefined && !request.header.has("authorization"))
-      request.header.set("authorization", `Bearer ${current}`);
+      request.header.set("authorization", current);
     return await next(request);
   };
   const fetch = explainingFetch();

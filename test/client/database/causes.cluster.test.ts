@@ -24,6 +24,11 @@ const TEA = { item: "tea", count: 1 };
 
 test.each<[string, (token: string) => unknown, string]>([
   ["an async token function", (token) => async () => token, "probably from an async function"],
+  [
+    "an async token function that fails",
+    () => () => Promise.reject(new Error("no token")),
+    "probably from an async function",
+  ],
   ["a token that ends with a line break", (token) => `${token}\n`, "the line break at the end of its file"],
 ])("%s is named as the cause", async (_, optionOf, cause) => {
   const created = createToken("client", ["client"]);
