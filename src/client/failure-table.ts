@@ -4,7 +4,7 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { errorDetail } from "../protocol/connect-errors.js";
 import { HANDLER_FAILED } from "../protocol/typed/errors.js";
-import { TransportError } from "../rpc/transport-errors.js";
+import { isTlsMismatch, TransportError } from "../rpc/transport-errors.js";
 
 export interface FailureRow {
   readonly reason: string;
@@ -44,6 +44,17 @@ const CONTENT_TOO_LARGE = /^(the peer responded with )?HTTP 413\b/;
 /** A server has run the call, and could not send its response. */
 const RESPONSE_TOO_LARGE = /is larger than configured writeMaxBytes/;
 
+/** The reasons with which a feed cannot continue on any node, at any time. */
+const FINAL_REASONS = new Set<string | undefined>([
+  "compacted",
+  "otherCluster",
+  "invalidArgument",
+  "tooLarge",
+]);
+/** Nodes send these without an ErrorDetail, and with codes that a proxy or an overloaded node also uses for passing failures. */
+const FINAL_MESSAGES =
+  /this node (does not expose|exposes the changes of no table)|is larger than configured/;
+
 /** Returns the row of an error's reason, or of its code if it has no ErrorDetail. */
 export function rowOf(error: unknown): FailureRow {
   if (!(error instanceof ConnectError)) return CONNECTION_LOST;
@@ -61,4 +72,13 @@ export function rowOf(error: unknown): FailureRow {
 export function isAboutResponse(error: unknown): boolean {
   if (!(error instanceof ConnectError)) return false;
   return error.cause instanceof TransportError || RESPONSE_TOO_LARGE.test(error.rawMessage);
+}
+
+/** Whether reopening a feed would only repeat the error. */
+export function endsFeed(error: ConnectError): boolean {
+  return (
+    FINAL_REASONS.has(errorDetail(error)?.reason) ||
+    FINAL_MESSAGES.test(error.rawMessage) ||
+    isTlsMismatch(error)
+  );
 }

@@ -2,22 +2,10 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { errorDetail } from "../../protocol/connect-errors.js";
-import { isTlsMismatch } from "../../rpc/transport-errors.js";
 import { systemClock } from "../../util/system-clock.js";
 import { isResponse } from "../cluster/failures.js";
+import { endsFeed } from "../failure-table.js";
 import type { DatabaseCalls } from "./database-calls.js";
-
-/** These errors have no ErrorDetail, and proxies or an overloaded node use the same codes. */
-const NOT_EXPOSED = /this node (does not expose|exposes the changes of no table)/;
-const TOO_LARGE = /is larger than configured/;
-
-/** The reasons with which a feed cannot continue on any node, at any time. */
-const FINAL_REASONS: ReadonlySet<string | undefined> = new Set([
-  "compacted",
-  "otherCluster",
-  "invalidArgument",
-  "tooLarge",
-]);
 
 /** A node that is starting has these reasons, but so does one that was removed, or whose group was deleted. */
 const NO_REPLICA: ReadonlySet<string | undefined> = new Set(["unknownGroup", "notMember"]);
@@ -46,14 +34,11 @@ export class FeedFailures {
   /** Call this when a stream has failed. */
   async mayContinue(thrown: unknown, signal: AbortSignal | undefined): Promise<boolean> {
     const error = ConnectError.from(thrown);
-    const reason = errorDetail(error)?.reason;
     const [wasOpen, stuckSinceMs = systemClock.nowMs()] = [this.#isOpen, this.#stuckSinceMs];
     this.#isOpen = false;
     this.#stuckSinceMs = undefined;
     if (error.code === Code.Unavailable) return true;
-    if (this.calls.isClosed || !this.wasServed || FINAL_REASONS.has(reason) || isTlsMismatch(error))
-      return false;
-    if (NOT_EXPOSED.test(error.rawMessage) || TOO_LARGE.test(error.rawMessage)) return false;
+    if (this.calls.isClosed || !this.wasServed || endsFeed(error)) return false;
     if (error.code === Code.Unauthenticated || error.code === Code.PermissionDenied) {
       // The token of an open stream may have been replaced by one that the client already has.
       const isFirstRefusal = wasOpen && !this.#wasRefused;
@@ -61,7 +46,7 @@ export class FeedFailures {
       return isFirstRefusal;
     }
     const mayLast =
-      NO_REPLICA.has(reason) ||
+      NO_REPLICA.has(errorDetail(error)?.reason) ||
       // The error is the client's own, such as that of an interceptor.
       !isResponse(error) ||
       // A proxy without a node responds with 404, as a node without the option `expose` does.
