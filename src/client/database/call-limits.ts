@@ -22,7 +22,7 @@ export class CallLimits {
     this.signal = checkedSignal(options.signal, invalid);
   }
 
-  /** Returns the limits of the next RPC. @throws RaftNodeError `aborted` or `deadlineExceeded` if there must be none */
+  /** Returns the limits of the next RPC. @throws RaftNodeError `aborted` or `deadlineExceeded` if the call is over */
   next(): StartedCall {
     const { signal } = this;
     if (signal?.aborted === true)
@@ -43,7 +43,7 @@ export class CallLimits {
     });
   }
 
-  /** Resolves when the work has ended, or the call has. @param what explains the wait if the deadline passes during it */
+  /** Waits until `work` settles, the call is cancelled or its deadline passes. @param what names the work in a timeout's message */
   async waitFor(work: Promise<unknown>, what: string): Promise<void> {
     const ending = abortedWith(this.signal);
     const end = (): void => ending.abort();

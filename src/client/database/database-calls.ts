@@ -26,8 +26,8 @@ import { callerError, type FailedCall, mayRenumber, withKeyInDoubt } from "./rem
 export type Argument = DatabaseCommandRequest["argument"];
 
 /**
- * The ledger refuses a command if it has forgotten a session since the index that the client knows. With a recent index, that
- * needs a thousand other clients in this time.
+ * Each command names a log index from before its first attempt. The nodes keep 1,000 sessions, and may refuse a command if they
+ * have dropped one since that index, because it could be a retry. So the client refreshes an index that is older than this.
  */
 const MAX_INDEX_AGE_MS = 5_000;
 const POSITION = "the position of a new feed. If the feed fails too, its error has the cause";
@@ -39,7 +39,7 @@ export class DatabaseCalls {
   readonly #ids = new WriteIds();
   /** When the client last learned a log index. */
   #learnedMs = Number.NEGATIVE_INFINITY;
-  /** The requests for the positions of new feeds, which later calls must not overtake. */
+  /** The calls of `position` in flight. Commands and queries wait for them, so that a new feed misses nothing that follows it. */
   readonly #positions = new Set<Promise<unknown>>();
 
   constructor(
@@ -91,12 +91,12 @@ export class DatabaseCalls {
     return decodeValue((await this.#read(DatabaseService.method.query, request, limits)).resultText);
   }
 
-  /** Returns what one of the nodes lists. It needs no leader. */
+  /** Returns the names that a node exposes, and its applied index. It needs no leader. */
   describe(signal?: AbortSignal): Promise<DescribeDatabaseResponse> {
     return this.#describe(new CallLimits({ signal }, this.deadlineMs), ReadConsistency.SERIALIZABLE);
   }
 
-  /** Whether a node responds, whatever it exposes, rather than only a proxy. */
+  /** Whether a node is behind the endpoints, and not only a proxy. It uses an RPC that does not depend on `expose`. */
   async reachesNode(signal: AbortSignal | undefined): Promise<boolean> {
     try {
       await createClient(RaftMetricsService, this.transport).leader({}, signal && { signal });
@@ -106,7 +106,7 @@ export class DatabaseCalls {
     }
   }
 
-  /** Returns an index that is behind every acknowledged command, and before those that this client sends from now on. */
+  /** Returns where a new feed starts: after every acknowledged command, and before those that this client sends from now on. */
   async position(
     signal: AbortSignal | undefined,
   ): Promise<Pick<DescribeDatabaseResponse, "index" | "historyId">> {
@@ -119,7 +119,7 @@ export class DatabaseCalls {
     }
   }
 
-  /** Returns undefined if the command had no effect, and needs a new number. */
+  /** Sends a command under a new sequence number. Returns undefined if the session has expired and the command had no effect. */
   async #numbered(
     request: Pick<DatabaseCommandRequest, "name" | "argument" | "asText" | "idempotencyKey">,
     limits: CallLimits,

@@ -13,9 +13,9 @@ const NO_REPLICA: ReadonlySet<string | undefined> = new Set(["unknownGroup", "no
 export class FeedFailures {
   /** Whether the current stream has had a response. */
   #isOpen = false;
-  /** Whether a node has refused the caller in an open stream, and no stream has got further since. */
+  /** Whether a node has refused the token, and no stream has had more than its first response since. */
   #wasRefused = false;
-  /** Since when every stream has failed for a cause that may never pass. */
+  /** When the current series of possibly permanent failures began. The feed gives up once it has lasted for `deadlineMs`. */
   #stuckSinceMs: number | undefined;
 
   /** @param wasServed whether a node has given the feed its position. Until then, an error suggests a wrong option. */
@@ -31,7 +31,7 @@ export class FeedFailures {
     this.#stuckSinceMs = undefined;
   }
 
-  /** Call this when a stream has failed. */
+  /** Records the failure of a stream, and returns whether the feed should open another. */
   async mayContinue(thrown: unknown, signal: AbortSignal | undefined): Promise<boolean> {
     const error = ConnectError.from(thrown);
     const [wasOpen, stuckSinceMs = systemClock.nowMs()] = [this.#isOpen, this.#stuckSinceMs];

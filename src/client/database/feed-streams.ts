@@ -18,7 +18,7 @@ const MAX_SILENCE_MS = 8 * SILENCE_MS;
 
 export class FeedStreams {
   readonly #failures: FeedFailures;
-  /** It doubles while no stream gets beyond its first response, because a large change can take long on a slow link. */
+  /** How long a stream may be silent. It doubles while streams keep timing out, because a large change takes long on a slow link. */
   #silenceMs = SILENCE_MS;
   /** Whether the last stream was silent from its start, as behind a proxy that holds a response back until it ends. */
   #mayBeBuffered = false;
@@ -43,7 +43,7 @@ export class FeedStreams {
     }
   }
 
-  /** Returns an index at which a stream ends soon, so that a proxy passes it on. Returns undefined if this one does already. */
+  /** A buffering proxy delivers only streams that end. Returns the node's applied index as an end, unless `until` comes first. */
   async #earlyEnd({ until }: ChangesRequest, signal: AbortSignal | undefined): Promise<LogIndex | undefined> {
     // If the call fails, the next stream finds the reason.
     const described = await this.calls.describe(signal).catch(() => undefined);
@@ -52,7 +52,7 @@ export class FeedStreams {
       : undefined;
   }
 
-  /** The time that the consumer takes for a response does not count as silence. */
+  /** Yields the responses of one stream, and fails if it falls silent. The time that the consumer takes does not count. */
   async *#untilSilent(
     request: ChangesRequest,
     options: CallOptions,
@@ -65,7 +65,7 @@ export class FeedStreams {
       isSilent = true;
       ending.abort();
     };
-    // A stream with an end may be held back as a whole, so its first response can be as slow as any other.
+    // A node responds at once. But a proxy may buffer all of a stream that has an end, so such a stream gets the longer limit.
     const isEndless = request.until === undefined;
     let cancel = this.timers.after(isEndless ? SILENCE_MS : this.#silenceMs, abandon);
     this.#mayBeBuffered = false;

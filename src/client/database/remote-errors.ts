@@ -12,7 +12,7 @@ import { parseJson } from "../../util/json.js";
 import { type FailureRow, rowOf } from "../failure-table.js";
 
 export interface FailedCall {
-  /** Undefined for a call that only reads. */
+  /** The name of the command, or undefined for a call that only reads. */
   readonly command?: string | undefined;
   readonly signal?: AbortSignal | undefined;
   readonly isClosed: boolean;
@@ -61,7 +61,7 @@ export function feedError(error: unknown, after: LogIndex, isClosed: boolean): E
   return Object.assign(new ChangesCompacted(after, compactedIndex), { message: error.rawMessage });
 }
 
-/** An earlier call with the same idempotency key may have been applied. Only a node's verdict on the input includes that. */
+/** Changes `notApplied` to `unknown`, except for invalid input: an earlier call with the same idempotency key may have been applied. */
 export function withKeyInDoubt(error: unknown): unknown {
   if (!(error instanceof RaftNodeError) || error.outcome !== "notApplied" || error.code === "invalidArgument")
     return error;
@@ -69,7 +69,7 @@ export function withKeyInDoubt(error: unknown): unknown {
   return new RaftNodeError(code, message, { cause, leaderHint, outcome: "unknown", mayBeApplied: false });
 }
 
-/** A cluster that cannot be reached has the same code as one without a majority. */
+/** Returns the code that a replica would throw. It has none for an unreachable cluster, which therefore becomes `noLeader`. */
 function replicaCode({ reason, isRemoteOnly }: FailureRow, isHarmless: boolean): RaftNodeErrorCode {
   if (isRemoteOnly === true) return "outcomeUnknown";
   const code = codeOf(reason);
@@ -77,7 +77,7 @@ function replicaCode({ reason, isRemoteOnly }: FailureRow, isHarmless: boolean):
   return code === "noLeader" ? "outcomeUnknown" : code;
 }
 
-/** The transport replaces the details of an error that has followed other attempts, and keeps that error as the cause. */
+/** After several attempts, the transport wraps the node's error in one of its own, so the causes are searched too. */
 function databaseDetail(error: unknown): DatabaseErrorDetail | undefined {
   if (!(error instanceof ConnectError)) return undefined;
   return error.findDetails(DatabaseErrorDetailSchema)[0] ?? databaseDetail(error.cause);

@@ -18,7 +18,7 @@ import type { DatabaseCalls } from "./database-calls.js";
 import { type ChangesRequest, FeedStreams } from "./feed-streams.js";
 import { feedError } from "./remote-errors.js";
 
-/** A position without the time of a change needs the id of its history, to reveal a cluster that was rebuilt or recovered. */
+/** A rebuilt or recovered cluster reuses indexes. A node detects that by `now`, the time of the last change, or else by `historyId`. */
 type Position = Partial<FeedPosition> & Pick<FeedPosition, "index"> & { readonly historyId?: Uint8Array };
 
 /** @throws RaftNodeError `invalidArgument` */
