@@ -19,7 +19,7 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { ensureBuilt } from "./ensure-built.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "8fc300078925c03d1bdc070dd19da2b92757b7f7";
+const LAST_RELEASE = "75b1e7ea3bd9ae247bcfb97ed742ac1fdc0dfd68";
 
 /** The tests of that commit that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
