@@ -16,7 +16,7 @@ const SIMULATED = [
   ["src/raft/storage/log/loading/load-log.ts", "src/raft/storage/lmdb/lmdb-file.ts", "disk/lmdb-verify.ts"],
   [
     "src/raft/storage/log/compaction/log-rewrite.ts",
-    "src/raft/storage/lmdb/environment.ts",
+    "src/raft/storage/log/environment.ts",
     "disk/environment.ts",
   ],
   [

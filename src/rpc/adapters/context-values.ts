@@ -3,7 +3,7 @@
 import type { IncomingMessage } from "node:http";
 import type { Http2ServerRequest } from "node:http2";
 import { type ContextValues, createContextValues } from "@connectrpc/connect";
-import { connectionKey, connectionOf } from "../calls/connection.js";
+import { connectionKey, connectionOf } from "../connection.js";
 
 export type NodeRequest = IncomingMessage | Http2ServerRequest;
 

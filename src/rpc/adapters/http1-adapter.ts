@@ -4,19 +4,19 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { EndListeners } from "../../util/end-listeners.js";
-import { type Connection, connectionOf } from "../calls/connection.js";
 import { isFromAllowedOrigin, type Pipeline, refuse, serveCall } from "../calls/pipeline.js";
+import { type Connection, connectionOf } from "../connection.js";
+import type { HeaderList, HttpStream } from "../http-stream.js";
 import type { HeaderFields } from "../http2/header-encoder.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { StreamReceiver } from "../http2/server-stream.js";
-import { isCrossSiteWrite } from "../listeners/cross-site.js";
 import {
   type ConnectionMemory,
   type MemoryAccount,
   type MemoryBudget,
   requestBytes,
 } from "../memory/memory-budget.js";
-import type { HeaderList, HttpStream } from "./http-stream.js";
+import { isCrossSiteWrite } from "./cross-site.js";
 import { servePage } from "./pages.js";
 
 type Done = () => void;

@@ -3,14 +3,14 @@
 import { constants } from "node:http2";
 import type { Socket } from "node:net";
 import type { CallEnding } from "../../util/call-ending.js";
-import { type Connection, connectionOf } from "../calls/connection.js";
 import { type Pipeline, serveCall } from "../calls/pipeline.js";
+import { type Connection, connectionOf } from "../connection.js";
 import { ExchangeStream, isExchange } from "../exchange/exchange-server.js";
+import { HeaderList, type HttpStream } from "../http-stream.js";
 import { encodeHeaders, encodeTrailers, type HeaderFields } from "../http2/header-encoder.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { ServerStream, StreamReceiver } from "../http2/server-stream.js";
 import type { MemoryAccount } from "../memory/memory-budget.js";
-import { HeaderList, type HttpStream } from "./http-stream.js";
 import { nodeObjectsOf } from "./http2-pages.js";
 import { servePage } from "./pages.js";
 

@@ -1,9 +1,9 @@
 // Requests that are not calls, such as probes and the console, go to a handler with the interface of `node:http`.
 
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { type Connection, connectionOf } from "../calls/connection.js";
 import type { NodeRequest } from "../calls/node-handler.js";
 import type { Pipeline } from "../calls/pipeline.js";
+import { type Connection, connectionOf } from "../connection.js";
 import { describeError } from "../transport-errors.js";
 
 /** Never throws. */

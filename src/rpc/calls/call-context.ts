@@ -8,12 +8,12 @@ import type { CallEnding } from "../../util/call-ending.js";
 import type { Cancel } from "../../util/clock.js";
 import { EndListeners } from "../../util/end-listeners.js";
 import { onAbortOf } from "../../util/shared-signal.js";
+import { type Connection, valuesOf } from "../connection.js";
 import { MAX_31_BITS } from "../limits.js";
 import type { Reservation } from "../memory/reservation.js";
 import { EXPECTED_CLUSTER_HEADER } from "../wire/headers.js";
 import { isBuiltIn } from "./built-in.js";
 import { credentialsOf, GATEWAY_HEADER, type GuardInput } from "./call-guard.js";
-import { type Connection, valuesOf } from "./connection.js";
 
 /** Cheap alternatives that a handler's context may offer, so that small calls avoid the cost of connect-es's own fields. */
 export interface LazyCallContext {

@@ -2,7 +2,7 @@
 
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import type { ConnectError } from "@connectrpc/connect";
-import type { Connection } from "./connection.js";
+import type { Connection } from "../connection.js";
 
 export interface GuardInput {
   readonly method: DescMethod;

@@ -3,7 +3,7 @@
 import type { ConnectError } from "@connectrpc/connect";
 import { type Compression, compressedFlag } from "@connectrpc/connect/protocol";
 import type { Logger } from "../../util/logger.js";
-import type { HttpStream } from "../adapters/http-stream.js";
+import type { HttpStream } from "../http-stream.js";
 import type { Protocol, ResponseFrame, ResponseMetadata } from "../protocols/protocol.js";
 import { describeError } from "../transport-errors.js";
 import { type Encoded, joined } from "../wire/byte-chain.js";

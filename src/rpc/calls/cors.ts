@@ -1,6 +1,6 @@
 // Cross-origin resource sharing for calls. Credentials are never allowed, so browsers send neither cookies nor certificates.
 
-import { HeaderList, type HttpStream } from "../adapters/http-stream.js";
+import { HeaderList, type HttpStream } from "../http-stream.js";
 
 /** Returns whether pages of an origin may call a path. */
 export type OriginPolicy = (origin: string, path: string) => boolean;

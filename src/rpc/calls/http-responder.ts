@@ -5,7 +5,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { type Compression, compressionNegotiate } from "@connectrpc/connect/protocol";
 import type { Cancel } from "../../util/clock.js";
 import { Wakeup } from "../../util/wakeup.js";
-import type { HttpStream } from "../adapters/http-stream.js";
+import type { HttpStream } from "../http-stream.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { StreamReceiver } from "../http2/server-stream.js";
 import { MAX_31_BITS } from "../limits.js";

@@ -5,7 +5,7 @@ import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { createMethodUrl } from "@connectrpc/connect/protocol";
 import type { Logger } from "../../util/logger.js";
-import { HeaderList, type HttpStream } from "../adapters/http-stream.js";
+import { HeaderList, type HttpStream } from "../http-stream.js";
 import {
   CONNECT,
   CONNECT_JSON,

@@ -3,8 +3,8 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Cancel } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
-import type { Connection } from "../calls/connection.js";
 import type { Routing } from "../calls/routing.js";
+import type { Connection } from "../connection.js";
 import { encodeHeaders } from "../http2/header-encoder.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { ServerStream, StreamReceiver } from "../http2/server-stream.js";

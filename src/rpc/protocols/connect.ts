@@ -9,7 +9,7 @@ import {
   errorToJsonBytes,
   parseTimeout,
 } from "@connectrpc/connect/protocol-connect";
-import { HeaderList } from "../adapters/http-stream.js";
+import { HeaderList } from "../http-stream.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import { type Frame, FrameTooLarge, framed } from "../wire/message-frames.js";
 import { Pieces } from "../wire/pieces.js";

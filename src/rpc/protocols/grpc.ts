@@ -3,7 +3,7 @@
 import type { ConnectError } from "@connectrpc/connect";
 import { parseTimeout, setTrailerStatus } from "@connectrpc/connect/protocol-grpc";
 import { trailerFlag, trailerSerialize } from "@connectrpc/connect/protocol-grpc-web";
-import { HeaderList, type HttpStream } from "../adapters/http-stream.js";
+import { HeaderList, type HttpStream } from "../http-stream.js";
 import { framed } from "../wire/message-frames.js";
 import { BINARY, type Codec, JSON_CODEC } from "./codecs.js";
 import {

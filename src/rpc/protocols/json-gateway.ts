@@ -4,7 +4,7 @@
 import type { DescMethod } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { parseTimeout } from "@connectrpc/connect/protocol-grpc";
-import { HeaderList, type HttpStream } from "../adapters/http-stream.js";
+import { HeaderList, type HttpStream } from "../http-stream.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import { ByteChain, type Encoded, piecesOf } from "../wire/byte-chain.js";
 import { type Frame, FrameTooLarge } from "../wire/message-frames.js";

@@ -1,7 +1,7 @@
 // Defines the differences between gRPC, gRPC-Web, Connect and the JSON gateway. Everything else about a call is in the pipeline.
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { HttpStream } from "../adapters/http-stream.js";
+import type { HttpStream } from "../http-stream.js";
 import { ByteChain, coalesced, type Encoded, piecesOf } from "../wire/byte-chain.js";
 import {
   FRAME_PREFIX_BYTES,

@@ -16,8 +16,8 @@ import {
   type GuardInput,
   UNAUTHENTICATED,
 } from "../../rpc/calls/call-guard.js";
-import { type Connection, isLoopback } from "../../rpc/calls/connection.js";
 import type { NodeRequest } from "../../rpc/calls/node-handler.js";
+import { type Connection, isLoopback } from "../../rpc/connection.js";
 import { formatAddress, type HostAndPort } from "../../rpc/dialing/address.js";
 import { messageOf } from "../../util/thrown.js";
 import { WatchedFile } from "../files/watched-file.js";

@@ -15,7 +15,7 @@ import {
   GATEWAY_HEADER,
   type GuardInput,
 } from "../../rpc/calls/call-guard.js";
-import { connectionKey } from "../../rpc/calls/connection.js";
+import { connectionKey } from "../../rpc/connection.js";
 import { EXPECTED_CLUSTER_HEADER } from "../../rpc/wire/headers.js";
 
 /** Converts a request of connect-es to the form that the guard takes. */

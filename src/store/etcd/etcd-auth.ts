@@ -6,7 +6,7 @@ import { Code, type HandlerContext, type ServiceImpl } from "@connectrpc/connect
 import { Auth, type AuthenticateRequest, type AuthenticateResponse } from "../../gen/etcd/rpc_pb.js";
 import type { AuthCommand } from "../../gen/records/store_pb.js";
 import { invalid, refuseIf } from "../../raft/runtime/errors.js";
-import { connectionKey } from "../../rpc/calls/connection.js";
+import { connectionKey } from "../../rpc/connection.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import type { AuthorizedOptions } from "../../server/services/leader/current-rules.js";
 import { FORWARDED_HEADER } from "../../server/services/leader/forwarding.js";

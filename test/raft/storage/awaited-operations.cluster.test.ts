@@ -10,7 +10,7 @@ import type { SnapshotReceiver } from "../../../src/raft/runtime/ports.js";
 import { FolderLock } from "../../../src/raft/storage/folder-lock.js";
 import type { GroupLog } from "../../../src/raft/storage/group-log.js";
 import type { GroupLogs } from "../../../src/raft/storage/group-logs.js";
-import { LogEnvironment } from "../../../src/raft/storage/lmdb/environment.js";
+import { LogEnvironment } from "../../../src/raft/storage/log/environment.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { makeFolderDurable } from "../../../src/raft/storage/storage-files.js";
 import { MembershipRewrite } from "../../../src/raft/storage/tools/membership-rewrite.js";

@@ -96,7 +96,7 @@ class Opener {
     stdio: ["pipe", "pipe", "inherit"],
     env: {
       ...process.env,
-      ENVIRONMENT_MODULE: new URL("../../../dist/raft/storage/lmdb/environment.js", import.meta.url).href,
+      ENVIRONMENT_MODULE: new URL("../../../dist/raft/storage/log/environment.js", import.meta.url).href,
       LOADER_MODULE: new URL("../../../dist/raft/storage/log/loading/load-log.js", import.meta.url).href,
     },
   });

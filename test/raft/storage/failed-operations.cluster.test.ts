@@ -10,7 +10,7 @@ import { SnapshotDescriptorSchema } from "../../../src/gen/records/raft_pb.js";
 import type { SnapshotReceiver, SnapshotStore } from "../../../src/raft/runtime/ports.js";
 import { findHolder } from "../../../src/raft/storage/folder-lock.js";
 import type { GroupLogs, GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
-import { LogEnvironment } from "../../../src/raft/storage/lmdb/environment.js";
+import { LogEnvironment } from "../../../src/raft/storage/log/environment.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { makeFolderDurable } from "../../../src/raft/storage/storage-files.js";
 import { beforeFileOperations, failEachFileOperation } from "../../support/failing-files.js";

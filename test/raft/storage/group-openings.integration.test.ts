@@ -2,7 +2,7 @@
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import { findHolder } from "../../../src/raft/storage/folder-lock.js";
-import { LogEnvironment } from "../../../src/raft/storage/lmdb/environment.js";
+import { LogEnvironment } from "../../../src/raft/storage/log/environment.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { contents, entriesOf, numbered, openGroup, openGroups, writeOf } from "./support.js";

@@ -8,8 +8,8 @@ import { expect, test } from "vitest";
 import { HardStateSchema } from "../../../src/gen/eraftpb_pb.js";
 import { newHardState } from "../../../src/raft/core/messages.js";
 import { findHolder } from "../../../src/raft/storage/folder-lock.js";
-import { LogEnvironment } from "../../../src/raft/storage/lmdb/environment.js";
-import type { GroupChange } from "../../../src/raft/storage/lmdb/group-change.js";
+import { LogEnvironment } from "../../../src/raft/storage/log/environment.js";
+import type { GroupChange } from "../../../src/raft/storage/log/group-change.js";
 import { loadLogFile } from "../../../src/raft/storage/log/loading/load-log.js";
 import { RECORD_KEYS, type RecordKey } from "../../../src/raft/storage/log/records/keys.js";
 import {

@@ -11,8 +11,8 @@ import { newConfState, newHardState, newNormalEntry } from "../../../src/raft/co
 import type { Clock, DurableLog, Logger, LogWrite } from "../../../src/raft/runtime/ports.js";
 import type { GroupLog, GroupLogOptions } from "../../../src/raft/storage/group-log.js";
 import { GroupLogs, type GroupLogsOptions } from "../../../src/raft/storage/group-logs.js";
-import type { GroupChange } from "../../../src/raft/storage/lmdb/group-change.js";
 import { LmdbStorage, type LmdbStorageOptions } from "../../../src/raft/storage/lmdb-storage.js";
+import type { GroupChange } from "../../../src/raft/storage/log/group-change.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { systemClock } from "../../../src/util/system-clock.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";

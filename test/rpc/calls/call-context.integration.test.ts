@@ -5,7 +5,7 @@ import { Code, ConnectError, createContextKey } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { CallContext, type CallContextInit } from "../../../src/rpc/calls/call-context.js";
-import { connectionOf } from "../../../src/rpc/calls/connection.js";
+import { connectionOf } from "../../../src/rpc/connection.js";
 import { MAX_31_BITS } from "../../../src/rpc/limits.js";
 import { inMemoryStream } from "../support/streams.js";
 

@@ -7,7 +7,7 @@ import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import type { Admission } from "../../../src/rpc/calls/call-guard.js";
-import { connectionKey } from "../../../src/rpc/calls/connection.js";
+import { connectionKey } from "../../../src/rpc/connection.js";
 import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
 import { PROTOCOLS, timeoutHeaders } from "../support/protocols.js";
 import { CALLER, type InMemoryNodeOptions, inMemoryNode, settle, textOf } from "./in-memory-node.js";

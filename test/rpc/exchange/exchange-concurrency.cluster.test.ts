@@ -9,8 +9,8 @@ import {
   KvService,
   SetRequestSchema,
 } from "../../../src/gen/service_pb.js";
-import { connectionOf } from "../../../src/rpc/calls/connection.js";
 import { buildRouting } from "../../../src/rpc/calls/routing.js";
+import { connectionOf } from "../../../src/rpc/connection.js";
 import { Exchange } from "../../../src/rpc/exchange/exchange.js";
 import { encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
 import { FRAME_PREFIX_BYTES, FrameReader } from "../../../src/rpc/wire/message-frames.js";

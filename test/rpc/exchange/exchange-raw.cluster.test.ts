@@ -1,8 +1,8 @@
 // How the server treats clients that write to an exchange stream directly.
 
 import { describe, expect, it } from "vitest";
-import { connectionOf } from "../../../src/rpc/calls/connection.js";
 import { buildRouting } from "../../../src/rpc/calls/routing.js";
+import { connectionOf } from "../../../src/rpc/connection.js";
 import { Exchange } from "../../../src/rpc/exchange/exchange.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { connectionMemory } from "../support/memory.js";

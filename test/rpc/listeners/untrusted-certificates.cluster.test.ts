@@ -9,7 +9,7 @@ import { createConnectTransport } from "@connectrpc/connect-node";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { listenHttp1, listenHttp2 } from "../../../src/raft/transport/listeners.js";
-import { type Connection, connectionKey } from "../../../src/rpc/calls/connection.js";
+import { type Connection, connectionKey } from "../../../src/rpc/connection.js";
 import type { Http1Listener } from "../../../src/rpc/listeners/http1-server.js";
 import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";

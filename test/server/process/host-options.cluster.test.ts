@@ -9,7 +9,7 @@ import { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { BYTES_BETWEEN_CHECKS } from "../../../src/raft/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
-import { type Connection, connectionKey } from "../../../src/rpc/calls/connection.js";
+import { type Connection, connectionKey } from "../../../src/rpc/connection.js";
 import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import type { GroupOptions } from "../../../src/server/group/group-options.js";
 import type { OpenGroup } from "../../../src/server/group/open-group.js";

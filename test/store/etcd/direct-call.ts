@@ -2,7 +2,7 @@
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import { createContextValues, createHandlerContext, type HandlerContext } from "@connectrpc/connect";
-import { connectionKey } from "../../../src/rpc/calls/connection.js";
+import { connectionKey } from "../../../src/rpc/connection.js";
 
 /** @param remoteAddress The address that the call appears to come from. */
 export function directContext(method: DescMethod, remoteAddress = ""): HandlerContext {

@@ -5,8 +5,8 @@ import { type MembershipRecord, MembershipRecordSchema } from "../../../gen/reco
 import { encodeMessage } from "../../../util/protobuf/codec.js";
 import { newHardState } from "../../core/messages.js";
 import { type GroupId, type LogIndex, minOf } from "../../core/types.js";
-import type { GroupChange } from "../lmdb/group-change.js";
 import type { Garbage } from "./garbage.js";
+import type { GroupChange } from "./group-change.js";
 import { RECORD_KEYS, type RecordKey } from "./records/keys.js";
 import { encodeIndex, encodePosition, type LogExtent, type LogPosition } from "./records/record-values.js";
 

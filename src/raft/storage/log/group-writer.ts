@@ -2,9 +2,9 @@
 
 import type { HardState } from "../../../gen/eraftpb_pb.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
-import type { GroupChange } from "../lmdb/group-change.js";
 import type { LogChange, StoredLog } from "./batch-plan.js";
 import type { Garbage } from "./garbage.js";
+import type { GroupChange } from "./group-change.js";
 import type { LogExtent } from "./records/record-values.js";
 
 const NOTHING_WRITTEN = Promise.resolve();

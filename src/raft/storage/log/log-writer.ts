@@ -4,9 +4,9 @@
 import { messageOf } from "../../../util/thrown.js";
 import type { Clock } from "../../runtime/ports.js";
 import { commitCause } from "../lmdb/commit-cause.js";
-import type { GroupChange } from "../lmdb/group-change.js";
 import { StorageFault } from "../storage-fault.js";
 import { type LogChange, planBatch } from "./batch-plan.js";
+import type { GroupChange } from "./group-change.js";
 import type { GroupWriter } from "./group-writer.js";
 import { entryRecordBytes } from "./records/record-codec.js";
 import { WriteWatchdog } from "./write-watchdog.js";

@@ -3,8 +3,8 @@
 // rewritten once for many deletions, instead of once for each.
 
 import type { GroupId, LogIndex } from "../../core/types.js";
-import type { GroupChange } from "../lmdb/group-change.js";
 import { EntryPositions } from "./entry-positions.js";
+import type { GroupChange } from "./group-change.js";
 import { type GroupEntryKey, groupEntryKey, readGroupKey } from "./records/group-keys.js";
 import { groupChecksum } from "./records/record-codec.js";
 

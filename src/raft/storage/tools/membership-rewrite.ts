@@ -8,9 +8,9 @@ import { type MembershipRecord, MembershipRecordSchema } from "../../../gen/reco
 import { newHardState } from "../../core/messages.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
 import { FolderLock } from "../folder-lock.js";
-import { LogEnvironment } from "../lmdb/environment.js";
-import type { GroupChange } from "../lmdb/group-change.js";
 import { NO_LOG } from "../log/batch-plan.js";
+import { LogEnvironment } from "../log/environment.js";
+import type { GroupChange } from "../log/group-change.js";
 import { type LoadedFile, loadLogFile } from "../log/loading/load-log.js";
 import type { LoadedLog } from "../log/loading/loaded-log.js";
 import { RECORD_KEYS, type RecordKey } from "../log/records/keys.js";

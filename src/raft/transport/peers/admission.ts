@@ -3,7 +3,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorDetailSchema, NodeIdentitySchema } from "../../../gen/service_pb.js";
-import { type Connection, connectionKey, isLoopback } from "../../../rpc/calls/connection.js";
+import { type Connection, connectionKey, isLoopback } from "../../../rpc/connection.js";
 import type { NodeId } from "../../core/types.js";
 import type { PeerInbox } from "../../runtime/ports.js";
 import {

@@ -1,7 +1,7 @@
 // Verifies the sender of a request before the node sees it, and passes on the sender's address, incarnation and connection.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
-import { connectionKey } from "../../../rpc/calls/connection.js";
+import { connectionKey } from "../../../rpc/connection.js";
 import type { NodeId } from "../../core/types.js";
 import type { PeerInbox } from "../../runtime/ports.js";
 import type { InboundConnection } from "../liveness/crash-detector.js";

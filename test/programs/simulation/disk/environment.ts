@@ -1,12 +1,12 @@
-// Replaces src/raft/storage/lmdb/environment.ts. Stores a log's entries and records on a simulated disk, sealed as in LMDB. Supports
+// Replaces src/raft/storage/log/environment.ts. Stores a log's entries and records on a simulated disk, sealed as in LMDB. Supports
 // only group 0, because every simulated node has its own log.
 
 import type { Entry } from "../../../../src/gen/eraftpb_pb.js";
 import { entrySize } from "../../../../src/raft/core/messages.js";
 import type { GroupId, LogIndex } from "../../../../src/raft/core/types.js";
-import type { EntryRecords } from "../../../../src/raft/storage/lmdb/environment.js";
 import type { FileUsage } from "../../../../src/raft/storage/lmdb/file-usage.js";
-import type { GroupChange } from "../../../../src/raft/storage/lmdb/group-change.js";
+import type { EntryRecords } from "../../../../src/raft/storage/log/environment.js";
+import type { GroupChange } from "../../../../src/raft/storage/log/group-change.js";
 import { entryKeyName, type RecordKey } from "../../../../src/raft/storage/log/records/keys.js";
 import {
   entryRecordBytes,

@@ -5,8 +5,8 @@
 import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
-import { LogEnvironment } from "../../../../src/raft/storage/lmdb/environment.js";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
+import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { buildShim, NO_SHIM, readJournal, shimEnvironment } from "../power-cut.js";
 

@@ -7,7 +7,7 @@ import { expect, onTestFinished, vi } from "vitest";
 import { newConfState, newSnapshot } from "../../../../src/raft/core/messages.js";
 import type { GroupLog } from "../../../../src/raft/storage/group-log.js";
 import type { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
-import { LogEnvironment } from "../../../../src/raft/storage/lmdb/environment.js";
+import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { LogWriter } from "../../../../src/raft/storage/log/log-writer.js";
 import { entryKey } from "../../../../src/raft/storage/log/records/keys.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";

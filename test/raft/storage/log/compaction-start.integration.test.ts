@@ -2,13 +2,13 @@
 
 import { join } from "node:path";
 import { expect, onTestFinished, vi } from "vitest";
-import { LogEnvironment } from "../../../../src/raft/storage/lmdb/environment.js";
 import { NO_LOG } from "../../../../src/raft/storage/log/batch-plan.js";
 import {
   FileCompaction,
   type FileCompactionOptions,
 } from "../../../../src/raft/storage/log/compaction/file-compaction.js";
 import { LogRewrite } from "../../../../src/raft/storage/log/compaction/log-rewrite.js";
+import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { SharedLog } from "../../../../src/raft/storage/log/shared-log.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { testUnlessWindows as test } from "../../../support/windows-rules.js";

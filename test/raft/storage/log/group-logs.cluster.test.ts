@@ -8,7 +8,7 @@ import { describe, expect, test, vi } from "vitest";
 import { newConfState, newHardState, newSnapshot } from "../../../../src/raft/core/messages.js";
 import type { GroupLog } from "../../../../src/raft/storage/group-log.js";
 import type { GroupLogs, GroupLogsOptions } from "../../../../src/raft/storage/group-logs.js";
-import { LogEnvironment } from "../../../../src/raft/storage/lmdb/environment.js";
+import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { groupEntryKey, readGroupKey } from "../../../../src/raft/storage/log/records/group-keys.js";
 import { FORMAT_VERSION, GROUPS_FORMAT_VERSION } from "../../../../src/raft/storage/log/records/keys.js";
 import { ENTRY_HEADER_BYTES } from "../../../../src/raft/storage/log/records/record-codec.js";

@@ -7,7 +7,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { MembershipRecordSchema } from "../../../../src/gen/records/raft_pb.js";
 import { newConfState, newHardState, newSnapshot } from "../../../../src/raft/core/messages.js";
 import type { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
-import { LogEnvironment } from "../../../../src/raft/storage/lmdb/environment.js";
+import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { FORMAT_VERSION } from "../../../../src/raft/storage/log/records/keys.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { LogInspector } from "../../../../src/raft/storage/tools/inspect-log.js";

@@ -10,7 +10,7 @@ import type { Clock, Logger } from "../../../../src/raft/runtime/ports.js";
 import { findHolder } from "../../../../src/raft/storage/folder-lock.js";
 import type { GroupLog } from "../../../../src/raft/storage/group-log.js";
 import type { GroupLogs } from "../../../../src/raft/storage/group-logs.js";
-import { LogEnvironment } from "../../../../src/raft/storage/lmdb/environment.js";
+import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { contents, entriesOf, MEMBERS, numbered, openGroup, openGroups, writeOf } from "../support.js";

@@ -3,9 +3,9 @@
 import { join } from "node:path";
 import { expect, onTestFinished, vi } from "vitest";
 import type { Entry } from "../../../../src/gen/eraftpb_pb.js";
-import { LogEnvironment } from "../../../../src/raft/storage/lmdb/environment.js";
 import { FileCompaction } from "../../../../src/raft/storage/log/compaction/file-compaction.js";
 import type { RewrittenLog } from "../../../../src/raft/storage/log/compaction/log-rewrite.js";
+import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import type { LogExtent } from "../../../../src/raft/storage/log/records/record-values.js";
 import { SharedLog } from "../../../../src/raft/storage/log/shared-log.js";
 import { places } from "../../../support/entries.js";

@@ -2,8 +2,8 @@
 
 import { expect } from "vitest";
 import { newHardState } from "../../../../src/raft/core/messages.js";
-import type { GroupChange } from "../../../../src/raft/storage/lmdb/group-change.js";
 import { Garbage } from "../../../../src/raft/storage/log/garbage.js";
+import type { GroupChange } from "../../../../src/raft/storage/log/group-change.js";
 import { GroupWriter } from "../../../../src/raft/storage/log/group-writer.js";
 import { LogWriter } from "../../../../src/raft/storage/log/log-writer.js";
 

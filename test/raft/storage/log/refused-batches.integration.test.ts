@@ -2,7 +2,7 @@
 
 import { readdirSync } from "node:fs";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { LogEnvironment } from "../../../../src/raft/storage/lmdb/environment.js";
+import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { testUnlessWindows } from "../../../support/windows-rules.js";
 import { contents, entriesOf, MEMBERS, numbered, openLog, quiet, writeOf } from "../support.js";

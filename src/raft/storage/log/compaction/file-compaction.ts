@@ -2,9 +2,9 @@
 
 import type { Logger } from "../../../runtime/ports.js";
 import { canReplaceOpenFiles } from "../../lmdb/copy-and-swap.js";
-import type { LogEnvironment } from "../../lmdb/environment.js";
-import type { GroupChange } from "../../lmdb/group-change.js";
 import { StorageFault } from "../../storage-fault.js";
+import type { LogEnvironment } from "../environment.js";
+import type { GroupChange } from "../group-change.js";
 import { LogRewrite, type LogRewriteOptions } from "./log-rewrite.js";
 
 export interface FileCompactionOptions extends Omit<LogRewriteOptions, "environment"> {

@@ -4,10 +4,10 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { type LogIndex, maxOf, minOf } from "../../../core/types.js";
 import { copyAndSwap } from "../../lmdb/copy-and-swap.js";
-import { type EntryRecords, LogEnvironment } from "../../lmdb/environment.js";
-import type { GroupChange } from "../../lmdb/group-change.js";
 import { missingEntry, type StorageFault } from "../../storage-fault.js";
 import { NEW_LOG_PREFIX, requireSpaceFor } from "../../storage-files.js";
+import { type EntryRecords, LogEnvironment } from "../environment.js";
+import type { GroupChange } from "../group-change.js";
 import { entryKeyName } from "../records/keys.js";
 import type { LogExtent } from "../records/record-values.js";
 import type { SharedLog } from "../shared-log.js";

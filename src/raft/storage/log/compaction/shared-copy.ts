@@ -1,9 +1,9 @@
 // Copies the data of all groups except group 0 into another file. An entry's key never changes, so copied entries need no second
 // check, whatever is written meanwhile. Records do change, so they are copied last.
 
-import type { LogEnvironment } from "../../lmdb/environment.js";
-import type { StoredItem } from "../../lmdb/group-store.js";
 import { damagedRecord } from "../../storage-fault.js";
+import type { LogEnvironment } from "../environment.js";
+import type { StoredItem } from "../group-store.js";
 import { FIRST_RECORD, groupEntryKey, groupKeyName, readGroupKey } from "../records/group-keys.js";
 import { entryKeyName } from "../records/keys.js";
 import { entryRecordProblem, groupChecksum } from "../records/record-codec.js";

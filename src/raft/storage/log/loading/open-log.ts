@@ -6,7 +6,6 @@ import { wrongType } from "../../../core/input/values.js";
 import type { NodeId } from "../../../core/types.js";
 import { FolderLock } from "../../folder-lock.js";
 import { removeCopies } from "../../lmdb/copy-and-swap.js";
-import { LogEnvironment } from "../../lmdb/environment.js";
 import {
   isMissing,
   LOG_FILE,
@@ -17,6 +16,7 @@ import {
   syncFile,
   syncFolder,
 } from "../../storage-files.js";
+import { LogEnvironment } from "../environment.js";
 import type { LogIdentity } from "../records/record-values.js";
 import { initialRecords, type LoadedFile, loadLogFile } from "./load-log.js";
 

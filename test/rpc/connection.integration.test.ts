@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { connectionOf, isLoopback } from "../../../src/rpc/calls/connection.js";
+import { connectionOf, isLoopback } from "../../src/rpc/connection.js";
 
 test.each([
   // A dual-stack socket reports IPv4 addresses with the prefix `::ffff:`.

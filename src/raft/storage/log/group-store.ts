@@ -1,13 +1,13 @@
 // The database shared by all groups except group 0. Stores and reads their records and entries, and deletes dead entries.
 
 import type { GroupId, LogIndex } from "../../core/types.js";
-import { groupRecordKey, transientGroupEntryKey } from "../log/records/group-keys.js";
-import { GROUP_RECORD_KEYS, type GroupRecordKey } from "../log/records/keys.js";
-import { groupChecksum, sealRecord, writeEntryRecord } from "../log/records/record-codec.js";
-import type { RecordMemory } from "../log/records/record-memory.js";
-import { encodeGroupState } from "../log/records/record-values.js";
-import type { SharedLog } from "../log/shared-log.js";
 import type { GroupChange, PreparedChange } from "./group-change.js";
+import { groupRecordKey, transientGroupEntryKey } from "./records/group-keys.js";
+import { GROUP_RECORD_KEYS, type GroupRecordKey } from "./records/keys.js";
+import { groupChecksum, sealRecord, writeEntryRecord } from "./records/record-codec.js";
+import type { RecordMemory } from "./records/record-memory.js";
+import { encodeGroupState } from "./records/record-values.js";
+import type { SharedLog } from "./shared-log.js";
 
 /** A record or an entry of a group. */
 export interface StoredItem {

@@ -5,7 +5,13 @@ import type { Entry } from "../../../gen/eraftpb_pb.js";
 import { InvariantViolation } from "../../core/errors.js";
 import { entrySize } from "../../core/messages.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
-import { GROUPS_DATABASE, groupKeyName } from "../log/records/group-keys.js";
+import { environmentOptions } from "../lmdb/environment-options.js";
+import { type FileUsage, fileUsage } from "../lmdb/file-usage.js";
+import { WrittenFile } from "../lmdb/written-file.js";
+import { damagedRecord, missingEntry } from "../storage-fault.js";
+import type { GroupChange, PreparedChange } from "./group-change.js";
+import { GroupStore, type StoredItem } from "./group-store.js";
+import { GROUPS_DATABASE, groupKeyName } from "./records/group-keys.js";
 import {
   ENTRIES_DATABASE,
   entryKeyName,
@@ -15,7 +21,7 @@ import {
   type RecordKey,
   recordKeyBytes,
   transientEntryKey,
-} from "../log/records/keys.js";
+} from "./records/keys.js";
 import {
   entryRecordBytes,
   entryRecordProblem,
@@ -25,16 +31,10 @@ import {
   sealRecord,
   unsealRecord,
   writeEntryRecord,
-} from "../log/records/record-codec.js";
-import { newRecordMemory, type RecordMemory } from "../log/records/record-memory.js";
-import { encodeIndex } from "../log/records/record-values.js";
-import type { SharedLog } from "../log/shared-log.js";
-import { damagedRecord, missingEntry } from "../storage-fault.js";
-import { environmentOptions } from "./environment-options.js";
-import { type FileUsage, fileUsage } from "./file-usage.js";
-import type { GroupChange, PreparedChange } from "./group-change.js";
-import { GroupStore, type StoredItem } from "./group-store.js";
-import { WrittenFile } from "./written-file.js";
+} from "./records/record-codec.js";
+import { newRecordMemory, type RecordMemory } from "./records/record-memory.js";
+import { encodeIndex } from "./records/record-values.js";
+import type { SharedLog } from "./shared-log.js";
 
 const INITIAL_MAP_BYTES = 1024 ** 3;
 const PAGE_BYTES = 4096;

@@ -1,11 +1,11 @@
 // An HTTP request and its response as the call pipeline sees them, in either version of HTTP.
 
-import type { CallEnding } from "../../util/call-ending.js";
-import type { Connection } from "../calls/connection.js";
-import type { HeaderFields } from "../http2/header-encoder.js";
-import type { RequestHeaders } from "../http2/request-headers.js";
-import type { StreamReceiver } from "../http2/server-stream.js";
-import type { MemoryAccount } from "../memory/memory-budget.js";
+import type { CallEnding } from "../util/call-ending.js";
+import type { Connection } from "./connection.js";
+import type { HeaderFields } from "./http2/header-encoder.js";
+import type { RequestHeaders } from "./http2/request-headers.js";
+import type { StreamReceiver } from "./http2/server-stream.js";
+import type { MemoryAccount } from "./memory/memory-budget.js";
 
 /** Response headers with their status, or trailers. Reuse an instance where possible: HTTP/2 encodes it only once. */
 export class HeaderList {

@@ -3,8 +3,8 @@
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { entrySize } from "../../../../src/raft/core/messages.js";
-import { LogEnvironment } from "../../../../src/raft/storage/lmdb/environment.js";
 import { LmdbFile } from "../../../../src/raft/storage/lmdb/lmdb-file.js";
+import { LogEnvironment } from "../../../../src/raft/storage/log/environment.js";
 import { FIRST_ENTRY, groupEntryKey } from "../../../../src/raft/storage/log/records/group-keys.js";
 import { SharedLog } from "../../../../src/raft/storage/log/shared-log.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";

@@ -2,8 +2,8 @@
 
 import type { Entry, HardState } from "../../../gen/eraftpb_pb.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
-import type { RecordKey } from "../log/records/keys.js";
-import type { LogExtent } from "../log/records/record-values.js";
+import type { RecordKey } from "./records/keys.js";
+import type { LogExtent } from "./records/record-values.js";
 
 export interface GroupChange {
   readonly groupId: GroupId;
