@@ -163,7 +163,7 @@ export {
 } from "./server/services/admin-service.js";
 export type { ClientRoutesOptions, WritableNode } from "./server/services/client-service.js";
 export type { CommandFormatMonitor } from "./server/services/command-formats.js";
-export type { ForwardingReplica } from "./server/services/leader/forward-to-leader.js";
+export type { ForwardingReplica } from "./server/services/forward-to-leader.js";
 export type { ForwardOptions, LeaderOperation } from "./server/services/leader/forwarding.js";
 export {
   LeaderCalls,

@@ -55,7 +55,7 @@ export type { AccessOptions } from "./server/security/access.js";
 export type { TlsOptions } from "./server/security/tls.js";
 export { clientRoutes } from "./server/services/client-service.js";
 export type { ExposeOptions } from "./server/services/exposed/exposure.js";
-export { forwardToLeader } from "./server/services/leader/forward-to-leader.js";
+export { forwardToLeader } from "./server/services/forward-to-leader.js";
 export { leaderOnly } from "./server/services/leader/leader-only.js";
 export { parsePeers } from "./store/config.js";
 export { type PlacementCenter, startPlacementCenter } from "./store/server.js";

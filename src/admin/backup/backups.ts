@@ -22,7 +22,6 @@ import { delay } from "../../util/delay.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { systemClock } from "../../util/system-clock.js";
 import { BackupError, usage } from "./backup-error.js";
-import { DEFAULT_DEADLINE_MS } from "./cluster/cluster-access.js";
 import { isEtcdSnapshot, restoreEtcdSnapshot, verifyEtcdSnapshot } from "./etcd/etcd-import.js";
 import type { EtcdSnapshotDetails } from "./etcd/etcd-survey.js";
 import { restoreFiles } from "./file/restore-backup.js";
@@ -32,6 +31,8 @@ import { type BackupSummary, describeFile, verifyFile } from "./file/verify-back
 import { explainLostSource } from "./lost-source.js";
 import type { OnProgress } from "./state-format.js";
 import { type StoreContents, storeFormat } from "./store-format.js";
+
+export const DEFAULT_DEADLINE_MS = 5_000;
 
 const LEADER_POLL_MS = 100;
 

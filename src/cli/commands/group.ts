@@ -12,7 +12,7 @@ import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { deletedGroups } from "../../server/host/directory/entries.js";
-import { MAX_REPLICAS } from "../../server/host/groups/place-group.js";
+import { MAX_REPLICAS } from "../../server/host/place-group.js";
 import { addClientOptions, type ClientOptions, parseCount, parseGroupId } from "../arguments.js";
 import type { RestoreGroupOptions } from "../backup/restore-group.js";
 import { withDialer } from "../client-session.js";

@@ -2,7 +2,7 @@
 
 import { Command, Option } from "commander";
 import { jsonOption } from "../arguments.js";
-import { checkStart } from "../config/check-start.js";
+import { checkStart } from "../check-start.js";
 import { type ConfiguredSettings, gatherSettings, requiredSetting, usage } from "../config/configuration.js";
 import { explainEtcdFlags, explainEtcdVariables } from "../config/etcd-settings.js";
 import { CLIENT_FILES, toPlacementConfig, withDerivedDefaults } from "../config/placement-config.js";

@@ -22,7 +22,7 @@ export function stateCommand(output: Output, end: (status: ExitStatus) => void):
         "nothing. Exit status 0: all replicas agree; 1: they differ, or some could not be compared.",
     )
     .action(async (options: ClientOptions) => {
-      const { showStateDiff } = await import("../doctor/repair-state.js");
+      const { showStateDiff } = await import("../repair-state.js");
       end(await showStateDiff(options, output));
     });
   const rebuild = command
@@ -34,7 +34,7 @@ export function stateCommand(output: Output, end: (status: ExitStatus) => void):
     .argument("<id>", "the id or host:port of the member", parseNodeName)
     .addOption(new Option("--force", "take the leader's state even if no majority agrees with it"))
     .action(async (name: NodeName, options: ClientOptions & { readonly force?: boolean }) => {
-      const { rebuildState } = await import("../doctor/repair-state.js");
+      const { rebuildState } = await import("../repair-state.js");
       end(await rebuildState(await resolveNode(name, options), options, output));
     });
   for (const each of [diff, rebuild])

@@ -14,7 +14,6 @@ import { ApplyQueue } from "./apply-queue.js";
 import { encodeConfChange, toConfChange } from "./confchange/conf-change.js";
 import { type Config, type ConfigInput, toLimit, validateConfig } from "./config.js";
 import { ConfigInvalid, InvariantViolation, invariant } from "./errors.js";
-import { refusalOf } from "./input/admission.js";
 import { toConfState, toHardState, toMessage, toSnapshot } from "./input/records.js";
 import {
   requireArray,
@@ -37,6 +36,7 @@ import {
   newMessage,
   snapshotPosition,
 } from "./messages.js";
+import { refusalOf } from "./raft/admission.js";
 import { leaderUnreachable } from "./raft/election/early-election.js";
 import { countSelfVote, startElection } from "./raft/election/election.js";
 import { createRaft, entriesFetched, entriesPersisted, snapshotPersisted } from "./raft/raft.js";

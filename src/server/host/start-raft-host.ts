@@ -33,17 +33,17 @@ import {
 } from "../process/node-options.js";
 import { Directory } from "./directory/directory.js";
 import { MAX_ZONE_LENGTH } from "./directory/entries.js";
-import { GroupDeletions } from "./groups/group-deletions.js";
+import { GroupDeletions } from "./group-deletions.js";
 import type { GroupView } from "./groups/group-view.js";
 import { type HostedGroup, HostedGroups } from "./groups/hosted-groups.js";
 import { LeaderBalance } from "./groups/leader-balance.js";
-import { placeGroup } from "./groups/place-group.js";
 import { ReplicaRequests } from "./groups/replica-requests.js";
 import { ReplicaRestores } from "./groups/restore-replica.js";
 import { splitGroup } from "./groups/split.js";
 import { hostServiceRoutes, type ManagedHost, routesWithoutGroup } from "./host-services.js";
 import { hostMetrics, hostMetricsPage } from "./monitoring/host-metrics.js";
 import { HostReadiness, hostStatus } from "./monitoring/host-pages.js";
+import { placeGroup } from "./place-group.js";
 import type {
   CreateGroupOptions,
   MachineHost,

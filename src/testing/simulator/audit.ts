@@ -11,6 +11,7 @@ import type { StateMachine } from "../../raft/runtime/ports.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver, OpenMachine } from "../cluster/machine-driver.js";
 import type { Random } from "../time/random.js";
+import { Ambient } from "./ambient.js";
 import {
   canFollow,
   dropsTables,
@@ -18,8 +19,7 @@ import {
   precedesMoveIn,
   RELEASES_DIFFER,
   VERSION_HINT,
-} from "../upgrade/compatibility.js";
-import { Ambient } from "./ambient.js";
+} from "./compatibility.js";
 import { type FailureKind, Finding } from "./failure.js";
 import { type Inspector, snapshotOf, unlessBuilding } from "./inspector.js";
 import { resultText, type Step, type Witness } from "./recording.js";

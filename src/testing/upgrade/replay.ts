@@ -13,10 +13,10 @@ import type { Command, Logger } from "../../raft/runtime/ports.js";
 import { messageOf } from "../../util/thrown.js";
 import type { MachineDriver } from "../cluster/machine-driver.js";
 import { typedDriver } from "../cluster/typed-driver.js";
+import { RELEASES_DIFFER, VERSION_HINT } from "../simulator/compatibility.js";
 import { resultText } from "../simulator/recording.js";
 import type { SubjectOf } from "../simulator/simulate.js";
 import { difference, shortened } from "../simulator/state-view.js";
-import { RELEASES_DIFFER, VERSION_HINT } from "./compatibility.js";
 import { restoredBy, stateDifferences } from "./state-differences.js";
 import type { StoredReplica } from "./stored-replica.js";
 

@@ -2,7 +2,7 @@
 
 import { Code, ConnectError, type Interceptor } from "@connectrpc/connect";
 import type { WhoAmIResponse } from "../../gen/service_pb.js";
-import { keep, readKept } from "./parts/storage.js";
+import { keep, readKept } from "./storage.js";
 
 const KEY = "placement-center-token";
 

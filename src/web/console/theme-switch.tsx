@@ -1,7 +1,7 @@
 // Switches between the light, dark and system themes.
 
 import { useState } from "preact/hooks";
-import { keep, readKept } from "./parts/storage.js";
+import { keep, readKept } from "./storage.js";
 
 const KEY = "theme";
 const NEXT: Readonly<Record<string, string>> = { system: "light", light: "dark", dark: "system" };

@@ -12,8 +12,6 @@ import { BackupError, usage } from "../backup-error.js";
 /** The addresses and credentials with which to reach the processes of a cluster. `deadlineMs` does not limit transfers. */
 export type ClusterAccess = Pick<PlacementClientOptions, "endpoints" | "tls" | "token" | "deadlineMs">;
 
-export const DEFAULT_DEADLINE_MS = 5_000;
-
 /** Runs `work` with one connection to each process that it dials. */
 export function withConnections<T>(
   cluster: ClusterAccess,

@@ -12,8 +12,8 @@ import { isSameAddress } from "../../../util/same-address.js";
 import { systemClock } from "../../../util/system-clock.js";
 import { problemOf } from "../../hosts/survey.js";
 import { BackupError, usage } from "../backup-error.js";
-import { type SaveBackupOptions, saveBackup } from "../backups.js";
-import { type ClusterAccess, DEFAULT_DEADLINE_MS, surveyCluster, withConnections } from "./cluster-access.js";
+import { DEFAULT_DEADLINE_MS, type SaveBackupOptions, saveBackup } from "../backups.js";
+import { type ClusterAccess, surveyCluster, withConnections } from "./cluster-access.js";
 import { type GroupListing, type GroupSource, openingGroups } from "./save-groups.js";
 
 type SourceOptions = Pick<SaveBackupOptions, "endpoint" | "signal">;

@@ -28,10 +28,10 @@ import { DEFAULT_WAIT_MS } from "../../hosts/executor.js";
 import { runTask } from "../../hosts/group-task.js";
 import { ProcessClient } from "../../hosts/process-client.js";
 import { BackupError, refusal, usage } from "../backup-error.js";
-import type { RestoreOptions } from "../backups.js";
+import { DEFAULT_DEADLINE_MS, type RestoreOptions } from "../backups.js";
 import { restoredIndex } from "../restored-index.js";
 import { type BackupBody, progressOf } from "../state-format.js";
-import { type ClusterAccess, DEFAULT_DEADLINE_MS, surveyCluster, withConnections } from "./cluster-access.js";
+import { type ClusterAccess, surveyCluster, withConnections } from "./cluster-access.js";
 import { withGroupState } from "./group-state.js";
 import { downProcesses, type GroupRestorePlan, planGroupRestore } from "./restore-plan.js";
 

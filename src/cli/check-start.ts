@@ -2,17 +2,17 @@
 
 import { stat } from "node:fs/promises";
 import { isIPv4 } from "node:net";
-import { type AnyPlacementConfig, checkPlacementConfig } from "../../store/config.js";
-import { messageOf } from "../../util/thrown.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
-import type { Output } from "../output.js";
-import { describeStartFailure } from "../processes/start-failure.js";
+import { type AnyPlacementConfig, checkPlacementConfig } from "../store/config.js";
+import { messageOf } from "../util/thrown.js";
+import { CommandError, ExitStatus } from "./exit-status.js";
+import type { Output } from "./output.js";
+import { describeStartFailure } from "./processes/start-failure.js";
 
 const LISTENERS = ["listen", "http", "etcd", "probes"] as const;
 
 /** @throws CommandError with the status that the node would exit with */
 export async function checkStart(config: AnyPlacementConfig, output: Output): Promise<void> {
-  const { findPlacementProblems } = await import("../../store/server.js");
+  const { findPlacementProblems } = await import("../store/server.js");
   for (const problem of await findPlacementProblems(config)) {
     // A missing or unreadable file may be available on another machine or to another user.
     if (!isFileOutOfReach(problem)) throw describeStartFailure(problem);

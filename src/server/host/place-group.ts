@@ -9,21 +9,21 @@ import {
   type ProbeGroupResponse,
   ProcessState,
   RaftHostService,
-} from "../../../gen/service_pb.js";
-import type { GroupId, NodeId } from "../../../raft/core/types.js";
-import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { StateMachine } from "../../../raft/runtime/ports.js";
-import { delay } from "../../../util/delay.js";
-import { shown } from "../../../util/shown.js";
-import type { RaftGroup } from "../../embedded-node.js";
-import type { HostProcess } from "../../process/host-process.js";
-import { type MemberList, readId } from "../../process/node-options.js";
-import { queryPeer } from "../../services/query-peer.js";
-import type { Directory } from "../directory/directory.js";
-import { initialMembers } from "../directory/entries.js";
-import type { CreateGroupOptions, PlacedGroup, PlaceGroupOptions } from "../raft-host.js";
-import type { HostedGroups } from "./hosted-groups.js";
-import type { ReplicaRequests } from "./replica-requests.js";
+} from "../../gen/service_pb.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import { delay } from "../../util/delay.js";
+import { shown } from "../../util/shown.js";
+import type { RaftGroup } from "../embedded-node.js";
+import type { HostProcess } from "../process/host-process.js";
+import { type MemberList, readId } from "../process/node-options.js";
+import { queryPeer } from "../services/query-peer.js";
+import type { Directory } from "./directory/directory.js";
+import { initialMembers } from "./directory/entries.js";
+import type { HostedGroups } from "./groups/hosted-groups.js";
+import type { ReplicaRequests } from "./groups/replica-requests.js";
+import type { CreateGroupOptions, PlacedGroup, PlaceGroupOptions } from "./raft-host.js";
 
 export interface PlacementParts<M extends StateMachine> {
   readonly host: HostProcess;

@@ -2,16 +2,16 @@
 // replica, and passes the record on until all others have confirmed it, so it also reaches those that are down now.
 
 import { create } from "@bufbuild/protobuf";
-import { type GroupDeletion, GroupDeletionSchema } from "../../../gen/service_pb.js";
-import type { GroupId, NodeId } from "../../../raft/core/types.js";
-import { invalid } from "../../../raft/runtime/errors.js";
-import type { StateMachine } from "../../../raft/runtime/ports.js";
-import { delay } from "../../../util/delay.js";
-import type { HostProcess } from "../../process/host-process.js";
-import type { MemberList } from "../../process/node-options.js";
-import type { Directory } from "../directory/directory.js";
-import { mergeDeletions } from "../directory/entries.js";
-import type { HostedGroups } from "./hosted-groups.js";
+import { type GroupDeletion, GroupDeletionSchema } from "../../gen/service_pb.js";
+import type { GroupId, NodeId } from "../../raft/core/types.js";
+import { invalid } from "../../raft/runtime/errors.js";
+import type { StateMachine } from "../../raft/runtime/ports.js";
+import { delay } from "../../util/delay.js";
+import type { HostProcess } from "../process/host-process.js";
+import type { MemberList } from "../process/node-options.js";
+import type { Directory } from "./directory/directory.js";
+import { mergeDeletions } from "./directory/entries.js";
+import type { HostedGroups } from "./groups/hosted-groups.js";
 import { callEach } from "./place-group.js";
 
 const CALL = { timeoutMs: 5_000 };

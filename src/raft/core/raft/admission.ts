@@ -2,9 +2,9 @@
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { CommitBeyondLog } from "../errors.js";
-import { emitTrace, type RaftState } from "../raft/state.js";
+import { findDefect, isResponse } from "../input/message-rules.js";
 import { dropped, type StepOutcome } from "../types.js";
-import { findDefect, isResponse } from "./message-rules.js";
+import { emitTrace, type RaftState } from "./state.js";
 
 /**
  * Returns the refusal of a message, or undefined if the node may handle it.

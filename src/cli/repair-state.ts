@@ -1,23 +1,23 @@
 // Runs `placement-center state diff` and `state rebuild`, and prints their results.
 
 import { ConnectError, createClient, type Transport } from "@connectrpc/connect";
-import { hasResponded, leadersAmong, type NodeResponse } from "../../admin/diagnosis/node-result.js";
-import { diffStates, type StateDiff } from "../../admin/diff-states.js";
-import { failureOf, PlacementError } from "../../client/error.js";
-import { RaftAdminService } from "../../gen/service_pb.js";
-import { groupDialer } from "../../protocol/group-dialer.js";
-import type { NodeId } from "../../raft/core/types.js";
-import { nodesNamed } from "../../raft/remedies/nodes-named.js";
-import { remedy } from "../../raft/remedies/remedy.js";
-import type { ClientOptions } from "../arguments.js";
-import { describeFailure, withDialer } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
-import { queryGroup } from "../groups/query-group.js";
-import { announce, scopeOf } from "../groups/scope.js";
-import { type Output, toJsonLine } from "../output.js";
-import { progressOn } from "../progress.js";
-import { noResponse } from "./no-response.js";
-import { queryNodes } from "./query-nodes.js";
+import { hasResponded, leadersAmong, type NodeResponse } from "../admin/diagnosis/node-result.js";
+import { diffStates, type StateDiff } from "../admin/diff-states.js";
+import { failureOf, PlacementError } from "../client/error.js";
+import { RaftAdminService } from "../gen/service_pb.js";
+import { groupDialer } from "../protocol/group-dialer.js";
+import type { NodeId } from "../raft/core/types.js";
+import { nodesNamed } from "../raft/remedies/nodes-named.js";
+import { remedy } from "../raft/remedies/remedy.js";
+import type { ClientOptions } from "./arguments.js";
+import { describeFailure, withDialer } from "./client-session.js";
+import { noResponse } from "./doctor/no-response.js";
+import { queryNodes } from "./doctor/query-nodes.js";
+import { CommandError, ExitStatus } from "./exit-status.js";
+import { queryGroup } from "./groups/query-group.js";
+import { announce, scopeOf } from "./groups/scope.js";
+import { type Output, toJsonLine } from "./output.js";
+import { progressOn } from "./progress.js";
 
 /** The members of one group that respond and take part in comparisons. */
 interface Group {

@@ -17,22 +17,22 @@ import {
   type Transport,
 } from "@connectrpc/connect";
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
-import { ErrorDetail_Outcome } from "../../../gen/service_pb.js";
-import { errorDetail } from "../../../protocol/connect-errors.js";
-import { endToEndHeaders } from "../../../protocol/end-to-end-headers.js";
+import { ErrorDetail_Outcome } from "../../gen/service_pb.js";
+import { errorDetail } from "../../protocol/connect-errors.js";
+import { endToEndHeaders } from "../../protocol/end-to-end-headers.js";
 import {
   ensureIdempotencyKey,
   isIdempotent,
   markAsNotStarted,
   wasNotStarted,
-} from "../../../protocol/retry-safety.js";
-import type { RoutedNode } from "../../../raft/routing/leader-router.js";
-import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import { NEEDS_RESPONSE_HEADERS } from "../../../rpc/dialing/peer-dialer.js";
-import { withClientError } from "../route-errors.js";
-import { type ForwardOptions, isForwarded, type LeaderOperation } from "./forwarding.js";
-import { isMarked, markAsHandlerError } from "./handler-errors.js";
-import type { LeaderCalls } from "./leader-calls.js";
+} from "../../protocol/retry-safety.js";
+import type { RoutedNode } from "../../raft/routing/leader-router.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { NEEDS_RESPONSE_HEADERS } from "../../rpc/dialing/peer-dialer.js";
+import { type ForwardOptions, isForwarded, type LeaderOperation } from "./leader/forwarding.js";
+import { isMarked, markAsHandlerError } from "./leader/handler-errors.js";
+import type { LeaderCalls } from "./leader/leader-calls.js";
+import { withClientError } from "./route-errors.js";
 
 /** The part of a replica that forwarding uses. The argument of `routes`, an embedded node and a group all fit. */
 export interface ForwardingReplica {
