@@ -194,7 +194,7 @@ export { type ErrorContext, translateErrors } from "./server/services/route-erro
 export type { PlacementConfig, PlacementLimits } from "./store/config.js";
 export type { AutoCompaction } from "./store/kv/history/kv-auto-compaction.js";
 export type { KvHistoryLimits } from "./store/kv/history/kv-history.js";
-export { type KvRoutesOptions, kvRoutes } from "./store/kv/kv-service.js";
 export { KvStateMachine, type KvStateMachineOptions } from "./store/kv/kv-state-machine.js";
-export type { IdentifiedStore } from "./store/kv/kv-store-id.js";
 export type { KvWriter, ProposingNode } from "./store/kv/kv-writer.js";
+export { type KvRoutesOptions, kvRoutes } from "./store/kv/service/kv-service.js";
+export type { IdentifiedStore } from "./store/kv/service/kv-store-id.js";

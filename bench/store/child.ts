@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { TxnRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { encodeEtcdTxn } from "../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../src/store/kv/commands/kv-formats.js";
+import { NEWEST_COMMAND_FORMAT } from "../../src/store/kv/kv-formats.js";
 import { startPlacementCenter } from "../../src/store/server.js";
 import { ownSettings, type ProcessSettings, serveCalls } from "../bench-process.js";
 import { memoryOf } from "../process-usage.js";

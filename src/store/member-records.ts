@@ -7,7 +7,7 @@ import { isMember, isVoter } from "../raft/runtime/membership/membership.js";
 import type { Clock } from "../raft/runtime/ports.js";
 import type { RaftGroup } from "../server/embedded-node.js";
 import { encodeMemberChange } from "./kv/commands/kv-command.js";
-import { formatWith, hasFeature } from "./kv/commands/kv-formats.js";
+import { formatWith, hasFeature } from "./kv/kv-formats.js";
 import type { KvStateMachine } from "./kv/kv-state-machine.js";
 
 export type MemberProfile = Pick<KvMemberProfile, "name" | "clientAddress">;

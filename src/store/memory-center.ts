@@ -11,10 +11,10 @@ import { LeaderCalls } from "../server/services/leader/leader-calls.js";
 import { systemClock } from "../util/system-clock.js";
 import { finish } from "../util/work.js";
 import { encodeAllowFormat } from "./kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "./kv/commands/kv-formats.js";
+import { NEWEST_COMMAND_FORMAT } from "./kv/kv-formats.js";
 import { commandLimitBytes, DEFAULT_MAX_VALUE_BYTES } from "./kv/kv-limits.js";
-import { kvRoutes } from "./kv/kv-service.js";
 import { KvState } from "./kv/kv-state.js";
+import { kvRoutes } from "./kv/service/kv-service.js";
 
 const NODE = { id: 1n, leaderId: 1n, leaderAddress: "in-memory:1", isLeader: true, term: 1n } as const;
 const MAX_COMMAND_BYTES = commandLimitBytes(DEFAULT_MAX_VALUE_BYTES);

@@ -26,9 +26,9 @@ import { startAutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { kvKeyUses } from "./kv/kv-key-uses.js";
 import { commandLimitBytes } from "./kv/kv-limits.js";
 import { kvMetrics } from "./kv/kv-metrics.js";
-import { kvRoutes } from "./kv/kv-service.js";
 import { KvStateMachine } from "./kv/kv-state-machine.js";
 import { KvWriter } from "./kv/kv-writer.js";
+import { kvRoutes } from "./kv/service/kv-service.js";
 import { defaultMemberName, maintainMemberRecords } from "./member-records.js";
 import { storeUsers } from "./users/store-users.js";
 

@@ -8,7 +8,7 @@ import { ErrorDetailSchema, type ExistsRequest, KvService } from "../../src/gen/
 import { ERROR_TABLE, toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";
 import { LeaderCalls } from "../../src/server/services/leader/leader-calls.js";
-import { KvSessions } from "../../src/store/kv/kv-sessions.js";
+import { KvSessions } from "../../src/store/kv/metadata/kv-sessions.js";
 import { systemClock } from "../../src/util/system-clock.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { type Fault, FaultyNetwork } from "./faulty-network.js";

@@ -10,7 +10,7 @@ import {
   NEWEST_COMMAND_FORMAT,
   formatWith as typedFormatWith,
 } from "../../src/machine/formats.js";
-import { formatWith } from "../../src/store/kv/commands/kv-formats.js";
+import { formatWith } from "../../src/store/kv/kv-formats.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";

@@ -9,11 +9,11 @@ import { membershipCalls } from "../../src/server/services/membership/membership
 import type { EtcdParts } from "../../src/store/etcd/etcd-parts.js";
 import { etcdRoutes } from "../../src/store/etcd/etcd-routes.js";
 import { encodeAllowFormat } from "../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../src/store/kv/commands/kv-formats.js";
 import type { KvHistoryLimits } from "../../src/store/kv/history/kv-history.js";
-import { kvRoutes } from "../../src/store/kv/kv-service.js";
+import { NEWEST_COMMAND_FORMAT } from "../../src/store/kv/kv-formats.js";
 import { KvStateMachine } from "../../src/store/kv/kv-state-machine.js";
 import { KvWriter } from "../../src/store/kv/kv-writer.js";
+import { kvRoutes } from "../../src/store/kv/service/kv-service.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { MemoryNetwork } from "../../src/testing/memory-network.js";
 import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";

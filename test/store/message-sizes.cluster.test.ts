@@ -16,7 +16,7 @@ import {
   TxnResponseSchema,
   type WatchEvent,
 } from "../../src/gen/service_pb.js";
-import { limitTxnResponse } from "../../src/store/kv/ranges/kv-response-limits.js";
+import { limitTxnResponse } from "../../src/store/kv/service/kv-response-limits.js";
 import { TestCluster } from "./cluster.js";
 import type { ForeignClient } from "./foreign/foreign-client.js";
 import { grpcJsClient } from "./foreign/grpc-js-client.js";

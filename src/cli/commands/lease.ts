@@ -2,7 +2,7 @@
 
 import { Command, Option } from "commander";
 import { PlacementError } from "../../client/error.js";
-import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../../store/kv/leases/kv-lease-limits.js";
+import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../../store/kv/kv-limits.js";
 import { addClientOptions, type ClientOptions, parseCount, parseLeaseId } from "../arguments.js";
 import { withClient } from "../client-session.js";
 import { ExitStatus } from "../exit-status.js";

@@ -20,7 +20,7 @@ import { membershipMessage } from "../../server/services/membership/membership-m
 import { isSameAddress } from "../../util/same-address.js";
 import { messageOf } from "../../util/thrown.js";
 import { encodeMemberChange } from "../kv/commands/kv-command.js";
-import { hasFeature } from "../kv/commands/kv-formats.js";
+import { hasFeature } from "../kv/kv-formats.js";
 import { defaultMemberName } from "../member-records.js";
 import { etcdError, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";

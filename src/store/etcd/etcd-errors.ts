@@ -7,7 +7,7 @@ import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js"
 import { errorDetail, factsOfResponse } from "../../protocol/connect-errors.js";
 import { type ErrorReason, isKnownReason } from "../../raft/runtime/outcomes.js";
 import { mapStreamErrors } from "../../util/stream-errors.js";
-import { AUTH_PROBLEMS } from "../users/auth.js";
+import { AUTH_PROBLEMS } from "../kv/metadata/auth.js";
 
 /** A code and etcd's message. The message is omitted if etcd has none. */
 type Known = readonly [Code, string?];

@@ -22,8 +22,8 @@ import { sortInSlices } from "../../util/sliced-sort.js";
 import { mapInSlices, runInTurns, type Work } from "../../util/work.js";
 import { forwardInSlices, preEncoded } from "../kv/commands/sliced-protobuf.js";
 import { keyBytes } from "../kv/kv-key.js";
-import { leaseHandlers } from "../kv/leases/kv-lease-handlers.js";
-import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../kv/leases/kv-lease-limits.js";
+import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../kv/kv-limits.js";
+import { leaseHandlers } from "../kv/service/kv-lease-handlers.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 

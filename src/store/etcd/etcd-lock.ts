@@ -16,7 +16,7 @@ import {
   RevokeLeaseRequestSchema,
 } from "../../gen/service_pb.js";
 import { responseMemoryOf } from "../../rpc/memory/reservation.js";
-import { leaseHandlers } from "../kv/leases/kv-lease-handlers.js";
+import { leaseHandlers } from "../kv/service/kv-lease-handlers.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import { cleanUp, EtcdQueue, type QueueEntry } from "./etcd-queue.js";

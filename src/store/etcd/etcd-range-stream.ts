@@ -11,9 +11,9 @@ import {
 import { responseMemoryOf } from "../../rpc/memory/reservation.js";
 import { ETCD_ENTRY_BYTES, etcdKeyValue, etcdRangeQuery } from "../kv/commands/kv-etcd-range.js";
 import type { KeySpan } from "../kv/kv-key-range.js";
-import { spanAfter } from "../kv/ranges/kv-page-token.js";
 import { readRange } from "../kv/ranges/kv-range.js";
 import { readWithin } from "../kv/ranges/read-memory.js";
+import { spanAfter } from "../kv/service/kv-page-token.js";
 import type { EtcdParts } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";
 

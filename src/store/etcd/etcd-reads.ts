@@ -26,7 +26,6 @@ import {
 import { etcdTransaction, etcdTxnResponse } from "../kv/commands/kv-etcd-txn.js";
 import type { Operation, Transaction, TransactionResult } from "../kv/commands/kv-operations.js";
 import { readTransaction } from "../kv/commands/kv-transaction.js";
-import { encodeRangeEntries } from "../kv/commands/kv-wire.js";
 import { encodeInPieces } from "../kv/commands/sliced-protobuf.js";
 import { prefixSpan } from "../kv/kv-key-range.js";
 import { MAX_VALUE_BYTES } from "../kv/kv-limits.js";
@@ -34,6 +33,7 @@ import type { KvReadView } from "../kv/kv-state.js";
 import { type RangeQuery, type RangeResult, readRange } from "../kv/ranges/kv-range.js";
 import type { ReadMeter } from "../kv/ranges/read-memory.js";
 import type { KvReader } from "../kv/tables/kv-reader.js";
+import { encodeRangeEntries } from "../kv/tables/kv-wire.js";
 import { futureRevision } from "./etcd-errors.js";
 
 const MIB = 1024 * 1024;

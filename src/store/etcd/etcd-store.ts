@@ -45,13 +45,13 @@ import {
   etcdSpan,
   isPlainGet,
 } from "../kv/commands/kv-etcd-range.js";
-import { formatWith, hasFeature, LIMITS } from "../kv/commands/kv-formats.js";
 import { entriesOfTxn, forwardInSlices, preEncoded } from "../kv/commands/sliced-protobuf.js";
+import { formatWith, hasFeature, LIMITS } from "../kv/kv-formats.js";
 import { keyText } from "../kv/kv-key.js";
 import { keyLengthProblem } from "../kv/kv-limits.js";
 import type { KvReadView } from "../kv/kv-state.js";
 import { type ReadMeter, readWithin } from "../kv/ranges/read-memory.js";
-import { type Returned, withResultMemory } from "../kv/ranges/result-memory.js";
+import { type Returned, withResultMemory } from "../kv/service/result-memory.js";
 import { etcdError, futureRevision } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import {

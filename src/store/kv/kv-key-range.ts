@@ -3,7 +3,7 @@
 
 import { isUtf8 } from "node:buffer";
 import type { KeyRange } from "../../gen/service_pb.js";
-import { LIMITS } from "./commands/kv-formats.js";
+import { LIMITS } from "./kv-formats.js";
 import { keyBytes } from "./kv-key.js";
 import { type CommandLimits, keyProblem } from "./kv-limits.js";
 

@@ -16,8 +16,8 @@ import type { KeyUse } from "../../server/services/access/key-limits.js";
 import { etcdSpan } from "./commands/kv-etcd-range.js";
 import { keyText } from "./kv-key.js";
 import { type KeySpan, keySpan, prefixSpan, singleSpan } from "./kv-key-range.js";
-import type { KvLeases } from "./leases/kv-leases.js";
-import type { ReadonlyLeaseKeys } from "./leases/lease-keys.js";
+import type { KvLeases } from "./metadata/kv-leases.js";
+import type { ReadonlyLeaseKeys } from "./metadata/lease-keys.js";
 
 type Leases = Pick<KvLeases, "get">;
 type Uses = (request: Message, leases: Leases) => readonly SpanUse[] | undefined;

@@ -1,4 +1,4 @@
-// Size limits of keys, values, transactions, sessions and pages. Limits that are part of the replicated state machine are not
+// Size limits of keys, values, transactions, leases, sessions and pages. Limits that are part of the replicated state machine are not
 // configurable, because every node must enforce the same ones.
 
 /** In bytes of UTF-8. */
@@ -17,7 +17,7 @@ export function commandLimitBytes(maxValueBytes: number): number {
   return Math.max(MIN_COMMAND_LIMIT_BYTES, maxValueBytes + COMMAND_OVERHEAD_BYTES);
 }
 
-/** The limits that depend on the format of commands (see `commands/kv-formats.ts`). */
+/** The limits that depend on the format of commands (see `kv-formats.ts`). */
 export interface CommandLimits {
   readonly maxKeyBytes: number;
   readonly maxLeasedValueBytes: number;
@@ -112,3 +112,14 @@ export const LOGIN_KEYS_BYTES = 4 * 1024;
 /** The default and maximum number of entries in one page of a range. */
 export const DEFAULT_RANGE_ENTRIES = 1_000;
 export const MAX_RANGE_ENTRIES = 10_000;
+
+export const MIN_LEASE_TTL_MS = 1_000;
+/** About 285 years, as in etcd. */
+export const MAX_LEASE_TTL_MS = 9_000_000_000_000;
+export const MAX_LEASES = 200_000;
+
+/** Returns an error message, or undefined if the TTL is valid. */
+export function ttlProblem(ttlMs: number, { maxTtlMs } = { maxTtlMs: MAX_LEASE_TTL_MS }): string | undefined {
+  if (ttlMs >= MIN_LEASE_TTL_MS && ttlMs <= maxTtlMs) return undefined;
+  return `ttl_ms is ${ttlMs}: give ${MIN_LEASE_TTL_MS.toLocaleString("en")} to ${maxTtlMs.toLocaleString("en")}`;
+}

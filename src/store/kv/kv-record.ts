@@ -2,7 +2,12 @@
 
 import type { KvRecord } from "../../gen/records/store_pb.js";
 import type { KeyValue } from "../../gen/service_pb.js";
-import type { KeyRecord } from "./tables/key-record.js";
+
+export interface KeyRecord {
+  readonly key: string;
+  /** The record is shared and must not be modified. */
+  readonly record: KvRecord;
+}
 
 export function recordAfterPut(
   previous: KvRecord | undefined,

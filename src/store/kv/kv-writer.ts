@@ -27,11 +27,11 @@ import {
   hasSameRights,
   throwIfDenied,
   withCaller,
-} from "../users/command-caller.js";
+} from "./commands/command-caller.js";
 import { decodeResult, encodeCompact, encodeTimeMark } from "./commands/kv-command.js";
 import { exceedsEarlierLimits } from "./commands/kv-command-check.js";
-import { formatWith, hasFeature } from "./commands/kv-formats.js";
 import { decodeInSlices, SLICE_BYTES } from "./commands/sliced-protobuf.js";
+import { formatWith, hasFeature } from "./kv-formats.js";
 import { Lessor, type LessorNode, type LessorOptions, leaseNotFound } from "./leases/kv-lessor.js";
 
 /** How often a command is proposed again because a change of other users was applied just before it. */

@@ -7,12 +7,12 @@ import { AuthRoleGetRequestSchema, AuthUserGetRequestSchema } from "../../gen/et
 import type { KvAuth as AuthState, KvUser } from "../../gen/records/store_pb.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
 import type { StoreUser, StoreUsers } from "../../server/services/access/authenticator.js";
+import { permissionsOf } from "../kv/commands/permissions.js";
 import type { KeySpan } from "../kv/kv-key-range.js";
 import { kvKeyUses, type SpanUse } from "../kv/kv-key-uses.js";
-import type { KvLeases } from "../kv/leases/kv-leases.js";
-import { type KvAuth, ROOT } from "./auth.js";
+import { type KvAuth, ROOT } from "../kv/metadata/auth.js";
+import type { KvLeases } from "../kv/metadata/kv-leases.js";
 import { Logins } from "./logins.js";
-import { permissionsOf } from "./permissions.js";
 
 export interface StoreUsersOptions {
   readonly auth: Pick<KvAuth, "state" | "onChange">;

@@ -19,7 +19,7 @@ import { MembershipSchema, RaftAdminService, RaftMetricsService } from "../../..
 import { READ_BYTES } from "../../../src/raft/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-files.js";
 import { formatAddress } from "../../../src/rpc/dialing/address.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../../src/store/server.js";
 import { crc32 } from "../../../src/util/checksum.js";

@@ -12,7 +12,7 @@ import {
 import type { MembershipChange } from "../../../src/raft/runtime/membership/membership-change.js";
 import type { RaftNode } from "../../../src/raft/runtime/raft-node.js";
 import { encodeAllowFormat, encodeCompact } from "../../../src/store/kv/commands/kv-command.js";
-import { hasFeature, NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
+import { hasFeature, NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Scheduler } from "../../../src/testing/time/scheduler.js";
 import type { Trace } from "../../../src/testing/time/trace.js";

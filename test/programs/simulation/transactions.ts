@@ -12,7 +12,7 @@ import {
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { type KvResult, KvResultSchema } from "../../../src/gen/records/store_pb.js";
 import { encodeEtcdTxn } from "../../../src/store/kv/commands/kv-command.js";
-import { formatWith } from "../../../src/store/kv/commands/kv-formats.js";
+import { formatWith } from "../../../src/store/kv/kv-formats.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { readTxn } from "../../store/kv/read-at-once.js";
 import type { Up } from "./host.js";

@@ -18,7 +18,7 @@ import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { AccessOptions } from "../../../src/server/security/access.js";
 import { createToken, TokenTable, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { etcdAuth } from "../../../src/store/etcd/etcd-auth.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";
 import { MAX_LOGIN_KEYS } from "../../../src/store/kv/kv-limits.js";
 import { KvWriter } from "../../../src/store/kv/kv-writer.js";
 import { Logins } from "../../../src/store/users/logins.js";

@@ -10,7 +10,7 @@ import { toConnectError } from "../../../src/protocol/connect-errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { PlacementConfig } from "../../../src/store/config.js";
 import { etcdRoutes } from "../../../src/store/etcd/etcd-routes.js";
-import { formatWith } from "../../../src/store/kv/commands/kv-formats.js";
+import { formatWith } from "../../../src/store/kv/kv-formats.js";
 import { freePorts, TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
 

@@ -17,7 +17,7 @@ import { ServiceError } from "../../../src/raft/routing/errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import type { ErrorReason } from "../../../src/raft/runtime/outcomes.js";
 import { etcdRefusal, withEtcdErrors } from "../../../src/store/etcd/etcd-errors.js";
-import { AUTH_PROBLEMS } from "../../../src/store/users/auth.js";
+import { AUTH_PROBLEMS } from "../../../src/store/kv/metadata/auth.js";
 
 const { Unavailable, ResourceExhausted, OutOfRange, NotFound, FailedPrecondition } = Code;
 

@@ -7,7 +7,7 @@ import { KV, Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import { encodeAllowFormat } from "../../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";
 import { startMemoryNode, turnsUntil } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));

@@ -24,7 +24,7 @@ import { KvRecordSchema } from "../../../src/gen/records/store_pb.js";
 import { joined } from "../../../src/rpc/wire/byte-chain.js";
 import { encodeEtcdRange, readEtcdRange } from "../../../src/store/etcd/etcd-reads.js";
 import { encodeAllowFormat } from "../../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";
 import { KvReader } from "../../../src/store/kv/tables/kv-reader.js";
 import { crc32 } from "../../../src/util/checksum.js";
 import { finish } from "../../../src/util/work.js";

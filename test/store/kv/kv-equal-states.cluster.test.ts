@@ -19,11 +19,11 @@ import {
   encodeTimeMark,
   encodeTxn,
 } from "../../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
 import { bodyForNewStore, readSnapshot } from "../../../src/store/kv/disk/kv-snapshot-format.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";
 import { MAX_SESSION_IDLE_ENTRIES } from "../../../src/store/kv/kv-limits.js";
-import { KvSessions } from "../../../src/store/kv/kv-sessions.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
+import { KvSessions } from "../../../src/store/kv/metadata/kv-sessions.js";
 import { propertyRuns } from "../../support/property.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { encodeRandom, randomCommand, withNumbers } from "./random-commands.js";

@@ -40,8 +40,8 @@ import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js
 import type { EtcdParts } from "../../../src/store/etcd/etcd-parts.js";
 import { etcdRoutes } from "../../../src/store/etcd/etcd-routes.js";
 import { kvKeyUses, type SpanUse } from "../../../src/store/kv/kv-key-uses.js";
-import { kvRoutes } from "../../../src/store/kv/kv-service.js";
-import { LeaseKeys } from "../../../src/store/kv/leases/lease-keys.js";
+import { LeaseKeys } from "../../../src/store/kv/metadata/lease-keys.js";
+import { kvRoutes } from "../../../src/store/kv/service/kv-service.js";
 import { propertyRuns } from "../../support/property.js";
 import { soon, startMemoryNode } from "../memory-node.js";
 

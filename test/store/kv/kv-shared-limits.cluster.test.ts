@@ -13,8 +13,8 @@ import {
   encodeTxn,
 } from "../../../src/store/kv/commands/kv-command.js";
 import { compareModRevision } from "../../../src/store/kv/commands/kv-restores.js";
-import { KvSessions } from "../../../src/store/kv/kv-sessions.js";
-import { KvAuth } from "../../../src/store/users/auth.js";
+import { KvAuth } from "../../../src/store/kv/metadata/auth.js";
+import { KvSessions } from "../../../src/store/kv/metadata/kv-sessions.js";
 import { memoryStore } from "./support.js";
 
 /** All values are slices of this buffer. */

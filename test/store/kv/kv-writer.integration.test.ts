@@ -6,7 +6,7 @@ import { expect, test, vi } from "vitest";
 import { KvResultSchema, SessionProblem } from "../../../src/gen/records/store_pb.js";
 import { encodeCompact } from "../../../src/store/kv/commands/kv-command.js";
 import { KvWriter, type KvWriterOptions } from "../../../src/store/kv/kv-writer.js";
-import { KvLeases } from "../../../src/store/kv/leases/kv-leases.js";
+import { KvLeases } from "../../../src/store/kv/metadata/kv-leases.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { startService } from "./memory-service.js";
 

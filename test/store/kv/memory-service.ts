@@ -10,9 +10,9 @@ import type { ProposeOptions } from "../../../src/raft/runtime/requests/proposal
 import type { ReadIndexOptions } from "../../../src/raft/runtime/requests/reads.js";
 import { LeaderCalls } from "../../../src/server/services/leader/leader-calls.js";
 import { encodeAllowFormat } from "../../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
-import { type KvRoutesOptions, kvRoutes } from "../../../src/store/kv/kv-service.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";
 import type { KvRangeQuery } from "../../../src/store/kv/kv-state.js";
+import { type KvRoutesOptions, kvRoutes } from "../../../src/store/kv/service/kv-service.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { systemClock } from "../../../src/util/system-clock.js";
 import { memoryStore } from "./support.js";

@@ -6,7 +6,7 @@ import { readEtcdTxn } from "../../../src/store/etcd/etcd-reads.js";
 import type { KvEvent, KvHistory } from "../../../src/store/kv/history/kv-history.js";
 import { prefixSpan } from "../../../src/store/kv/kv-key-range.js";
 import type { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
-import { readRangePage } from "../../../src/store/kv/ranges/kv-range-pages.js";
+import { readRangePage } from "../../../src/store/kv/service/kv-range-pages.js";
 import { finish } from "../../../src/util/work.js";
 
 export function readRange(

@@ -10,15 +10,15 @@ import {
   encodeDelete,
   encodeSet,
 } from "../../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
-import { RecordArena } from "../../../src/store/kv/disk/kv-record-codec.js";
 import type { KvEvent, KvHistory, KvHistoryLimits } from "../../../src/store/kv/history/kv-history.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-formats.js";
 import { keySpan } from "../../../src/store/kv/kv-key-range.js";
 import { KvState } from "../../../src/store/kv/kv-state.js";
 import type { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { encodeRow } from "../../../src/store/kv/tables/buffered-table.js";
 import { RECORD_CODEC } from "../../../src/store/kv/tables/codecs.js";
 import { KvReader } from "../../../src/store/kv/tables/kv-reader.js";
+import { RecordArena } from "../../../src/store/kv/tables/kv-record-codec.js";
 import type { StoredRow } from "../../../src/store/kv/tables/rows.js";
 import { finish } from "../../../src/util/work.js";
 import { eventsAt } from "./read-at-once.js";

@@ -8,7 +8,7 @@ import { KvService } from "../../../src/gen/service_pb.js";
 import { eachRoute } from "../../../src/rpc/calls/each-route.js";
 import { Reservation } from "../../../src/rpc/memory/reservation.js";
 import { etcdRoutes } from "../../../src/store/etcd/etcd-routes.js";
-import { kvRoutes } from "../../../src/store/kv/kv-service.js";
+import { kvRoutes } from "../../../src/store/kv/service/kv-service.js";
 import { budgetOf } from "../../rpc/support/memory.js";
 import { directContext } from "../etcd/direct-call.js";
 import { startUpgradedNode } from "../memory-node.js";

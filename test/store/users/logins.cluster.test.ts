@@ -6,7 +6,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { Auth } from "../../../src/gen/etcd/rpc_pb.js";
 import { AuthCommandSchema, KvAuthSchema, type KvLoginKeySchema } from "../../../src/gen/records/store_pb.js";
 import { MAX_LOGIN_KEYS } from "../../../src/store/kv/kv-limits.js";
-import { AUTH_PROBLEMS, KvAuth } from "../../../src/store/users/auth.js";
+import { AUTH_PROBLEMS, KvAuth } from "../../../src/store/kv/metadata/auth.js";
 import { LoginKey, Logins } from "../../../src/store/users/logins.js";
 import { Passwords } from "../../../src/store/users/passwords.js";
 import { startMemoryNode } from "../memory-node.js";

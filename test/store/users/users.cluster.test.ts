@@ -21,7 +21,7 @@ import { encodeAuthChange } from "../../../src/store/kv/commands/kv-command.js";
 import { bodyForNewStore } from "../../../src/store/kv/disk/kv-snapshot-format.js";
 import { LOGIN_KEYS_BYTES, MAX_AUTH_BYTES, MAX_LOGIN_KEYS } from "../../../src/store/kv/kv-limits.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
-import { AUTH_PROBLEMS, KvAuth } from "../../../src/store/users/auth.js";
+import { AUTH_PROBLEMS, KvAuth } from "../../../src/store/kv/metadata/auth.js";
 import { LoginKey } from "../../../src/store/users/logins.js";
 import { storeUsers } from "../../../src/store/users/store-users.js";
 import { propertyRuns } from "../../support/property.js";

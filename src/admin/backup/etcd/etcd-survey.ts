@@ -11,10 +11,11 @@ import { DEFAULT_HISTORY_LIMITS } from "../../../store/kv/history/kv-history.js"
 import {
   DEFAULT_MAX_VALUE_BYTES,
   MAX_KEY_BYTES,
+  MAX_LEASE_TTL_MS,
   MAX_LEASED_KEYS,
+  MAX_LEASES,
   MAX_VALUE_BYTES,
 } from "../../../store/kv/kv-limits.js";
-import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../../../store/kv/leases/kv-lease-limits.js";
 import { unreadableBackup } from "../backup-error.js";
 import type { BackupProgress } from "../state-format.js";
 import type { BoltFile } from "./bolt-file.js";

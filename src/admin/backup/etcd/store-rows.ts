@@ -9,11 +9,10 @@ import {
   type KvRecord,
   KvStoreStateSchema,
 } from "../../../gen/records/store_pb.js";
-import { formatWith } from "../../../store/kv/commands/kv-formats.js";
-import { metadataKey } from "../../../store/kv/disk/kv-metadata.js";
-import { encodeRecord, encodeRecordWith, RecordArena } from "../../../store/kv/disk/kv-record-codec.js";
 import type { KvPin, PinnedRow } from "../../../store/kv/disk/kv-store.js";
+import { formatWith } from "../../../store/kv/kv-formats.js";
 import { keyText } from "../../../store/kv/kv-key.js";
+import { metadataKey } from "../../../store/kv/metadata/kv-metadata.js";
 import type { RowCodec } from "../../../store/kv/tables/buffered-table.js";
 import {
   type Change,
@@ -24,6 +23,7 @@ import {
   positionKey,
 } from "../../../store/kv/tables/change-pages.js";
 import { RECORD_CODEC } from "../../../store/kv/tables/codecs.js";
+import { encodeRecord, encodeRecordWith, RecordArena } from "../../../store/kv/tables/kv-record-codec.js";
 import type { TableName } from "../../../store/kv/tables/rows.js";
 import { isLong, storedKey } from "../../../store/kv/tables/stored-keys.js";
 import { bytesOf } from "../../../util/rows.js";

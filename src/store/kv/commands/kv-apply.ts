@@ -13,14 +13,14 @@ import {
 import { assertNever } from "../../../raft/core/errors.js";
 import type { Command } from "../../../raft/runtime/ports.js";
 import type { Work } from "../../../util/work.js";
-import { commandDenial } from "../../users/command-caller.js";
-import type { KvSessions } from "../kv-sessions.js";
-import { checkpointLeases, grantLease, revokeLease } from "../leases/kv-lease-commands.js";
+import { hasFeature } from "../kv-formats.js";
+import type { KvSessions } from "../metadata/kv-sessions.js";
+import { commandDenial } from "./command-caller.js";
 import { decodeCommand } from "./kv-command.js";
 import { commandProblem } from "./kv-command-check.js";
 import { applyEtcdTxn } from "./kv-etcd-txn.js";
-import { hasFeature } from "./kv-formats.js";
 import { applyDelete, applyDeleteRange, applySet } from "./kv-key-commands.js";
+import { checkpointLeases, grantLease, revokeLease } from "./kv-lease-commands.js";
 import { encodeAnyResult, encodeResult, newResult } from "./kv-result.js";
 import { applyTxn } from "./kv-service-txn.js";
 import type { KvView } from "./kv-view.js";

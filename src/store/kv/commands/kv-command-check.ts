@@ -3,13 +3,12 @@
 
 import type { KvCommand } from "../../../gen/records/store_pb.js";
 import { assertNever } from "../../../raft/core/errors.js";
+import { formatWith, hasFeature, limitsOf } from "../kv-formats.js";
 import { keyRangeProblem } from "../kv-key-range.js";
-import { keyLengthProblem, keyProblem, leasedValueProblem } from "../kv-limits.js";
-import { writeIdProblem } from "../kv-sessions.js";
-import { ttlProblem } from "../leases/kv-lease-limits.js";
+import { keyLengthProblem, keyProblem, leasedValueProblem, ttlProblem } from "../kv-limits.js";
+import { writeIdProblem } from "../metadata/kv-sessions.js";
 import { decodeCommand } from "./kv-command.js";
 import { etcdTxnProblem } from "./kv-etcd-check.js";
-import { formatWith, hasFeature, limitsOf } from "./kv-formats.js";
 import { binaryKeyOf } from "./kv-key-commands.js";
 import { txnProblem } from "./kv-service-txn.js";
 

@@ -9,7 +9,7 @@ import {
   MAX_DELETED_EVENT_BYTES,
   MAX_DELETED_KEYS,
 } from "../kv-limits.js";
-import type { KeyRecord } from "../tables/key-record.js";
+import type { KeyRecord } from "../kv-record.js";
 import type { KvView } from "./kv-view.js";
 
 /** The size of an entry in a message, in addition to its key and value. */

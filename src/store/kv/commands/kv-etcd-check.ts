@@ -12,6 +12,7 @@ import {
   type TxnRequest,
 } from "../../../gen/etcd/rpc_pb.js";
 import { binaryString } from "../../../util/rows.js";
+import { LIMITS } from "../kv-formats.js";
 import {
   type CommandLimits,
   keyLengthProblem,
@@ -20,7 +21,6 @@ import {
 } from "../kv-limits.js";
 import { KeyIntervals } from "./key-intervals.js";
 import { etcdSpan } from "./kv-etcd-range.js";
-import { LIMITS } from "./kv-formats.js";
 
 const KEY_NOT_PROVIDED = "etcdserver: key is not provided";
 export const KEY_NOT_FOUND = "etcdserver: key not found";

@@ -11,8 +11,8 @@ import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { mapInSlices, type Work } from "../../../util/work.js";
 import { keyBytes, keyText } from "../kv-key.js";
 import { intervalSpan, type KeySpan, singleSpan } from "../kv-key-range.js";
+import type { KeyRecord } from "../kv-record.js";
 import type { RangeQuery, RangeResult } from "../ranges/kv-range.js";
-import type { KeyRecord } from "../tables/key-record.js";
 
 /** The estimated size of an encoded KeyValue, in addition to its key and value. */
 export const ETCD_ENTRY_BYTES = 40;

@@ -10,8 +10,9 @@ import {
 } from "../../../gen/etcd/rpc_pb.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";
 import type { Work } from "../../../util/work.js";
+import { LIMITS } from "../kv-formats.js";
 import { keyText } from "../kv-key.js";
-import type { LeaseProblem } from "../leases/kv-leases.js";
+import type { LeaseProblem } from "../metadata/kv-leases.js";
 import type { Comparison, Relation } from "./kv-comparison.js";
 import { tooManyKeys } from "./kv-delete-range.js";
 import { COMPARED, KEY_NOT_FOUND } from "./kv-etcd-check.js";
@@ -23,7 +24,6 @@ import {
   etcdRangeResponse,
   etcdSpan,
 } from "./kv-etcd-range.js";
-import { LIMITS } from "./kv-formats.js";
 import type { Operation, OperationResult, Transaction, TransactionResult } from "./kv-operations.js";
 import { tooManyReads } from "./kv-read-budget.js";
 import { applyTransaction } from "./kv-transaction.js";

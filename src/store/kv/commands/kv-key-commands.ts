@@ -9,11 +9,11 @@ import {
   type SetCommand,
 } from "../../../gen/records/store_pb.js";
 import type { Work } from "../../../util/work.js";
+import { hasFeature } from "../kv-formats.js";
 import { keyText } from "../kv-key.js";
 import { keySpan } from "../kv-key-range.js";
 import { keyValues } from "../kv-record.js";
 import { deleteRange, isBounded, tooManyKeys, visitDeletion } from "./kv-delete-range.js";
-import { hasFeature } from "./kv-formats.js";
 import { compareModRevision } from "./kv-restores.js";
 import { newResult } from "./kv-result.js";
 import type { KvView } from "./kv-view.js";

@@ -3,7 +3,7 @@
 
 import { binaryKey } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
-import type { KeyRecord } from "../tables/key-record.js";
+import type { KeyRecord } from "../kv-record.js";
 import { isLong } from "../tables/stored-keys.js";
 
 /** The cost of examining a record, in addition to the lengths of its key and value. */

@@ -13,6 +13,7 @@ import {
 } from "../../../gen/service_pb.js";
 import { assertNever } from "../../../raft/core/errors.js";
 import type { Work } from "../../../util/work.js";
+import { LIMITS } from "../kv-formats.js";
 import { keyRangeProblem, keySpan, singleSpan } from "../kv-key-range.js";
 import {
   type CommandLimits,
@@ -24,10 +25,9 @@ import {
   MAX_TXN_RESULT_BYTES,
 } from "../kv-limits.js";
 import { keyValue, keyValues } from "../kv-record.js";
-import type { LeaseProblem } from "../leases/kv-leases.js";
+import type { LeaseProblem } from "../metadata/kv-leases.js";
 import type { Comparison, Relation } from "./kv-comparison.js";
 import { tooManyKeys } from "./kv-delete-range.js";
-import { LIMITS } from "./kv-formats.js";
 import type { Operation, OperationResult } from "./kv-operations.js";
 import { tooManyReads } from "./kv-read-budget.js";
 import { applyTransaction } from "./kv-transaction.js";

@@ -4,8 +4,8 @@
 import type { KvRecord } from "../../../gen/records/store_pb.js";
 import type { Work } from "../../../util/work.js";
 import { keyLength } from "../kv-key.js";
+import type { KeyRecord } from "../kv-record.js";
 import { readRange } from "../ranges/kv-range.js";
-import type { KeyRecord } from "../tables/key-record.js";
 import { DeletionBudget, isBounded, returnedBytes, visitDeletion } from "./kv-delete-range.js";
 import type { Refusal, ResultLimit, Step } from "./kv-operations.js";
 import type { KvView } from "./kv-view.js";

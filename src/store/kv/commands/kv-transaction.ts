@@ -3,12 +3,12 @@
 
 import { InvariantViolation } from "../../../raft/core/errors.js";
 import type { Work } from "../../../util/work.js";
+import { hasFeature } from "../kv-formats.js";
 import { readRange } from "../ranges/kv-range.js";
 import type { KvReader } from "../tables/kv-reader.js";
 import { allHold, type ComparedStore } from "./kv-comparison.js";
 import { type Deletion, deleteRange } from "./kv-delete-range.js";
 import { refusalOfDryRun } from "./kv-dry-run.js";
-import { hasFeature } from "./kv-formats.js";
 import {
   type OperationResult,
   type Put,

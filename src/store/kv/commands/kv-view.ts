@@ -1,11 +1,11 @@
 // The store as a command sees it while it is applied.
 
 import type { KvRecord } from "../../../gen/records/store_pb.js";
-import type { KvAuth } from "../../users/auth.js";
-import type { RevisionTimes } from "../history/revision-times.js";
 import type { CommandLimits } from "../kv-limits.js";
-import type { KvMembers } from "../kv-members.js";
-import type { KvLeases } from "../leases/kv-leases.js";
+import type { KvAuth } from "../metadata/auth.js";
+import type { KvLeases } from "../metadata/kv-leases.js";
+import type { KvMembers } from "../metadata/kv-members.js";
+import type { RevisionTimes } from "../metadata/revision-times.js";
 import type { KvReader } from "../tables/kv-reader.js";
 
 /** All writes of a command share one revision, which `revision` holds after the first write. */

@@ -6,9 +6,9 @@ import { fromBinary } from "@bufbuild/protobuf";
 import { KvAuthSchema, KvLeaseSchema, type KvStoreState } from "../../../gen/records/store_pb.js";
 import { shortText } from "../../../raft/runtime/comparison/inspection.js";
 import type { ContentRecord } from "../../../raft/runtime/ports.js";
-import { readRecord } from "../commands/kv-wire.js";
-import { parseMetadataKey } from "./kv-metadata.js";
-import { bodyOf } from "./kv-record-codec.js";
+import { parseMetadataKey } from "../metadata/kv-metadata.js";
+import { bodyOf } from "../tables/kv-record-codec.js";
+import { readRecord } from "../tables/kv-wire.js";
 import { pagesOf } from "./kv-snapshot-format.js";
 import type { KvPin } from "./kv-store.js";
 

@@ -3,7 +3,7 @@
 
 import type { KvStoreState } from "../../../gen/records/store_pb.js";
 import { REBUILD_REMEDY, StorageFault, type StorageFaultCode } from "../../../raft/storage/storage-fault.js";
-import { hasFeature } from "../commands/kv-formats.js";
+import { hasFeature } from "../kv-formats.js";
 import type { PersistentTables } from "../tables/kv-versions.js";
 import { TABLE_NAMES, type TableName } from "../tables/rows.js";
 

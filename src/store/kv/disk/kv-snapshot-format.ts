@@ -20,9 +20,16 @@ import type { SnapshotSink } from "../../../raft/runtime/ports.js";
 import { verifiedBody } from "../../../raft/storage/state/row-checksum.js";
 import { crc32 } from "../../../util/checksum.js";
 import { binaryString } from "../../../util/rows.js";
-import { withoutLogins } from "../../users/auth.js";
-import { commandFormatProblem, hasFeature } from "../commands/kv-formats.js";
 import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
+import { commandFormatProblem, hasFeature } from "../kv-formats.js";
+import { withoutLogins } from "../metadata/auth.js";
+import {
+  type MetadataKind,
+  type MetadataRecord,
+  metadataKey,
+  parseMetadataKey,
+  splitId,
+} from "../metadata/kv-metadata.js";
 import {
   type Change,
   type ChangePage,
@@ -34,16 +41,9 @@ import {
   readPage,
   withoutPrevious,
 } from "../tables/change-pages.js";
+import { encodeRecord, RecordArena } from "../tables/kv-record-codec.js";
 import type { TableName } from "../tables/rows.js";
 import { MAX_STORED_KEY_BYTES } from "../tables/stored-keys.js";
-import {
-  type MetadataKind,
-  type MetadataRecord,
-  metadataKey,
-  parseMetadataKey,
-  splitId,
-} from "./kv-metadata.js";
-import { encodeRecord, RecordArena } from "./kv-record-codec.js";
 import type { KvPin, PinnedRow } from "./kv-store.js";
 
 /** Versions that do not know a command format must reject a store that may have been written in it. */

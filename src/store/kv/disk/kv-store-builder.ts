@@ -6,9 +6,9 @@ import { copyAndSwap } from "../../../raft/storage/lmdb/copy-and-swap.js";
 import { encodeRow } from "../tables/buffered-table.js";
 import { type ChangePage, PAGE_CODEC, positionKey } from "../tables/change-pages.js";
 import { DELETION_CODEC, VERSION_CODEC, versionKey } from "../tables/codecs.js";
+import { RecordArena } from "../tables/kv-record-codec.js";
 import type { StoredRow } from "../tables/rows.js";
 import { storedKey } from "../tables/stored-keys.js";
-import { RecordArena } from "./kv-record-codec.js";
 import { KvSnapshotInvalid, readSnapshot } from "./kv-snapshot-format.js";
 import { KvStore } from "./kv-store.js";
 

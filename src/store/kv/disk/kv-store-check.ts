@@ -6,16 +6,16 @@ import { verifyLmdbFile } from "../../../raft/storage/lmdb/lmdb-verify.js";
 import { verifiedBody } from "../../../raft/storage/state/row-checksum.js";
 import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import { binaryString } from "../../../util/rows.js";
-import { commandFormatProblem } from "../commands/kv-formats.js";
-import { leaseIdOf, readRecord } from "../commands/kv-wire.js";
-import { LeaseKeys } from "../leases/lease-keys.js";
+import { commandFormatProblem } from "../kv-formats.js";
+import { parseMetadataKey } from "../metadata/kv-metadata.js";
+import { LeaseKeys } from "../metadata/lease-keys.js";
 import { PAGE_CODEC, POSITION_BYTES } from "../tables/change-pages.js";
 import { BLOCK_KEYS, type KeyBlock } from "../tables/key-counts.js";
 import type { TableSummary } from "../tables/kv-versions.js";
+import { leaseIdOf, readRecord } from "../tables/kv-wire.js";
 import { TABLE_NAMES, type TableName } from "../tables/rows.js";
 import { isLong, keyOf } from "../tables/stored-keys.js";
 import { damaged, FILE_FORMAT, STATE_KEY, tablesOfFormat } from "./kv-file-format.js";
-import { parseMetadataKey } from "./kv-metadata.js";
 
 export interface StoreFileSummary extends TableSummary {
   readonly state: KvStoreState;

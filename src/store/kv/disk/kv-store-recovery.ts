@@ -4,9 +4,9 @@
 import { encodeRow } from "../tables/buffered-table.js";
 import { type Change, PAGE_CODEC, pageOf } from "../tables/change-pages.js";
 import { RECORD_CODEC, VERSION_CODEC, versionKey } from "../tables/codecs.js";
+import { RecordArena } from "../tables/kv-record-codec.js";
 import type { StoredRow } from "../tables/rows.js";
 import { storedKey } from "../tables/stored-keys.js";
-import { RecordArena } from "./kv-record-codec.js";
 import { KvStore } from "./kv-store.js";
 
 const PAGES_PER_TRANSACTION = 32;

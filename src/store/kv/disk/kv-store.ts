@@ -15,9 +15,9 @@ import {
 } from "../../../raft/storage/state/state-table.js";
 import { requireSpaceFor } from "../../../raft/storage/storage-files.js";
 import { type Bounds, binaryString, type Chunk, type RowKey } from "../../../util/rows.js";
+import { encodeRecord, RecordArena } from "../tables/kv-record-codec.js";
 import { type StoredRow, TABLE_NAMES, type TableFile, type TableName } from "../tables/rows.js";
 import { fileFormatOf, STATE_KEY, tablesOfFormat } from "./kv-file-format.js";
-import { encodeRecord, RecordArena } from "./kv-record-codec.js";
 import { checkStoreFile, StoreFileCheck, type StoreFileSummary } from "./kv-store-check.js";
 
 const INITIAL_MAP_BYTES = 256 * 1024 * 1024;

@@ -3,8 +3,8 @@
 
 import type { KvRevisionTime } from "../../../gen/records/store_pb.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
-import { hasFeature } from "../commands/kv-formats.js";
-import { RevisionTimes } from "./revision-times.js";
+import { hasFeature } from "../kv-formats.js";
+import { RevisionTimes } from "../metadata/revision-times.js";
 
 /** The minimum history that automatic compaction keeps. */
 export type AutoCompaction =

@@ -7,12 +7,12 @@ import { maxOf, minOf } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
 import { systemClock } from "../../../util/system-clock.js";
-import { ValueArena } from "../disk/value-arena.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { type Change, positionAfter, withoutPrevious } from "../tables/change-pages.js";
 import { KvVersions } from "../tables/kv-versions.js";
 import { KvHistoryCleaner } from "./kv-history-cleaner.js";
 import { KvWatchers, type NotifyWatcher } from "./kv-watchers.js";
+import { ValueArena } from "./value-arena.js";
 import { WatchScheduler } from "./watch-scheduler.js";
 
 export interface KvEvent {

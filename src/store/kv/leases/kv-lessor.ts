@@ -13,8 +13,8 @@ import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import type { ProposeOptions } from "../../../raft/runtime/requests/proposals.js";
 import type { LedNode } from "../../../server/services/leader/leader-only.js";
 import { mapInSlices, runInTurns } from "../../../util/work.js";
-import { hasFeature } from "../commands/kv-formats.js";
-import type { KvLease, LeaseChange, LeaseReader } from "./kv-leases.js";
+import { hasFeature } from "../kv-formats.js";
+import type { KvLease, LeaseChange, LeaseReader } from "../metadata/kv-leases.js";
 import { LeaseClock } from "./lease-clock.js";
 import { LeaseTerm } from "./lease-term.js";
 

@@ -5,7 +5,7 @@ import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../../raft/runtime/outcomes.js";
 import type { ProposeOptions } from "../../../raft/runtime/requests/proposals.js";
 import { encodeCheckpointLeases, encodeExpireLease } from "../commands/kv-command.js";
-import type { KvLease } from "./kv-leases.js";
+import type { KvLease } from "../metadata/kv-leases.js";
 import { TICK_MS } from "./lease-clock.js";
 import { TimerWheel } from "./timer-wheel.js";
 

@@ -5,10 +5,10 @@ import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";
 import { sortInSlices } from "../../../util/sliced-sort.js";
 import { mapInSlices, type Work } from "../../../util/work.js";
-import { RecordArena } from "../disk/kv-record-codec.js";
 import type { KeySpan } from "../kv-key-range.js";
-import type { KeyRecord } from "../tables/key-record.js";
+import type { KeyRecord } from "../kv-record.js";
 import type { KvReader } from "../tables/kv-reader.js";
+import { RecordArena } from "../tables/kv-record-codec.js";
 import { messageBytes, type ReadMeter } from "./read-memory.js";
 
 export interface RangeQuery {

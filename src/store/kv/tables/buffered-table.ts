@@ -3,7 +3,7 @@
 
 import { type Bounds, boundsAfter, type Chunk, type Row } from "../../../util/rows.js";
 import { type WriteBatch, WriteBuffers } from "../../../util/write-buffer.js";
-import { bodyOf, encodeRecordWith, RecordArena } from "../disk/kv-record-codec.js";
+import { bodyOf, encodeRecordWith, RecordArena } from "./kv-record-codec.js";
 import type { StoredRow, TableFile, TableName } from "./rows.js";
 
 export interface RowCodec<V> {

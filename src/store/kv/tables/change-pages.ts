@@ -3,8 +3,8 @@
 
 import type { KvRecord } from "../../../gen/records/store_pb.js";
 import { bytesOf } from "../../../util/rows.js";
-import { historyChangeBytes, putHistoryChange, readHistoryChanges } from "../commands/kv-wire.js";
 import type { RowCodec } from "./buffered-table.js";
+import { historyChangeBytes, putHistoryChange, readHistoryChanges } from "./kv-wire.js";
 
 export interface LogPosition {
   readonly revision: bigint;

@@ -1,9 +1,9 @@
 // The rows of the records and of the two indexes into the change log.
 
 import type { KvRecord } from "../../../gen/records/store_pb.js";
-import { putRecord, readRecord, recordBytes } from "../commands/kv-wire.js";
 import type { RowCodec } from "./buffered-table.js";
 import { type LogPosition, positionKey } from "./change-pages.js";
+import { putRecord, readRecord, recordBytes } from "./kv-wire.js";
 
 export const RECORD_CODEC: RowCodec<KvRecord> = {
   table: "records",

@@ -5,8 +5,8 @@ import { type Bounds, binaryString, boundsAfter } from "../../../util/rows.js";
 import type { Work } from "../../../util/work.js";
 import { binaryKey, keyOfBinary } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
+import type { KeyRecord } from "../kv-record.js";
 import { isBefore, type LogPosition, positionAfter } from "./change-pages.js";
-import type { KeyRecord } from "./key-record.js";
 import type { KvVersions } from "./kv-versions.js";
 import { groupOf, isLong, keyOf, storedBounds } from "./stored-keys.js";
 

@@ -13,7 +13,7 @@ import { createMethodUrl } from "@connectrpc/connect/protocol";
 import type { PeerDialer } from "../../../../src/rpc/dialing/peer-dialer.js";
 import { LeaderCalls } from "../../../../src/server/services/leader/leader-calls.js";
 import { metricsRoutes } from "../../../../src/server/services/monitoring/metrics-service.js";
-import { kvRoutes } from "../../../../src/store/kv/kv-service.js";
+import { kvRoutes } from "../../../../src/store/kv/service/kv-service.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import type { Up } from "../host.js";
 

@@ -5,9 +5,9 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../../src/gen/records/store_pb.js";
 import { verifiedBody } from "../../../../src/raft/storage/state/row-checksum.js";
 import { fileFormatOf, STATE_KEY } from "../../../../src/store/kv/disk/kv-file-format.js";
-import { encodeRecord, RecordArena } from "../../../../src/store/kv/disk/kv-record-codec.js";
 import type { KvPin, PinnedRow } from "../../../../src/store/kv/disk/kv-store.js";
 import { StoreFileCheck } from "../../../../src/store/kv/disk/kv-store-check.js";
+import { encodeRecord, RecordArena } from "../../../../src/store/kv/tables/kv-record-codec.js";
 import {
   type StoredRow,
   TABLE_NAMES,

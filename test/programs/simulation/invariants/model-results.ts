@@ -6,8 +6,8 @@ import { KvCommandSchema, KvResultSchema, SessionProblem } from "../../../../src
 import { RangeRequestSchema } from "../../../../src/gen/service_pb.js";
 import type { LogIndex } from "../../../../src/raft/core/types.js";
 import { decodeResult } from "../../../../src/store/kv/commands/kv-command.js";
-import { hasFeature } from "../../../../src/store/kv/commands/kv-formats.js";
 import { SKIPPED_REVISIONS } from "../../../../src/store/kv/commands/kv-restores.js";
+import { hasFeature } from "../../../../src/store/kv/kv-formats.js";
 import type { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { PlainStore } from "../../../store/kv/plain-store.js";
 import { readRange } from "../../../store/kv/read-at-once.js";

@@ -20,7 +20,7 @@ import {
   encodeSet,
   encodeTxn,
 } from "../../../../src/store/kv/commands/kv-command.js";
-import { formatWith } from "../../../../src/store/kv/commands/kv-formats.js";
+import { formatWith } from "../../../../src/store/kv/kv-formats.js";
 import { MAX_DELETED_KEYS } from "../../../../src/store/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";

@@ -20,7 +20,7 @@ import {
   encodeEtcdTxn,
   encodeTxn,
 } from "../../../../src/store/kv/commands/kv-command.js";
-import { limitsOf, NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";
+import { limitsOf, NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
 import { memoryStore } from "../support.js";
 
 type Operation = MessageInitShape<typeof RequestOpSchema>;

@@ -11,7 +11,7 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { KvCommandSchema, KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { encodeAllowFormat } from "../../../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
 import { encodeRandom, randomCommand } from "../random-commands.js";
 import { memoryStore } from "../support.js";
 

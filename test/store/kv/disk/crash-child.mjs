@@ -9,7 +9,7 @@ import {
   encodeDeleteRange,
   encodeSet,
 } from "../../../../dist/store/kv/commands/kv-command.js";
-import { formatWith } from "../../../../dist/store/kv/commands/kv-formats.js";
+import { formatWith } from "../../../../dist/store/kv/kv-formats.js";
 import { KvStateMachine } from "../../../../dist/store/kv/kv-state-machine.js";
 
 const [dir = "", mode, ...bodies] = process.argv.slice(2);

@@ -15,8 +15,8 @@ import {
   encodeRevokeLease,
   encodeSet,
 } from "../../../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
 import { RecordingLogger } from "../../../raft/transport/support/doubles.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";

@@ -10,7 +10,6 @@ import {
   KvSnapshotTrailerSchema,
   KvStoreStateSchema,
 } from "../../../../src/gen/records/store_pb.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";
 import {
   bodyForNewStore,
   KvSnapshotInvalid,
@@ -19,6 +18,7 @@ import {
   writeSnapshot,
 } from "../../../../src/store/kv/disk/kv-snapshot-format.js";
 import type { KvPin } from "../../../../src/store/kv/disk/kv-store.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
 import { inChunks } from "../support.js";
 
 type State = MessageInitShape<typeof KvStoreStateSchema>;

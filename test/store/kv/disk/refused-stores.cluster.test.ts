@@ -17,10 +17,10 @@ import {
   encodeGrantLease,
   encodeSet,
 } from "../../../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";
-import { encodeRecord, RecordArena } from "../../../../src/store/kv/disk/kv-record-codec.js";
 import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
 import { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
+import { encodeRecord, RecordArena } from "../../../../src/store/kv/tables/kv-record-codec.js";
 import { openFiles } from "../../../support/open-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { allowCommand, authCommand } from "../support.js";

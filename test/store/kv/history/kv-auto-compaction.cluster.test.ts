@@ -5,7 +5,7 @@ import {
   type AutoCompaction,
   startAutoCompaction,
 } from "../../../../src/store/kv/history/kv-auto-compaction.js";
-import { RevisionTimes } from "../../../../src/store/kv/history/revision-times.js";
+import { RevisionTimes } from "../../../../src/store/kv/metadata/revision-times.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 
 const STEP_MS = 1_000;

@@ -13,8 +13,8 @@ import {
   encodeEtcdTxn,
   encodeSet,
 } from "../../../../src/store/kv/commands/kv-command.js";
-import { formatWith } from "../../../../src/store/kv/commands/kv-formats.js";
 import { KvHistory } from "../../../../src/store/kv/history/kv-history.js";
+import { formatWith } from "../../../../src/store/kv/kv-formats.js";
 import { keyBytes } from "../../../../src/store/kv/kv-key.js";
 import { intervalSpan, keySpan } from "../../../../src/store/kv/kv-key-range.js";
 import { KvStateMachine, type KvStateMachineOptions } from "../../../../src/store/kv/kv-state-machine.js";

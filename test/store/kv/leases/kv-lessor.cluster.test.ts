@@ -14,9 +14,9 @@ import {
   encodeRevokeLease,
   encodeSet,
 } from "../../../../src/store/kv/commands/kv-command.js";
-import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/commands/kv-formats.js";
+import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
 import { Lessor, type LessorNode } from "../../../../src/store/kv/leases/kv-lessor.js";
-import { LeaseKeys } from "../../../../src/store/kv/leases/lease-keys.js";
+import { LeaseKeys } from "../../../../src/store/kv/metadata/lease-keys.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../../support/property.js";
 import { memoryStore } from "../support.js";

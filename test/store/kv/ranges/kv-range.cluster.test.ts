@@ -14,12 +14,12 @@ import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
 import { keyRangeProblem, keySpan, prefixSpan } from "../../../../src/store/kv/kv-key-range.js";
 import type { KvRangeQuery } from "../../../../src/store/kv/kv-state.js";
 import type { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
+import { readRange } from "../../../../src/store/kv/ranges/kv-range.js";
 import {
   decodePageToken,
   encodePageToken,
   spanAfter,
-} from "../../../../src/store/kv/ranges/kv-page-token.js";
-import { readRange } from "../../../../src/store/kv/ranges/kv-range.js";
+} from "../../../../src/store/kv/service/kv-page-token.js";
 import { finish } from "../../../../src/util/work.js";
 import { propertyRuns } from "../../../support/property.js";
 import { openMachine } from "../open-machine.js";

@@ -3,7 +3,7 @@
 import { type Client, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished } from "vitest";
 import { AccessService, KvService } from "../../../../src/gen/service_pb.js";
-import { kvRoutes } from "../../../../src/store/kv/kv-service.js";
+import { kvRoutes } from "../../../../src/store/kv/service/kv-service.js";
 import { NOTHING, startMemoryNode } from "../../../store/memory-node.js";
 
 export interface ConsoleStore {

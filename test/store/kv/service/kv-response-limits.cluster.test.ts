@@ -24,7 +24,7 @@ import {
   limitTxnResponse,
   splitResponse,
   txnResponseProblem,
-} from "../../../../src/store/kv/ranges/kv-response-limits.js";
+} from "../../../../src/store/kv/service/kv-response-limits.js";
 import { finish } from "../../../../src/util/work.js";
 import { propertyRuns } from "../../../support/property.js";
 import { memoryStore } from "../support.js";

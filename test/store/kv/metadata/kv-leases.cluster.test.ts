@@ -18,13 +18,17 @@ import {
   encodeSet,
   encodeTxn,
 } from "../../../../src/store/kv/commands/kv-command.js";
-import { formatWith } from "../../../../src/store/kv/commands/kv-formats.js";
+import { formatWith } from "../../../../src/store/kv/kv-formats.js";
 import { intervalSpan } from "../../../../src/store/kv/kv-key-range.js";
-import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../../../../src/store/kv/kv-limits.js";
+import {
+  MAX_KEYS_PER_LEASE,
+  MAX_LEASE_TTL_MS,
+  MAX_LEASED_KEYS,
+  MAX_LEASES,
+} from "../../../../src/store/kv/kv-limits.js";
 import type { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
-import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../../../../src/store/kv/leases/kv-lease-limits.js";
-import type { LeasedWrite } from "../../../../src/store/kv/leases/kv-leases.js";
-import { LeaseKeys } from "../../../../src/store/kv/leases/lease-keys.js";
+import type { LeasedWrite } from "../../../../src/store/kv/metadata/kv-leases.js";
+import { LeaseKeys } from "../../../../src/store/kv/metadata/lease-keys.js";
 import { propertyRuns } from "../../../support/property.js";
 import { openMachine } from "../open-machine.js";
 import { eventsAt } from "../read-at-once.js";

@@ -2,8 +2,8 @@
 
 import { type Bounds, boundsAfter } from "../../../util/rows.js";
 import { CLIENT_ID_BYTES } from "../kv-limits.js";
+import { encodeRecord, type RecordArena } from "../tables/kv-record-codec.js";
 import type { StoredRow, TableFile } from "../tables/rows.js";
-import { encodeRecord, type RecordArena } from "./kv-record-codec.js";
 
 const ID_BYTES = { lease: 8, session: CLIENT_ID_BYTES } as const;
 

@@ -1,9 +1,9 @@
 // Computes the keys that a user's roles allow it to read and write.
 
-import { type Permission, Permission_Type } from "../../gen/etcd/auth_pb.js";
-import type { KvAuth as AuthState, KvUser } from "../../gen/records/store_pb.js";
-import { etcdSpan } from "../kv/commands/kv-etcd-range.js";
-import type { KeySpan } from "../kv/kv-key-range.js";
+import { type Permission, Permission_Type } from "../../../gen/etcd/auth_pb.js";
+import type { KvAuth as AuthState, KvUser } from "../../../gen/records/store_pb.js";
+import type { KeySpan } from "../kv-key-range.js";
+import { etcdSpan } from "./kv-etcd-range.js";
 
 export interface UserPermissions {
   readonly granted: readonly Permission[];

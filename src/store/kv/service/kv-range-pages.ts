@@ -9,11 +9,11 @@ import { keyRangeProblem, keySpan } from "../kv-key-range.js";
 import { DEFAULT_RANGE_ENTRIES, MAX_RANGE_ENTRIES } from "../kv-limits.js";
 import { keyValues } from "../kv-record.js";
 import type { KvStateMachine } from "../kv-state-machine.js";
-import { type IdentifiedStore, requireSameStore } from "../kv-store-id.js";
+import { type RangeQuery, readRange } from "../ranges/kv-range.js";
+import type { ReadMeter } from "../ranges/read-memory.js";
 import { decodePageToken, encodePageToken, spanAfter } from "./kv-page-token.js";
-import { type RangeQuery, readRange } from "./kv-range.js";
 import { limitEntries, MAX_RESPONSE_BYTES } from "./kv-response-limits.js";
-import type { ReadMeter } from "./read-memory.js";
+import { type IdentifiedStore, requireSameStore } from "./kv-store-id.js";
 
 /** The start of a page. An undefined `revision` means the current one. */
 export interface PageStart extends IdentifiedStore {

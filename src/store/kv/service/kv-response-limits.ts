@@ -18,7 +18,7 @@ import { type ComparedStore, holds } from "../commands/kv-comparison.js";
 import { ENTRY_BYTES, returnedBytes } from "../commands/kv-delete-range.js";
 import { comparisonOf } from "../commands/kv-service-txn.js";
 import { keySpan } from "../kv-key-range.js";
-import { readRange } from "./kv-range.js";
+import { readRange } from "../ranges/kv-range.js";
 
 /** Leaves a margin below 4 MiB for the rest of the message, and for the overhead of compressing incompressible data. */
 export const MAX_RESPONSE_BYTES = 4 * 1024 * 1024 - 16 * 1024;

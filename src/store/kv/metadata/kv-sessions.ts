@@ -7,16 +7,15 @@ import {
   KvSessionSchema,
   type KvStoreState,
   SessionProblem,
-} from "../../gen/records/store_pb.js";
-import type { WriteId } from "../../gen/service_pb.js";
+} from "../../../gen/records/store_pb.js";
+import type { WriteId } from "../../../gen/service_pb.js";
 import {
   type Session,
   type Admission as SessionAdmission,
   type SessionLimits,
   Sessions,
   type WriteId as SessionWriteId,
-} from "../../machine/ledger/sessions.js";
-import type { MetadataChange } from "./disk/kv-metadata.js";
+} from "../../../machine/ledger/sessions.js";
 import {
   CLIENT_ID_BYTES,
   MAX_KEPT_RESULT_BYTES,
@@ -24,7 +23,8 @@ import {
   MAX_SESSION_IDLE_ENTRIES,
   MAX_SESSION_RESULTS,
   MAX_SESSIONS,
-} from "./kv-limits.js";
+} from "../kv-limits.js";
+import type { MetadataChange } from "./kv-metadata.js";
 
 export type KvSessionLimits = Omit<SessionLimits, "maxBytesPerSession">;
 

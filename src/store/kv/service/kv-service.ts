@@ -3,7 +3,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
-import type { KvResult } from "../../gen/records/store_pb.js";
+import type { KvResult } from "../../../gen/records/store_pb.js";
 import {
   DeleteRangeResponseSchema,
   type DeleteResponse,
@@ -15,40 +15,40 @@ import {
   TxnResponseSchema,
   type WatchRequest,
   type WatchResponse,
-} from "../../gen/service_pb.js";
-import { reasonOf } from "../../protocol/connect-errors.js";
-import { ServiceError } from "../../raft/routing/errors.js";
-import { invalid, RaftNodeError, refuseIf } from "../../raft/runtime/errors.js";
-import type { Clock } from "../../raft/runtime/ports.js";
-import { callUnary } from "../../rpc/dialing/unary.js";
-import { responseMemoryOf } from "../../rpc/memory/reservation.js";
-import type { CommandFormatMonitor } from "../../server/services/command-formats.js";
-import type { LeaderOperation } from "../../server/services/leader/forwarding.js";
-import type { LeaderCalls } from "../../server/services/leader/leader-calls.js";
-import { systemClock } from "../../util/system-clock.js";
-import { runInTurns } from "../../util/work.js";
-import { encodeDelete, encodeDeleteRange, encodeSet, encodeTxn } from "./commands/kv-command.js";
-import { formatWith } from "./commands/kv-formats.js";
-import { txnProblem } from "./commands/kv-service-txn.js";
-import { entriesOfOwnTxn, forwardInSlices, preEncoded } from "./commands/sliced-protobuf.js";
-import { detectIsolation, watchChanges, withReservation } from "./history/kv-watch.js";
-import { withSharedEncoding } from "./history/watch-events.js";
-import { keyRangeProblem, keySpan, singleSpan } from "./kv-key-range.js";
-import { DEFAULT_MAX_VALUE_BYTES, keyProblem, MAX_TXN_RANGE_ENTRIES } from "./kv-limits.js";
-import type { KvStateMachine } from "./kv-state-machine.js";
-import { type IdentifiedStore, requireSameStore } from "./kv-store-id.js";
-import { KvWriter, type ProposingNode } from "./kv-writer.js";
-import { leaseHandlers } from "./leases/kv-lease-handlers.js";
-import { checkRange, readRangePage } from "./ranges/kv-range-pages.js";
+} from "../../../gen/service_pb.js";
+import { reasonOf } from "../../../protocol/connect-errors.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import { invalid, RaftNodeError, refuseIf } from "../../../raft/runtime/errors.js";
+import type { Clock } from "../../../raft/runtime/ports.js";
+import { callUnary } from "../../../rpc/dialing/unary.js";
+import { responseMemoryOf } from "../../../rpc/memory/reservation.js";
+import type { CommandFormatMonitor } from "../../../server/services/command-formats.js";
+import type { LeaderOperation } from "../../../server/services/leader/forwarding.js";
+import type { LeaderCalls } from "../../../server/services/leader/leader-calls.js";
+import { systemClock } from "../../../util/system-clock.js";
+import { runInTurns } from "../../../util/work.js";
+import { encodeDelete, encodeDeleteRange, encodeSet, encodeTxn } from "../commands/kv-command.js";
+import { txnProblem } from "../commands/kv-service-txn.js";
+import { entriesOfOwnTxn, forwardInSlices, preEncoded } from "../commands/sliced-protobuf.js";
+import { detectIsolation, watchChanges, withReservation } from "../history/kv-watch.js";
+import { withSharedEncoding } from "../history/watch-events.js";
+import { formatWith } from "../kv-formats.js";
+import { keyRangeProblem, keySpan, singleSpan } from "../kv-key-range.js";
+import { DEFAULT_MAX_VALUE_BYTES, keyProblem, MAX_TXN_RANGE_ENTRIES } from "../kv-limits.js";
+import type { KvStateMachine } from "../kv-state-machine.js";
+import { KvWriter, type ProposingNode } from "../kv-writer.js";
+import { readWithin } from "../ranges/read-memory.js";
+import { leaseHandlers } from "./kv-lease-handlers.js";
+import { checkRange, readRangePage } from "./kv-range-pages.js";
 import {
   limitTxnResponse,
   MAX_RESPONSE_BYTES,
   mayReturnValues,
   splitResponse,
   txnResponseProblem,
-} from "./ranges/kv-response-limits.js";
-import { readWithin } from "./ranges/read-memory.js";
-import { type ResultOptions, type Returned, withResultMemory } from "./ranges/result-memory.js";
+} from "./kv-response-limits.js";
+import { type IdentifiedStore, requireSameStore } from "./kv-store-id.js";
+import { type ResultOptions, type Returned, withResultMemory } from "./result-memory.js";
 
 /** The options of `kvRoutes`. */
 export interface KvRoutesOptions {

@@ -1,8 +1,7 @@
 // What each command format enables. Every new command, field or limit needs a new format, because older versions would treat it
 // differently and their state would diverge. The leader enables a format once every member supports it.
 
-import { type CommandLimits, MAX_KEY_BYTES } from "../kv-limits.js";
-import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../leases/kv-lease-limits.js";
+import { type CommandLimits, MAX_KEY_BYTES, MAX_LEASE_TTL_MS, MAX_LEASES } from "./kv-limits.js";
 
 const MIB = 1024 * 1024;
 

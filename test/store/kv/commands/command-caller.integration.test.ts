@@ -2,10 +2,11 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
-import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
-import { Denial, KvCallerSchema, type KvResult } from "../../../src/gen/records/store_pb.js";
-import { TxnRequestSchema, WriteIdSchema } from "../../../src/gen/service_pb.js";
+import { Permission_Type } from "../../../../src/gen/etcd/auth_pb.js";
+import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
+import { Denial, KvCallerSchema, type KvResult } from "../../../../src/gen/records/store_pb.js";
+import { TxnRequestSchema, WriteIdSchema } from "../../../../src/gen/service_pb.js";
+import { withCaller } from "../../../../src/store/kv/commands/command-caller.js";
 import {
   decodeResult,
   encodeAllowFormat,
@@ -14,10 +15,9 @@ import {
   encodeRevokeLease,
   encodeSet,
   encodeTxn,
-} from "../../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
-import { withCaller } from "../../../src/store/users/command-caller.js";
-import { authCommand, memoryStore } from "../kv/support.js";
+} from "../../../../src/store/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
+import { authCommand, memoryStore } from "../support.js";
 
 const VALUE = Buffer.from("v");
 const [OWN, FOREIGN] = [1n, 2n];

@@ -1,7 +1,7 @@
 // A store that is rebuilt with empty folders uses the same revisions again. Its random id keeps a client from continuing a
 // listing or a watch of the former store in the new one.
 
-import { ServiceError } from "../../raft/routing/errors.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
 
 /** The part of the store that its identity is read from. */
 export interface IdentifiedStore {

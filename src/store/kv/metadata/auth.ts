@@ -2,7 +2,7 @@
 // through commands. They are stored as one small record in the store's description, and so are part of every snapshot and backup.
 
 import { clone, create, fromBinary, toBinary } from "@bufbuild/protobuf";
-import type { Permission } from "../../gen/etcd/auth_pb.js";
+import type { Permission } from "../../../gen/etcd/auth_pb.js";
 import {
   type AuthCommand,
   type KvAuth as AuthState,
@@ -11,11 +11,11 @@ import {
   KvRoleSchema,
   type KvUser,
   KvUserSchema,
-} from "../../gen/records/store_pb.js";
-import { assertNever } from "../../raft/core/errors.js";
-import { NO_BYTES } from "../../raft/core/messages.js";
-import type { Cancel } from "../../raft/runtime/ports.js";
-import { LOGIN_KEYS_BYTES, MAX_AUTH_BYTES, MAX_AUTH_NAME_BYTES, MAX_LOGIN_KEYS } from "../kv/kv-limits.js";
+} from "../../../gen/records/store_pb.js";
+import { assertNever } from "../../../raft/core/errors.js";
+import { NO_BYTES } from "../../../raft/core/messages.js";
+import type { Cancel } from "../../../raft/runtime/ports.js";
+import { LOGIN_KEYS_BYTES, MAX_AUTH_BYTES, MAX_AUTH_NAME_BYTES, MAX_LOGIN_KEYS } from "../kv-limits.js";
 
 export const ROOT = "root";
 

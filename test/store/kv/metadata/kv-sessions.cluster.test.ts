@@ -4,28 +4,28 @@
 import { create, fromBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { KvSessionSchema, KvStoreStateSchema, SessionProblem } from "../../../src/gen/records/store_pb.js";
+import { KvSessionSchema, KvStoreStateSchema, SessionProblem } from "../../../../src/gen/records/store_pb.js";
 import {
   type TxnRequest,
   TxnRequestSchema,
   type WriteId,
   WriteIdSchema,
-} from "../../../src/gen/service_pb.js";
+} from "../../../../src/gen/service_pb.js";
 import {
   decodeResult,
   encodeAllowFormat,
   encodeDelete,
   encodeSet,
   encodeTxn,
-} from "../../../src/store/kv/commands/kv-command.js";
-import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
-import { MAX_SESSION_IDLE_ENTRIES } from "../../../src/store/kv/kv-limits.js";
-import { KvSessions, writeIdProblem } from "../../../src/store/kv/kv-sessions.js";
-import type { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
-import { finish } from "../../../src/util/work.js";
-import { propertyRuns } from "../../support/property.js";
-import { openMachine } from "./open-machine.js";
-import { memoryStore, textOf } from "./support.js";
+} from "../../../../src/store/kv/commands/kv-command.js";
+import { formatWith, NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
+import { MAX_SESSION_IDLE_ENTRIES } from "../../../../src/store/kv/kv-limits.js";
+import type { KvStateMachine } from "../../../../src/store/kv/kv-state-machine.js";
+import { KvSessions, writeIdProblem } from "../../../../src/store/kv/metadata/kv-sessions.js";
+import { finish } from "../../../../src/util/work.js";
+import { propertyRuns } from "../../../support/property.js";
+import { openMachine } from "../open-machine.js";
+import { memoryStore, textOf } from "../support.js";
 
 function writeId(
   client: number,

@@ -2,11 +2,11 @@
 
 import type { CallOptions } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { ReadConsistency } from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
-import { encodeAllowFormat, encodeSet } from "../../../src/store/kv/commands/kv-command.js";
-import { NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/commands/kv-formats.js";
-import { encodePageToken } from "../../../src/store/kv/ranges/kv-page-token.js";
+import { ReadConsistency } from "../../../../src/gen/service_pb.js";
+import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
+import { encodeAllowFormat, encodeSet } from "../../../../src/store/kv/commands/kv-command.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
+import { encodePageToken } from "../../../../src/store/kv/service/kv-page-token.js";
 import {
   ALL,
   bytes,
@@ -15,7 +15,7 @@ import {
   MAX_VALUE_BYTES,
   outcomeOf,
   startService,
-} from "./memory-service.js";
+} from "../memory-service.js";
 
 const id = (clientBytes: number, sequence = 1n, finishedBelow = 0n) => ({
   writeId: { clientId: bytes(clientBytes), sequence, finishedBelow },

@@ -2,17 +2,17 @@
 // in the log.
 
 import { create } from "@bufbuild/protobuf";
-import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records/store_pb.js";
-import type { LogIndex } from "../../../raft/core/types.js";
-import { Histogram } from "../../../util/histogram.js";
-import type { KvState } from "../kv-state.js";
-import type { TableBatch } from "../tables/buffered-table.js";
-import type { StoredRow } from "../tables/rows.js";
-import { type MetadataChange, metadataRow } from "./kv-metadata.js";
-import { PendingSnapshot } from "./kv-pending-snapshot.js";
-import { RecordArena } from "./kv-record-codec.js";
-import type { KvStore } from "./kv-store.js";
-import type { KvWriteLimits } from "./kv-write-limits.js";
+import { type KvStoreState, KvStoreStateSchema } from "../../gen/records/store_pb.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import { Histogram } from "../../util/histogram.js";
+import { PendingSnapshot } from "./disk/kv-pending-snapshot.js";
+import type { KvStore } from "./disk/kv-store.js";
+import type { KvWriteLimits } from "./disk/kv-write-limits.js";
+import type { KvState } from "./kv-state.js";
+import { type MetadataChange, metadataRow } from "./metadata/kv-metadata.js";
+import type { TableBatch } from "./tables/buffered-table.js";
+import { RecordArena } from "./tables/kv-record-codec.js";
+import type { StoredRow } from "./tables/rows.js";
 
 const MIB = 1024 * 1024;
 

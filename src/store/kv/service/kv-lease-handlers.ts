@@ -28,11 +28,11 @@ import { callUnary } from "../../../rpc/dialing/unary.js";
 import type { LeaderCalls } from "../../../server/services/leader/leader-calls.js";
 import { mapInSlices, runInTurns } from "../../../util/work.js";
 import { encodeGrantLease, encodeRevokeLease } from "../commands/kv-command.js";
-import { formatForTtl } from "../commands/kv-formats.js";
 import { forwardInSlices, preEncoded } from "../commands/sliced-protobuf.js";
+import { formatForTtl } from "../kv-formats.js";
+import { ttlProblem } from "../kv-limits.js";
 import type { KvWriter } from "../kv-writer.js";
-import { ttlProblem } from "./kv-lease-limits.js";
-import type { LeaseView } from "./kv-lessor.js";
+import type { LeaseView } from "../leases/kv-lessor.js";
 
 export interface LeaseHandlersOptions {
   readonly calls: LeaderCalls;

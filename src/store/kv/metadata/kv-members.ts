@@ -2,8 +2,8 @@
 // which learners become voters by themselves. The records are replicated, so they remain available while a member is down.
 
 import { create } from "@bufbuild/protobuf";
-import { type KvMember, KvMemberSchema, type MemberCommand } from "../../gen/records/store_pb.js";
-import type { NodeId } from "../../raft/core/types.js";
+import { type KvMember, KvMemberSchema, type MemberCommand } from "../../../gen/records/store_pb.js";
+import type { NodeId } from "../../../raft/core/types.js";
 
 /** The size limit of a name or an address, and the limit of records. All of them are saved with every flush of the store. */
 const MAX_TEXT_BYTES = 512;

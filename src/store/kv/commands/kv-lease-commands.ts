@@ -9,9 +9,9 @@ import {
   type RevokeLeaseCommand,
 } from "../../../gen/records/store_pb.js";
 import type { Work } from "../../../util/work.js";
-import { hasFeature } from "../commands/kv-formats.js";
-import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
-import type { KvView } from "../commands/kv-view.js";
+import { hasFeature } from "../kv-formats.js";
+import { SKIPPED_REVISIONS } from "./kv-restores.js";
+import type { KvView } from "./kv-view.js";
 
 export function grantLease(view: KvView, command: GrantLeaseCommand, index: bigint): KvResult {
   const { leases, revision, commandFormat, limits } = view;

@@ -5,6 +5,7 @@ import { expect, test } from "vitest";
 import { TxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvPastPageSchema, KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { encodeEtcdTxn } from "../../../../src/store/kv/commands/kv-command.js";
+import { keyBytes, keyText } from "../../../../src/store/kv/kv-key.js";
 import {
   historyChangeBytes,
   leaseIdOf,
@@ -13,8 +14,7 @@ import {
   readHistoryChanges,
   readRecord,
   recordBytes,
-} from "../../../../src/store/kv/commands/kv-wire.js";
-import { keyBytes, keyText } from "../../../../src/store/kv/kv-key.js";
+} from "../../../../src/store/kv/tables/kv-wire.js";
 
 const EDGES = [7n, 14n, 21n, 28n, 31n, 32n, 35n, 42n, 49n, 53n, 56n, 63n].flatMap((bits) => [
   (1n << bits) - 1n,

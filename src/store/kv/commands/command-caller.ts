@@ -2,21 +2,21 @@
 // lease. So a command names its caller, and every node repeats these two checks when it applies the command.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import type { TxnRequest } from "../../gen/etcd/rpc_pb.js";
+import type { TxnRequest } from "../../../gen/etcd/rpc_pb.js";
 import {
   Denial,
   type KvCaller,
   KvCallerSchema,
   type KvCommand,
   KvCommandSchema,
-} from "../../gen/records/store_pb.js";
-import { RulesChanged } from "../../protocol/connect-errors.js";
-import { assertNever } from "../../raft/core/errors.js";
-import { ServiceError } from "../../raft/routing/errors.js";
-import type { Identity } from "../../server/services/access/authenticator.js";
-import { prefixSpan } from "../kv/kv-key-range.js";
-import type { KvLeases } from "../kv/leases/kv-leases.js";
-import type { KvAuth } from "./auth.js";
+} from "../../../gen/records/store_pb.js";
+import { RulesChanged } from "../../../protocol/connect-errors.js";
+import { assertNever } from "../../../raft/core/errors.js";
+import { ServiceError } from "../../../raft/routing/errors.js";
+import type { Identity } from "../../../server/services/access/authenticator.js";
+import { prefixSpan } from "../kv-key-range.js";
+import type { KvAuth } from "../metadata/auth.js";
+import type { KvLeases } from "../metadata/kv-leases.js";
 import { permissionsOf } from "./permissions.js";
 
 export interface AccessState {

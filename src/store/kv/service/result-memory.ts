@@ -7,8 +7,8 @@ import type { ResponseMemory } from "../../../rpc/memory/reservation.js";
 import type { Cancellable, Work } from "../../../util/work.js";
 import type { KvReadView } from "../kv-state.js";
 import type { KvStateMachine } from "../kv-state-machine.js";
-import type { RangeQuery } from "./kv-range.js";
-import { messageBytes, readWithin, waitForMemory } from "./read-memory.js";
+import type { RangeQuery } from "../ranges/kv-range.js";
+import { messageBytes, readWithin, waitForMemory } from "../ranges/read-memory.js";
 
 /** Keys whose entries are part of a result. */
 export type Returned = Pick<RangeQuery, "span" | "limit" | "keysOnly">;

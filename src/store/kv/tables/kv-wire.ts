@@ -6,7 +6,7 @@ import { KvPastPageSchema, type KvRecord, KvRecordSchema } from "../../../gen/re
 import { NO_BYTES } from "../../../raft/core/messages.js";
 import { decodeMessage } from "../../../util/protobuf/codec.js";
 import { binaryKey, keyLength, keyText } from "../kv-key.js";
-import type { KeyRecord } from "../tables/key-record.js";
+import type { KeyRecord } from "../kv-record.js";
 
 // Field number and wire type.
 const RECORD_VALUE = (1 << 3) | 2;

@@ -4,8 +4,8 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { KvLeaseSchema } from "../../../gen/records/store_pb.js";
 import type { Cancel } from "../../../raft/runtime/ports.js";
-import type { MetadataChange } from "../disk/kv-metadata.js";
 import { type CommandLimits, MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../kv-limits.js";
+import type { MetadataChange } from "./kv-metadata.js";
 import { LeaseKeys, type ReadonlyLeaseKeys } from "./lease-keys.js";
 
 export interface KvLease {

@@ -3,15 +3,15 @@
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { InvariantViolation } from "../../../../src/raft/core/errors.js";
-import { encodeSet } from "../../../../src/store/kv/commands/kv-command.js";
-import { KvStore } from "../../../../src/store/kv/disk/kv-store.js";
-import { KvWriteBehind } from "../../../../src/store/kv/disk/kv-write-behind.js";
-import type { KvWriteLimits } from "../../../../src/store/kv/disk/kv-write-limits.js";
-import { KvState } from "../../../../src/store/kv/kv-state.js";
-import { toError } from "../../../../src/util/thrown.js";
-import { finish } from "../../../../src/util/work.js";
-import { temporaryFolder } from "../../../support/temporary-folder.js";
+import { InvariantViolation } from "../../../src/raft/core/errors.js";
+import { encodeSet } from "../../../src/store/kv/commands/kv-command.js";
+import { KvStore } from "../../../src/store/kv/disk/kv-store.js";
+import type { KvWriteLimits } from "../../../src/store/kv/disk/kv-write-limits.js";
+import { KvState } from "../../../src/store/kv/kv-state.js";
+import { KvWriteBehind } from "../../../src/store/kv/kv-write-behind.js";
+import { toError } from "../../../src/util/thrown.js";
+import { finish } from "../../../src/util/work.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const MIB = 1024 * 1024;
 
