@@ -8,7 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { z } from "zod";
 import { findFreePorts } from "../src/cli/processes/ports.js";
 import { defineDurableMachine, defineMachine, table } from "../src/machine/index.js";
-import type { ComparisonOptions } from "../src/raft/runtime/comparison/options.js";
+import type { ComparisonOptions } from "../src/raft/runtime/options.js";
 import type { RaftNode } from "../src/raft/runtime/raft-node.js";
 import { embedRaftNode } from "../src/server/embed-raft-node.js";
 import { startPlacementCenter } from "../src/store/server.js";

@@ -40,7 +40,7 @@ export { RaftNodeError } from "./raft/runtime/errors.js";
 export { type MemoryState, MemoryStateMachine } from "./raft/runtime/memory-state-machine.js";
 export type { Logger, StateMachine } from "./raft/runtime/ports.js";
 export { RaftNode } from "./raft/runtime/raft-node.js";
-export type { NodeStatus } from "./raft/runtime/status.js";
+export type { NodeStatus } from "./raft/runtime/status/status.js";
 export { raftContextValues } from "./rpc/adapters/context-values.js";
 export { commandOptions } from "./server/command-options.js";
 export type { EmbedMachineOptions, EmbedOptions } from "./server/embed-options.js";

@@ -15,8 +15,9 @@ export {
   createConnectTransport,
 } from "./raft/connect-transport.js";
 export { type RaftServiceOptions, raftRoutes } from "./raft/raft-service.js";
-export type { ComparisonOptions, Divergence, DivergenceStore } from "./raft/runtime/comparison/options.js";
-export type { StateAgreement, StateComparison } from "./raft/runtime/comparison/verdict.js";
+export type { InitialMember } from "./raft/runtime/bootstrap/initialize.js";
+export type { CallOptions } from "./raft/runtime/calls/calls.js";
+export type { StateComparison } from "./raft/runtime/comparison/verdict.js";
 export {
   BootstrapMismatch,
   DataLossDetected,
@@ -24,10 +25,6 @@ export {
   RaftNodeError,
   type RaftNodeErrorDetail,
 } from "./raft/runtime/errors.js";
-export type { EventStream, EventStreamOptions } from "./raft/runtime/event-stream.js";
-export type { NodeEvents } from "./raft/runtime/events.js";
-export type { Impairment, ImpairmentKind } from "./raft/runtime/health/impairment.js";
-export type { InitialMember } from "./raft/runtime/membership/initialize.js";
 export type { Membership } from "./raft/runtime/membership/membership.js";
 export type {
   MembershipChange,
@@ -38,7 +35,13 @@ export type {
 export type { TargetMember } from "./raft/runtime/membership/membership-target.js";
 export { type MemoryState, MemoryStateMachine } from "./raft/runtime/memory-state-machine.js";
 export type { CounterName, NodeMetricsView } from "./raft/runtime/metrics.js";
-export type { NodeLimits, RaftNodeOptions, RaftOptions } from "./raft/runtime/options.js";
+export type {
+  ComparisonOptions,
+  DivergenceStore,
+  NodeLimits,
+  RaftNodeOptions,
+  RaftOptions,
+} from "./raft/runtime/options.js";
 export type { ErrorReason, RaftNodeErrorCode, ServiceReason } from "./raft/runtime/outcomes.js";
 export type {
   Cancel,
@@ -63,7 +66,6 @@ export type {
   StateMachineSnapshot,
 } from "./raft/runtime/ports.js";
 export { RaftNode } from "./raft/runtime/raft-node.js";
-export type { CallOptions } from "./raft/runtime/requests/calls.js";
 export type {
   CompactedLog,
   CompactLogOptions,
@@ -73,7 +75,16 @@ export type {
 export type { ProposeOptions, ProposeResult } from "./raft/runtime/requests/proposals.js";
 export type { ReadIndexOptions } from "./raft/runtime/requests/reads.js";
 export type { CompactionOptions } from "./raft/runtime/snapshots/snapshotting.js";
-export type { NodeRole, NodeState, NodeStatus } from "./raft/runtime/status.js";
+export type { EventStream, EventStreamOptions } from "./raft/runtime/status/event-stream.js";
+export type { NodeEvents } from "./raft/runtime/status/events.js";
+export type { Impairment, ImpairmentKind } from "./raft/runtime/status/impairment.js";
+export type {
+  Divergence,
+  NodeRole,
+  NodeState,
+  NodeStatus,
+  StateAgreement,
+} from "./raft/runtime/status/status.js";
 export type { StopOptions } from "./raft/runtime/stopping.js";
 export type { ProposalTrace, TracePropagation, TraceProposal } from "./raft/runtime/tracing.js";
 export type { GroupLogStats } from "./raft/storage/group-log.js";

@@ -5,7 +5,7 @@ import { defined } from "../raft/core/defined.js";
 import { plainOptions } from "../raft/core/plain-options.js";
 import type { NodeId } from "../raft/core/types.js";
 import type { Forwarding } from "../raft/routing/leader-router.js";
-import type { ComparisonOptions } from "../raft/runtime/comparison/options.js";
+import type { ComparisonOptions } from "../raft/runtime/options.js";
 import type { Logger } from "../raft/runtime/ports.js";
 import type { CompactionOptions } from "../raft/runtime/snapshots/snapshotting.js";
 import type { SpaceLimits } from "../raft/storage/space-guard.js";

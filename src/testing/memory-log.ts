@@ -5,7 +5,7 @@ import { MemoryStorage } from "../raft/core/log/memory-storage.js";
 import type { Storage } from "../raft/core/log/storage.js";
 import { newSnapshot } from "../raft/core/messages.js";
 import type { LogIndex } from "../raft/core/types.js";
-import { bootstrapRecord, type InitialMember } from "../raft/runtime/membership/initialize.js";
+import { bootstrapRecord, type InitialMember } from "../raft/runtime/bootstrap/initialize.js";
 import { NO_MEMBERSHIP, toRecord } from "../raft/runtime/membership/membership.js";
 import type { Clock, DurableLog, LogWrite, MembershipRecord, Snapshot } from "../raft/runtime/ports.js";
 import { descriptorOf } from "../raft/runtime/snapshots/snapshot-bodies.js";

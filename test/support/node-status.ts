@@ -2,7 +2,7 @@
 
 import { newConfState } from "../../src/raft/core/messages.js";
 import { membershipOf } from "../../src/raft/runtime/membership/membership.js";
-import type { NodeStatus } from "../../src/raft/runtime/status.js";
+import type { NodeStatus } from "../../src/raft/runtime/status/status.js";
 
 export function nodeStatus(change: Partial<NodeStatus> = {}): NodeStatus {
   const addresses = new Map([1n, 2n, 3n].map((id) => [id, `h${id}:1`]));

@@ -6,7 +6,7 @@ import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records
 import type { SurvivingReplica, SurvivorReport } from "../../gen/records/recovery_pb.js";
 import { newConfState } from "../../raft/core/messages.js";
 import { type GroupId, type NodeId, sortedIds } from "../../raft/core/types.js";
-import { hasInitialState } from "../../raft/runtime/membership/bootstrap-id.js";
+import { hasInitialState } from "../../raft/runtime/bootstrap/bootstrap-id.js";
 import {
   fromRecord,
   isMember,

@@ -3,8 +3,12 @@
 
 import { InvalidArgumentError } from "commander";
 import { FORWARDING } from "../../raft/routing/leader-router.js";
-import { COMPARISON_MODES, DEFAULT_COMPARISON } from "../../raft/runtime/comparison/options.js";
-import { DEFAULT_COMPACTION, DEFAULT_TICK_INTERVAL_MS } from "../../raft/runtime/options.js";
+import {
+  COMPARISON_MODES,
+  DEFAULT_COMPACTION,
+  DEFAULT_COMPARISON,
+  DEFAULT_TICK_INTERVAL_MS,
+} from "../../raft/runtime/options.js";
 import { DEFAULT_SPACE_LIMITS } from "../../raft/storage/space-guard.js";
 import { CONSOLE_MODES } from "../../server/http/console-files.js";
 import { MEMBER_NAME, MEMBER_NAME_RULE, OPTION_RANGES } from "../../store/config.js";

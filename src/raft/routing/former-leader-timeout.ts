@@ -2,8 +2,8 @@
 // outcome, but one that is frozen or partitioned would keep them waiting for seconds.
 
 import { Bag } from "../../util/ring-map.js";
-import type { NodeEvents } from "../runtime/events.js";
 import type { Cancel, Clock } from "../runtime/ports.js";
+import type { NodeEvents } from "../runtime/status/events.js";
 import { LeaderError } from "./errors.js";
 
 /** How long a former leader may take to respond. A call that cannot be repeated waits longer. */

@@ -4,9 +4,9 @@
 import { RingMap } from "../../util/ring-map.js";
 import { tryAsync } from "../../util/try-async.js";
 import type { NodeId } from "../core/types.js";
+import { type Call, type CallHooks, Calls } from "../runtime/calls/calls.js";
+import { DeadlineMargin } from "../runtime/calls/deadline-margin.js";
 import type { Clock } from "../runtime/ports.js";
-import { type Call, type CallHooks, Calls } from "../runtime/requests/calls.js";
-import { DeadlineMargin } from "../runtime/requests/deadline-margin.js";
 import { overloaded, tooManyWaiting } from "../runtime/requests/request-errors.js";
 import type { RoutedRequest } from "./request.js";
 

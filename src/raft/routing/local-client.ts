@@ -2,11 +2,11 @@
 
 import { messageOf } from "../../util/thrown.js";
 import { tryAsync } from "../../util/try-async.js";
+import type { CallOptions } from "../runtime/calls/calls.js";
 import { invalid, RaftNodeError } from "../runtime/errors.js";
 import { REASONS } from "../runtime/outcomes.js";
 import type { Clock, Logger } from "../runtime/ports.js";
 import type { RaftNode } from "../runtime/raft-node.js";
-import type { CallOptions } from "../runtime/requests/calls.js";
 import type { ProposeResult } from "../runtime/requests/proposals.js";
 import { codeOf, ServiceError, ShuttingDown } from "./errors.js";
 import { ForwardQueues, type Sender } from "./forward-queue.js";

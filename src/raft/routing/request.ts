@@ -2,12 +2,12 @@
 
 import type { CallEnding } from "../../util/call-ending.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
+import { mayBeTimeout } from "../runtime/calls/caller-timeout.js";
+import type { CallOptions } from "../runtime/calls/calls.js";
 import { factsOf } from "../runtime/error-facts.js";
 import { invalid, RaftNodeError } from "../runtime/errors.js";
 import { Attempts, type Failure, outcomeOfAttempt, REASONS } from "../runtime/outcomes.js";
 import type { Cancel, Clock } from "../runtime/ports.js";
-import { mayBeTimeout } from "../runtime/requests/caller-timeout.js";
-import type { CallOptions } from "../runtime/requests/calls.js";
 import { LeaderError, ServiceError } from "./errors.js";
 
 /** The default and maximum deadlines of calls. */

@@ -5,9 +5,9 @@ import { delay } from "../../util/delay.js";
 import { tryAsync } from "../../util/try-async.js";
 import { withFacts } from "../runtime/error-facts.js";
 import { RaftNodeError } from "../runtime/errors.js";
-import type { NodeEvents } from "../runtime/events.js";
 import type { Failure } from "../runtime/outcomes.js";
 import type { Cancel, Clock } from "../runtime/ports.js";
+import type { NodeEvents } from "../runtime/status/events.js";
 import { ShuttingDown } from "./errors.js";
 import type { RoutedRequest } from "./request.js";
 

@@ -11,10 +11,8 @@ import { defined } from "../core/defined.js";
 import { ConfigInvalid } from "../core/errors.js";
 import { plainOptions } from "../core/plain-options.js";
 import type { NodeId } from "../core/types.js";
-import type { ComparisonOptions, DivergenceStore } from "./comparison/options.js";
+import type { ApplyGuard } from "./apply/apply-guard.js";
 import { invalid, RaftNodeError } from "./errors.js";
-import type { ApplyGuard } from "./loop/apply-guard.js";
-import type { AdvertisedAddress } from "./membership/own-address.js";
 import type {
   Clock,
   DurableLog,
@@ -26,6 +24,8 @@ import type {
   StateMachine,
 } from "./ports.js";
 import type { CompactionOptions } from "./snapshots/snapshotting.js";
+import type { AdvertisedAddress } from "./status/own-address.js";
+import type { Divergence } from "./status/status.js";
 import type { TraceProposal } from "./tracing.js";
 
 /** Limits on the queues, batches and timeouts of a node. */
@@ -321,4 +321,47 @@ export function completeTickInterval(input: number | undefined): number {
   const tickIntervalMs = input ?? DEFAULT_TICK_INTERVAL_MS;
   if (!(tickIntervalMs > 0)) throw invalid(`tickIntervalMs must be greater than 0, got ${tickIntervalMs}`);
   return tickIntervalMs;
+}
+
+export const COMPARISON_MODES = ["quarantine", "report", "off"] as const;
+
+/** Options for the comparison of states between the members of a group. */
+export interface ComparisonOptions {
+  /**
+   * What a replica does when its state differs from that of a majority. Default `quarantine`.
+   *
+   * - `quarantine`: it reports the divergence, serves no reads, gives up leadership and sends its state to nobody. It still votes.
+   * - `report`: it reports the divergence, and keeps serving.
+   * - `off`: it takes no part in comparisons.
+   */
+  readonly mode?: (typeof COMPARISON_MODES)[number] | undefined;
+  /** The time between comparisons while the state changes. A large state is scanned less often. Default 5,000. */
+  readonly intervalMs?: number | undefined;
+}
+
+/** Keeps a divergence across restarts, so that the replica does not serve until it has been compared again. */
+export interface DivergenceStore {
+  readonly initial: Divergence | undefined;
+  /** Saves in the background, and never throws. Undefined deletes the record. */
+  save(divergence: Divergence | undefined): void;
+}
+
+export interface ComparisonSettings {
+  readonly mode: (typeof COMPARISON_MODES)[number];
+  readonly intervalMs: number;
+}
+
+export const DEFAULT_COMPARISON: ComparisonSettings = { mode: "quarantine", intervalMs: 5_000 };
+
+/** @throws RaftNodeError `invalidArgument` naming the option. */
+export function completeComparison(options: ComparisonOptions = {}): ComparisonSettings {
+  if (typeof options !== "object" || options === null)
+    throw invalid(`comparison must be an object such as { mode: "report" }, got ${JSON.stringify(options)}`);
+  const { mode = DEFAULT_COMPARISON.mode, intervalMs = DEFAULT_COMPARISON.intervalMs } = options;
+  if (!COMPARISON_MODES.includes(mode))
+    throw invalid(
+      `comparison.mode must be one of ${COMPARISON_MODES.join(", ")}, got ${JSON.stringify(mode)}`,
+    );
+  if (!(intervalMs > 0)) throw invalid(`comparison.intervalMs must be greater than 0, got ${intervalMs}`);
+  return { mode, intervalMs };
 }

@@ -7,16 +7,14 @@ import { systemClock } from "../../util/system-clock.js";
 import { withJson } from "../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
 import { DEFAULT_LOGGER } from "../shared/default-logger.js";
+import { type InitialMember, initialize } from "./bootstrap/initialize.js";
+import type { CallOptions } from "./calls/calls.js";
 import type { Comparison } from "./comparison/comparison.js";
 import type { Inspector } from "./comparison/inspection.js";
 import { type RebuildOptions, type RebuildResult, rebuildState } from "./comparison/rebuild.js";
 import { forkProblem } from "./comparison/standing.js";
-import type { StateAgreement, StateComparison } from "./comparison/verdict.js";
+import type { StateComparison } from "./comparison/verdict.js";
 import { invalid, NodeRemoved, RaftNodeError } from "./errors.js";
-import type { EventStream, EventStreamOptions } from "./event-stream.js";
-import type { NodeEvents } from "./events.js";
-import type { Impairment } from "./health/impairment.js";
-import { type InitialMember, initialize } from "./membership/initialize.js";
 import { confStateOf, isLearner, isMember, type Membership, wasRemoved } from "./membership/membership.js";
 import {
   MAX_ID,
@@ -25,13 +23,10 @@ import {
   readNodeId,
   type WithGivenId,
 } from "./membership/membership-change.js";
-import { changeMembership, changeWhatIsMissing, confirmMajority } from "./membership/membership-requests.js";
 import { stepsTo, type TargetMember } from "./membership/membership-target.js";
-import { OwnAddress } from "./membership/own-address.js";
 import type { NodeMetricsView } from "./metrics.js";
 import type { RaftNodeOptions } from "./options.js";
 import type { Cancel, Snapshot } from "./ports.js";
-import type { CallOptions } from "./requests/calls.js";
 import {
   type CompactedLog,
   type CompactLogOptions,
@@ -41,6 +36,7 @@ import {
   openSnapshot,
   takeSnapshot,
 } from "./requests/maintenance.js";
+import { changeMembership, changeWhatIsMissing, confirmMajority } from "./requests/membership-requests.js";
 import type { ProposeOptions, ProposeResult } from "./requests/proposals.js";
 import type { ReadIndexOptions } from "./requests/reads.js";
 import { proposalDropped, quarantined, stateLost } from "./requests/request-errors.js";
@@ -48,7 +44,11 @@ import { transferLeadership } from "./requests/transfer.js";
 import { Runtime } from "./runtime.js";
 import { safeLogger } from "./safe-logger.js";
 import { recover } from "./snapshots/recovery.js";
-import type { NodeStatus } from "./status.js";
+import type { EventStream, EventStreamOptions } from "./status/event-stream.js";
+import type { NodeEvents } from "./status/events.js";
+import type { Impairment } from "./status/impairment.js";
+import { OwnAddress } from "./status/own-address.js";
+import type { NodeStatus, StateAgreement } from "./status/status.js";
 import { drain, handOver, type StopOptions, stopInOrder } from "./stopping.js";
 
 const RECOVERY_WARNING_MS = 30_000;

@@ -8,7 +8,7 @@ import type { Requests } from "./requests/requests.js";
 import { canTakeOver, mostUpToDate, type TransferContext, transferLeadership } from "./requests/transfer.js";
 import type { NodeSettings } from "./settings.js";
 import { type FinalSnapshotContext, saveFinalSnapshot } from "./snapshots/final-snapshot.js";
-import type { NodeState } from "./status.js";
+import type { NodeState } from "./status/status.js";
 
 /** Options for `RaftNode.stop`. */
 export interface StopOptions {

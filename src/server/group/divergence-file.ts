@@ -3,8 +3,9 @@
 import { existsSync } from "node:fs";
 import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { Divergence, DivergenceStore } from "../../raft/runtime/comparison/options.js";
+import type { DivergenceStore } from "../../raft/runtime/options.js";
 import type { Logger } from "../../raft/runtime/ports.js";
+import type { Divergence } from "../../raft/runtime/status/status.js";
 import { isMissing } from "../../raft/storage/storage-files.js";
 import { SerialQueue } from "../../util/serial-queue.js";
 import { DurableTextFile } from "../files/durable-text-file.js";

@@ -1,7 +1,7 @@
 // The state shared by the steps that open a group.
 
 import type { GroupId, LogIndex, Term } from "../../raft/core/types.js";
-import type { InitialMember } from "../../raft/runtime/membership/initialize.js";
+import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
 import type { Logger, StateMachine } from "../../raft/runtime/ports.js";
 import type { Cleanup } from "../../util/cleanup.js";
 import type { HostProcess } from "../process/host-process.js";

@@ -2,7 +2,7 @@
 
 import { randomInt } from "node:crypto";
 import type { NodeId } from "../../raft/core/types.js";
-import { MAX_MEMBERS } from "../../raft/runtime/membership/initialize.js";
+import { MAX_MEMBERS } from "../../raft/runtime/bootstrap/initialize.js";
 import {
   type CreateError,
   formatAddress,

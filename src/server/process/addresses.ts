@@ -2,7 +2,7 @@
 
 import { hostname } from "node:os";
 import { invalid } from "../../raft/runtime/errors.js";
-import type { AdvertisedAddress } from "../../raft/runtime/membership/own-address.js";
+import type { AdvertisedAddress } from "../../raft/runtime/status/own-address.js";
 import { formatAddress, type HostAndPort, splitAddress } from "../../rpc/dialing/address.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { isLoopbackHost } from "../security/tls.js";

@@ -7,12 +7,13 @@ import { plainOptions } from "../../raft/core/plain-options.js";
 import type { GroupId, NodeId } from "../../raft/core/types.js";
 import { FORWARDING } from "../../raft/routing/leader-router.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
-import { type ComparisonOptions, completeComparison } from "../../raft/runtime/comparison/options.js";
+import { MAX_MEMBERS } from "../../raft/runtime/bootstrap/initialize.js";
 import { invalid } from "../../raft/runtime/errors.js";
-import { MAX_MEMBERS } from "../../raft/runtime/membership/initialize.js";
 import { MAX_ID } from "../../raft/runtime/membership/membership-change.js";
 import {
+  type ComparisonOptions,
   completeCompaction,
+  completeComparison,
   completeLimits,
   completeTickInterval,
   type NodeLimits,

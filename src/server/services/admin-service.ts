@@ -11,10 +11,10 @@ import {
 import { type InspectedMachine, readState } from "../../machine/inspection/read-state.js";
 import type { NodeId } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
+import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
+import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { InitialMember } from "../../raft/runtime/membership/initialize.js";
 import type { Membership } from "../../raft/runtime/membership/membership.js";
-import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import type { CompactedLog, CompactLogOptions } from "../../raft/runtime/requests/maintenance.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import {

@@ -6,8 +6,8 @@ import type { ConnectRouter } from "@connectrpc/connect";
 import { RaftClientService, ReadResponseSchema, WriteResponseSchema } from "../../gen/service_pb.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
+import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
-import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 

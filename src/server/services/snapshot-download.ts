@@ -9,10 +9,10 @@ import {
   SnapshotInfoSchema,
 } from "../../gen/service_pb.js";
 import { ServiceError } from "../../raft/routing/errors.js";
+import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { fromRecord, type Membership } from "../../raft/runtime/membership/membership.js";
 import type { Clock, Snapshot } from "../../raft/runtime/ports.js";
-import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import type { OpenSnapshot, OpenSnapshotOptions } from "../../raft/runtime/requests/maintenance.js";
 import { systemClock } from "../../util/system-clock.js";
 import { membershipMessage } from "./membership/membership-message.js";

@@ -14,9 +14,10 @@ import {
 } from "../../gen/service_pb.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { BUCKETS } from "../../raft/runtime/comparison/inspection.js";
-import type { StateAgreement, StateComparison } from "../../raft/runtime/comparison/verdict.js";
+import type { StateComparison } from "../../raft/runtime/comparison/verdict.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
+import type { StateAgreement } from "../../raft/runtime/status/status.js";
 import { Wakeup } from "../../util/wakeup.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { LONG_WORK_BUDGET } from "./snapshot-download.js";

@@ -1,6 +1,6 @@
 // Writes a node's metrics under etcd's names, so that etcd's alerts and dashboards work unchanged. docs/metrics.md lists them.
 
-import type { NodeStatus } from "../../raft/runtime/status.js";
+import type { NodeStatus } from "../../raft/runtime/status/status.js";
 import type { EmbedContext, EmbedMetricsView } from "../../server/embedded-node.js";
 import type { PrometheusText } from "../../server/services/monitoring/prometheus-text.js";
 import type { KvStateMachine } from "../kv/kv-state-machine.js";

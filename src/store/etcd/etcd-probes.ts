@@ -1,6 +1,6 @@
 // etcd's probes, with the parameters that Kubernetes manifests and load balancers pass to them.
 
-import type { NodeStatus } from "../../raft/runtime/status.js";
+import type { NodeStatus } from "../../raft/runtime/status/status.js";
 import type { ProbePages } from "../../server/http/operator-http.js";
 import { type Page, readinessPage, textPage } from "../../server/services/monitoring/operator-pages.js";
 import type { Readiness, ReadinessCheck } from "../../server/services/monitoring/readiness.js";

@@ -3,8 +3,8 @@
 import type { NodeId } from "../../raft/core/types.js";
 import { LeaderRouter } from "../../raft/routing/leader-router.js";
 import { LocalClient } from "../../raft/routing/local-client.js";
+import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { InitialMember } from "../../raft/runtime/membership/initialize.js";
 import { type RaftNodeOptions, SILENT } from "../../raft/runtime/options.js";
 import type { Clock, Logger, StateMachine } from "../../raft/runtime/ports.js";
 import { RaftNode } from "../../raft/runtime/raft-node.js";

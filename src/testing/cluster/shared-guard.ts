@@ -6,7 +6,7 @@ import { RuntimeLimitExceeded } from "../../machine/errors.js";
 import { SKIPPED_OUTCOME } from "../../machine/ledger/entry-format.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import { type LogIndex, maxOf } from "../../raft/core/types.js";
-import type { ApplyGuard } from "../../raft/runtime/loop/apply-guard.js";
+import type { ApplyGuard } from "../../raft/runtime/apply/apply-guard.js";
 import type { Entry } from "../../raft/runtime/ports.js";
 
 export class SharedGuard implements ApplyGuard {

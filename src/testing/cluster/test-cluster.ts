@@ -1,8 +1,8 @@
 // A cluster of production nodes in one process, on a simulated clock, network and disk.
 
 import type { NodeId } from "../../raft/core/types.js";
+import type { InitialMember } from "../../raft/runtime/bootstrap/initialize.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { InitialMember } from "../../raft/runtime/membership/initialize.js";
 import { isMember } from "../../raft/runtime/membership/membership.js";
 import { completeTickInterval } from "../../raft/runtime/options.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";

@@ -1,9 +1,9 @@
 // A node of a test cluster, as a test sees it.
 
 import type { NodeId } from "../../raft/core/types.js";
+import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import type { Clock, StateMachine } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
-import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import type { MemoryLog } from "../memory-log.js";
 import type { NodeProcess } from "./node-process.js";
 

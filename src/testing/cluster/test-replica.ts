@@ -13,10 +13,10 @@ import type { MemberReport, ReplicaServices } from "../../machine/sending/replic
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { encodeValue } from "../../protocol/values/plain-data.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
+import type { CallOptions } from "../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
-import type { CallOptions } from "../../raft/runtime/requests/calls.js";
 import { messageOf } from "../../util/thrown.js";
 import type { NodeProcess } from "./node-process.js";
 import { stateCopy } from "./state-copy.js";

@@ -1,8 +1,8 @@
 // Records the committed commands of a run, and what every node made of them.
 
 import type { LogIndex, NodeId } from "../../raft/core/types.js";
-import { evaluateHookOf } from "../../raft/runtime/evaluate-hook.js";
 import type { Command } from "../../raft/runtime/ports.js";
+import { evaluateHookOf } from "../../raft/runtime/requests/evaluation.js";
 import { intercept } from "../cluster/intercept.js";
 import type { MachineDriver, OpenMachine, Releases } from "../cluster/machine-driver.js";
 import type { World } from "../cluster/world.js";

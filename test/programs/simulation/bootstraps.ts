@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { newConfState, newHardState } from "../../../src/raft/core/messages.js";
 import type { NodeId } from "../../../src/raft/core/types.js";
-import { bootstrapIdOf } from "../../../src/raft/runtime/membership/bootstrap-id.js";
+import { bootstrapIdOf } from "../../../src/raft/runtime/bootstrap/bootstrap-id.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../../src/raft/runtime/membership/membership.js";
 import { LmdbStorage } from "../../../src/raft/storage/lmdb-storage.js";
 import { encodeSet } from "../../../src/store/kv/commands/kv-command.js";

@@ -4,8 +4,8 @@ import { type ConfState, type Message, MessageType } from "../../../src/gen/eraf
 import type { MembershipRecord } from "../../../src/gen/records/raft_pb.js";
 import type { TraceEvent } from "../../../src/raft/core/trace.js";
 import { type LogIndex, maxOf, minOf, type NodeId, type Term } from "../../../src/raft/core/types.js";
+import { bootstrapRecord } from "../../../src/raft/runtime/bootstrap/initialize.js";
 import { DataLossDetected, NodeRemoved } from "../../../src/raft/runtime/errors.js";
-import { bootstrapRecord } from "../../../src/raft/runtime/membership/initialize.js";
 import { fromRecord } from "../../../src/raft/runtime/membership/membership.js";
 import { completeLimits, type NodeLimits } from "../../../src/raft/runtime/options.js";
 import type { DurableLog, Logger, LogWrite, PeerTransport } from "../../../src/raft/runtime/ports.js";

@@ -6,7 +6,7 @@ import type { KvResult } from "../../../src/gen/records/store_pb.js";
 import type { LogIndex, NodeId, Term } from "../../../src/raft/core/types.js";
 import type { Membership } from "../../../src/raft/runtime/membership/membership.js";
 import type { NodeLimits } from "../../../src/raft/runtime/options.js";
-import type { NodeStatus } from "../../../src/raft/runtime/status.js";
+import type { NodeStatus } from "../../../src/raft/runtime/status/status.js";
 import type { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import type { Ledger } from "./ledger.js";
 

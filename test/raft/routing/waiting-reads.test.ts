@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import { LeaderRouter } from "../../../src/raft/routing/leader-router.js";
 import { LocalRequest } from "../../../src/raft/routing/local-client.js";
-import type { CallOptions } from "../../../src/raft/runtime/requests/calls.js";
+import type { CallOptions } from "../../../src/raft/runtime/calls/calls.js";
 import { FakeNode } from "../../server/services/fakes.js";
 import { BusyClock } from "../../support/busy-clock.js";
 

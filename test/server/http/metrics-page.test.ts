@@ -5,7 +5,7 @@ import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
 import { NodeMetrics } from "../../../src/raft/runtime/metrics.js";
-import type { NodeRole, NodeStatus } from "../../../src/raft/runtime/status.js";
+import type { NodeRole, NodeStatus } from "../../../src/raft/runtime/status/status.js";
 import { ReceivedMetrics } from "../../../src/raft/transport/transport-metrics.js";
 import { RpcMetrics } from "../../../src/rpc/dialing/rpc-metrics.js";
 import { type PrometheusInput, prometheusText } from "../../../src/server/http/prometheus.js";

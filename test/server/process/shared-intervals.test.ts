@@ -2,7 +2,7 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { Ticker } from "../../../src/raft/runtime/loop/ticker.js";
+import { Ticker } from "../../../src/raft/runtime/ticker.js";
 import { withSharedIntervals } from "../../../src/server/process/shared-intervals.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../support/property.js";

@@ -2,7 +2,7 @@
 
 import { createHandlerContext, createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { KvService } from "../../../src/gen/service_pb.js";
-import type { NodeEvents } from "../../../src/raft/runtime/events.js";
+import type { NodeEvents } from "../../../src/raft/runtime/status/events.js";
 import type { PeerDialer } from "../../../src/rpc/dialing/peer-dialer.js";
 
 /** Node 1, whose leader the test sets. */

@@ -4,7 +4,7 @@ import { type GroupReport, GroupState, ProcessState, type SnapshotInfo } from ".
 import { type GroupId, type NodeId, sortedIds } from "../../../raft/core/types.js";
 import { nodesNamed } from "../../../raft/remedies/nodes-named.js";
 import { remedy } from "../../../raft/remedies/remedy.js";
-import { bootstrapIdOf, restoredStateId } from "../../../raft/runtime/membership/bootstrap-id.js";
+import { bootstrapIdOf, restoredStateId } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import { initialMembers } from "../../../server/host/directory/entries.js";
 import type { ClusterState } from "../../hosts/cluster-state.js";
 import { refusal } from "../backup-error.js";

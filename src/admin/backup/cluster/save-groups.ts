@@ -10,7 +10,7 @@ import {
   hasInitialState,
   NO_BOOTSTRAP_ID,
   splitStateId,
-} from "../../../raft/runtime/membership/bootstrap-id.js";
+} from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import { forEachConcurrently } from "../../../util/for-each-concurrently.js";
 import { messageOf } from "../../../util/thrown.js";
 import { someOf } from "../../diagnosis/group-view.js";

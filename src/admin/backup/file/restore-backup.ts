@@ -7,7 +7,7 @@ import { SnapshotMetadataSchema } from "../../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../../gen/records/raft_pb.js";
 import { newConfState, newHardState } from "../../../raft/core/messages.js";
 import type { GroupId, NodeId } from "../../../raft/core/types.js";
-import { bootstrapIdOf } from "../../../raft/runtime/membership/bootstrap-id.js";
+import { bootstrapIdOf } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import { SILENT } from "../../../raft/runtime/options.js";
 import { GroupLogs } from "../../../raft/storage/group-logs.js";
 import { SnapshotFiles } from "../../../raft/storage/snapshots/snapshot-files.js";

@@ -12,12 +12,12 @@ import {
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex, NodeId, Term } from "../../core/types.js";
 import type { GroupQueue, Job } from "../../shared/group-queue.js";
-import type { Applier } from "../loop/applier.js";
+import type { Applier } from "../apply/applier.js";
+import type { Call, CallOptions } from "../calls/calls.js";
 import { isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
 import type { Cancel, StateMachine } from "../ports.js";
-import type { Call, CallOptions } from "../requests/calls.js";
 import { type ComparisonSignalFields, comparisonMessage, readComparisonSignal } from "../signals.js";
 import { Inspection, type Inspector } from "./inspection.js";
 import { Rounds } from "./rounds.js";

@@ -1,10 +1,9 @@
 // Sets up the comparison of states for a replica that takes part in it.
 
 import type { NodeContext } from "../node-context.js";
-import type { RaftNodeOptions } from "../options.js";
+import { completeComparison, type RaftNodeOptions } from "../options.js";
 import type { NodeSettings } from "../settings.js";
 import { Comparison, type ComparisonParts } from "./comparison.js";
-import { completeComparison } from "./options.js";
 import { Standing, type StandingContext } from "./standing.js";
 
 export interface ComparisonContext extends NodeContext, StandingContext, Pick<ComparisonParts, "peers"> {

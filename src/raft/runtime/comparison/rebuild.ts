@@ -1,11 +1,11 @@
 // Replaces the state of a diverged replica with a snapshot from a leader that belongs to the majority.
 
 import type { NodeId, StepOutcome } from "../../core/types.js";
+import type { CallOptions } from "../calls/calls.js";
 import { invalid } from "../errors.js";
-import type { EventHub } from "../events.js";
 import type { NodeContext } from "../node-context.js";
-import type { CallOptions } from "../requests/calls.js";
 import { proposalDropped } from "../requests/request-errors.js";
+import type { EventHub } from "../status/events.js";
 import type { Comparison } from "./comparison.js";
 import type { StateComparison } from "./verdict.js";
 

@@ -3,11 +3,12 @@
 import { withJson } from "../../core/json-view.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
 import { adviceOf, remedy } from "../../remedies/remedy.js";
-import type { EventHub } from "../events.js";
 import type { NodeContext } from "../node-context.js";
+import type { ComparisonSettings, DivergenceStore } from "../options.js";
 import { divergedMeanwhile, quarantined } from "../requests/request-errors.js";
-import type { ComparisonSettings, Divergence, DivergenceStore } from "./options.js";
-import type { StateAgreement, StateComparison } from "./verdict.js";
+import type { EventHub } from "../status/events.js";
+import type { Divergence, StateAgreement } from "../status/status.js";
+import type { StateComparison } from "./verdict.js";
 
 /** Whether the replica's state differs from that of another member, with or without a majority. */
 export function differs(agreement: StateAgreement | undefined): boolean {

@@ -3,20 +3,6 @@
 import type { StateDigest } from "../../../gen/records/raft_pb.js";
 import { type LogIndex, type NodeId, sortedIds } from "../../core/types.js";
 
-/** What the comparisons of states have shown about a replica. */
-export interface StateAgreement {
-  /** The last index at which its state equalled that of a majority. 0 if that has not happened since it started. */
-  readonly agreedIndex: LogIndex;
-  /** If set, its state differed from that of a majority at this index, and has not agreed since. */
-  readonly divergedIndex: LogIndex | undefined;
-  /** If set, states differed at this index, and no majority has agreed since. */
-  readonly disputedIndex: LogIndex | undefined;
-  /** Whether the replica does not serve because it has diverged. */
-  readonly quarantined: boolean;
-  /** True if it has committed another entry than its leader at `divergedIndex`. A rebuild cannot repair that. */
-  readonly forked?: true;
-}
-
 /** The result of a comparison of states. A member in neither list did not take part, or had nobody to compare with. */
 export interface StateComparison {
   /** The last log entry that the compared states contained. */

@@ -2,19 +2,19 @@
 // parts only note when their operations start, and the tick compares those times with the limits.
 
 import type { RaftLog } from "../../core/log/raft-log.js";
-import type { EventHub } from "../events.js";
 import type { NodeContext } from "../node-context.js";
 import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
 import type { NodeSettings } from "../settings.js";
-import { DiskLag, type PendingWrite } from "./disk-lag.js";
+import type { EventHub } from "../status/events.js";
 import {
   type Impairment,
   type ImpairmentKind,
   impairmentOf,
   type Operation,
   WAITING_FOR_THREAD,
-} from "./impairment.js";
-import { SlownessMonitor } from "./slowness-monitor.js";
+} from "../status/impairment.js";
+import { SlownessMonitor } from "../status/slowness-monitor.js";
+import { DiskLag, type PendingWrite } from "./disk-lag.js";
 
 /** A bulk operation may pause for this many hang timeouts. */
 const BULK_TIMEOUTS = 6;

@@ -3,9 +3,9 @@
 import type { Entry, Snapshot } from "../../../gen/eraftpb_pb.js";
 import type { LogIndex } from "../../core/types.js";
 import { adviceOf, remedy } from "../../remedies/remedy.js";
+import type { ApplyObserver, ConfChangeOutcome } from "../apply/applier.js";
 import type { Comparison } from "../comparison/comparison.js";
 import type { Standing } from "../comparison/standing.js";
-import type { EventHub } from "../events.js";
 import { isMember, type Membership } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
@@ -14,8 +14,8 @@ import { notMember, removedMeanwhile } from "../requests/request-errors.js";
 import type { Requests } from "../requests/requests.js";
 import { isBootstrap } from "../snapshots/snapshot-bodies.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
-import type { NodeRole } from "../status.js";
-import type { ApplyObserver, ConfChangeOutcome } from "./applier.js";
+import type { EventHub } from "../status/events.js";
+import type { NodeRole } from "../status/status.js";
 
 export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "metrics" | "term"> {
   readonly comparison: Pick<Comparison, "restored"> | undefined;

@@ -3,16 +3,16 @@
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { Comparison } from "../comparison/comparison.js";
-import type { LeaderLossDetector } from "../leader-loss.js";
+import type { LeaderLossDetector } from "../leadership/leader-loss.js";
 import type { NodeContext } from "../node-context.js";
 import type { SnapshotStore } from "../ports.js";
 import type { Requests } from "../requests/requests.js";
 import type { Sleep } from "../sleep/sleep.js";
 import { releaseUnlessAccepted } from "../snapshots/snapshot-bodies.js";
+import type { Ticker } from "../ticker.js";
 import type { Inbox } from "./inbox.js";
 import type { MessageGate } from "./message-gate.js";
 import type { ReadyLoop } from "./ready-loop.js";
-import type { Ticker } from "./ticker.js";
 
 /** Maximum message bytes per cycle. A peer that is catching up receives megabytes at once, which would delay other work. */
 const MAX_CYCLE_BYTES = 256 * 1024;

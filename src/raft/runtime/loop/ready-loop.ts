@@ -5,9 +5,9 @@ import { hasPendingConfChange } from "../../core/raft/membership/proposed-change
 import type { RawNode } from "../../core/raw-node.js";
 import type { Ready } from "../../core/ready.js";
 import type { LogIndex, NodeId, SoftState, Term } from "../../core/types.js";
+import type { Applier } from "../apply/applier.js";
 import type { ApplyLag } from "../health/apply-lag.js";
 import type { PendingWrite } from "../health/disk-lag.js";
-import type { SlownessMonitor } from "../health/slowness-monitor.js";
 import type { NodeContext } from "../node-context.js";
 import type { DurableLog, HardState, Message, PeerTransport, Snapshot } from "../ports.js";
 import type { Reads } from "../requests/reads.js";
@@ -19,8 +19,8 @@ import {
   markRestoring,
 } from "../signals.js";
 import { isSamePosition } from "../snapshots/snapshot-bodies.js";
+import type { SlownessMonitor } from "../status/slowness-monitor.js";
 import { Acknowledgements } from "./acknowledgements.js";
-import type { Applier } from "./applier.js";
 import { CommitNotices } from "./commit-notices.js";
 import { SpareHeartbeats } from "./spare-heartbeats.js";
 

@@ -12,9 +12,9 @@ import { isSameAddress } from "../../../util/same-address.js";
 import { assertNever } from "../../core/errors.js";
 import type { ProgressStatus } from "../../core/status.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
+import type { CallOptions } from "../calls/calls.js";
 import { type ErrorFacts, withFacts } from "../error-facts.js";
 import { invalid, RaftNodeError } from "../errors.js";
-import type { CallOptions } from "../requests/calls.js";
 import { addressList, isJoint, isLearner, isMember, isVoter, type Membership } from "./membership.js";
 
 /** One step of a membership change: adds, promotes, demotes or removes a member, or changes its address. */

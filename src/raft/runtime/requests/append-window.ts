@@ -4,8 +4,8 @@
 
 import { Latency } from "../../../util/latency.js";
 import type { LogIndex } from "../../core/types.js";
+import type { DeadlineMargin } from "../calls/deadline-margin.js";
 import type { Clock } from "../ports.js";
-import type { DeadlineMargin } from "./deadline-margin.js";
 
 /** The state machine is behind once committed entries have been waiting for this long. The window holds at least as much work. */
 const BEHIND_MS = 120;

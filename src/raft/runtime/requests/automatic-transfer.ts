@@ -3,10 +3,10 @@
 
 import type { Status } from "../../core/status.js";
 import type { NodeId } from "../../core/types.js";
-import { type ImpairmentKind, impairmentOf } from "../health/impairment.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
 import type { NodeSettings } from "../settings.js";
+import { type ImpairmentKind, impairmentOf } from "../status/impairment.js";
 import { canTakeOver, mostUpToDate, type Transfers } from "./transfer.js";
 
 /** Low space triggers a transfer only after this time as leader, so that leadership does not flap when several nodes are affected. */

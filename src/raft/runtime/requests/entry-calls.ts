@@ -6,9 +6,9 @@ import type { Entry } from "../../../gen/eraftpb_pb.js";
 import { RingMap } from "../../../util/ring-map.js";
 import type { EntryId } from "../../core/log/raft-log.js";
 import type { LogIndex, Term } from "../../core/types.js";
+import type { Call } from "../calls/calls.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
-import type { Call } from "./calls.js";
 import { overwritten } from "./request-errors.js";
 
 export interface EntryWaiter {

@@ -1,9 +1,9 @@
 // Calls that wait until this node knows a leader.
 
 import type { NodeId } from "../../core/types.js";
+import type { Call, CallOptions } from "../calls/calls.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
-import type { Call, CallOptions } from "./calls.js";
 
 export class LeaderWaits {
   readonly #waiting = new Set<Call<NodeId>>();

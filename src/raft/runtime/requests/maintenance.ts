@@ -3,14 +3,14 @@
 import { toError } from "../../../util/thrown.js";
 import { withJson } from "../../core/json-view.js";
 import type { LogIndex } from "../../core/types.js";
+import type { CallOptions } from "../calls/calls.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
 import type { RaftNodeOptions } from "../options.js";
 import type { Snapshot, SnapshotReader } from "../ports.js";
 import { isSamePosition, openBody } from "../snapshots/snapshot-bodies.js";
 import type { Snapshotting } from "../snapshots/snapshotting.js";
-import type { NodeState } from "../status.js";
-import type { CallOptions } from "./calls.js";
+import type { NodeState } from "../status/status.js";
 import { nodeStopped, stateLost } from "./request-errors.js";
 
 const MAX_OPEN_ATTEMPTS = 3;

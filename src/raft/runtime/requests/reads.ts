@@ -6,9 +6,9 @@ import { sameBytes } from "../../../util/bytes.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { ReadState } from "../../core/ready.js";
 import type { LogIndex, NodeId, Term } from "../../core/types.js";
+import type { Call, CallOptions } from "../calls/calls.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
-import type { Call, CallOptions } from "./calls.js";
 import { tooManyWaiting } from "./request-errors.js";
 
 /** Options for `RaftNode.readIndex`. By default, a read sees every write that was acknowledged before it began. */

@@ -5,7 +5,7 @@ import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { type DropReason, NO_NODE, type NodeId } from "../../core/types.js";
 import { invalid, RaftNodeError } from "../errors.js";
-import { impairmentOf } from "../health/impairment.js";
+import { impairmentOf } from "../status/impairment.js";
 
 export function notLeader(leaderId: NodeId | undefined): RaftNodeError {
   const leader = leaderId === undefined ? "no leader is known" : `node ${leaderId} leads`;

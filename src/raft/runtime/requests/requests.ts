@@ -3,9 +3,9 @@
 import { type Entry, EntryType } from "../../../gen/eraftpb_pb.js";
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex } from "../../core/types.js";
-import { ConfChanges } from "../membership/conf-changes.js";
 import type { NodeContext } from "../node-context.js";
 import type { NodeSettings } from "../settings.js";
+import { ConfChanges } from "./conf-changes.js";
 import type { Evaluate } from "./evaluation.js";
 import { LeaderWaits } from "./leader-waits.js";
 import { Proposals } from "./proposals.js";

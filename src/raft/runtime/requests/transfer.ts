@@ -4,12 +4,12 @@
 import type { RawNode } from "../../core/raw-node.js";
 import type { ProgressStatus, Status } from "../../core/status.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
+import type { Call, CallOptions } from "../calls/calls.js";
 import { invalid, RaftNodeError } from "../errors.js";
-import type { EventHub } from "../events.js";
 import { isVoter } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
-import type { Call, CallOptions } from "./calls.js";
+import type { EventHub } from "../status/events.js";
 import { notLeader } from "./request-errors.js";
 
 interface Transfer {

@@ -9,7 +9,7 @@
 
 import { leaderOf } from "../../core/raft/state.js";
 import { NO_NODE, type NodeId } from "../../core/types.js";
-import type { LeaderLossDetector } from "../leader-loss.js";
+import type { LeaderLossDetector } from "../leadership/leader-loss.js";
 import type { Clock } from "../ports.js";
 import { LeaderSearch, type LeaderSearchParts } from "./leader-search.js";
 

@@ -15,8 +15,7 @@ import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { leaderOf } from "../../core/raft/state.js";
 import type { NodeId } from "../../core/types.js";
 import type { JobReason } from "../../shared/group-queue.js";
-import { isFromLeader, type LeaderLossDetector } from "../leader-loss.js";
-import type { Ticker } from "../loop/ticker.js";
+import { isFromLeader, type LeaderLossDetector } from "../leadership/leader-loss.js";
 import { BOOTSTRAP_TERM } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import { asksForVote, isRoutine } from "../message-kinds.js";
@@ -33,6 +32,7 @@ import {
   says,
   WAKE_UP,
 } from "../signals.js";
+import type { Ticker } from "../ticker.js";
 import { Activity, type ActivityParts } from "./activity.js";
 import { Agreement, type AgreementParts } from "./agreement.js";
 import { Alarm, type AlarmParts } from "./alarm.js";

@@ -11,8 +11,7 @@ import { StorageError } from "../../core/errors.js";
 import { canRestorePeer, snapshotPosition } from "../../core/messages.js";
 import type { ProgressStatus } from "../../core/status.js";
 import { type LogIndex, maxOf, minOf, type NodeId } from "../../core/types.js";
-import type { Operation } from "../health/impairment.js";
-import type { Applier } from "../loop/applier.js";
+import type { Applier } from "../apply/applier.js";
 import { confStateOf, fromRecord, type Membership, toRecord } from "../membership/membership.js";
 import type { NodeContext } from "../node-context.js";
 import type {
@@ -24,6 +23,7 @@ import type {
   StateMachine,
   StateMachineSnapshot,
 } from "../ports.js";
+import type { Operation } from "../status/impairment.js";
 import { LogRetention } from "./log-retention.js";
 import { OfferBackoff } from "./offer-backoff.js";
 import { descriptorOf, installBody } from "./snapshot-bodies.js";

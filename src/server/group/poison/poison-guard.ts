@@ -11,7 +11,7 @@ import { withJson } from "../../../raft/core/json-view.js";
 import { NO_BYTES } from "../../../raft/core/messages.js";
 import { type GroupId, type LogIndex, maxOf } from "../../../raft/core/types.js";
 import { adviceOf, type Remedy, remedy } from "../../../raft/remedies/remedy.js";
-import type { ApplyGuard } from "../../../raft/runtime/loop/apply-guard.js";
+import type { ApplyGuard } from "../../../raft/runtime/apply/apply-guard.js";
 import type {
   Clock,
   DurableLog,

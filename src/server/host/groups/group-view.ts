@@ -1,8 +1,8 @@
 // What a host reports about each of its groups.
 
 import type { GroupId, LogIndex, NodeId, Term } from "../../../raft/core/types.js";
-import type { StateAgreement } from "../../../raft/runtime/comparison/verdict.js";
-import type { Impairment } from "../../../raft/runtime/health/impairment.js";
+import type { Impairment } from "../../../raft/runtime/status/impairment.js";
+import type { StateAgreement } from "../../../raft/runtime/status/status.js";
 import type { GroupState } from "./hosted-groups.js";
 
 /** The status of one group, as this process sees it. */

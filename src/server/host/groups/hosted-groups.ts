@@ -7,13 +7,13 @@ import { create } from "@bufbuild/protobuf";
 import { MembershipRecordSchema } from "../../../gen/records/raft_pb.js";
 import { newHardState } from "../../../raft/core/messages.js";
 import { type GroupId, sortedIds } from "../../../raft/core/types.js";
-import { invalid, NodeRemoved, RaftNodeError } from "../../../raft/runtime/errors.js";
-import { awaitsInitialState, hasInitialState } from "../../../raft/runtime/membership/bootstrap-id.js";
+import { awaitsInitialState, hasInitialState } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import {
   acceptInvitation,
   type Invitation,
   type ReturningLog,
-} from "../../../raft/runtime/membership/readmission.js";
+} from "../../../raft/runtime/bootstrap/readmission.js";
+import { invalid, NodeRemoved, RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { StateMachine } from "../../../raft/runtime/ports.js";
 import type { GroupQueue, Job, JobReason } from "../../../raft/shared/group-queue.js";
 import { isDamage } from "../../../raft/storage/storage-fault.js";

@@ -8,8 +8,8 @@ import {
   type ProbeGroupResponse,
   ProbeGroupResponseSchema,
 } from "../../../gen/service_pb.js";
+import { hasInitialState, NO_BOOTSTRAP_ID } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import { BootstrapMismatch, invalid } from "../../../raft/runtime/errors.js";
-import { hasInitialState, NO_BOOTSTRAP_ID } from "../../../raft/runtime/membership/bootstrap-id.js";
 import { refused } from "../../../raft/runtime/membership/membership-change.js";
 import type { StateMachine } from "../../../raft/runtime/ports.js";
 import type { HostProcess } from "../../process/host-process.js";

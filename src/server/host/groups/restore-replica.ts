@@ -2,8 +2,8 @@
 
 import type { RestoreReplicaRequest, RestoreReplicaStart, SnapshotInfo } from "../../../gen/service_pb.js";
 import { type GroupId, maxOf } from "../../../raft/core/types.js";
+import { restoredStateId } from "../../../raft/runtime/bootstrap/bootstrap-id.js";
 import { invalid } from "../../../raft/runtime/errors.js";
-import { restoredStateId } from "../../../raft/runtime/membership/bootstrap-id.js";
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../../raft/runtime/membership/membership.js";
 import { refused } from "../../../raft/runtime/membership/membership-change.js";
 import type { StateMachine } from "../../../raft/runtime/ports.js";

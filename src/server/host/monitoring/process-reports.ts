@@ -11,7 +11,7 @@ import {
 } from "../../../gen/service_pb.js";
 import { NEWEST_FORMAT } from "../../../machine/formats.js";
 import type { NodeId } from "../../../raft/core/types.js";
-import { copyWarning, isDisplaced } from "../../../raft/runtime/membership/own-address.js";
+import { copyWarning, isDisplaced } from "../../../raft/runtime/status/own-address.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { usageOf } from "../../monitoring/node-usage.js";
 import { advertisedOf } from "../../process/addresses.js";

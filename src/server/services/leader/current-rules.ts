@@ -4,8 +4,8 @@
 import type { HandlerContext } from "@connectrpc/connect";
 import { RulesChanged } from "../../../protocol/connect-errors.js";
 import type { RoutedNode } from "../../../raft/routing/leader-router.js";
+import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 
 /** Added to the options of a write, so that the state machine can check the permission again when it applies the command. */
 export interface AuthorizedOptions extends CallOptions {

@@ -4,8 +4,8 @@ import { Code, ConnectError, type HandlerContext, type Transport } from "@connec
 import { bearer } from "../../../protocol/bearer.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import type { RoutedRequest } from "../../../raft/routing/request.js";
+import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { lazyContextOf } from "./lazy-call-context.js";
 import { givenRequestId, REQUEST_ID_HEADER } from "./request-id.js";

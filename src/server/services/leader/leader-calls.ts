@@ -11,8 +11,8 @@ import {
   type RoutedNode,
 } from "../../../raft/routing/leader-router.js";
 import type { CallBudgetLimits } from "../../../raft/routing/request.js";
+import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
-import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import { quarantined } from "../../../raft/runtime/requests/request-errors.js";
 import type { TracePropagation } from "../../../raft/runtime/tracing.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";

@@ -13,10 +13,10 @@ import {
 } from "../../../protocol/connect-errors.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { type CallBudgetLimits, RoutedRequest } from "../../../raft/routing/request.js";
+import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { type Failure, isKnownReason, outcomeOfAttempt, REASONS } from "../../../raft/runtime/outcomes.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
-import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import { isForwarded } from "./forwarding.js";
 import { markAsHandlerError, withoutMark } from "./handler-errors.js";
 import { lazyContextOf } from "./lazy-call-context.js";

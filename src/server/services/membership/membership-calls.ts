@@ -15,10 +15,10 @@ import {
   type UpdateAddressRequest,
 } from "../../../gen/service_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
+import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
 import type { TargetMember } from "../../../raft/runtime/membership/membership-target.js";
-import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import { addressProblem } from "../../../rpc/dialing/address.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { callUnary } from "../../../rpc/dialing/unary.js";

@@ -5,8 +5,8 @@ import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { type MetricsResponse, RaftMetricsService } from "../../../gen/service_pb.js";
 import { errorDetail } from "../../../protocol/connect-errors.js";
 import type { NodeId } from "../../../raft/core/types.js";
+import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 
 export interface MemberAddress {

@@ -10,9 +10,9 @@ import {
   NodeReportSchema,
   RaftMetricsService,
 } from "../../../gen/service_pb.js";
+import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { memberIds } from "../../../raft/runtime/membership/membership.js";
-import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
-import type { NodeStatus } from "../../../raft/runtime/status.js";
+import type { NodeStatus } from "../../../raft/runtime/status/status.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { isSameAddress } from "../../../util/same-address.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../query-peer.js";

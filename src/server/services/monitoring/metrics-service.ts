@@ -17,7 +17,7 @@ import type { NodeId } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
-import type { NodeRole, NodeStatus } from "../../../raft/runtime/status.js";
+import type { NodeRole, NodeStatus } from "../../../raft/runtime/status/status.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
 import { delay } from "../../../util/delay.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";

@@ -1,6 +1,6 @@
 // The plain HTTP pages for operators and probes: /livez, /readyz, /status and /metrics.
 
-import type { NodeStatus } from "../../../raft/runtime/status.js";
+import type { NodeStatus } from "../../../raft/runtime/status/status.js";
 import { listMembers } from "../membership/membership-message.js";
 import { PROMETHEUS_CONTENT_TYPE } from "./prometheus-text.js";
 import type { ReadinessReport, ReadinessReports } from "./readiness.js";

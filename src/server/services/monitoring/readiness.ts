@@ -3,7 +3,7 @@
 
 import { adviceOf, remedy } from "../../../raft/remedies/remedy.js";
 import type { RaftNode } from "../../../raft/runtime/raft-node.js";
-import type { NodeStatus } from "../../../raft/runtime/status.js";
+import type { NodeStatus } from "../../../raft/runtime/status/status.js";
 import { messageOf } from "../../../util/thrown.js";
 import { isRemoved } from "./removal.js";
 

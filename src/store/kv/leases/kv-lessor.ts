@@ -7,9 +7,9 @@
 import type { LogIndex, Term } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { requireLeader } from "../../../raft/routing/leader-router.js";
+import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Cancel, Clock, CommandFormats } from "../../../raft/runtime/ports.js";
-import type { CallOptions } from "../../../raft/runtime/requests/calls.js";
 import type { ProposeOptions } from "../../../raft/runtime/requests/proposals.js";
 import type { LedNode } from "../../../server/services/leader/leader-only.js";
 import { mapInSlices, runInTurns } from "../../../util/work.js";

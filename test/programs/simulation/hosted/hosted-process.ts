@@ -2,7 +2,7 @@
 // deleted and readmitted.
 
 import type { Message } from "../../../../src/gen/eraftpb_pb.js";
-import { readInvitation } from "../../../../src/raft/runtime/membership/readmission.js";
+import { readInvitation } from "../../../../src/raft/runtime/bootstrap/readmission.js";
 import type { Logger, StateMachine } from "../../../../src/raft/runtime/ports.js";
 import { GroupQueue } from "../../../../src/raft/shared/group-queue.js";
 import type { GroupLogs } from "../../../../src/raft/storage/group-logs.js";

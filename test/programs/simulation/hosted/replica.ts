@@ -3,13 +3,13 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Tombstone, TombstoneSchema } from "../../../../src/gen/records/raft_pb.js";
+import type { ReturningLog } from "../../../../src/raft/runtime/bootstrap/readmission.js";
 import { NodeRemoved } from "../../../../src/raft/runtime/errors.js";
 import {
   BOOTSTRAP_INDEX,
   BOOTSTRAP_TERM,
   isMember,
 } from "../../../../src/raft/runtime/membership/membership.js";
-import type { ReturningLog } from "../../../../src/raft/runtime/membership/readmission.js";
 import type { Command } from "../../../../src/raft/runtime/ports.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
 import { tombstoneFor } from "../../../../src/raft/storage/group-logs.js";

@@ -3,7 +3,7 @@
 import { describe, expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { newMessage } from "../../../../src/raft/core/messages.js";
-import type { Divergence } from "../../../../src/raft/runtime/comparison/options.js";
+import type { Divergence } from "../../../../src/raft/runtime/status/status.js";
 import {
   ELECTION_MS,
   errorOf,

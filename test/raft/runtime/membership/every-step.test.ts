@@ -2,8 +2,8 @@
 
 import { expect, test } from "vitest";
 import { newConfState } from "../../../../src/raft/core/messages.js";
+import { bootstrapRecord } from "../../../../src/raft/runtime/bootstrap/initialize.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
-import { bootstrapRecord } from "../../../../src/raft/runtime/membership/initialize.js";
 import { membershipOf } from "../../../../src/raft/runtime/membership/membership.js";
 import {
   checkMembershipChange,

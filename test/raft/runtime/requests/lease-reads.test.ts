@@ -4,8 +4,8 @@
 import { expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { newMessage } from "../../../../src/raft/core/messages.js";
-import { Ticker } from "../../../../src/raft/runtime/loop/ticker.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
+import { Ticker } from "../../../../src/raft/runtime/ticker.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { ELECTION_MS, errorOf, Group, TICK_MS } from "../../../support/node-harness.js";
 import { bytesOf } from "../../../support/node-machine.js";

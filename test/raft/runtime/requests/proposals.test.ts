@@ -4,10 +4,10 @@
 import { expect, test } from "vitest";
 import { MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import { newMessage } from "../../../../src/raft/core/messages.js";
+import type { CallOptions } from "../../../../src/raft/runtime/calls/calls.js";
 import type { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
 import type { NodeLimits } from "../../../../src/raft/runtime/options.js";
 import type { RaftNode } from "../../../../src/raft/runtime/raft-node.js";
-import type { CallOptions } from "../../../../src/raft/runtime/requests/calls.js";
 import {
   addressOf,
   bootstrapMembership,

@@ -1,9 +1,9 @@
 // Unit tests of the ReadIndex rounds that reads share. The tests respond in place of the core and set the applied index.
 
 import { expect, test, vi } from "vitest";
+import { Calls } from "../../../../src/raft/runtime/calls/calls.js";
 import { NodeMetrics } from "../../../../src/raft/runtime/metrics.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
-import { Calls } from "../../../../src/raft/runtime/requests/calls.js";
 import { type ReadIndexOptions, Reads } from "../../../../src/raft/runtime/requests/reads.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { TestNode } from "../../../support/test-node.js";

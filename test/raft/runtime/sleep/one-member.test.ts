@@ -4,9 +4,9 @@ import { describe, expect, test, vi } from "vitest";
 import { type Message, MessageType } from "../../../../src/gen/eraftpb_pb.js";
 import type { ConfigInput } from "../../../../src/raft/core/index.js";
 import { newMessage, newNormalEntry } from "../../../../src/raft/core/messages.js";
-import { LeaderLossDetector } from "../../../../src/raft/runtime/leader-loss.js";
+import { Calls } from "../../../../src/raft/runtime/calls/calls.js";
+import { LeaderLossDetector } from "../../../../src/raft/runtime/leadership/leader-loss.js";
 import { NodeMetrics } from "../../../../src/raft/runtime/metrics.js";
-import { Calls } from "../../../../src/raft/runtime/requests/calls.js";
 import {
   encodeAsleep,
   encodeSleepRequest,

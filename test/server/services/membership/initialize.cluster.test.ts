@@ -5,7 +5,7 @@ import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { RaftAdminService } from "../../../../src/gen/service_pb.js";
 import { newHardState } from "../../../../src/raft/core/messages.js";
-import { bootstrapRecord, bootstrapSnapshot } from "../../../../src/raft/runtime/membership/initialize.js";
+import { bootstrapRecord, bootstrapSnapshot } from "../../../../src/raft/runtime/bootstrap/initialize.js";
 import { LmdbStorage } from "../../../../src/raft/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";

@@ -8,7 +8,7 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Health, HealthCheckResponse_ServingStatus } from "../../../../src/gen/grpc/health/v1/health_pb.js";
 import { ConnectDialer } from "../../../../src/protocol/connect-dialer.js";
-import type { NodeStatus } from "../../../../src/raft/runtime/status.js";
+import type { NodeStatus } from "../../../../src/raft/runtime/status/status.js";
 import { formatAddress } from "../../../../src/rpc/dialing/address.js";
 import { PrometheusText } from "../../../../src/server/services/monitoring/prometheus-text.js";
 import { Readiness } from "../../../../src/server/services/monitoring/readiness.js";

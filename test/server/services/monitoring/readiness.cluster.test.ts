@@ -1,7 +1,7 @@
 // A node asks its leader whether it has caught up since its start. The node is a fake.
 
 import { expect, test } from "vitest";
-import type { NodeStatus } from "../../../../src/raft/runtime/status.js";
+import type { NodeStatus } from "../../../../src/raft/runtime/status/status.js";
 import { Readiness } from "../../../../src/server/services/monitoring/readiness.js";
 import { nodeStatus } from "../../../support/node-status.js";
 

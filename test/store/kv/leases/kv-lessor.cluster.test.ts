@@ -5,8 +5,8 @@ import fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { KvLeaseSchema } from "../../../../src/gen/records/store_pb.js";
 import { ServiceError } from "../../../../src/raft/routing/errors.js";
+import type { CallOptions } from "../../../../src/raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../../../src/raft/runtime/errors.js";
-import type { CallOptions } from "../../../../src/raft/runtime/requests/calls.js";
 import {
   encodeAllowFormat,
   encodeExpireLease,
