@@ -1,5 +1,5 @@
 // The key-value store as a replicated state machine. Commands take effect in memory at once and reach LMDB later
-// (`disk/kv-write-behind.ts`). A write is acknowledged when the log has it, and the log keeps every command until
+// (`kv-write-behind.ts`). A write is acknowledged when the log has it, and the log keeps every command until
 // `durableIndex` has passed it, so after a crash the commands are applied again.
 
 import { randomBytes } from "node:crypto";
