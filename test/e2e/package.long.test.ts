@@ -4,6 +4,7 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, posix } from "node:path";
+import { stripVTControlCharacters } from "node:util";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { NpmProject, npm } from "../support/npm-project.js";
 import { freePorts } from "../support/ports.js";
@@ -199,23 +200,35 @@ function linkExamplePackages(target: NpmProject): void {
 
 /** Compiles and runs the snippets of the README and of the core's guide. */
 async function runExamples(target: NpmProject): Promise<void> {
-  const [store = "", embedded = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+  const [store = "", embedded = "", http = ""] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
   const start = words`start --id 1 --cluster-id readme --data store --listen ${store} --members 1=${store}`;
   const main = join(target.folder, "node_modules/raft-node/dist/cli/main.js");
   const node = new TestProcess(process.execPath, [main, ...start], { cwd: target.folder });
   onTestFinished(() => node.kill());
   await node.says(/listen/);
   const pages = ["README.md", "docs/core.md"]
-    .map((page) => readText(page).replaceAll("127.0.0.1:7001", store).replaceAll("127.0.0.1:7101", embedded))
-    .join("\n");
+    .map((page) => readText(page))
+    .join("\n")
+    .replaceAll("127.0.0.1:7001", store)
+    .replaceAll("127.0.0.1:7101", embedded)
+    .replaceAll("127.0.0.1:8101", http);
   const blocks = [...pages.matchAll(/```ts\n([\s\S]*?)```/g)].map(([, code = ""]) => code);
   // Blocks without imports continue one of these programs.
-  const programs = blocks.filter((code) => /^import /m.test(code));
+  const [server = "", client = "", ...programs] = blocks.filter((code) => /^import /m.test(code));
   expect(programs.length).toBeGreaterThan(0);
   programs.push('export { ManualClock } from "raft-node/testing";\n', LIBRARY);
   const names = programs.map((_, at) => `program-${at}`);
   for (const [at, name] of names.entries()) target.write(`${name}.ts`, programs[at] ?? "");
-  expect(compile(target, ...names.map((name) => `${name}.ts`))).toBe("");
+  target.write("server.mts", server);
+  target.write("client.mts", client);
+  expect(compile(target, "server.mts", "client.mts", ...names.map((name) => `${name}.ts`))).toBe("");
+
+  const database = new TestProcess(process.execPath, ["server.mjs"], { cwd: target.folder });
+  onTestFinished(() => database.kill());
+  await database.says(/epoch/);
+  expect(stripVTControlCharacters(target.node("client.mjs"))).toBe("2\n");
+  const [, curl = "", response] = /^(curl .*?) # (\S+)$/ms.exec(pages) ?? [];
+  expect(execFileSync("sh", ["-c", curl], { encoding: "utf8", stdio: "pipe" })).toBe(response);
   for (const name of names) target.node(`${name}.js`);
 }
 
