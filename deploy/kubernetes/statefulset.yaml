@@ -66,7 +66,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A node needs up to 35 seconds to transfer leadership and close its files.
+      # This covers the longest time that a node needs to transfer leadership and close its files (docs/running.md).
       terminationGracePeriodSeconds: 45
       securityContext:
         runAsNonRoot: true

@@ -71,7 +71,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # This covers preStop, and up to 35 seconds in which the node transfers leadership and closes its files.
+      # This covers preStop, and the longest time that a node needs to transfer leadership and close its files (docs/running.md).
       terminationGracePeriodSeconds: 45
       securityContext:
         runAsNonRoot: true
