@@ -9,6 +9,8 @@ export const API_PAGE = "docs/api.md";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const NAME_LINK = /\[`([^`]+)`\]\(([^):#\s]*)(?:#([^)]*))?\)/g;
+/** Fewer members than this are repeated, because a link would save the reader nothing. */
+const MIN_SHARED_MEMBERS = 5;
 const KINDS = { class: "Class", interface: "Interface", type: "Type", function: "Function", enum: "Enum" };
 
 /** Returns the links of a page that lead from a name to the API page. */
@@ -41,7 +43,28 @@ export async function apiSections(names) {
       for (const [options] of symbol.declarations[0].getText().matchAll(/\b[A-Z]\w+Options\b/g))
         wanted.add(options);
   }
-  return new Map([...sections].sort(([a], [b]) => a.localeCompare(b, "en")));
+  return withMemberLists([...sections].sort(([a], [b]) => a.localeCompare(b, "en")));
+}
+
+/** Completes each section's text. If an earlier section describes many of the same members, it links there for those. */
+function withMemberLists(sections) {
+  const done = new Map();
+  for (const [name, { heading, parts, members }] of sections) {
+    let own = members;
+    const links = [];
+    for (const [other, earlier] of done) {
+      const shared = own.filter(({ item }) => earlier.items.includes(item));
+      if (shared.length < MIN_SHARED_MEMBERS) continue;
+      own = own.filter((member) => !shared.includes(member));
+      const names = new Set(shared.map((member) => `\`${member.name}\``));
+      const anchor = earlier.heading.toLowerCase().replace(": ", "-");
+      links.push(`It also has these members of [${other}](#${anchor}): ${[...names].join(", ")}.`);
+    }
+    const items = own.map(({ item }) => item);
+    const text = [...parts, items.join("\n"), ...links].filter((part) => part !== "").join("\n\n");
+    done.set(name, { heading, text, items });
+  }
+  return done;
 }
 
 function declarationsOf(specifier) {
@@ -78,24 +101,19 @@ function sectionOf(name, specifier, symbol, checker) {
     node.members === undefined ? fenced(codeOf(node)) : "",
     commentOf(node),
   ]);
-  const parts = [
-    `## ${heading}`,
-    `Import it from \`${specifier}\`.`,
-    ...declarations,
-    memberList(symbol, checker),
-  ];
-  return { heading, text: parts.filter((part) => part !== "").join("\n\n") };
+  const parts = [`## ${heading}`, `Import it from \`${specifier}\`.`, ...declarations];
+  return { heading, parts, members: membersOf(symbol, checker) };
 }
 
 /** Lists inherited members too, except those of other packages, such as `Error.stack`. */
-function memberList(symbol, checker) {
+function membersOf(symbol, checker) {
   const type = checker.getDeclaredTypeOfSymbol(symbol);
   const members = [
     ...(symbol.exports?.values() ?? []),
     symbol.members?.get("__constructor") ?? [],
     type.isUnion() ? [] : checker.getPropertiesOfType(type),
   ].flat();
-  const items = members.flatMap((member) =>
+  return members.flatMap((member) =>
     (member.declarations ?? []).filter(isPublic).map((node) => {
       const signature = codeOf(node)
         .replace(/\/\*\*.*?\*\//gs, "")
@@ -103,10 +121,10 @@ function memberList(symbol, checker) {
       const comment = commentOf(node) || inheritedComment(member, checker);
       const short = signature.replace(/^readonly |;$/g, "").replace(/^(\w+\?: .*) \| undefined$/, "$1");
       const code = short.includes("`") ? `\`\` ${short} \`\`` : `\`${short}\``;
-      return `- ${code}${comment && `\\\n${comment}`}`.replace(/\n(?=.)/g, "\n  ");
+      const item = `- ${code}${comment && `\\\n${comment}`}`.replace(/\n(?=.)/g, "\n  ");
+      return { name: member.name, item };
     }),
   );
-  return items.join("\n");
 }
 
 function isPublic(node) {
