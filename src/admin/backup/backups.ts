@@ -33,7 +33,6 @@ import type { OnProgress } from "./state-format.js";
 import { type StoreContents, storeFormat } from "./store-format.js";
 
 export const DEFAULT_DEADLINE_MS = 5_000;
-
 const LEADER_POLL_MS = 100;
 
 /** Describes a backup file. */

@@ -113,6 +113,7 @@ export const LOGIN_KEYS_BYTES = 4 * 1024;
 export const DEFAULT_RANGE_ENTRIES = 1_000;
 export const MAX_RANGE_ENTRIES = 10_000;
 
+/** The limits of leases are part of the replicated state machine, so they change only with the command format. */
 export const MIN_LEASE_TTL_MS = 1_000;
 /** About 285 years, as in etcd. */
 export const MAX_LEASE_TTL_MS = 9_000_000_000_000;

@@ -9,9 +9,9 @@ import {
   entryRecordBytes,
   groupChecksum,
   HARD_STATE_BYTES,
+  newRecordMemory,
   writeEntryRecord,
 } from "../../../src/raft/storage/log/records/record-codec.js";
-import { newRecordMemory } from "../../../src/raft/storage/log/records/record-memory.js";
 
 export interface StoredRecord {
   /** The database and the key. */

@@ -1,9 +1,11 @@
 // What the log and the state machines need to know about an LMDB file that they write, beyond what lmdb reports: that the next start
-// will find it, that the drive has flushed it, and why a write is late.
+// will find it, that the drive has flushed it, and why a write is late or has failed.
 
 import { randomFill } from "node:crypto";
 import { type Stats, statSync } from "node:fs";
 import { isAbsolute, resolve } from "node:path";
+import { endsWithin } from "../../../util/delay.js";
+import type { Clock } from "../../runtime/ports.js";
 import { StorageFault } from "../storage-fault.js";
 import { syncFile } from "../storage-files.js";
 
@@ -87,4 +89,20 @@ export function isPoolBusy(): boolean {
     probedMs = undefined;
   });
   return false;
+}
+
+const CAUSE_WAIT_MS = 1_000;
+
+/**
+ * Returns the cause of a failed commit. lmdb's error says only "Commit failed". The cause is the rejection of its `commitError`
+ * promise, which would end the process if it were not handled. That promise may never settle, so the wait is limited.
+ */
+export async function commitCause(error: unknown, clock: Pick<Clock, "after">): Promise<unknown> {
+  if (!(error instanceof Error) || !("commitError" in error)) return error;
+  try {
+    await endsWithin(clock, CAUSE_WAIT_MS, Promise.resolve(error.commitError));
+    return error;
+  } catch (reason) {
+    return reason;
+  }
 }

@@ -27,12 +27,13 @@ import {
   entryRecordProblem,
   groupChecksum,
   HARD_STATE_BYTES,
+  newRecordMemory,
+  type RecordMemory,
   readEntryRecord,
   sealRecord,
   unsealRecord,
   writeEntryRecord,
 } from "./records/record-codec.js";
-import { newRecordMemory, type RecordMemory } from "./records/record-memory.js";
 import { encodeIndex } from "./records/record-values.js";
 import type { SharedLog } from "./shared-log.js";
 

@@ -4,8 +4,7 @@ import type { GroupId, LogIndex } from "../../core/types.js";
 import type { GroupChange, PreparedChange } from "./group-change.js";
 import { groupRecordKey, transientGroupEntryKey } from "./records/group-keys.js";
 import { GROUP_RECORD_KEYS, type GroupRecordKey } from "./records/keys.js";
-import { groupChecksum, sealRecord, writeEntryRecord } from "./records/record-codec.js";
-import type { RecordMemory } from "./records/record-memory.js";
+import { groupChecksum, type RecordMemory, sealRecord, writeEntryRecord } from "./records/record-codec.js";
 import { encodeGroupState } from "./records/record-values.js";
 import type { SharedLog } from "./shared-log.js";
 

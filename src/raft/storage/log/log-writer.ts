@@ -3,7 +3,7 @@
 
 import { messageOf } from "../../../util/thrown.js";
 import type { Clock } from "../../runtime/ports.js";
-import { commitCause } from "../lmdb/commit-cause.js";
+import { commitCause } from "../lmdb/written-file.js";
 import { StorageFault } from "../storage-fault.js";
 import { type LogChange, planBatch } from "./batch-plan.js";
 import type { GroupChange } from "./group-change.js";

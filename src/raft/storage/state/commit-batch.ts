@@ -3,8 +3,7 @@
 import type { RootDatabase } from "lmdb";
 import { messageOf } from "../../../util/thrown.js";
 import type { Clock } from "../../runtime/ports.js";
-import { commitCause } from "../lmdb/commit-cause.js";
-import type { WrittenFile } from "../lmdb/written-file.js";
+import { commitCause, type WrittenFile } from "../lmdb/written-file.js";
 import { WriteWatchdog } from "../log/write-watchdog.js";
 import { StorageFault } from "../storage-fault.js";
 

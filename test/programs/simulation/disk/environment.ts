@@ -11,11 +11,11 @@ import { entryKeyName, type RecordKey } from "../../../../src/raft/storage/log/r
 import {
   entryRecordBytes,
   entryRecordProblem,
+  newRecordMemory,
   readEntryRecord,
   sealRecord,
   writeEntryRecord,
 } from "../../../../src/raft/storage/log/records/record-codec.js";
-import { newRecordMemory } from "../../../../src/raft/storage/log/records/record-memory.js";
 import { damagedRecord, missingEntry } from "../../../../src/raft/storage/storage-fault.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import { type Disk, diskOf, type LogImage } from "./disk.js";

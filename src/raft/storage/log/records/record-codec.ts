@@ -6,7 +6,6 @@ import { crc32 } from "../../../../util/checksum.js";
 import { NO_BYTES, newHardState } from "../../../core/messages.js";
 import type { GroupId, LogIndex } from "../../../core/types.js";
 import { type GroupRecordKey, RECORD_KEYS, type RecordKey, recordKeyBytes } from "./keys.js";
-import type { RecordMemory } from "./record-memory.js";
 
 const CRC_BYTES = 4;
 
@@ -158,4 +157,16 @@ export function readEntryRecord(record: Buffer): Entry {
     context: contextLength === 0 ? NO_BYTES : new Uint8Array(record.buffer, contextAt, contextLength),
     syncLog: (record.readUInt8(FLAGS_AT) & SYNC_LOG_FLAG) !== 0,
   };
+}
+
+/** A buffer into which the records of a batch are encoded. */
+export interface RecordMemory {
+  /** When given this as a value, lmdb stores only `[start, end)`. That is cheaper than creating a view for each record. */
+  readonly bytes: Buffer & { start: number; end: number };
+  readonly view: DataView;
+}
+
+export function newRecordMemory(size: number): RecordMemory {
+  const bytes = Buffer.allocUnsafeSlow(size);
+  return { bytes: Object.assign(bytes, { start: 0, end: size }), view: new DataView(bytes.buffer) };
 }
