@@ -61,7 +61,7 @@ export const PARTS = [
   {
     sources: "src/machine/database",
     // The tests of the first reload modules, and those of the second need real nodes.
-    notMutated: ["src/machine/database/caller-context.ts", "src/machine/database/operator"],
+    notMutated: ["src/machine/database/local-proposal.ts", "src/machine/database/operator"],
     tests: [
       "test/machine/changes.test.ts",
       "test/machine/commands.test.ts",

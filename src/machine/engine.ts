@@ -3,13 +3,12 @@
 
 import type { LogIndex } from "../raft/core/types.js";
 import type { Clock, Command, CommandFormats, Logger, StateMachine } from "../raft/runtime/ports.js";
-import type { Database } from "./database/database.js";
 import type { MachineEntry } from "./ledger/entry-format.js";
 import type { Machine } from "./machine.js";
 import type { CommandMetrics } from "./metrics/command-metrics.js";
 import type { Snapshot } from "./program/program-record.js";
-import type { ReplicaServices } from "./sending/replica-port.js";
-import type { Submitter } from "./sending/submitter.js";
+import type { NodeLink } from "./sending/command-request.js";
+import type { Connection } from "./sending/connection.js";
 import type { StateBackend } from "./state/backend.js";
 
 export type SliceClock = Pick<Clock, "nowMs" | "soon">;
@@ -30,11 +29,10 @@ export interface Engine {
   /** The definition whose handlers and queries fit the state. */
   readonly definition: Machine;
   readonly commandFormats: CommandFormats | undefined;
-  readonly database?: Database;
   readonly status?: EngineStatus;
 
-  /** Returns the part of the engine that sends commands from this node. @param stopped is aborted when the node stops */
-  connect(port: ReplicaServices, stopped: AbortSignal): Submitter;
+  /** Starts the engine's work on a running node, and returns the part that the typed API calls. */
+  connect(link: NodeLink): Connection;
   /** See `StateMachine.checkProposal`. */
   checkProposal(entry: MachineEntry): void;
   readonly evaluate?: StateMachine["evaluate"];

@@ -82,6 +82,14 @@ export function machineVersionName(version: number): string {
   return version === DATABASE_VERSION ? versionName(version) : `${versionName(version)} of the machine`;
 }
 
+/** Explains why a command or a query has to wait for a version. */
+export function notEnabled(subject: string, version: number, migrationFailure: Error | undefined): string {
+  const reason =
+    migrationFailure?.message ??
+    "every node must be upgraded and reachable first, and any migration must succeed on the leader";
+  return `${subject} needs ${machineVersionName(version)}, which is not enabled yet: ${reason}`;
+}
+
 const FIRST_FORMAT_WITH = Object.fromEntries(
   FORMATS.flatMap(({ format, features }) => features.map((feature): [Feature, number] => [feature, format])),
 ) as Readonly<Record<Feature, number>>;

@@ -30,6 +30,8 @@ import type { StateBackend } from "./state/backend.js";
 import { needsSetup, setupEntry } from "./state/setup-entry.js";
 import { readRecords, writeRecords } from "./state/snapshot-body.js";
 
+type AnyEngine = Engine & { readonly database?: Database };
+
 /** The state of a machine on one node. */
 export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implements StateMachine {
   readonly machine: Machine<Types>;
@@ -53,7 +55,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   #hasWarnedOfKeys = false;
 
   /** @internal */
-  constructor(machine: Machine<Types>, engine: Engine, context: EngineContext, program: ProgramRecord) {
+  constructor(machine: Machine<Types>, engine: AnyEngine, context: EngineContext, program: ProgramRecord) {
     this.machine = machine;
     this.engine = engine;
     this.#context = context;

@@ -22,7 +22,8 @@ import {
 import type { Machine } from "../machine.js";
 import type { Snapshot } from "../program/program-record.js";
 import { otherStorage, requireProgramFor } from "../program/required-program.js";
-import type { Submitter } from "../sending/submitter.js";
+import type { NodeLink } from "../sending/command-request.js";
+import { Connection } from "../sending/connection.js";
 import type { StateBackend } from "../state/backend.js";
 import { CommandSubmitter } from "./command-submitter.js";
 import { execute } from "./execute.js";
@@ -76,8 +77,8 @@ export class CommandEngine implements Engine, EngineStatus {
     return this.#undeclaredNames.size > 0;
   }
 
-  connect(): Submitter {
-    return new CommandSubmitter(this.context.machine, this);
+  connect(link: NodeLink): Connection {
+    return new Connection(link, new CommandSubmitter(this.context.machine, this));
   }
 
   checkProposal(entry: MachineEntry): void {

@@ -3,18 +3,11 @@
 
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Engine, EngineStatus } from "../engine.js";
-import { NotYetReadable } from "../errors.js";
-import {
-  formatWith,
-  hasFeature,
-  machineVersionName,
-  NEWEST_COMMAND_FORMAT,
-  versionName,
-} from "../formats.js";
+import { formatWith, hasFeature, NEWEST_COMMAND_FORMAT, notEnabled, versionName } from "../formats.js";
 import type { Payload } from "../input/input.js";
 import { Outcome } from "../ledger/entry-format.js";
 import { fingerprintOfBytes, fingerprintOfParsed } from "../ledger/fingerprint.js";
-import type { Machine, Query } from "../machine.js";
+import type { Machine } from "../machine.js";
 import {
   type Call,
   type CommandForm,
@@ -27,7 +20,7 @@ import {
 } from "../sending/submitter.js";
 import { needsSetup, setupEntry } from "../state/setup-entry.js";
 
-type Payloads = ReadonlyMap<Machine, Payload>;
+export type Payloads = ReadonlyMap<Machine, Payload>;
 
 export class CommandSubmitter implements Submitter {
   /** The format of the last setup entry that this node has written, which it may not have applied yet. */
@@ -41,7 +34,8 @@ export class CommandSubmitter implements Submitter {
   ) {}
 
   /** Enables the newest format that all members support, and records `initial`. */
-  async setUp({ retry }: Preparation, formats: readonly number[]): Promise<boolean> {
+  async setUp({ survey, retry }: Preparation): Promise<boolean> {
+    const formats = await survey();
     const format = Math.max(this.#format, Math.min(NEWEST_COMMAND_FORMAT, ...formats));
     const write = (withValues: boolean): Promise<unknown> => {
       const entry = setupEntry(this.engine.backend, format, withValues);
@@ -59,35 +53,35 @@ export class CommandSubmitter implements Submitter {
     return format >= NEWEST_COMMAND_FORMAT;
   }
 
-  get obstacle(): string | undefined {
-    return this.engine.isMigrating ? "the state is being migrated" : undefined;
-  }
-
   encode({ name, input: codec }: SentCommand, input: unknown): EncodedCommand | Promise<EncodedCommand> {
     const { machine } = this;
     const earlier = this.#definition === machine ? undefined : payloadsOf(machine.previous, name, input);
     const payload = codec.encode(input);
-    if (earlier === undefined && !(payload instanceof Promise)) return () => this.#formOf(name, payload);
-    return Promise.all([payload, earlier]).then((payloads) => () => this.#formOf(name, ...payloads));
+    if (earlier === undefined && !(payload instanceof Promise)) return () => this.formOf(name, payload);
+    return Promise.all([payload, earlier]).then((payloads) => () => this.formOf(name, ...payloads));
   }
 
   /** @param earlier the payloads for the definitions before the newest, while one of them may apply */
-  #formOf(name: string, newest: Payload, earlier?: Payloads): CommandForm {
+  protected formOf(name: string, newest: Payload, earlier?: Payloads): CommandForm {
     this.#requireEnabled(name);
     const definition = this.#definition;
     const payload = definition === this.machine ? newest : earlier?.get(definition);
-    if (payload === undefined)
-      throw new RaftNodeError("proposalDropped", this.#notEnabled(`command ${name}`, definition.version + 1));
+    if (payload === undefined) throw this.#notEnabled(name, definition.version + 1);
     const format = this.#knownVersion > 0 ? formatWith("parsedBy") : this.#format;
     return {
       payload,
       parsedBy: hasFeature(format, "parsedBy") ? definition.since : undefined,
       hasFingerprint: hasFeature(format, "inputFingerprints"),
+      shorter: undefined,
     };
   }
 
   requireAvailable({ name }: SentCommand): void {
     this.#requireEnabled(name);
+  }
+
+  toProposal(entry: Uint8Array): Uint8Array {
+    return entry;
   }
 
   whyDropped(name: string, outcome: string): string | undefined {
@@ -98,12 +92,6 @@ export class CommandSubmitter implements Submitter {
 
   isRetryOf(first: Fingerprints, call: Call): Promise<boolean> {
     return isRetryIn(this.machine, first, call);
-  }
-
-  resolveQuery(name: string): Query {
-    const query = this.engine.definition.queries.get(name);
-    if (query !== undefined) return query;
-    throw new NotYetReadable(this.#notEnabled(`query ${name}`, this.machine.since));
   }
 
   /** The format in which commands may be written. */
@@ -118,15 +106,12 @@ export class CommandSubmitter implements Submitter {
 
   #requireEnabled(name: string): void {
     const since = this.machine.commands.get(name)?.since ?? 1;
-    if (since > this.engine.backend.ledger.version)
-      throw new RaftNodeError("proposalDropped", this.#notEnabled(`command ${name}`, since));
+    if (since > this.engine.backend.ledger.version) throw this.#notEnabled(name, since);
   }
 
-  #notEnabled(subject: string, version: number): string {
-    const reason =
-      this.engine.migrationFailure?.message ??
-      "every node must be upgraded and reachable first, and any migration must succeed on the leader";
-    return `${subject} needs ${machineVersionName(version)}, which is not enabled yet: ${reason}`;
+  #notEnabled(name: string, version: number): RaftNodeError {
+    const problem = notEnabled(`command ${name}`, version, this.engine.migrationFailure);
+    return new RaftNodeError("proposalDropped", problem);
   }
 }
 

@@ -21,16 +21,16 @@ import type { DatabaseSchema, Machine } from "../machine.js";
 import type { Snapshot } from "../program/program-record.js";
 import { needsPrevious, requireSupportedFormat } from "../program/required-program.js";
 import { RecordKind } from "../records.js";
-import type { ReplicaServices } from "../sending/replica-port.js";
-import type { Submitter } from "../sending/submitter.js";
+import type { NodeLink } from "../sending/command-request.js";
 import { DurableBackend } from "../state/durable-backend.js";
 import { openStore } from "../state/open-store.js";
-import { callerOf } from "./caller-context.js";
 import { CatalogReader } from "./catalog.js";
 import { Database } from "./database.js";
+import { DatabaseConnection } from "./database-connection.js";
 import { DatabaseSubmitter } from "./database-submitter.js";
 import { openDatabaseTables } from "./database-table.js";
 import { Evaluator } from "./evaluator.js";
+import { LocalProposal } from "./local-proposal.js";
 import { isForDatabase, isRequest, makesDatabase, REQUEST_MARK, requestIn } from "./proposals.js";
 import { SlowHandlers } from "./slow-handlers.js";
 import { isUpkeep } from "./upkeep/commands.js";
@@ -66,8 +66,8 @@ export class DatabaseEngine implements Engine {
     return this.context.machine;
   }
 
-  connect({ node }: ReplicaServices): Submitter {
-    return new DatabaseSubmitter(this.database, node);
+  connect(link: NodeLink): DatabaseConnection {
+    return new DatabaseConnection(this.database, link, new DatabaseSubmitter(this.database, link.port.node));
   }
 
   /** Checks only the kind of the entry. `evaluate` checks the name and the input of a request. */
@@ -84,8 +84,8 @@ export class DatabaseEngine implements Engine {
     if (request === undefined) return data;
     this.#evaluator ??= new Evaluator(this.database, this.backend, this.context);
     const evaluator = this.#evaluator;
-    const caller = isUpkeep(request.name) ? undefined : callerOf(data);
-    return (caller ?? emptyContext()).runInAsyncScope(() => evaluator.evaluate(request, data, position));
+    const ofCall = data instanceof LocalProposal && !isUpkeep(request.name) ? data.asyncContext : undefined;
+    return (ofCall ?? emptyContext()).runInAsyncScope(() => evaluator.evaluate(request, data, position));
   }
 
   /** Stores the writes that the leader has recorded in the entry. No handler runs here. */

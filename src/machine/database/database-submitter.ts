@@ -13,8 +13,8 @@ import {
   type SentCommand,
   type Submitter,
 } from "../sending/submitter.js";
-import { setCaller } from "./caller-context.js";
 import type { Database } from "./database.js";
+import { localProposal } from "./local-proposal.js";
 import { encodeBeginning, REQUEST_MARK } from "./proposals.js";
 import { requestOfText, withoutBinary } from "./request-input.js";
 
@@ -28,7 +28,8 @@ export class DatabaseSubmitter implements Submitter {
   ) {}
 
   /** The first command makes a blank state a database, without waiting for every member. */
-  async setUp({ retry }: Preparation): Promise<boolean> {
+  async setUp({ survey, retry }: Preparation): Promise<boolean> {
+    await survey();
     if (this.database.isActive || this.#hasWrittenBeginning) return true;
     await retry((propose) => propose(encodeBeginning()));
     this.#hasWrittenBeginning = true;
@@ -44,19 +45,18 @@ export class DatabaseSubmitter implements Submitter {
 
   /** A protobuf message needs its binary form only for another node, whose release may name the fields differently. */
   #asRequest(payload: Payload): EncodedCommand {
-    return () => ({
-      payload: (this.node.isLeader ? withoutBinary(payload) : undefined) ?? payload,
-      parsedBy: REQUEST_MARK,
-      hasFingerprint: true,
-    });
+    return () => {
+      const short = withoutBinary(payload);
+      const [first, shorter] = this.node.isLeader ? [short ?? payload] : [payload, short];
+      return { payload: first, shorter, parsedBy: REQUEST_MARK, hasFingerprint: true };
+    };
   }
 
-  onSend(entry: Uint8Array, decoded?: DecodedInput): void {
-    if (this.node.isLeader) setCaller(entry, decoded);
-  }
+  /** Only the leader knows which commands its release has. */
+  requireAvailable(): void {}
 
-  shorten(payload: Payload): Payload | undefined {
-    return withoutBinary(payload);
+  toProposal(entry: Uint8Array, decoded: DecodedInput | undefined): Uint8Array {
+    return this.node.isLeader ? localProposal(entry, decoded) : entry;
   }
 
   whyDropped(name: string, outcome: string): string | undefined {

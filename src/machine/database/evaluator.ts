@@ -15,14 +15,14 @@ import type { CompiledCommand } from "../machine.js";
 import type { RecordChange } from "../records.js";
 import type { DecodedInput } from "../sending/decoded-input.js";
 import type { DurableBackend } from "../state/durable-backend.js";
-import { decodedInputOf } from "./caller-context.js";
 import type { Database } from "./database.js";
 import { openDatabaseTables } from "./database-table.js";
 import { addsData, DatabaseFull } from "./full-disk.js";
 import { outcomeOf } from "./handler-rules.js";
-import { type Batch, batchOf } from "./operator/command.js";
+import { LocalProposal } from "./local-proposal.js";
 import { BATCH_OVERHEAD_BYTES } from "./operator/limits.js";
 import { writeBatch } from "./operator/write-batch.js";
+import type { Batch } from "./operator-command.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
 import { type ParsedRequest, parsePlain, parseRequest } from "./request-input.js";
 import { Transaction } from "./transaction.js";
@@ -72,7 +72,7 @@ export class Evaluator {
     if (this.#pending.hasCall(callNames) || this.backend.ledger.knows(request)) return data;
     if (isUpkeep(request.name))
       return this.#run(this.#upkeep(request, position), request, callNames, position);
-    const batch = batchOf(data);
+    const batch = data instanceof LocalProposal ? data.batch : undefined;
     if (batch !== undefined) {
       const maxBytes = position.maxBytes + BATCH_OVERHEAD_BYTES;
       return this.#run(this.#batch(batch, position), request, callNames, { ...position, maxBytes });
@@ -124,7 +124,8 @@ export class Evaluator {
     const command = this.context.machine.commands.get(name);
     if (command === undefined)
       throw new RaftNodeError("proposalDropped", `the leader's release does not define the command ${name}`);
-    const validation = this.#validated.get(data) ?? validate(command, payload, decodedInputOf(data));
+    const decoded = data instanceof LocalProposal ? data.decoded : undefined;
+    const validation = this.#validated.get(data) ?? validate(command, payload, decoded);
     if (validation instanceof Promise)
       return validation.then((result) => void this.#validated.set(data, result));
     if ("input" in validation) {

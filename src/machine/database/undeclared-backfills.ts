@@ -1,22 +1,13 @@
 // Warns of backfills that have begun and not ended, if this release does not declare them. Its handlers probably expect their results.
 
-import type { Clock, Logger } from "../../raft/runtime/ports.js";
 import { delay } from "../../util/delay.js";
-import type { Database } from "./database.js";
+import type { UpkeepParts } from "./upkeep/upkeep.js";
 
 const RETRY_MS = 1_000;
 
-export interface UndeclaredBackfillParts {
-  readonly database: Pick<Database, "catalog" | "schema" | "watch">;
-  /** Resolves when this node has applied all committed entries. */
-  readonly catchUp: () => Promise<void>;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly stopped: AbortSignal;
-}
-
-export function warnOfUndeclaredBackfills(parts: UndeclaredBackfillParts): void {
-  const { database, catchUp, clock, logger, stopped } = parts;
+/** @param catchUp resolves when this node has applied all committed entries */
+export function warnOfUndeclaredBackfills(parts: UpkeepParts, catchUp: () => Promise<void>): void {
+  const { database, clock, logger, stopped } = parts;
   const reported = new Set<string>();
   const unreported = () =>
     database.catalog.backfills.filter(

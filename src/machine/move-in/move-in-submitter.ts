@@ -3,14 +3,15 @@
 
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { CommandEngine } from "../command-machines/command-engine.js";
-import { CommandSubmitter, isRetryIn } from "../command-machines/command-submitter.js";
+import { CommandSubmitter, isRetryIn, type Payloads } from "../command-machines/command-submitter.js";
 import type { DatabaseSubmitter } from "../database/database-submitter.js";
 import { encodeBeginning } from "../database/proposals.js";
+import { withoutBinary } from "../database/request-input.js";
 import type { Payload } from "../input/input.js";
 import type { Machine } from "../machine.js";
 import type { DecodedInput } from "../sending/decoded-input.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
-import type { Call, Fingerprints, Preparation, SentCommand } from "../sending/submitter.js";
+import type { Call, CommandForm, Fingerprints, Preparation, SentCommand } from "../sending/submitter.js";
 
 export class MoveInSubmitter extends CommandSubmitter {
   constructor(
@@ -27,9 +28,13 @@ export class MoveInSubmitter extends CommandSubmitter {
     return this.engine.backend.ledger.isBlank && this.port.surveyBeginning !== undefined;
   }
 
+  override async setUp(preparation: Preparation): Promise<boolean> {
+    if (this.#mayBeginAsDatabase) await this.#begin(preparation);
+    return super.setUp(preparation);
+  }
+
   /** Makes a new group a database at once if a member needs that, or may soon. */
-  async begin({ catchUp, retry }: Preparation): Promise<void> {
-    if (!this.#mayBeginAsDatabase) return;
+  async #begin({ catchUp, retry }: Preparation): Promise<void> {
     await catchUp();
     const beginning = this.#mayBeginAsDatabase ? await this.port.surveyBeginning?.() : undefined;
     if (beginning === undefined || beginning === "previous") return;
@@ -49,12 +54,13 @@ export class MoveInSubmitter extends CommandSubmitter {
     if (!this.#mayBeginAsDatabase) super.requireAvailable(command);
   }
 
-  onSend(entry: Uint8Array, decoded?: DecodedInput): void {
-    this.next.onSend(entry, decoded);
+  override toProposal(entry: Uint8Array, decoded?: DecodedInput): Uint8Array {
+    return this.next.toProposal(entry, decoded);
   }
 
-  shorten(payload: Payload): Payload | undefined {
-    return this.next.shorten(payload);
+  protected override formOf(name: string, newest: Payload, earlier?: Payloads): CommandForm {
+    const form = super.formOf(name, newest, earlier);
+    return { ...form, shorter: withoutBinary(form.payload) };
   }
 
   override whyDropped(name: string, outcome: string): string | undefined {

@@ -6,8 +6,8 @@ import type { AppendPosition, Command, CommandFormats, FormatProposer } from "..
 import { CommandEngine } from "../command-machines/command-engine.js";
 import { VersionedState } from "../command-machines/versioned-state.js";
 import { Database } from "../database/database.js";
+import { DatabaseConnection, wholeNodeOf } from "../database/database-connection.js";
 import { DatabaseEngine } from "../database/database-engine.js";
-import { wholeNodeOf } from "../database/database-replica.js";
 import { DatabaseSubmitter } from "../database/database-submitter.js";
 import { openDatabaseTables } from "../database/database-table.js";
 import { encodeBeginning, isForDatabase, makesDatabase, requestIn } from "../database/proposals.js";
@@ -18,8 +18,7 @@ import type { DatabaseSchema, Machine } from "../machine.js";
 import type { Snapshot } from "../program/program-record.js";
 import { otherStorage } from "../program/required-program.js";
 import { inBatches } from "../records.js";
-import type { ReplicaServices } from "../sending/replica-port.js";
-import type { Submitter } from "../sending/submitter.js";
+import type { NodeLink } from "../sending/command-request.js";
 import type { StateBackend } from "../state/backend.js";
 import { openTables } from "../tables/table.js";
 import { MOVE_IN, MoveInGate } from "./gate.js";
@@ -75,7 +74,8 @@ export class MoveIn implements Engine {
     return this.#next;
   }
 
-  connect(port: ReplicaServices, stopped: AbortSignal): Submitter {
+  connect(link: NodeLink): DatabaseConnection {
+    const { port, stopped } = link;
     const { database, previous, context } = this;
     const parts = { node: wholeNodeOf(port), engine: this, clock: port.clock, logger: port.logger, stopped };
     void this.#movedAt.then(async (index) => {
@@ -83,7 +83,8 @@ export class MoveIn implements Engine {
       this.#isLogDiscarded = true;
       database.needsPrevious = database.needsMoveIn;
     });
-    return new MoveInSubmitter(context.machine, previous, new DatabaseSubmitter(database, port.node), port);
+    const next = new DatabaseSubmitter(database, port.node);
+    return new DatabaseConnection(database, link, new MoveInSubmitter(context.machine, previous, next, port));
   }
 
   checkProposal(entry: MachineEntry): void {

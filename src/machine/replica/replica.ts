@@ -4,24 +4,15 @@ import { CommandRejected } from "../../protocol/command-rejected.js";
 import type { CommandFunction, QueryFunction } from "../../protocol/typed/calls.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import {
-  type BackfillWaitOptions,
-  type SendCommand,
-  startUpkeep,
-  strictly,
-  waitForBackfill,
-} from "../database/database-replica.js";
-import { BATCH_SENDER, BatchSender } from "../database/operator/batch-sender.js";
+import { type BackfillWaitOptions, waitForBackfill } from "../database/database-connection.js";
 import type { MachineTypes } from "../definition.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { type CommandRoute, routeOf } from "../sending/command-request.js";
-import { CommandSender } from "../sending/command-sender.js";
-import { GroupSetup } from "../sending/group-setup.js";
-import { KeyedCommands } from "../sending/keyed-commands.js";
+import type { CommandOptions } from "../sending/command-sender.js";
 import type { ReplicaPort, ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
-import { runQuery } from "./run-query.js";
+import { runQuery, whenReadable } from "./run-query.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
 
 export type { CommandFunction };
@@ -99,39 +90,29 @@ export function routedReplica(
   const { machine, database, engine } = stateMachine;
   stateMachine.feeds.isUrgent = () => port.node.hasUrgentCalls === true;
   const stopped = stopSignal(port.node);
-  const submitter = engine.connect(port, stopped);
-  const setup = new GroupSetup(stateMachine, port, route, submitter);
-  const sender = new CommandSender(port, route, setup, submitter);
-  const keyed = new KeyedCommands(sender, stateMachine, port, submitter);
-  if (database !== undefined) startUpkeep(database, { port, route, setup, stopped });
+  const connection = engine.connect({ stateMachine, port, route, stopped });
   const commandFunction = (command: CompiledCommand): unknown => {
-    const send: SendCommand = (input, options) =>
-      options?.idempotencyKey === undefined
-        ? sender.send(command, input, options)
-        : keyed.send(command, input, options);
-    return Object.assign(database === undefined ? send : strictly(command, send), {
+    const send = (input: unknown, options?: CommandOptions): Promise<unknown> =>
+      connection.send(command, input, options);
+    return Object.assign(send, {
       isRejection: (error: unknown) => error instanceof CommandRejected && error.command === command.name,
     });
   };
   const commands = [...machine.commands].map(([name, command]) => [name, commandFunction(command)]);
-  const queries = [...machine.queries].map(([name, query]) => [
+  const queries = [...machine.queries.keys()].map((name) => [
     name,
-    (input: unknown, options: StateReadOptions = {}) =>
-      runQuery(
-        stateMachine,
-        port,
-        { name, resolve: () => submitter.resolveQuery?.(name) ?? query },
-        input,
-        options,
-      ),
+    (input: unknown, options: StateReadOptions = {}) => {
+      const reader = (): unknown => runQuery(stateMachine, connection, name, input);
+      return whenReadable(port, options, (limits) => port.read(reader, limits));
+    },
   ]);
   return {
     commands: withoutConversions(Object.fromEntries(commands)),
     queries: withoutConversions(Object.fromEntries(queries)),
     changes: (options = {}) => new ChangeFeed(stateMachine, port, stopped, options),
-    whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, sender, work),
+    whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, connection.sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
-    ...(database && { [BATCH_SENDER]: new BatchSender(database, { port, route, setup }) }),
+    ...connection.internals,
   };
 }
 

@@ -3,28 +3,26 @@
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { delay } from "../../util/delay.js";
-import { requiringIndexes } from "../database/unfinished-index.js";
 import { NotYetReadable } from "../errors.js";
-import type { Query } from "../machine.js";
+import { notEnabled } from "../formats.js";
+import type { Connection } from "../sending/connection.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 
 const RETRY_MS = 100;
 
+/** @throws NotYetReadable if the state still has to be migrated to a definition that has the query */
 export function runQuery(
   stateMachine: TypedStateMachine,
-  port: ReplicaServices,
-  { name, resolve }: { readonly name: string; resolve(): Query },
+  connection: Connection,
+  name: string,
   input: unknown,
-  options: StateReadOptions,
-): Promise<unknown> {
-  const reader = (): unknown => {
-    const query = resolve();
-    const run = (): unknown => stateMachine.runQuery((state) => query(state, input));
-    const { database } = stateMachine;
-    return database === undefined ? run() : database.slowHandlers.time({ kind: "query", name }, run);
-  };
-  return whenReadable(port, options, (limits) => port.read(() => requiringIndexes(reader), limits));
+): unknown {
+  const query = stateMachine.definition.queries.get(name);
+  if (query !== undefined)
+    return connection.runQuery(name, () => stateMachine.runQuery((state) => query(state, input)));
+  const { machine, migrationFailure } = stateMachine;
+  throw new NotYetReadable(notEnabled(`query ${name}`, machine.since, migrationFailure));
 }
 
 /** Repeats a read while the state does not allow it yet, up to its deadline. */

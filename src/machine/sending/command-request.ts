@@ -10,6 +10,7 @@ import { Retrier } from "../../raft/routing/retrier.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
 import type { ProposeResult } from "../../raft/runtime/requests/proposals.js";
+import type { Ledger } from "../ledger/ledger.js";
 import type { ReplicaPort, ReplicaServices } from "./replica-port.js";
 
 /** The way to the leader. A `LocalClient` is one. */
@@ -23,6 +24,17 @@ export interface CommandRoute {
     request: RoutedRequest,
     options?: Pick<GroupWriteOptions, "alwaysForward">,
   ): Promise<ProposeResult>;
+}
+
+type LedgerView = Pick<Ledger, "format" | "nowMs" | "isBlank" | "findKey">;
+
+/** The running node to which an engine is connected. */
+export interface NodeLink {
+  readonly stateMachine: { readonly ledger: LedgerView; readonly isMigrating: boolean };
+  readonly port: ReplicaServices;
+  readonly route: CommandRoute;
+  /** Aborted when the node stops. */
+  readonly stopped: AbortSignal;
 }
 
 /** Returns the route of a port that finds the leader itself. */

@@ -136,7 +136,7 @@ export class CommandSender {
   /** A waiting command retains these closures, so they are created where they cannot capture its input. */
   #run(request: NumberedCommand, contents: Contents): Promise<unknown> {
     return this.route.retrier.run(request, () => {
-      this.submitter.requireAvailable?.(contents.command);
+      this.submitter.requireAvailable(contents.command);
       // A command that is refused while it waits for its turn takes no number, and is never encoded.
       const propose = (): Promise<unknown> => this.#propose(request, contents, contents.encoded());
       const send = (): Promise<unknown> => this.route.inTurn(request, propose);
@@ -150,15 +150,14 @@ export class CommandSender {
     const fingerprint = form.hasFingerprint ? contents.fingerprint : undefined;
     const id = request.id(maxOf(this.#knownIndex, port.node.commit), fingerprint, form.parsedBy);
     const entry = encodeCommand(id, setup.nowMs(), contents.key, name, form.payload);
-    submitter.onSend?.(entry, contents.decoded);
-    const shorter = submitter.shorten?.(form.payload);
+    const { shorter } = form;
     const retryShorter = (error: unknown): Promise<unknown> => {
       if (shorter === undefined || request.failureOf(error)?.reason !== "tooLarge") throw error;
-      return this.#propose(request, contents, { ...form, payload: shorter });
+      return this.#propose(request, contents, { ...form, payload: shorter, shorter: undefined });
     };
     // Rethrowing would add much to the cost of a refusal.
     return this.route
-      .attempt(entry, request)
+      .attempt(submitter.toProposal(entry, contents.decoded), request)
       .then(
         (applied) => this.#resultOf(request, name, applied),
         shorter === undefined ? undefined : retryShorter,

@@ -4,8 +4,7 @@
 import type { RoutedRequest } from "../../raft/routing/request.js";
 import { factsOf, withFacts } from "../../raft/runtime/error-facts.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import type { TypedStateMachine } from "../typed-state-machine.js";
-import { CommandRequest, type CommandRoute } from "./command-request.js";
+import { CommandRequest, type CommandRoute, type NodeLink } from "./command-request.js";
 import { GroupClock } from "./group-clock.js";
 import type { MemberReport, ReplicaServices } from "./replica-port.js";
 import type { Preparation, Submitter } from "./submitter.js";
@@ -25,7 +24,7 @@ export class GroupSetup {
   #repeatAtMs = 0;
 
   constructor(
-    private readonly stateMachine: Pick<TypedStateMachine, "ledger">,
+    private readonly stateMachine: NodeLink["stateMachine"],
     private readonly port: ReplicaServices,
     private readonly route: CommandRoute,
     private readonly submitter: Submitter,
@@ -63,8 +62,8 @@ export class GroupSetup {
     const detail = { cause, leaderHint: cause.leaderHint, outcome: "notApplied" } as const;
     const isLate = ["noLeader", "outcomeUnknown", "deadlineExceeded", "readDropped"].includes(cause.code);
     if (!isLate) return withFacts(new RaftNodeError(cause.code, cause.message, detail), factsOf(cause));
-    const { obstacle } = this.submitter;
-    if (obstacle !== undefined) return new RaftNodeError("proposalDropped", obstacle, detail);
+    if (this.stateMachine.isMigrating)
+      return new RaftNodeError("proposalDropped", "the state is being migrated", detail);
     const last = this.#write?.attempts.last;
     if (last?.reason === "proposalDropped")
       return new RaftNodeError(last.reason, last.lastFailure ?? last.message, detail);
@@ -73,6 +72,7 @@ export class GroupSetup {
 
   async #run(deadlineMs: number): Promise<void> {
     const { port, route, submitter } = this;
+    let hasAllReports = false;
     const preparation: Preparation = {
       catchUp: () => port.read(() => {}, { deadlineMs }),
       retry: (attempt) => {
@@ -80,17 +80,19 @@ export class GroupSetup {
         this.#write = request;
         return route.retrier.run(request, () => attempt((entry) => route.attempt(entry, request)));
       },
+      survey: async () => {
+        let reports = await this.#survey(false);
+        while (reports === undefined) {
+          await preparation.catchUp();
+          reports = await this.#survey(true);
+        }
+        hasAllReports = !reports.includes(undefined);
+        return reports.map((report) => report?.format ?? 1);
+      },
     };
-    await submitter.begin?.(preparation);
-    let reports = await this.#survey(false);
-    while (reports === undefined) {
-      await preparation.catchUp();
-      reports = await this.#survey(true);
-    }
-    const formats = reports.map((report) => report?.format ?? 1);
-    const isComplete = await submitter.setUp(preparation, formats);
+    const isComplete = await submitter.setUp(preparation);
     this.#isSetUp = true;
-    if (isComplete && !reports.includes(undefined)) this.#repeatAtMs = port.clock.nowMs() + REPEAT_MS;
+    if (isComplete && hasAllReports) this.#repeatAtMs = port.clock.nowMs() + REPEAT_MS;
   }
 
   /** Returns undefined if no other member has responded or this node has to catch up, unless this is the last attempt. */

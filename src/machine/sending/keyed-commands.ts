@@ -8,9 +8,8 @@ import { hasFeature } from "../formats.js";
 import { fingerprintOfInput, fingerprintOfParsed } from "../ledger/fingerprint.js";
 import type { KeyedOutcome } from "../ledger/idempotency-keys.js";
 import type { CompiledCommand } from "../machine.js";
-import type { TypedStateMachine } from "../typed-state-machine.js";
 import { CALL_KEYS, type OptionsWithKeys } from "./call-keys.js";
-import { CommandRequest } from "./command-request.js";
+import { CommandRequest, type NodeLink } from "./command-request.js";
 import { type CommandOptions, type CommandSender, resultOf } from "./command-sender.js";
 import type { ReplicaServices } from "./replica-port.js";
 import type { Call, Submitter } from "./submitter.js";
@@ -20,7 +19,7 @@ const UNCHECKED = "; the node could not check whether an earlier call with this 
 export class KeyedCommands {
   constructor(
     private readonly sender: CommandSender,
-    private readonly stateMachine: Pick<TypedStateMachine, "ledger">,
+    private readonly stateMachine: NodeLink["stateMachine"],
     private readonly port: ReplicaServices,
     private readonly submitter: Submitter,
   ) {}

@@ -2,7 +2,7 @@
 
 import type { Payload } from "../input/input.js";
 import { fingerprintOfInput } from "../ledger/fingerprint.js";
-import type { CompiledCommand, Query } from "../machine.js";
+import type { CompiledCommand } from "../machine.js";
 import type { DecodedInput } from "./decoded-input.js";
 
 export type SentCommand = Pick<CompiledCommand, "name" | "input">;
@@ -12,6 +12,8 @@ export interface CommandForm {
   readonly payload: Payload;
   readonly parsedBy: number | undefined;
   readonly hasFingerprint: boolean;
+  /** The payload to try if the entry is too large. */
+  readonly shorter: Payload | undefined;
 }
 
 /** Returns the form of a command's next attempt. @throws RaftNodeError `proposalDropped` if it cannot be sent yet */
@@ -36,39 +38,28 @@ export interface Fingerprints {
 export interface Preparation {
   /** Waits until a majority is reachable and this node has caught up, and otherwise fails as a write would. */
   catchUp(): Promise<void>;
+  /** Compares the clocks of the members, and returns the newest format that each other member supports. */
+  survey(): Promise<readonly number[]>;
   /** Retries an attempt to propose an entry. */
   retry(attempt: (propose: (entry: Uint8Array) => Promise<unknown>) => Promise<unknown>): Promise<unknown>;
 }
 
 export interface Submitter {
-  /** Runs in each preparation before the other members are asked. */
-  begin?(preparation: Preparation): Promise<void>;
-  /**
-   * Writes the entry that the state needs before commands, if there is one. Returns false if the members still hold it back.
-   * @param formats the newest format that each other member supports
-   */
-  setUp(preparation: Preparation, formats: readonly number[]): Promise<boolean>;
-  /** What keeps the state from accepting entries now, if this node knows. */
-  readonly obstacle?: string | undefined;
-
+  /** Calls `survey`, and writes any entry that the state needs before commands. Returns false if the members still hold it back. */
+  setUp(preparation: Preparation): Promise<boolean>;
   /**
    * Encodes the input before it returns, because the application may change it afterwards.
    * @param text the stored form of the input, if that is at hand
    */
   encode(command: SentCommand, input: unknown, text?: string): EncodedCommand | Promise<EncodedCommand>;
   /** @throws RaftNodeError `proposalDropped` if no preparation can make the command available */
-  requireAvailable?(command: SentCommand): void;
-  /** Receives each entry before it is sent, in the async context of the call. */
-  onSend?(entry: Uint8Array, decoded?: DecodedInput): void;
-  /** Returns a payload to try if this one is too large. */
-  shorten?(payload: Payload): Payload | undefined;
+  requireAvailable(command: SentCommand): void;
+  /** Returns the object to propose for an entry, with the same bytes. It runs in the async context of the call. */
+  toProposal(entry: Uint8Array, decoded: DecodedInput | undefined): Uint8Array;
   /** Returns the reason if an outcome says that the entry had no effect, so that the command has to be sent again. */
   whyDropped(name: string, outcome: string): string | undefined;
   /** Whether a call repeats a command although the hashes of their inputs differ, because a schema has changed one of them. */
   isRetryOf(first: Fingerprints, call: Call): Promise<boolean>;
-
-  /** Returns the function that runs a query now. @throws NotYetReadable if the state does not allow it yet */
-  resolveQuery?(name: string): Query;
 }
 
 /** One call's input may equal what the schema has made of another's. That is a coincidence if the schema would change it again. */

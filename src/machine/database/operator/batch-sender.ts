@@ -7,13 +7,10 @@ import { CommandFailed } from "../../errors.js";
 import { unvalidatedCodec } from "../../input/input.js";
 import { decodeEntry } from "../../ledger/entry-format.js";
 import { fingerprintOfBytes } from "../../ledger/fingerprint.js";
-import type { CommandRoute } from "../../sending/command-request.js";
-import { CommandSender } from "../../sending/command-sender.js";
-import type { GroupSetup } from "../../sending/group-setup.js";
-import type { ReplicaServices } from "../../sending/replica-port.js";
-import type { Database } from "../database.js";
-import { DatabaseSubmitter } from "../database-submitter.js";
-import { attachBatch, type Batch, type BatchResult, OPERATOR_COMMAND } from "./command.js";
+import type { CommandRoute, NodeLink } from "../../sending/command-request.js";
+import type { CommandSender } from "../../sending/command-sender.js";
+import { LocalProposal } from "../local-proposal.js";
+import { type Batch, type BatchResult, OPERATOR_COMMAND } from "../operator-command.js";
 
 const MAX_KEY_BYTES = 128;
 /** The input of this command is only the batch's key in `#inFlight`. The batch is attached to the entry later. */
@@ -27,12 +24,6 @@ export function batchSenderOf(replica: object): BatchSender | undefined {
   return sender instanceof BatchSender ? sender : undefined;
 }
 
-interface Services {
-  readonly port: ReplicaServices;
-  readonly route: CommandRoute;
-  readonly setup: GroupSetup;
-}
-
 export class BatchSender {
   /** The sender is created for the first batch, because most replicas never get one. */
   #sender: CommandSender | undefined;
@@ -40,8 +31,8 @@ export class BatchSender {
   #sent = 0;
 
   constructor(
-    private readonly database: Database,
-    private readonly services: Services,
+    private readonly link: NodeLink,
+    private readonly createSender: (attempt: CommandRoute["attempt"]) => CommandSender,
   ) {}
 
   /**
@@ -55,7 +46,7 @@ export class BatchSender {
   ): Promise<BatchResult | { readonly conflict: number }> {
     if (Buffer.byteLength(key) > MAX_KEY_BYTES)
       throw invalid(`idempotency_key may have ${MAX_KEY_BYTES} bytes`);
-    this.#sender ??= this.#createSender();
+    this.#sender ??= this.createSender(this.#attempt);
     // The prefix keeps the key apart from the application's idempotency keys, which are in the same ledger.
     const idempotencyKey = key === "" ? undefined : `${OPERATOR_COMMAND} ${key}`;
     const fingerprint = idempotencyKey && fingerprintOfBytes(OPERATOR_COMMAND, JSON.stringify(batch));
@@ -74,17 +65,12 @@ export class BatchSender {
     }
   }
 
-  #createSender(): CommandSender {
-    const { port, route, setup } = this.services;
-    const attempt: CommandRoute["attempt"] = (command, request) => {
-      request.mayRetry = port.node.isLeader;
-      if (!request.mayRetry) throw new RaftNodeError("notLeader", "this node is no longer the leader");
-      const entry = decodeEntry(command);
-      if (entry?.kind === "command")
-        attachBatch(command, this.#inFlight.get(Number(entry.payload.toString())));
-      return route.attempt(command, request);
-    };
-    const local: CommandRoute = { retrier: route.retrier, inTurn: (_, send) => send(), attempt };
-    return new CommandSender(port, local, setup, new DatabaseSubmitter(this.database, port.node));
-  }
+  readonly #attempt: CommandRoute["attempt"] = (command, request) => {
+    request.mayRetry = this.link.port.node.isLeader;
+    if (!request.mayRetry) throw new RaftNodeError("notLeader", "this node is no longer the leader");
+    const entry = decodeEntry(command);
+    if (entry?.kind === "command" && command instanceof LocalProposal)
+      command.batch = this.#inFlight.get(Number(entry.payload.toString()));
+    return this.link.route.attempt(command, request);
+  };
 }

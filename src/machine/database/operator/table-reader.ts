@@ -7,12 +7,12 @@ import { invalid } from "../../../raft/runtime/errors.js";
 import { SILENT } from "../../../raft/runtime/options.js";
 import { Lane } from "../../../util/lane.js";
 import { abridged, shown } from "../../../util/shown.js";
+import type { Engine, SliceClock } from "../../engine.js";
 import { Budget } from "../../handlers/budget.js";
 import { BufferedRecords } from "../../state/buffered-records.js";
 import { DurableBackend } from "../../state/durable-backend.js";
 import type { RecordAccess, RecordTable } from "../../tables/table.js";
 import type { IndexFields } from "../../tables/table-definition.js";
-import type { TypedStateMachine } from "../../typed-state-machine.js";
 import { findIndex } from "../catalog.js";
 import type { Database } from "../database.js";
 import { openDatabaseTables } from "../database-table.js";
@@ -43,7 +43,7 @@ interface UntypedTable extends RecordTable {
 
 export class TableReader {
   constructor(
-    private readonly stateMachine: Pick<TypedStateMachine, "engine" | "clock">,
+    private readonly stateMachine: { readonly engine: Engine; readonly clock: SliceClock },
     private readonly database: Database,
   ) {}
 

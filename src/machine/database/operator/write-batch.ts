@@ -5,8 +5,8 @@ import { decodeValue } from "../../../protocol/values/plain-data.js";
 import type { CommandContext } from "../../definition.js";
 import { fingerprintOfInput } from "../../ledger/fingerprint.js";
 import { tablePrefix } from "../../tables/table.js";
+import type { Batch, BatchResult, RowWrite } from "../operator-command.js";
 import type { Transaction } from "../transaction.js";
-import type { Batch, BatchResult, RowWrite } from "./command.js";
 
 /** The details of a rejection are the position of the row that conflicts. */
 export function writeBatch(

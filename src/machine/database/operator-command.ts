@@ -24,21 +24,3 @@ export interface BatchResult {
   unchanged: number;
   readonly index: bigint;
 }
-
-/**
- * A request never leaves the leader, so it carries its batch as a property. As bytes, a row could be too large for a request though it
- * fits into an entry. An application may let its clients propose any bytes, and may have a command of the same name. Neither can set
- * this property.
- */
-const BATCH = Symbol("batch");
-
-type Request = Uint8Array & { [BATCH]?: Batch | undefined };
-
-export function attachBatch(request: Request, batch: Batch | undefined): void {
-  request[BATCH] = batch;
-}
-
-/** Returns undefined unless the request is an operator's. */
-export function batchOf(request: Request): Batch | undefined {
-  return request[BATCH];
-}

@@ -10,18 +10,19 @@ import { shown } from "../../util/shown.js";
 import { tryAsync } from "../../util/try-async.js";
 import { unvalidatedCodec } from "../input/input.js";
 import type { CompiledCommand } from "../machine.js";
-import type { CommandRoute } from "../sending/command-request.js";
+import type { CommandRoute, NodeLink } from "../sending/command-request.js";
 import { type CommandOptions, CommandSender } from "../sending/command-sender.js";
-import type { GroupSetup } from "../sending/group-setup.js";
+import { Connection } from "../sending/connection.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
+import type { Submitter } from "../sending/submitter.js";
 import { findBackfill } from "./catalog.js";
 import type { Database } from "./database.js";
 import { DatabaseSubmitter } from "./database-submitter.js";
+import { BATCH_SENDER, BatchSender } from "./operator/batch-sender.js";
 import { warnOfUndeclaredBackfills } from "./undeclared-backfills.js";
+import { requiringIndexes } from "./unfinished-index.js";
 import type { UpkeepCommand } from "./upkeep/commands.js";
 import { Upkeep, type UpkeepParts } from "./upkeep/upkeep.js";
-
-export type SendCommand = (input: unknown, options?: CommandOptions) => Promise<unknown>;
 
 /** Options of `replica.waitForBackfill`. */
 export interface BackfillWaitOptions {
@@ -29,12 +30,22 @@ export interface BackfillWaitOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Refuses unknown options, and gives an input that the leader has refused the same `cause` on every node. */
-export function strictly(command: CompiledCommand, send: SendCommand): SendCommand {
-  return (input, options) =>
-    tryAsync(() => {
+export class DatabaseConnection extends Connection {
+  constructor(
+    private readonly database: Database,
+    private readonly link: NodeLink,
+    submitter: Submitter,
+  ) {
+    super(link, submitter);
+    this.#startUpkeep();
+    this.internals[BATCH_SENDER] = new BatchSender(link, (attempt) => this.#senderWith(attempt));
+  }
+
+  /** Refuses unknown options, and gives an input that the leader has refused the same `cause` on every node. */
+  override send(command: CompiledCommand, input: unknown, options?: CommandOptions): Promise<unknown> {
+    return tryAsync(() => {
       if (options !== undefined) requireCommandOptions(options);
-      return send(input, options);
+      return super.send(command, input, options);
     }).catch(async (error: unknown) => {
       if (!(error instanceof RaftNodeError) || error.code !== "invalidArgument") throw error;
       if (Array.isArray(error.cause)) throw error;
@@ -42,6 +53,36 @@ export function strictly(command: CompiledCommand, send: SendCommand): SendComma
       const own = refusalOf(command, input);
       throw own?.message === error.message && error.outcome === "notApplied" ? own : error;
     });
+  }
+
+  override runQuery(name: string, run: () => unknown): unknown {
+    return requiringIndexes(() => this.database.slowHandlers.time({ kind: "query", name }, run));
+  }
+
+  #startUpkeep(): void {
+    const { database } = this;
+    const { port, route, stopped } = this.link;
+    const { clock, logger, maxDeadlineMs: deadlineMs } = port;
+    const node = wholeNodeOf(port);
+    const sender = this.#senderWith((entry, request) =>
+      route.attempt(entry, request, { alwaysForward: true }),
+    );
+    const catchUp = (): Promise<void> => port.read(() => {}, { deadlineMs });
+    const send = async ({ name, input }: UpkeepCommand): Promise<void> => {
+      await sender.send({ name, input: unvalidatedCodec(name) }, input, { deadlineMs });
+      if (!node.isLeader) await catchUp();
+    };
+    const parts = { database, node, clock, logger, send, stopped };
+    new Upkeep(parts).start();
+    warnOfUndeclaredBackfills(parts, catchUp);
+  }
+
+  /** Returns a sender for the database's own commands, which do not wait for a turn among the application's. */
+  #senderWith(attempt: CommandRoute["attempt"]): CommandSender {
+    const { port, route } = this.link;
+    const direct: CommandRoute = { retrier: route.retrier, inTurn: (_, send) => send(), attempt };
+    return new CommandSender(port, direct, this.setup, new DatabaseSubmitter(this.database, port.node));
+  }
 }
 
 function refusalOf({ schema }: CompiledCommand, input: unknown): Error | undefined {
@@ -52,31 +93,6 @@ function refusalOf({ schema }: CompiledCommand, input: unknown): Error | undefin
   } catch (error) {
     return error instanceof RaftNodeError ? error : undefined;
   }
-}
-
-export interface UpkeepServices {
-  readonly port: ReplicaServices;
-  readonly route: CommandRoute;
-  readonly setup: GroupSetup;
-  readonly stopped: AbortSignal;
-}
-
-export function startUpkeep(database: Database, { port, route, setup, stopped }: UpkeepServices): void {
-  const { clock, logger, maxDeadlineMs: deadlineMs } = port;
-  const node = wholeNodeOf(port);
-  const forwarding: CommandRoute = {
-    ...route,
-    inTurn: (_, send) => send(),
-    attempt: (command, request) => route.attempt(command, request, { alwaysForward: true }),
-  };
-  const sender = new CommandSender(port, forwarding, setup, new DatabaseSubmitter(database, node));
-  const catchUp = (): Promise<void> => port.read(() => {}, { deadlineMs });
-  const send = async ({ name, input }: UpkeepCommand): Promise<void> => {
-    await sender.send({ name, input: unvalidatedCodec(name) }, input, { deadlineMs });
-    if (!node.isLeader) await catchUp();
-  };
-  new Upkeep({ database, node, clock, logger, send, stopped }).start();
-  warnOfUndeclaredBackfills({ database, catchUp, clock, logger, stopped });
 }
 
 type WholeNode = UpkeepParts["node"] & Pick<RaftNode, "compact" | "status" | "takeSnapshot">;

@@ -1,0 +1,32 @@
+// Connects the typed API to an engine on a running node. An engine that does more around commands and queries extends this class.
+
+import type { CompiledCommand } from "../machine.js";
+import type { NodeLink } from "./command-request.js";
+import { type CommandOptions, CommandSender } from "./command-sender.js";
+import { GroupSetup } from "./group-setup.js";
+import { KeyedCommands } from "./keyed-commands.js";
+import type { Submitter } from "./submitter.js";
+
+export class Connection {
+  readonly sender: CommandSender;
+  /** The properties that the engine adds to the replica for the node's own services. */
+  readonly internals: Record<symbol, unknown> = {};
+  protected readonly setup: GroupSetup;
+  readonly #keyed: KeyedCommands;
+
+  constructor({ stateMachine, port, route }: NodeLink, submitter: Submitter) {
+    this.setup = new GroupSetup(stateMachine, port, route, submitter);
+    this.sender = new CommandSender(port, route, this.setup, submitter);
+    this.#keyed = new KeyedCommands(this.sender, stateMachine, port, submitter);
+  }
+
+  send(command: CompiledCommand, input: unknown, options?: CommandOptions): Promise<unknown> {
+    return options?.idempotencyKey === undefined
+      ? this.sender.send(command, input, options)
+      : this.#keyed.send(command, input, options);
+  }
+
+  runQuery(_name: string, run: () => unknown): unknown {
+    return run();
+  }
+}
