@@ -31,7 +31,7 @@ import { DatabaseSubmitter } from "./database-submitter.js";
 import { openDatabaseTables } from "./database-table.js";
 import { Evaluator } from "./evaluator.js";
 import { LocalProposal } from "./local-proposal.js";
-import { isForDatabase, isRequest, makesDatabase, REQUEST_MARK, requestIn } from "./proposals.js";
+import { isForDatabase, isRequest, makesDatabase, requestIn } from "./proposals.js";
 import { SlowHandlers } from "./slow-handlers.js";
 import { isUpkeep } from "./upkeep/commands.js";
 
@@ -130,7 +130,7 @@ export class DatabaseEngine implements Engine {
   #skip(command: CommandEntry, index: LogIndex): string {
     const { ledger } = this.backend;
     if (isRequest(command)) return ledger.once(command, index, () => Outcome.stale);
-    return ledger.recall(command, index) ?? Outcome.outdated + REQUEST_MARK;
+    return ledger.recall(command, index) ?? Outcome.outdated + DATABASE_VERSION;
   }
 
   applied(): void {

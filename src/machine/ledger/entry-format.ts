@@ -21,6 +21,7 @@ const MIGRATION_NAME = /^\(migration to version (\d+)\)$/;
 
 export const SESSION_ID_BYTES = 16;
 export const MAX_NAME_BYTES = 255;
+/** An entry has two bytes for a version. */
 export const MAX_VERSION = 0xffff;
 
 const SESSION_AT = 1;

@@ -25,6 +25,9 @@ export const MAX_CLOCK_SKEW_MS = 5 * 60 * 1000;
 /** The messages of exceptions differ between versions of Node.js, so they are not part of the replicated state. */
 const FAILED_EARLIER = `${Outcome.failed}the handler threw during an earlier attempt; the nodes have logged the exception`;
 
+/** The `version` of a header after format 1. A library that knows only format 1 finds it too high, and refuses the state. */
+const REFUSED_BY_FORMAT_1 = MAX_VERSION;
+
 export interface DatabaseOrigin {
   /** The index of the entry that has made the state a database. */
   readonly index: LogIndex;
@@ -34,7 +37,6 @@ export interface DatabaseOrigin {
 
 interface Header {
   readonly nowMs: number;
-  /** After format 1, it is the highest possible one, so that earlier versions of the library refuse the state. */
   readonly version: number;
   readonly forgottenIndex: LogIndex;
   readonly format?: number;
@@ -274,7 +276,7 @@ export class Ledger {
         ? header
         : {
             ...header,
-            version: MAX_VERSION,
+            version: REFUSED_BY_FORMAT_1,
             format,
             machineVersion: version,
             ...(migratedTo && { migratedTo }),
