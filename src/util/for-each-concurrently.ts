@@ -1,19 +1,18 @@
 // Runs a task for each item, with a limit on the tasks in flight.
 
+import PQueue from "p-queue";
+
 /** After a failure no new task starts, and the error is thrown once the others have ended. */
 export async function forEachConcurrently<T>(
   items: Iterable<T>,
   limit: number,
   task: (item: T) => Promise<void>,
 ): Promise<void> {
-  const waiting = [...items].values();
+  const queue = new PQueue({ concurrency: limit });
   const errors: unknown[] = [];
-  const work = async (): Promise<void> => {
-    for (const item of waiting) {
-      if (errors.length > 0) return;
-      await task(item).catch((error: unknown) => errors.push(error));
-    }
+  const run = async (item: T): Promise<void> => {
+    if (errors.length === 0) await task(item).catch((error: unknown) => errors.push(error));
   };
-  await Promise.all(Array.from({ length: limit }, work));
+  await queue.addAll([...items].map((item) => () => run(item)));
   if (errors.length > 0) throw errors[0];
 }

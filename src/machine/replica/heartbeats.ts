@@ -2,7 +2,6 @@
 
 import type { Term } from "../../raft/core/types.js";
 import { invalid } from "../../raft/runtime/errors.js";
-import { forEachConcurrently } from "../../util/for-each-concurrently.js";
 import { shown } from "../../util/shown.js";
 import type { Replica } from "./replica.js";
 import { commandsInFlight, type LeaderContext, type LeaderTask } from "./while-leader.js";
@@ -124,19 +123,22 @@ async function forEachPaced<T>(
   const window = Math.min(WINDOW, limit);
   /** The calls that have left the window, and still run. */
   let outside = 0;
-  try {
-    await forEachConcurrently(items.entries(), window, async ([at, item]) => {
+  const waiting = items.entries();
+  const fillSlot = async (): Promise<void> => {
+    for (const [at, item] of waiting) {
       // `run` itself may never wait.
       if (at >= window) await context.sleep(0);
       const call: Promise<unknown> = run(item).then(() => running.delete(call));
       running.add(call);
       do await Promise.race([call, context.sleep(SLOW_EXPIRY_MS)]);
       while (running.has(call) && !(hasRoom() && window + outside < limit));
-      if (!running.has(call)) return;
+      if (!running.has(call)) continue;
       outside += 1;
       void call.then(() => (outside -= 1));
-    });
-  } finally {
-    await Promise.all(running);
-  }
+    }
+  };
+  // A slot fails only if the task is aborted, and then `sleep` ends the others too.
+  await Promise.allSettled(Array.from({ length: window }, fillSlot));
+  await Promise.all(running);
+  context.signal.throwIfAborted();
 }

@@ -5,6 +5,7 @@ import type { LogIndex } from "../../raft/core/types.js";
 import type { Cancel, Logger, StateContents, StateOwner } from "../../raft/runtime/ports.js";
 import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/rows.js";
+import { SerialQueue } from "../../util/serial-queue.js";
 import { systemClock } from "../../util/system-clock.js";
 import { toError } from "../../util/thrown.js";
 import { finish, runInBackground, type Work, type WorkClock } from "../../util/work.js";
@@ -48,8 +49,8 @@ export class DurableBackend implements StateBackend<unknown> {
   /** Undefined between commands. */
   #undo: UndoLog | undefined;
   #budget = Budget.UNLIMITED;
-  /** Flushes, pins and rebuilds run one at a time. p-queue would call `Date.now()`, which the simulator blames on the handlers. */
-  #tasks: Promise<unknown> = Promise.resolve();
+  /** Flushes, pins and rebuilds run one at a time. */
+  readonly #tasks = new SerialQueue();
   #queuedFlush: Promise<void> | undefined;
   #cancelTimer: Cancel | undefined;
   /** Replaced stores from which a snapshot is still being read. */
@@ -162,7 +163,7 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   pin(start?: string): Promise<PinnedRecords> {
-    return this.#enqueue(async () => {
+    return this.#tasks.add(async () => {
       await this.#writePending();
       return this.#records.store.pin(start);
     });
@@ -176,7 +177,7 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   restore(appliedIndex: LogIndex, batches: RecordBatches, clock: WorkClock): Promise<void> {
-    return this.#enqueue(async () => {
+    return this.#tasks.add(async () => {
       const store = await this.#records.store.rebuild(appliedIndex, requireTables(batches));
       let load: () => void;
       try {
@@ -192,27 +193,30 @@ export class DurableBackend implements StateBackend<unknown> {
   /** Commands continue during the copy, until their changes fill the buffer. */
   compactFile(): Promise<void> {
     this.#compactions += 1;
-    return this.#enqueue(async () => {
-      if (this.#closing !== undefined) return;
-      await this.#writePending();
-      const { store } = this.#records;
-      if (!(await store.isWorthRebuilding())) return;
-      const { records, release } = store.pin();
-      const batches = inBatches(records, systemClock, () => {
-        if (this.#closing !== undefined) throw new Error("the state machine was closed during a compaction");
+    return this.#tasks
+      .add(async () => {
+        if (this.#closing !== undefined) return;
+        await this.#writePending();
+        const { store } = this.#records;
+        if (!(await store.isWorthRebuilding())) return;
+        const { records, release } = store.pin();
+        const batches = inBatches(records, systemClock, () => {
+          if (this.#closing !== undefined)
+            throw new Error("the state machine was closed during a compaction");
+        });
+        try {
+          this.#replaceStore(await store.rebuild(store.appliedIndex, batches), "keep");
+        } finally {
+          release();
+        }
+      })
+      .finally(() => {
+        this.#compactions -= 1;
       });
-      try {
-        this.#replaceStore(await store.rebuild(store.appliedIndex, batches), "keep");
-      } finally {
-        release();
-      }
-    }).finally(() => {
-      this.#compactions -= 1;
-    });
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#enqueue(async () => {
+    this.#closing ??= this.#tasks.add(async () => {
       this.#cancelTimer?.();
       try {
         if (this.#fault === undefined) await this.#writePending();
@@ -288,14 +292,8 @@ export class DurableBackend implements StateBackend<unknown> {
     this.changeChecksum = (this.changeChecksum + hash32(value ?? "\0", hash32(key))) | 0;
   }
 
-  #enqueue<T>(task: () => Promise<T>): Promise<T> {
-    const result = this.#tasks.then(task);
-    this.#tasks = result.catch(() => {});
-    return result;
-  }
-
   #flush(): Promise<void> {
-    this.#queuedFlush ??= this.#enqueue(() => {
+    this.#queuedFlush ??= this.#tasks.add(() => {
       this.#queuedFlush = undefined;
       return this.#writePending();
     });
@@ -325,7 +323,7 @@ export class DurableBackend implements StateBackend<unknown> {
     this.#retired.add(previous);
     previous
       .whenUnpinned()
-      .then(() => this.#enqueue(async () => this.#retired.delete(previous) && previous.close()))
+      .then(() => this.#tasks.add(async () => this.#retired.delete(previous) && previous.close()))
       .catch((error: unknown) => this.fail(error));
   }
 }
