@@ -179,11 +179,7 @@ export class CommandEngine implements Engine, EngineStatus {
   #enable(named: number): Uint8Array {
     const { ledger } = this.backend;
     const version = Math.max(ledger.version, named);
-    requireProgramFor(this.context.machine, {
-      format: ledger.format,
-      version,
-      migratedTo: ledger.migratedTo,
-    });
+    this.#requireProgram(ledger.format, version);
     ledger.version = version;
     return Buffer.from(Outcome.applied);
   }
@@ -214,11 +210,7 @@ export class CommandEngine implements Engine, EngineStatus {
 
   *#setUp({ format, payload }: SetupEntry): Work<Uint8Array> {
     const { ledger, initial } = this.backend;
-    requireProgramFor(this.context.machine, {
-      format,
-      version: ledger.version,
-      migratedTo: ledger.migratedTo,
-    });
+    this.#requireProgram(format, ledger.version);
     if (this.#isOfOtherStorage(payload))
       throw otherStorage(ledger.version, initial === undefined ? "memory" : "tables");
     // A node that did not know of the newer format yet has nothing to add.
@@ -229,6 +221,10 @@ export class CommandEngine implements Engine, EngineStatus {
     ledger.format = format;
     this.loaded();
     return Buffer.from(Outcome.applied);
+  }
+
+  #requireProgram(format: number, version: number): void {
+    requireProgramFor(this.context.machine, { format, version, migratedTo: this.backend.ledger.migratedTo });
   }
 
   /** Only a machine in memory describes an initial state. Later setup entries may come from before a migration. */

@@ -88,19 +88,16 @@ export class Evaluator {
     this.#pending.dropApplied();
   }
 
-  #upkeep({ name, payload }: CommandEntry, { index, maxBytes, mustNotGrow = false }: AppendPosition): Job {
-    const { schema, slowHandlers } = this.database;
+  #upkeep({ name, payload }: CommandEntry, position: AppendPosition): Job {
+    const { database } = this;
     const { clock, logger } = this.context;
     const parts = {
+      ...position,
       transaction: this.#transaction,
       tables: this.#tables,
-      schema,
+      database,
       clock,
       logger,
-      index,
-      maxBytes,
-      mustNotGrow,
-      slowHandlers,
     };
     const run = (now: number): string => {
       runUpkeep({ name, input: decodeValue(payload.toString()) } as UpkeepCommand, { ...parts, now });

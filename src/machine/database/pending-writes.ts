@@ -5,15 +5,9 @@
 
 import type { LogIndex, Term } from "../../raft/core/types.js";
 import type { CommandEntry } from "../ledger/entry-format.js";
-import type { Ledger } from "../ledger/ledger.js";
 import type { RecordChange } from "../records.js";
 import { BufferedRecords, type RecordSource } from "../state/buffered-records.js";
-
-export interface AppliedState {
-  readonly records: RecordSource;
-  readonly ledger: Pick<Ledger, "lastWrites" | "nowMs">;
-  readonly appliedIndex: LogIndex;
-}
+import type { DurableBackend } from "../state/durable-backend.js";
 
 export interface PendingEntry {
   readonly index: LogIndex;
@@ -40,7 +34,7 @@ export class PendingWrites {
   /** The older part of the overlay, which is dropped when its last entry has been applied. */
   #older: { readonly lastIndex: LogIndex; readonly drop: () => void } | undefined;
 
-  constructor(private readonly applied: AppliedState) {
+  constructor(private readonly applied: Pick<DurableBackend, "records" | "ledger" | "appliedIndex">) {
     this.records = new BufferedRecords(applied.records);
   }
 

@@ -1,13 +1,7 @@
-// Describes the indexes and backfills of a database for operators.
+// Describes the backfills of a database for operators.
 
-import { type Catalog, findBackfill, type IndexSpec, type StoredIndex } from "./catalog.js";
+import { type Catalog, findBackfill } from "./catalog.js";
 import { membersWithout } from "./upkeep/plan.js";
-
-export interface IndexStatus extends IndexSpec {
-  readonly state: StoredIndex["state"];
-  /** The rows that the build or the removal has visited. */
-  readonly rows: number;
-}
 
 export interface BackfillStatus {
   readonly name: string;
@@ -17,10 +11,6 @@ export interface BackfillStatus {
   /** The IDs of the members whose releases do not declare it. */
   readonly waitingFor: readonly string[];
   readonly failure: { readonly table: string; readonly row: string; readonly error: string } | undefined;
-}
-
-export function indexStatuses({ indexes }: Catalog): IndexStatus[] {
-  return indexes.map(({ table, fields, state, cursor }) => ({ table, fields, state, rows: cursor.rows }));
 }
 
 /** Lists the backfills that a member declares, and those that have begun and not ended. */

@@ -6,7 +6,7 @@ import type { AppendPosition, Command, CommandFormats, FormatProposer } from "..
 import { CommandEngine } from "../command-machines/command-engine.js";
 import { VersionedState } from "../command-machines/versioned-state.js";
 import { Database } from "../database/database.js";
-import { DatabaseConnection, wholeNodeOf } from "../database/database-connection.js";
+import { DatabaseConnection } from "../database/database-connection.js";
 import { DatabaseEngine } from "../database/database-engine.js";
 import { DatabaseSubmitter } from "../database/database-submitter.js";
 import { openDatabaseTables } from "../database/database-table.js";
@@ -75,16 +75,16 @@ export class MoveIn implements Engine {
   }
 
   connect(link: NodeLink): DatabaseConnection {
-    const { port, stopped } = link;
     const { database, previous, context } = this;
-    const parts = { node: wholeNodeOf(port), engine: this, clock: port.clock, logger: port.logger, stopped };
+    const next = new DatabaseSubmitter(database, link.port.node);
+    const submitter = new MoveInSubmitter(context.machine, previous, next, link.port);
+    const connection = new DatabaseConnection(database, link, submitter);
     void this.#movedAt.then(async (index) => {
-      await discardPreviousLog(parts, index);
+      await discardPreviousLog(this, link, index);
       this.#isLogDiscarded = true;
       database.needsPrevious = database.needsMoveIn;
     });
-    const next = new DatabaseSubmitter(database, port.node);
-    return new DatabaseConnection(database, link, new MoveInSubmitter(context.machine, previous, next, port));
+    return connection;
   }
 
   checkProposal(entry: MachineEntry): void {

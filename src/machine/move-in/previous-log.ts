@@ -2,24 +2,17 @@
 // release without `previous` could not start from them, and a new member with such a release must be sent a snapshot instead.
 
 import type { LogIndex } from "../../raft/core/types.js";
-import type { Clock, Logger } from "../../raft/runtime/ports.js";
-import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { delay } from "../../util/delay.js";
+import { wholeNodeOf } from "../database/database-connection.js";
 import type { Engine } from "../engine.js";
+import type { NodeLink } from "../sending/command-request.js";
 
 const RETRY_MS = 200;
 
-interface PreviousLogParts {
-  readonly node: Pick<RaftNode, "compact" | "status" | "takeSnapshot">;
-  readonly engine: Pick<Engine, "backend">;
-  readonly clock: Clock;
-  readonly logger: Logger;
-  readonly stopped: AbortSignal;
-}
-
 /** Resolves when the log begins after `upTo`, or the node has stopped. It never rejects. */
-export async function discardPreviousLog(parts: PreviousLogParts, upTo: LogIndex): Promise<void> {
-  const { node, engine, clock, logger, stopped } = parts;
+export async function discardPreviousLog(engine: Engine, link: NodeLink, upTo: LogIndex): Promise<void> {
+  const { port, stopped } = link;
+  const node = wholeNodeOf(port);
   const compact = async (): Promise<boolean> => (await node.compact({ upTo })).firstIndex > upTo;
   while (!stopped.aborted && node.status().firstIndex <= upTo) {
     // A snapshot copies every row, so tables on disk get the time to be flushed.
@@ -28,8 +21,8 @@ export async function discardPreviousLog(parts: PreviousLogParts, upTo: LogIndex
       if (await compact()) return;
       if (mayNeedSnapshot && (await node.takeSnapshot().then(compact))) return;
     } catch (error) {
-      logger.debug({ error }, "the entries of the previous machine are not compacted yet");
+      port.logger.debug({ error }, "the entries of the previous machine are not compacted yet");
     }
-    await delay(clock, RETRY_MS, stopped);
+    await delay(port.clock, RETRY_MS, stopped);
   }
 }

@@ -1,7 +1,7 @@
 // Reports the indexes and backfills of the databases in a process, and whether they still need their earlier definitions.
 
 import type { Database } from "../../machine/database/database.js";
-import { backfillStatuses, indexStatuses } from "../../machine/database/status.js";
+import { backfillStatuses } from "../../machine/database/status.js";
 import type { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import {
@@ -112,12 +112,12 @@ function slowestHandlers(replicas: readonly MonitoredDatabase[]): SlowHandlerSta
 }
 
 function tasksOf({ groupId, node, database: { catalog } }: MonitoredDatabase): DatabaseTaskStatus[] {
-  const indexes = indexStatuses(catalog).map(({ table, fields, state, rows }) => ({
+  const indexes = catalog.indexes.map(({ table, fields, state, cursor }) => ({
     kind: "index",
     name: `${table}(${fields.join(", ")})`,
     state,
     groups: 1,
-    rows: BigInt(rows),
+    rows: BigInt(cursor.rows),
     waitingFor: [],
   }));
   const backfills = backfillStatuses(catalog, memberIds(node.membership).map(String)).map(

@@ -1,15 +1,13 @@
 // A pass over many records runs in batches, each of which is one log entry.
 
-import type { LogIndex } from "../../../raft/core/types.js";
-import type { Logger } from "../../../raft/runtime/ports.js";
+import type { AppendPosition, Logger } from "../../../raft/runtime/ports.js";
 import { Lane, type WorkClock } from "../../../util/lane.js";
 import { sizeOfChange } from "../../ledger/writes-entry.js";
-import type { DatabaseSchema } from "../../machine.js";
 import type { StateRecord } from "../../records.js";
 import { AFTER_PREFIX } from "../../tables/table.js";
 import type { Cursor } from "../catalog.js";
+import type { Database } from "../database.js";
 import { addsData, DatabaseFull } from "../full-disk.js";
-import type { SlowHandlers } from "../slow-handlers.js";
 import type { Transaction } from "../transaction.js";
 
 /** Batches are small, because commands wait behind them, on the leader and on the way to the followers. */
@@ -21,18 +19,14 @@ const PAGE_RECORDS = 64;
 const RESERVED_BYTES = 64 * 1024;
 
 /** What the upkeep of one entry works with. */
-export interface UpkeepContext {
+export interface UpkeepContext extends AppendPosition {
   readonly transaction: Transaction;
   /** The first argument of a handler. */
   readonly tables: unknown;
-  readonly schema: DatabaseSchema;
+  readonly database: Pick<Database, "schema" | "slowHandlers">;
   readonly clock: WorkClock;
   readonly logger: Logger;
   readonly now: number;
-  readonly index: LogIndex;
-  readonly maxBytes: number;
-  readonly mustNotGrow: boolean;
-  readonly slowHandlers: SlowHandlers;
 }
 
 export interface Batch {

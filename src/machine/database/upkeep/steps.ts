@@ -80,8 +80,8 @@ function continueIndex(index: StoredIndex, context: UpkeepContext): StoredIndex 
 }
 
 function continueBackfill(name: string, context: UpkeepContext): void {
-  const { transaction, tables, schema, logger, slowHandlers, now, index } = context;
-  const backfill = schema.backfills.get(name);
+  const { transaction, tables, database, logger, now, index } = context;
+  const backfill = database.schema.backfills.get(name);
   const stored = findBackfill(transaction.catalog, name);
   // Since the command was sent, the backfill may have ended, or a node whose release lacks it may have become the leader.
   if (backfill === undefined || stored?.isComplete === true) return;
@@ -91,7 +91,7 @@ function continueBackfill(name: string, context: UpkeepContext): void {
   const { cursor, isLast, failure } = runBatch(context, from, ([key, text]) => {
     const row = [decodeKey(key, prefix.length), decodeValue(text)];
     const { savepoint } = transaction;
-    const result = slowHandlers.time(
+    const result = database.slowHandlers.time(
       { kind: "backfill", name, describeRow: () => keyText(decodeKey(key, prefix.length)) },
       () => transaction.run(() => backfill.apply(tables, row, { now, index })),
     );
