@@ -1,6 +1,8 @@
-// What the typed API adds for a database: the upkeep of its indexes and backfills, and stricter checks of a call.
+// What the typed API adds for a database: the upkeep of its indexes and backfills, stricter checks of a call, and the rows of a change.
 
 import { requireCommandOptions } from "../../protocol/typed/calls.js";
+import type { Change } from "../../protocol/typed/changes.js";
+import { predatesDatabase } from "../../protocol/typed/errors.js";
 import { isObject } from "../../protocol/values/object-kinds.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
@@ -8,14 +10,17 @@ import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
 import { tryAsync } from "../../util/try-async.js";
+import type { AppliedCommand } from "../feed/change-history.js";
 import { unvalidatedCodec } from "../input/input.js";
-import type { CompiledCommand } from "../machine.js";
+import { decodeWrites } from "../ledger/writes-entry.js";
+import type { CompiledCommand, Machine } from "../machine.js";
 import type { CommandRoute, NodeLink } from "../sending/command-request.js";
 import { type CommandOptions, CommandSender } from "../sending/command-sender.js";
 import { Connection } from "../sending/connection.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
 import type { Submitter } from "../sending/submitter.js";
 import { findBackfill } from "./catalog.js";
+import { changeOf } from "./changes.js";
 import type { Database } from "./database.js";
 import { DatabaseSubmitter } from "./database-submitter.js";
 import { BATCH_SENDER, BatchSender } from "./operator/batch-sender.js";
@@ -57,6 +62,14 @@ export class DatabaseConnection extends Connection {
 
   override runQuery(name: string, run: () => unknown): unknown {
     return requiringIndexes(() => this.database.slowHandlers.time({ kind: "query", name }, run));
+  }
+
+  override decodeChange(machine: Machine, applied: AppliedCommand): Change {
+    const writes = decodeWrites(applied.data);
+    if (writes !== undefined)
+      return { index: applied.index, now: applied.now, ...changeOf(writes) } as Change;
+    if (machine.isOnlyDatabase) throw predatesDatabase(applied.index);
+    return super.decodeChange(machine, applied);
   }
 
   #startUpkeep(): void {

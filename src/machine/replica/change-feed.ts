@@ -6,20 +6,16 @@ import {
   checkedPosition,
   checkUntil,
 } from "../../protocol/typed/changes.js";
-import { predatesDatabase } from "../../protocol/typed/errors.js";
-import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
 import { quarantined } from "../../raft/runtime/requests/request-errors.js";
 import { Lane } from "../../util/lane.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
-import { changeOf } from "../database/changes.js";
 import { ChangesCompacted } from "../errors.js";
 import type { AppliedCommand } from "../feed/change-history.js";
 import type { OpenFeed } from "../feed/open-feeds.js";
-import { outcomeText } from "../ledger/entry-format.js";
-import { decodeWrites } from "../ledger/writes-entry.js";
+import type { Connection } from "../sending/connection.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 
@@ -52,6 +48,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   /** @param stopped is aborted with an error when the node stops */
   constructor(
     private readonly stateMachine: TypedStateMachine,
+    private readonly connection: Connection,
     private readonly port: Pick<ReplicaServices, "node" | "wasRecovered">,
     private readonly stopped: AbortSignal,
     { after = stateMachine.appliedIndex, until, signal }: ChangesOptions,
@@ -87,7 +84,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
           progress.isDelayed = false;
         } else if (this.#mayYield()) {
           progress.after = applied.index;
-          return { done: false, value: this.#decode(applied) };
+          return { done: false, value: this.connection.decodeChange(this.stateMachine.machine, applied) };
         }
         this.#pause();
         await new Promise<void>((resolve) => this.#waiting.push(resolve));
@@ -195,14 +192,5 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     if (!this.#isDone) this.#stopWatching?.();
     this.#isDone = true;
     this.#wake();
-  }
-
-  #decode({ index, now, data, outcome }: AppliedCommand): Change {
-    const { machine } = this.stateMachine;
-    const writes = decodeWrites(data);
-    if (writes !== undefined) return { index, now, ...changeOf(writes) } as Change;
-    if (machine.isOnlyDatabase) throw predatesDatabase(index);
-    const { name = "", input } = machine.decodeCommand(data) ?? {};
-    return { index, now, command: name, input, result: decodeValue(outcomeText(outcome).slice(1)) };
   }
 }

@@ -109,7 +109,7 @@ export function routedReplica(
   return {
     commands: withoutConversions(Object.fromEntries(commands)),
     queries: withoutConversions(Object.fromEntries(queries)),
-    changes: (options = {}) => new ChangeFeed(stateMachine, port, stopped, options),
+    changes: (options = {}) => new ChangeFeed(stateMachine, connection, port, stopped, options),
     whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, connection.sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
     ...connection.internals,

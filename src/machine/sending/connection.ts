@@ -1,6 +1,10 @@
-// Connects the typed API to an engine on a running node. An engine that does more around commands and queries extends this class.
+// Connects the typed API to an engine on a running node. An engine that treats commands, queries or changes differently extends this class.
 
-import type { CompiledCommand } from "../machine.js";
+import type { Change } from "../../protocol/typed/changes.js";
+import { decodeValue } from "../../protocol/values/plain-data.js";
+import type { AppliedCommand } from "../feed/change-history.js";
+import { outcomeText } from "../ledger/entry-format.js";
+import type { CompiledCommand, Machine } from "../machine.js";
 import type { NodeLink } from "./command-request.js";
 import { type CommandOptions, CommandSender } from "./command-sender.js";
 import { GroupSetup } from "./group-setup.js";
@@ -28,5 +32,10 @@ export class Connection {
 
   runQuery(_name: string, run: () => unknown): unknown {
     return run();
+  }
+
+  decodeChange(machine: Machine, { index, now, data, outcome }: AppliedCommand): Change {
+    const { name = "", input } = machine.decodeCommand(data) ?? {};
+    return { index, now, command: name, input, result: decodeValue(outcomeText(outcome).slice(1)) };
   }
 }
