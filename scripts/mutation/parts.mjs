@@ -60,8 +60,12 @@ export const PARTS = [
   },
   {
     sources: "src/machine/database",
-    // The tests of the first reload modules, and those of the second need real nodes.
-    notMutated: ["src/machine/database/local-proposal.ts", "src/machine/database/operator"],
+    // The tests of the first reload modules, and those of the others need real nodes.
+    notMutated: [
+      "src/machine/database/local-proposal.ts",
+      "src/machine/database/operator",
+      "src/machine/database/operator-command.ts",
+    ],
     tests: [
       "test/machine/changes.test.ts",
       "test/machine/commands.test.ts",
