@@ -218,7 +218,7 @@ test("a removed folder stays out, and a demoted node stays a learner", async () 
   expect(node.membership.learners).toEqual([demoted.replica.node.id]);
 });
 
-test("a member that still responds is not replaced by a node that claims its address", async () => {
+test("a leader refuses a newcomer that claims the address of the leader itself", async () => {
   const [first, second] = await threePods();
   await startCluster([first]);
   // The leader's own address leads to the newcomer.
