@@ -223,13 +223,16 @@ function locked(dir: string, claimName: string): StorageFault {
   const [, pid] = claimName.split("-");
   // A process in another container may have the same id.
   const self = "this process itself, or by another container's process with the same process id";
-  const owner = Number(pid) === process.pid ? self : `process ${pid}`;
+  const hasOwnPid = Number(pid) === process.pid;
+  const stop = hasOwnPid
+    ? "if this node is running already, as after a hot reload or in a worker thread, reuse it or stop it first"
+    : "if that process is this node, stop it first";
   const reused = claimName.endsWith(FILE_ENDING)
     ? "if it is a program without a node, delete this file; "
     : "";
   return new StorageFault("locked", {
     file: join(dir, claimName),
-    problem: `the folder is in use by ${owner}`,
-    remedy: `if that process is this node, stop it first; ${reused}otherwise ${OWN_FOLDER_REMEDY}`,
+    problem: `the folder is in use by ${hasOwnPid ? self : `process ${pid}`}`,
+    remedy: `${stop}; ${reused}otherwise ${OWN_FOLDER_REMEDY}`,
   });
 }

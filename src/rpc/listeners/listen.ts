@@ -73,9 +73,10 @@ function listenError(error: unknown, host: string, port: number): ListenError {
   const where = `${host}:${port}`;
   switch (code) {
     case "EADDRINUSE":
+      // The system does not say who has the port. It may be another thread, or another copy of this module.
       return new ListenError(
         "addressInUse",
-        `${where} is in use by another process: stop it (perhaps this node is running already) or choose another port`,
+        `${where} is in use: if this node is running already, perhaps in this process from before a hot reload, reuse or stop it; otherwise free the port or choose another port`,
         error,
       );
     case "EACCES":

@@ -7,6 +7,7 @@ import { readdirSync, rmSync } from "node:fs";
 import { mkdir, readdir, readFile, writeFile } from "node:fs/promises";
 import { createConnection, Server, Socket } from "node:net";
 import { join } from "node:path";
+import { Worker } from "node:worker_threads";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { FolderLock, findHolder, type LockKind } from "../../../src/raft/storage/folder-lock.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
@@ -37,6 +38,18 @@ describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
     const next = await FolderLock.acquire(dir, kind);
     await next.release();
     expect(await readdir(dir)).toEqual([]);
+  });
+
+  test("names this process to a worker thread, which has its own copy of the module", async () => {
+    const dir = temporaryFolder();
+    const lock = await FolderLock.acquire(dir, kind);
+    const program = `const [url, dir, kind] = process.argv.slice(2);
+      import(url).then(({ FolderLock }) => FolderLock.acquire(dir, kind));`;
+    const worker = new Worker(program, { eval: true, argv: [LOCK_MODULE, dir, kind], execArgv: [] });
+    await expect(once(worker, "exit")).rejects.toThrow(
+      /this process itself.*another container.*worker thread/,
+    );
+    await lock.release();
   });
 
   test("is refused with the holder's process ID, even if the holder is paused", async () => {

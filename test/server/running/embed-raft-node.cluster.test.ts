@@ -2,7 +2,7 @@
 // survive a restart. These tests use real files and ports, and a minimal state machine.
 
 import { spawnSync } from "node:child_process";
-import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { basename, join } from "node:path";
 import { build } from "esbuild";
@@ -239,11 +239,28 @@ describe("start failures", () => {
       await new Promise<void>((resolve) => other.listen(port, "127.0.0.1", resolve));
       const refused = embed({ dataDir, listen, http, clients });
       await expect(refused).rejects.toThrow(ListenError);
-      await expect(refused).rejects.toThrow(`127.0.0.1:${port} is in use by another process`);
+      await expect(refused).rejects.toThrow(`127.0.0.1:${port} is in use`);
       await new Promise((resolve) => other.close(resolve));
     }
     const embedded = await embed({ dataDir, listen, http, clients });
     expect([embedded.address, embedded.httpAddress, embedded.clientsAddress]).toMatchObject(addresses);
+  });
+
+  test.each([
+    { shared: "port", code: "addressInUse" },
+    { shared: "folder", code: "locked" },
+  ])("points to this process if a node that is opened twice finds its $shared in use", async (clash) => {
+    const dataDir = temporaryFolder();
+    const { address } = await embed({ dataDir });
+    const link = join(temporaryFolder(), "link");
+    symlinkSync(dataDir, link, "junction");
+    const refused = embed({
+      dataDir: link,
+      listen: `127.0.0.1:${clash.shared === "port" ? address.port : 0}`,
+    });
+    await expect(refused).rejects.toMatchObject({ code: clash.code });
+    await expect(refused).rejects.toThrow(/this process.*hot reload/);
+    await expect(refused).rejects.not.toThrow(/(another|that) process/);
   });
 
   test.each([
