@@ -1,26 +1,25 @@
 // Runs one node. README.md describes the variables.
 
 import { inspect } from "node:util";
-import { embedRaftNode, parsePeers, runUntilSignal } from "raft-node";
+import { embedRaftNode, runUntilSignal } from "raft-node";
 import { balancePartitions } from "./failover.js";
+import { fixedIdOptions } from "./fixed-id.js";
 import { PlacementService } from "./gen/placement_pb.js";
 import { machine } from "./machine.js";
 import { placementRoutes } from "./service.js";
 
-const { ID = "1", MEMBERS, LISTEN, ADVERTISE, HTTP, TLS_DIR, TOKENS_FILE } = process.env;
-const { CLUSTER_ID = "brokers", DATA_DIR = `data/brokers-${ID}`, BROKER_TIMEOUT_MS = "10000" } = process.env;
+const { ADDRESSES, ADVERTISE = "", DATA_DIR = "", LISTEN, HTTP, TLS_DIR, TOKENS_FILE } = process.env;
+const { CLUSTER_ID = "brokers", BROKER_TIMEOUT_MS = "10000" } = process.env;
 
 const log = (level: string) => (fields: object, message: string) =>
   console.error(new Date().toISOString(), level, message, inspect(fields, { breakLength: Infinity }));
 
 const replica = await embedRaftNode({
-  id: Number(ID),
   clusterId: CLUSTER_ID,
-  dataDir: DATA_DIR,
-  // A node that has an address but no members waits to be added to a running cluster.
-  members: MEMBERS || !LISTEN ? parsePeers(MEMBERS ?? "1=127.0.0.1:7001", "MEMBERS") : undefined,
+  ...(ADDRESSES !== undefined
+    ? { addresses: ADDRESSES.split(","), advertise: ADVERTISE, dataDir: DATA_DIR }
+    : fixedIdOptions(process.env)),
   listen: LISTEN,
-  advertise: ADVERTISE,
   http: HTTP,
   tls: TLS_DIR
     ? {
@@ -36,5 +35,5 @@ const replica = await embedRaftNode({
   onOpen: balancePartitions,
   routes: (replica) => placementRoutes(replica, Number(BROKER_TIMEOUT_MS)),
 });
-console.log(`node ${ID} listens on port ${replica.address.port}`);
+console.log(`node ${replica.node.id} listens on port ${replica.address.port}`);
 await runUntilSignal(replica);

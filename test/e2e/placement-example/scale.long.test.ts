@@ -9,7 +9,7 @@ import { type Placement, PlacementService } from "../../../examples/placement-ce
 import { clusterTransport, resumeStream } from "../../../src/client.js";
 import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { freePorts } from "../../support/ports.js";
-import { installExample, run } from "./support.js";
+import { installExample, nodeVariables, run } from "./support.js";
 
 const PARTITIONS = Number(process.env["EXAMPLE_PARTITIONS"] ?? 12_000);
 const BROKERS = Number(process.env["EXAMPLE_BROKERS"] ?? 4);
@@ -107,9 +107,8 @@ test("no write is lost, and every broker gets its partitions, while a broker die
 }, async () => {
   const [folder, ports] = await Promise.all([installExample(), freePorts(4)]);
   const [spare = "", ...endpoints] = ports.map((port) => `127.0.0.1:${port}`);
-  const MEMBERS = endpoints.map((address, at) => `${at + 1}=${address}`).join();
-  const start = (id: number) => run(folder, ["main.mjs"], { ID: `${id}`, MEMBERS });
-  const nodes = [1, 2, 3].map(start);
+  const start = (address: string, all: string[]) => run(folder, ["main.mjs"], nodeVariables(address, all));
+  const nodes = endpoints.map((address) => start(address, endpoints));
   onTestFailed(() => console.log(nodes.map(({ stdout, stderr }) => stdout + stderr).join("\n")));
   const transport = connectToCluster(endpoints);
   const client = createClient(PlacementService, transport);
@@ -124,7 +123,10 @@ test("no write is lost, and every broker gets its partitions, while a broker die
       background.slowestMs,
     );
   };
-  await background.until(async () => (await metrics.metrics({})).leaderId !== 0n, 100);
+  const voters = async () =>
+    (await metrics.members({})).membership?.members.filter(({ learner }) => !learner) ?? [];
+  const patience = { timeout: TIMEOUT_MS, interval: 100 };
+  await expect.poll(voters, patience).toHaveLength(3);
 
   const brokerWith = (id: number) =>
     new Broker(id, createClient(PlacementService, connectToCluster(endpoints)));
@@ -169,8 +171,9 @@ test("no write is lost, and every broker gets its partitions, while a broker die
 
   dead.isAlive = false;
   await background.until(() => moved > 0);
-  const leaderId = Number((await metrics.leader({})).leaderId);
-  await nodes[leaderId - 1]?.kill();
+  const { leaderId } = await metrics.leader({});
+  const leader = (await voters()).find(({ id }) => id === leaderId)?.address ?? "";
+  await nodes[endpoints.indexOf(leader)]?.kill();
   await progress(
     `the leader was killed when ${moved} of the dead broker's ${dead.partitions.size} partitions had moved`,
   );
@@ -179,17 +182,15 @@ test("no write is lost, and every broker gets its partitions, while a broker die
 
   // Without the log, the new node needs a snapshot.
   await admin.compact({});
-  nodes.push(start(leaderId), run(folder, ["main.mjs"], { ID: "4", LISTEN: spare }));
-  const patience = { timeout: TIMEOUT_MS, interval: 500 };
-  await expect.poll(() => admin.addLearner({ nodeId: 4n, address: spare }), patience).toBeDefined();
-  await expect.poll(() => admin.promoteLearner({ nodeId: 4n }), patience).toBeDefined();
+  for (const address of [leader, spare]) nodes.push(start(address, [...endpoints, spare]));
+  await expect.poll(voters, patience).toHaveLength(4);
   isWriting = false;
   await writer;
   await background.until(() => haveAll(survivors));
-  await progress("node 4 votes");
+  await progress("the new node votes");
 
   // The brokers have followed the surviving nodes, so the two others remain to be checked.
-  const replicas = await Promise.all([endpoints[leaderId - 1] ?? "", spare].map(placementsOn));
+  const replicas = await Promise.all([leader, spare].map(placementsOn));
   await progress("the restarted node and the new one have sent their placements");
   // The comparisons come last, because they block the heartbeats of this process.
   const held = new Map(

@@ -1,9 +1,9 @@
 // Runs examples/placement-center as three processes, and calls it with connect-node's client and with its broker.
 
-import { readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Code, createClient } from "@connectrpc/connect";
+import { Code, createClient, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementService, type WatchResponse } from "../../../examples/placement-center/gen/placement_pb.js";
@@ -11,31 +11,41 @@ import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { freePorts } from "../../support/ports.js";
 import { runOk } from "../support.js";
-import { installExample, run } from "./support.js";
+import { installExample, nodeVariables, run } from "./support.js";
+
+function connect(address: string): Transport {
+  const baseUrl = `http://${address}`;
+  const sessionManager = new Http2SessionManager(baseUrl);
+  onTestFinished(() => sessionManager.abort());
+  return createGrpcTransport({ baseUrl, sessionManager });
+}
 
 async function startNodes() {
-  const [folder, ports] = await Promise.all([installExample(), freePorts(3)]);
-  const MEMBERS = ports.map((port, at) => `${at + 1}=127.0.0.1:${port}`).join(",");
+  const [folder, ports] = await Promise.all([installExample(), freePorts(6)]);
+  const addresses = ports.slice(0, 3).map((port) => `127.0.0.1:${port}`);
   return Promise.all(
-    ports.map(async (port, at) => {
-      const start = () =>
-        run(folder, ["main.mjs"], {
-          ID: `${at + 1}`,
-          MEMBERS,
-          BROKER_TIMEOUT_MS: "6000",
-        });
-      const child = start();
-      const baseUrl = `http://127.0.0.1:${port}`;
-      const sessionManager = new Http2SessionManager(baseUrl);
-      onTestFinished(() => sessionManager.abort());
-      await child.says(/listens on port/);
-      const transport = createGrpcTransport({ baseUrl, sessionManager });
+    addresses.map(async (address, at) => {
+      const env = {
+        ...nodeVariables(address, addresses),
+        HTTP: `127.0.0.1:${ports[at + 3]}`,
+        BROKER_TIMEOUT_MS: "6000",
+      };
+      /** Resolves once the node votes. */
+      const start = async () => {
+        const child = run(folder, ["main.mjs"], env);
+        await child.says(/listens on port/);
+        await expect.poll(async () => (await fetch(`http://${env.HTTP}/readyz`)).status).toBe(200);
+        return child;
+      };
+      const child = await start();
+      const transport = connect(address);
       return {
-        id: BigInt(at + 1),
+        id: BigInt(/node (\d+) listens/.exec(child.stdout)?.[1] ?? 0),
         child,
         start,
         folder,
-        address: `127.0.0.1:${port}`,
+        dataDir: join(folder, env.DATA_DIR),
+        address,
         client: createClient(PlacementService, transport),
         metrics: createClient(RaftMetricsService, transport),
       };
@@ -108,7 +118,7 @@ test("a dead broker's partitions move exactly once even if the leader is killed"
   for (const child of survivors) expect(await child.finished).toMatchObject({ status: 0 });
 });
 
-test("the broker keeps its session and its subscription while each node in turn is killed", async () => {
+test("the broker keeps its session and its subscription while each node in turn is killed, and one loses its disk", async () => {
   const nodes = await startNodes();
   const folder = nodes[0]?.folder ?? "";
   const ENDPOINTS = nodes.map(({ address }) => address).join();
@@ -123,8 +133,10 @@ test("the broker keeps its session and its subscription while each node in turn 
     await createClient(PlacementService, transport).createTopic({ name: process.env.TOPIC, partitions: 1 });`;
   const reports = (): number => broker.stdout.split("heartbeats").length;
 
-  for (const { id, child, start } of nodes) {
+  for (const { id, child, start, dataDir } of nodes) {
     await child.kill();
+    // The later rounds have a majority only if this node has replaced its former self.
+    if (id === nodes[0]?.id) rmSync(dataDir, { recursive: true });
     const creation = run(folder, ["--input-type=module", "-e", createTopic], {
       ENDPOINTS,
       TOPIC: `topic-${id}`,
@@ -132,10 +144,30 @@ test("the broker keeps its session and its subscription while each node in turn 
     expect(await creation.finished).toMatchObject({ status: 0, stderr: "" });
     await broker.says(new RegExp(`topic-${id}/0`));
     await expect.poll(reports).toBeGreaterThan(reports());
-    await start().says(/listens on port/);
+    await start();
   }
   expect(broker.stdout.match(/^topic.*/gm)).toEqual(nodes.map(({ id }) => `topic-${id}/0 is on broker 1`));
   expect([broker.child.exitCode, broker.stderr]).toEqual([null, ""]);
+});
+
+test("a node with ID and MEMBERS keeps its id and its placements when it gets ADDRESSES", async () => {
+  const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);
+  const address = `127.0.0.1:${port}`;
+  const env = { ID: "2", MEMBERS: `2=${address}`, BROKER_TIMEOUT_MS: "600000" };
+  const client = createClient(PlacementService, connect(address));
+  const node = run(folder, ["main.mjs"], env);
+  await node.says(/node 2 listens/);
+  await eventually(() => client.registerBroker({ id: 1, address: "broker-1:9092" }));
+  const { placements } = await eventually(() =>
+    client.createTopic({ name: "orders", partitions: 2 }, { headers: { "idempotency-key": "orders" } }),
+  );
+  await node.kill();
+
+  await run(folder, ["main.mjs"], { ...env, ...nodeVariables(address), DATA_DIR: "data/brokers-2" }).says(
+    /node 2 listens/,
+  );
+  const page = await eventually(() => client.watch({})[Symbol.asyncIterator]().next());
+  expect(page.value.placements).toEqual(placements);
 });
 
 test("a node with certificates and tokens serves only a broker that has a token", async () => {
@@ -157,7 +189,7 @@ test("a node with certificates and tokens serves only a broker that has a token"
     TOKENS_FILE,
   ]);
   const env = { ENDPOINTS: `127.0.0.1:${port}`, CA_FILE: "ca.crt" };
-  await run(folder, ["main.mjs"], { MEMBERS: `1=${env.ENDPOINTS}`, TLS_DIR: folder, TOKENS_FILE }).says(
+  await run(folder, ["main.mjs"], { ...nodeVariables(env.ENDPOINTS), TLS_DIR: folder, TOKENS_FILE }).says(
     /listens on port/,
   );
 

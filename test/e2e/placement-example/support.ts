@@ -36,3 +36,11 @@ export function run(folder: string, args: string[], env: NodeJS.ProcessEnv): Tes
   onTestFinished(() => child.kill());
   return child;
 }
+
+/** Returns the variables of the node at `address`. Its data folder is relative to the project. */
+export function nodeVariables(
+  address: string,
+  addresses: readonly string[] = [address],
+): Record<"ADDRESSES" | "ADVERTISE" | "DATA_DIR", string> {
+  return { ADDRESSES: addresses.join(), ADVERTISE: address, DATA_DIR: `data/${addresses.indexOf(address)}` };
+}
