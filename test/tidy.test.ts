@@ -2,13 +2,12 @@
 // and says how to fix it.
 
 import { describe, expect, test } from "vitest";
-import {
-  filesUnder,
-  type ImportedModule,
-  readText,
-  type SourceFile,
-  sourceFiles,
-} from "./support/source-files.js";
+import { filesUnder, readText, type SourceFile, sourceFiles } from "./support/source-files.js";
+
+interface Edge {
+  readonly from: string;
+  readonly to: string;
+}
 
 const BASE = ["gen", "util"];
 const LIBRARY = ["raft", "rpc", ...BASE];
@@ -47,18 +46,15 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   index: ["deprecated", ...PRODUCT],
 };
 
-/** The folders of src/server, from the bottom up. */
-const SERVER_FOLDERS = [
-  "files",
-  "services",
-  "security",
-  "mount",
-  "monitoring",
-  "http",
-  "process",
-  "group",
-  "host",
-  "discovery",
+/** The imports that may close a cycle among the parts of a folder. */
+const ALLOWED_CYCLES: readonly Edge[] = [
+  // The steps of Raft trigger each other: an election starts replication, and an acknowledgement completes a transfer or a read.
+  { from: "raft/core/raft", to: "raft/core/raft" },
+  // Each platform's entry point offers its transport and the database on top of it. The browser's path is in the published package.
+  { from: "client/cluster/browser", to: "client/database" },
+  { from: "client/cluster/node", to: "client/database" },
+  // The deprecated `KvStateMachine.readTxn` responds as etcd's API does.
+  { from: "store/kv/kv-state-machine", to: "store/etcd/etcd-reads" },
 ];
 
 /** The only runtime files that storage and transport may import, so that a simulator can supply its own ports. */
@@ -97,6 +93,8 @@ const ours = [...written, ...sourceFiles("test", "bench", "examples", "scripts")
 const edges = src.flatMap(({ path: from, imports }) =>
   imports.flatMap(({ file: to, kind }) => (to === undefined ? [] : { from, to, kind })),
 );
+/** A file that is started as a thread or a process loads separately, so it may import its starter. */
+const imports = edges.filter(({ kind }) => kind !== "started");
 
 describe("imports", () => {
   test("every source file belongs to a layer", () => {
@@ -109,13 +107,13 @@ describe("imports", () => {
     expect(wrong, `it may import ${list(below)}: move the code down, or pass it in`).toEqual([]);
   });
 
-  test("imports between the folders of src/server only go down", () => {
-    const folderOf = (path: string): string | undefined => /^src\/server\/([^/]+)\//.exec(path)?.[1];
-    const levelOf = (path: string): number => SERVER_FOLDERS.indexOf(folderOf(path) ?? "");
-    const wrong = edges
-      .filter(({ from }) => folderOf(from) !== undefined)
-      .filter(({ from, to }) => levelOf(from) < 0 || levelOf(to) > levelOf(from));
-    expect(wrong, `the order is ${list(SERVER_FOLDERS)}`).toEqual([]);
+  test("the files and subfolders of each folder have an order", () => {
+    const between = imports
+      .filter(
+        ({ from, to }) => !ALLOWED_CYCLES.some((cycle) => isIn(from, [cycle.from]) && isIn(to, [cycle.to])),
+      )
+      .map(betweenSiblings);
+    expect(findCycles(between), "move a file or a type down, or merge parts that are really one").toEqual([]);
   });
 
   test("a database and the shared parts of src/machine import nothing of the machines that replicate commands", () => {
@@ -174,8 +172,8 @@ describe("imports", () => {
     expect(wrong).toEqual([]);
   });
 
-  test("there are no import cycles, not even of types", () => {
-    expect(findCycles(src), "move what both sides need into a file of its own").toEqual([]);
+  test("no files import each other in a cycle, not even for types", () => {
+    expect(findCycles(imports), "move what both sides need into a file of its own").toEqual([]);
   });
 
   test("every source file is reachable from an entry point", () => {
@@ -299,11 +297,17 @@ function reachableFrom(starts: readonly string[], files: readonly SourceFile[]):
   return reached;
 }
 
+/** Shortens both paths to the entries of the deepest folder that contains both. */
+function betweenSiblings(edge: Edge): Edge {
+  const [from, to] = [edge.from.split("/"), edge.to.split("/")];
+  const length = 1 + from.findIndex((name, depth) => name !== to[depth]);
+  return { from: from.slice(0, length).join("/"), to: to.slice(0, length).join("/") };
+}
+
 /** Every cycle once, as `a -> b -> a`, found by depth-first search. */
-function findCycles(files: readonly SourceFile[]): string[] {
-  const targets = new Map(
-    files.map((file) => [file.path, file.imports.filter(isImport).map(({ file: to }) => to ?? "")]),
-  );
+function findCycles(graph: readonly Edge[]): string[] {
+  const targets = new Map<string, Set<string>>();
+  for (const { from, to } of graph) targets.set(from, (targets.get(from) ?? new Set<string>()).add(to));
   const done = new Set<string>();
   const cycles: string[] = [];
   const visit = (path: string, trail: readonly string[]): void => {
@@ -318,11 +322,6 @@ function findCycles(files: readonly SourceFile[]): string[] {
   };
   for (const path of targets.keys()) visit(path, []);
   return cycles;
-}
-
-/** A file that is started as a thread or a process loads separately, so it may import its starter. */
-function isImport({ file, kind }: ImportedModule): boolean {
-  return file !== undefined && kind !== "started";
 }
 
 function dependenciesOf(
