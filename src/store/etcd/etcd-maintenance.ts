@@ -10,14 +10,14 @@ import {
 } from "../../gen/etcd/rpc_pb.js";
 import { encodeBackupTrailerForEtcd } from "../../protocol/backup-format.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
-import { isVoter } from "../../raft/runtime/membership/membership.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { isMember, isVoter } from "../../raft/runtime/membership/membership.js";
 import { callUnary } from "../../rpc/dialing/unary.js";
 import {
   LONG_WORK_BUDGET,
   requireState,
   SnapshotDownloads,
 } from "../../server/services/snapshot-download.js";
-import { membersWithoutSpace } from "./etcd-alarms.js";
 import { etcdError, streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";
@@ -135,4 +135,16 @@ export function etcdMaintenance(
         }),
       ),
   };
+}
+
+/**
+ * Returns the members that have the alarm NOSPACE. The leader records them in the store, so every member lists the same ones. This
+ * node knows its own state even if there is no leader.
+ */
+function membersWithoutSpace({ node, machine }: Pick<EtcdParts, "node" | "machine">): readonly NodeId[] {
+  const others = machine.members.records
+    .filter(({ id, isSpaceShort }) => isSpaceShort && id !== node.id && isMember(node.membership, id))
+    .map(({ id }) => id);
+  const all = node.status().space === "ok" ? others : [node.id, ...others];
+  return all.sort((a, b) => (a < b ? -1 : 1));
 }
