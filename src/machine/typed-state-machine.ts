@@ -1,6 +1,6 @@
 // Runs a machine definition as the runtime's StateMachine. It has what all engines share: batches, snapshots and change feeds.
 
-import { copyResult } from "../protocol/values/plain-data.js";
+import { copyResult, encodeResult } from "../protocol/values/plain-data.js";
 import type { LogIndex } from "../raft/core/types.js";
 import type {
   Command,
@@ -155,6 +155,12 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   runQuery<Result>(query: (state: unknown) => Result): Result {
     const backend = this.#backend;
     return backend.runQuery === undefined ? copyResult(query(backend.state)) : backend.runQuery(query);
+  }
+
+  /** @internal Runs a query, and returns the stored form of its result. */
+  runQueryAsText(query: (state: unknown) => unknown): string {
+    const backend = this.#backend;
+    return encodeResult(backend.runQuery === undefined ? query(backend.state) : backend.runQuery(query));
   }
 
   async snapshot(): Promise<StateMachineSnapshot> {

@@ -11,6 +11,7 @@ import {
   decodeValue,
   encodeAndCopy,
   encodeAnyValue,
+  encodeResult,
   encodeValue,
 } from "../../src/protocol/values/plain-data.js";
 import { smallValueText } from "../../src/protocol/values/small-value.js";
@@ -82,7 +83,11 @@ function outcomeOf(encode: () => string) {
 /** A tree in which one object has an oddity. */
 const anyValue = fc
   .tuple(
-    fc.oneof(fc.tuple(anyTree), fc.record({ a: anyTree, b: fc.date(), c: fc.tuple(fc.nat()) })),
+    fc.oneof(
+      fc.tuple(fc.jsonValue()),
+      fc.tuple(anyTree),
+      fc.record({ a: anyTree, b: fc.date(), c: fc.tuple(fc.nat()) }),
+    ),
     fc.constantFrom(...Object.keys(ODDITIES)),
     fc.nat(),
   )
@@ -120,6 +125,29 @@ test("the result of a query is copied or refused as any other value, and shares 
     }),
     propertyRuns(400),
   );
+});
+
+test("the result of a remote query has the text or the error of its copy", () => {
+  fc.assert(
+    fc.property(anyValue, ({ root }) => {
+      const direct = outcomeOf(() => encodeResult(root));
+      expect({ ...direct, calls: [] }).toEqual({
+        ...outcomeOf(() => encodeValue(copyResult(root))),
+        calls: [],
+      });
+    }),
+    propertyRuns(),
+  );
+});
+
+test("a getter in the result of a remote query runs once", () => {
+  const rows = [1, 2].values();
+  const page = {
+    get rows() {
+      return [...rows];
+    },
+  };
+  expect(decodeValue(encodeResult(page))).toEqual({ rows: [1, 2] });
 });
 
 test("the copy that comes with a text is what decoding that text gives", () => {

@@ -102,7 +102,7 @@ export function routedReplica(
   const queries = [...machine.queries.keys()].map((name) => [
     name,
     (input: unknown, options: StateReadOptions = {}) => {
-      const reader = (): unknown => runQuery(stateMachine, connection, name, input);
+      const reader = (): unknown => runQuery(stateMachine, connection, name, input, options);
       return whenReadable(port, options, (limits) => port.read(reader, limits));
     },
   ]);

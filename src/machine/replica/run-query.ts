@@ -11,18 +11,28 @@ import type { TypedStateMachine } from "../typed-state-machine.js";
 
 const RETRY_MS = 100;
 
+/** Makes a query return the stored form of its result. The property is a symbol, because it is no option for applications. */
+export const AS_TEXT = Symbol("as text");
+
+export type QueryOptions = StateReadOptions & { readonly [AS_TEXT]?: boolean };
+
 /** @throws NotYetReadable if the state still has to be migrated to a definition that has the query */
 export function runQuery(
   stateMachine: TypedStateMachine,
   connection: Connection,
   name: string,
   input: unknown,
+  options: QueryOptions,
 ): unknown {
   const query = stateMachine.definition.queries.get(name);
-  if (query !== undefined)
-    return connection.runQuery(name, () => stateMachine.runQuery((state) => query(state, input)));
-  const { machine, migrationFailure } = stateMachine;
-  throw new NotYetReadable(notEnabled(`query ${name}`, machine.since, migrationFailure));
+  if (query === undefined) {
+    const { machine, migrationFailure } = stateMachine;
+    throw new NotYetReadable(notEnabled(`query ${name}`, machine.since, migrationFailure));
+  }
+  const read = (state: unknown): unknown => query(state, input);
+  return connection.runQuery(name, () =>
+    options[AS_TEXT] ? stateMachine.runQueryAsText(read) : stateMachine.runQuery(read),
+  );
 }
 
 /** Repeats a read while the state does not allow it yet, up to its deadline. */

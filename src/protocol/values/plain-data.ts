@@ -5,6 +5,7 @@
 import { parseJson } from "../../util/json.js";
 import { sharingOwnDefaults, withOwnDefaults } from "./message-defaults.js";
 import { contentsOf, isObject, kindOf, type ObjectKind, requireExact } from "./object-kinds.js";
+import { needsNoTags } from "./ordinary-json.js";
 import { isBuffer, toBase64 } from "./platform.js";
 import { primitiveText, tagged } from "./primitive-text.js";
 import { smallValueText } from "./small-value.js";
@@ -78,6 +79,13 @@ export function copyValue<T>(value: T, unwrap: Unwrap = (object) => object): T {
 /** A faster `copyValue` for code that is not replicated. It also accepts protobuf messages that inherit their defaults. */
 export function copyResult<T>(value: T): T {
   return isObject(value) ? new ValueCopier(sharingOwnDefaults(), DIRECT_LEVELS).copy(value) : value;
+}
+
+/** Returns what `encodeValue(copyResult(value))` does, usually without making the copy. It is not for replicated code. */
+export function encodeResult(value: unknown): string {
+  if (value === undefined) return "";
+  if (needsNoTags(value)) return JSON.stringify(value);
+  return encodeIfSmall(value, {}) ?? encodeAnyValue(copyResult(value), {});
 }
 
 /** An object whose contents are being written. */

@@ -15,7 +15,7 @@ const MAX_LABELS = 1_024;
 
 const isEnumerable = Object.prototype.propertyIsEnumerable;
 /** This method is several times faster than `Object.getOwnPropertyDescriptor` for an array's element. */
-const lookUpGetter: (key: number) => unknown = Reflect.get(Object.prototype, "__lookupGetter__");
+export const lookUpGetter: (key: PropertyKey) => unknown = Reflect.get(Object.prototype, "__lookupGetter__");
 
 /** Returns the stored form, or undefined if the value needs the general encoder. */
 export function smallValueText(value: unknown, isStrict: boolean, maxDepth = MAX_DEPTH): string | undefined {

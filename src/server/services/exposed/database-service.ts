@@ -15,6 +15,7 @@ import {
 } from "../../../gen/service_pb.js";
 import { MAX_RESULT_LENGTH } from "../../../machine/handlers/budget.js";
 import { SESSION_ID_BYTES } from "../../../machine/ledger/entry-format.js";
+import { AS_TEXT, type QueryOptions } from "../../../machine/replica/run-query.js";
 import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/sending/client-id.js";
 import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/sending/decoded-input.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
@@ -57,7 +58,7 @@ export interface DatabaseRoutesOptions {
   readonly folders: () => FolderRecords;
 }
 
-/** Each feed decodes and sends every change for itself. */
+/** Feeds share the encoding of a change, but each has to decode and send it. */
 const MAX_FEEDS = 1_000;
 /** The replica gives up this much earlier than the caller, who then learns the reason and the outcome. */
 const MAX_MARGIN_MS = 100;
@@ -116,10 +117,10 @@ async function runCommand(
     [DECODED_INPUT]: command.message === undefined ? input : undefined,
   };
   try {
-    const result = await call(replica.commands, name, input.value, options);
+    const resultText = encodeValue(await call(replica.commands, name, input.value, options));
     const knownIndex = replica.node.commit;
-    if (asText) return { resultText: encodeValue(result), knownIndex };
-    const value = toValue(result, (problem) => new ServiceError("answerLost", problem));
+    if (asText) return { resultText, knownIndex };
+    const value = toValue(resultText, (problem) => new ServiceError("answerLost", problem));
     return { ...(value && { result: value }), knownIndex };
   } catch (error) {
     if (error instanceof CommandRejected && asText) {
@@ -144,15 +145,14 @@ async function runQuery(
   const input = remoteInput(argument, { subject, message: query?.message, maxLength: maxInputBytes });
   try {
     const parsed = await queryArgument(name, query, input.value);
-    const result = await call(replica.queries, name, parsed, queryOptions(request, context));
-    const resultText = encodeValue(result);
+    const resultText = String(await call(replica.queries, name, parsed, queryOptions(request, context)));
     const refuse = (problem: string): Error => new RaftNodeError("tooLarge", problem);
     if (resultText.length > MAX_RESULT_LENGTH)
       throw refuse(
         `the result of ${subject} is too large: it may have ${MAX_RESULT_LENGTH} characters when encoded, so read it in pages`,
       );
     if (asText) return { resultText };
-    const value = toValue(result, refuse);
+    const value = toValue(resultText, refuse);
     return { ...(value && { result: value }) };
   } catch (error) {
     if (error instanceof RaftNodeError) throw withIssues(error, "read");
@@ -196,13 +196,11 @@ function deadlineOf(context: HandlerContext): number | undefined {
   return Math.max(1, timeoutMs - Math.min(MAX_MARGIN_MS, timeoutMs / 10));
 }
 
-function queryOptions(
-  request: DatabaseQueryRequest,
-  context: HandlerContext,
-): StateReadOptions & CallOptions {
+function queryOptions(request: DatabaseQueryRequest, context: HandlerContext): QueryOptions & CallOptions {
   // The context's signal and its timer would cost more than a small query.
   const ending = lazyContextOf(context)?.ending;
   return {
+    [AS_TEXT]: true,
     ending,
     signal: ending === undefined ? context.signal : undefined,
     deadlineMs: deadlineOf(context),

@@ -146,7 +146,7 @@ function visiblePart(
 function encoded(change: VisibleChange, asText: boolean): FeedResponse {
   if (asText) return { changeText: encodeValue(change) };
   const json = definedFields({ ...change, rows: change.rows.map(definedFields) });
-  const value = toValue(json, (problem) => new RaftNodeError("tooLarge", problem));
+  const value = toValue(encodeValue(json), (problem) => new RaftNodeError("tooLarge", problem));
   return { ...(value && { change: value }) };
 }
 

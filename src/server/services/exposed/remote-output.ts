@@ -11,7 +11,7 @@ import {
 import type { Issue } from "../../../machine/input/standard-schema.js";
 import { NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
 import { type ChangesCompacted, HANDLER_FAILED } from "../../../protocol/typed/errors.js";
-import { toJsonText } from "../../../protocol/values/json-text.js";
+import { storedToJsonText } from "../../../protocol/values/json-text.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import type { RaftNodeError } from "../../../raft/runtime/errors.js";
 import { parseJson } from "../../../util/json.js";
@@ -24,10 +24,10 @@ const MAX_ISSUE_LENGTH = 200;
 /** gRPC sends the details in a trailer, beside the message, and many clients accept only 8 KiB of trailers. */
 const MAX_ISSUES_BYTES = 2 * 1024;
 
-/** @param refuse creates the error for a value that protobuf cannot hold */
-export function toValue(data: unknown, refuse: (problem: string) => Error): Value | undefined {
-  if (data === undefined) return undefined;
-  const json = parseJson(toJsonText(data)) as JsonValue;
+/** Converts a value in its stored form. @param refuse creates the error for a value that protobuf cannot hold */
+export function toValue(stored: string, refuse: (problem: string) => Error): Value | undefined {
+  if (stored === "") return undefined;
+  const json = parseJson(storedToJsonText(stored)) as JsonValue;
   try {
     return fromJson(ValueSchema, json);
   } catch {
