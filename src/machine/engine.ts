@@ -8,7 +8,7 @@ import type { Machine } from "./machine.js";
 import type { CommandMetrics } from "./metrics/command-metrics.js";
 import type { Snapshot } from "./program/program-record.js";
 import type { NodeLink } from "./sending/command-request.js";
-import type { Connection } from "./sending/connection.js";
+import type { EngineBinding } from "./sending/engine-binding.js";
 import type { StateBackend } from "./state/backend.js";
 
 export type SliceClock = Pick<Clock, "nowMs" | "soon">;
@@ -32,7 +32,7 @@ export interface Engine {
   readonly status?: EngineStatus;
 
   /** Starts the engine's work on a running node, and returns the part that the typed API calls. */
-  connect(link: NodeLink): Connection;
+  connect(link: NodeLink): EngineBinding;
   /** See `StateMachine.checkProposal`. */
   checkProposal(entry: MachineEntry): void;
   readonly evaluate?: StateMachine["evaluate"];

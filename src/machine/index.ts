@@ -3,7 +3,7 @@
 export { CommandRejected } from "../protocol/command-rejected.js";
 export { defineDurableMachine, defineMachine } from "./command-machines/define-machine.js";
 export type { MemoryStateOptions } from "./command-machines/memory/memory-backend.js";
-export type { BackfillWaitOptions } from "./database/database-connection.js";
+export type { BackfillWaitOptions } from "./database/database-binding.js";
 export { type DatabaseOptions, defineDatabase } from "./database/define-database.js";
 export type {
   Backfill,

@@ -23,7 +23,7 @@ import type { Machine } from "../machine.js";
 import type { Snapshot } from "../program/program-record.js";
 import { otherStorage, requireProgramFor } from "../program/required-program.js";
 import type { NodeLink } from "../sending/command-request.js";
-import { Connection } from "../sending/connection.js";
+import { EngineBinding } from "../sending/engine-binding.js";
 import type { StateBackend } from "../state/backend.js";
 import { CommandSubmitter } from "./command-submitter.js";
 import { execute } from "./execute.js";
@@ -77,8 +77,8 @@ export class CommandEngine implements Engine, EngineStatus {
     return this.#undeclaredNames.size > 0;
   }
 
-  connect(link: NodeLink): Connection {
-    return new Connection(link, new CommandSubmitter(this.context.machine, this));
+  connect(link: NodeLink): EngineBinding {
+    return new EngineBinding(link, new CommandSubmitter(this.context.machine, this));
   }
 
   checkProposal(entry: MachineEntry): void {

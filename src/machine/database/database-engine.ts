@@ -26,7 +26,7 @@ import { DurableBackend } from "../state/durable-backend.js";
 import { openStore } from "../state/open-store.js";
 import { CatalogReader } from "./catalog.js";
 import { Database } from "./database.js";
-import { DatabaseConnection } from "./database-connection.js";
+import { DatabaseBinding } from "./database-binding.js";
 import { DatabaseSubmitter } from "./database-submitter.js";
 import { openDatabaseTables } from "./database-table.js";
 import { Evaluator } from "./evaluator.js";
@@ -66,8 +66,8 @@ export class DatabaseEngine implements Engine {
     return this.context.machine;
   }
 
-  connect(link: NodeLink): DatabaseConnection {
-    return new DatabaseConnection(this.database, link, new DatabaseSubmitter(this.database, link.port.node));
+  connect(link: NodeLink): DatabaseBinding {
+    return new DatabaseBinding(this.database, link, new DatabaseSubmitter(this.database, link.port.node));
   }
 
   /** Checks only the kind of the entry. `evaluate` checks the name and the input of a request. */

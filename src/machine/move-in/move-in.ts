@@ -6,7 +6,7 @@ import type { AppendPosition, Command, CommandFormats, FormatProposer } from "..
 import { CommandEngine } from "../command-machines/command-engine.js";
 import { VersionedState } from "../command-machines/versioned-state.js";
 import { Database } from "../database/database.js";
-import { DatabaseConnection } from "../database/database-connection.js";
+import { DatabaseBinding } from "../database/database-binding.js";
 import { DatabaseEngine } from "../database/database-engine.js";
 import { DatabaseSubmitter } from "../database/database-submitter.js";
 import { openDatabaseTables } from "../database/database-table.js";
@@ -74,17 +74,17 @@ export class MoveIn implements Engine {
     return this.#next;
   }
 
-  connect(link: NodeLink): DatabaseConnection {
+  connect(link: NodeLink): DatabaseBinding {
     const { database, previous, context } = this;
     const next = new DatabaseSubmitter(database, link.port.node);
     const submitter = new MoveInSubmitter(context.machine, previous, next, link.port);
-    const connection = new DatabaseConnection(database, link, submitter);
+    const binding = new DatabaseBinding(database, link, submitter);
     void this.#movedAt.then(async (index) => {
       await discardPreviousLog(this, link, index);
       this.#isLogDiscarded = true;
       database.needsPrevious = database.needsMoveIn;
     });
-    return connection;
+    return binding;
   }
 
   checkProposal(entry: MachineEntry): void {

@@ -3,7 +3,7 @@
 
 import type { LogIndex } from "../../raft/core/types.js";
 import { delay } from "../../util/delay.js";
-import { wholeNodeOf } from "../database/database-connection.js";
+import { wholeNodeOf } from "../database/database-binding.js";
 import type { Engine } from "../engine.js";
 import type { NodeLink } from "../sending/command-request.js";
 

@@ -15,7 +15,7 @@ import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
 import { ChangesCompacted } from "../errors.js";
 import type { AppliedCommand } from "../feed/change-history.js";
 import type { OpenFeed } from "../feed/open-feeds.js";
-import type { Connection } from "../sending/connection.js";
+import type { EngineBinding } from "../sending/engine-binding.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 
@@ -48,7 +48,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   /** @param stopped is aborted with an error when the node stops */
   constructor(
     private readonly stateMachine: TypedStateMachine,
-    private readonly connection: Connection,
+    private readonly binding: EngineBinding,
     private readonly port: Pick<ReplicaServices, "node" | "wasRecovered">,
     private readonly stopped: AbortSignal,
     { after = stateMachine.appliedIndex, until, signal }: ChangesOptions,
@@ -84,7 +84,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
           progress.isDelayed = false;
         } else if (this.#mayYield()) {
           progress.after = applied.index;
-          return { done: false, value: this.connection.decodeChange(this.stateMachine.machine, applied) };
+          return { done: false, value: this.binding.decodeChange(this.stateMachine.machine, applied) };
         }
         this.#pause();
         await new Promise<void>((resolve) => this.#waiting.push(resolve));

@@ -4,7 +4,7 @@ import { CommandRejected } from "../../protocol/command-rejected.js";
 import type { CommandFunction, QueryFunction } from "../../protocol/typed/calls.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import { type BackfillWaitOptions, waitForBackfill } from "../database/database-connection.js";
+import { type BackfillWaitOptions, waitForBackfill } from "../database/database-binding.js";
 import type { MachineTypes } from "../definition.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { type CommandRoute, routeOf } from "../sending/command-request.js";
@@ -90,10 +90,10 @@ export function routedReplica(
   const { machine, database, engine } = stateMachine;
   stateMachine.feeds.isUrgent = () => port.node.hasUrgentCalls === true;
   const stopped = stopSignal(port.node);
-  const connection = engine.connect({ stateMachine, port, route, stopped });
+  const binding = engine.connect({ stateMachine, port, route, stopped });
   const commandFunction = (command: CompiledCommand): unknown => {
     const send = (input: unknown, options?: CommandOptions): Promise<unknown> =>
-      connection.send(command, input, options);
+      binding.send(command, input, options);
     return Object.assign(send, {
       isRejection: (error: unknown) => error instanceof CommandRejected && error.command === command.name,
     });
@@ -102,17 +102,17 @@ export function routedReplica(
   const queries = [...machine.queries.keys()].map((name) => [
     name,
     (input: unknown, options: StateReadOptions = {}) => {
-      const reader = (): unknown => runQuery(stateMachine, connection, name, input, options);
+      const reader = (): unknown => runQuery(stateMachine, binding, name, input, options);
       return whenReadable(port, options, (limits) => port.read(reader, limits));
     },
   ]);
   return {
     commands: withoutConversions(Object.fromEntries(commands)),
     queries: withoutConversions(Object.fromEntries(queries)),
-    changes: (options = {}) => new ChangeFeed(stateMachine, connection, port, stopped, options),
-    whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, connection.sender, work),
+    changes: (options = {}) => new ChangeFeed(stateMachine, binding, port, stopped, options),
+    whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, binding.sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
-    ...connection.internals,
+    ...binding.internals,
   };
 }
 

@@ -5,7 +5,7 @@ import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { delay } from "../../util/delay.js";
 import { NotYetReadable } from "../errors.js";
 import { notEnabled } from "../formats.js";
-import type { Connection } from "../sending/connection.js";
+import type { EngineBinding } from "../sending/engine-binding.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 
@@ -19,7 +19,7 @@ export type QueryOptions = StateReadOptions & { readonly [AS_TEXT]?: boolean };
 /** @throws NotYetReadable if the state still has to be migrated to a definition that has the query */
 export function runQuery(
   stateMachine: TypedStateMachine,
-  connection: Connection,
+  binding: EngineBinding,
   name: string,
   input: unknown,
   options: QueryOptions,
@@ -30,7 +30,7 @@ export function runQuery(
     throw new NotYetReadable(notEnabled(`query ${name}`, machine.since, migrationFailure));
   }
   const read = (state: unknown): unknown => query(state, input);
-  return connection.runQuery(name, () =>
+  return binding.runQuery(name, () =>
     options[AS_TEXT] ? stateMachine.runQueryAsText(read) : stateMachine.runQuery(read),
   );
 }

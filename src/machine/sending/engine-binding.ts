@@ -11,7 +11,7 @@ import { GroupSetup } from "./group-setup.js";
 import { KeyedCommands } from "./keyed-commands.js";
 import type { Submitter } from "./submitter.js";
 
-export class Connection {
+export class EngineBinding {
   readonly sender: CommandSender;
   /** The properties that the engine adds to the replica for the node's own services. */
   readonly internals: Record<symbol, unknown> = {};

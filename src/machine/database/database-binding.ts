@@ -16,7 +16,7 @@ import { decodeWrites } from "../ledger/writes-entry.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import type { CommandRoute, NodeLink } from "../sending/command-request.js";
 import { type CommandOptions, CommandSender } from "../sending/command-sender.js";
-import { Connection } from "../sending/connection.js";
+import { EngineBinding } from "../sending/engine-binding.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
 import type { Submitter } from "../sending/submitter.js";
 import { findBackfill } from "./catalog.js";
@@ -35,7 +35,7 @@ export interface BackfillWaitOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-export class DatabaseConnection extends Connection {
+export class DatabaseBinding extends EngineBinding {
   constructor(
     private readonly database: Database,
     private readonly link: NodeLink,
