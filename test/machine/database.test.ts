@@ -25,6 +25,7 @@ import type { SpaceState } from "../../src/raft/runtime/ports.js";
 import { testCluster } from "../../src/testing.js";
 import { delay } from "../../src/util/delay.js";
 import { bank, deposit, queries, request, tables } from "./bank.js";
+import { standalone } from "./support.js";
 
 function setSpace(log: object, state: SpaceState): void {
   Object.assign(log, { space: { state } });
@@ -514,4 +515,10 @@ test("a new database takes commands while a member has never started", async () 
   await using cluster = await testCluster({ machine: bank(0) });
   cluster.crash(followerOf((await cluster.leader()).id));
   expect((await (await cluster.leader()).commands.deposit({ name: "ada", amount: 1 })).balance).toBe(1);
+});
+
+test("a port of the application's own can send a leader's request as base64", async () => {
+  const { commands, world } = await standalone(bank(0));
+  world.write = (data) => world.apply(Buffer.from((data as Buffer).toString("base64"), "base64"));
+  expect(await commands.deposit({ name: "ada", amount: 1 })).toMatchObject({ balance: 1 });
 });
