@@ -61,6 +61,8 @@ export interface ExchangeOptions {
 
 export class Exchange {
   readonly #options: ExchangeOptions;
+  /** A plain copy, from which V8 copies for each call much faster than from an object without a prototype. */
+  readonly #streamHeaders: ExchangeOptions["headers"];
   readonly #streamHeaderBytes: number;
   readonly #inFlight = new RingMap<Caller>(SLOTS);
   /** The received messages whose calls have not all started. */
@@ -81,6 +83,7 @@ export class Exchange {
 
   constructor(options: ExchangeOptions) {
     this.#options = options;
+    this.#streamHeaders = { ...options.headers };
     this.#streamHeaderBytes = headerBytes(options.headers);
   }
 
@@ -216,7 +219,7 @@ export class Exchange {
     const { routing, connection, memory } = this.#options;
     // Object.assign is several times faster than two spreads.
     const own =
-      headers === undefined ? this.#options.headers : Object.assign({}, this.#options.headers, headers);
+      headers === undefined ? this.#options.headers : Object.assign({}, this.#streamHeaders, headers);
     const route = routing.find(path, own);
     if (route?.spec.kind !== "unary") {
       throw new ConnectError(`${path.slice(0, 200)} is not a unary method of this node`, Code.Unimplemented);
