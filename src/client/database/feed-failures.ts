@@ -1,4 +1,4 @@
-// Decides which errors end a remote feed. It continues wherever a command of the same client may succeed later.
+// Decides which errors end a remote feed. The feed continues after errors that may pass, such as a node's restart.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { errorDetail } from "../../protocol/connect-errors.js";
@@ -7,7 +7,7 @@ import { isResponse } from "../cluster/failures.js";
 import { endsFeed } from "../failure-table.js";
 import type { DatabaseCalls } from "./database-calls.js";
 
-/** A node that is starting has these reasons, but so does one that was removed, or whose group was deleted. */
+/** A node fails with these reasons briefly while it starts, but for good if it was removed or its group was deleted. */
 const NO_REPLICA: ReadonlySet<string | undefined> = new Set(["unknownGroup", "notMember"]);
 
 export class FeedFailures {
@@ -40,7 +40,7 @@ export class FeedFailures {
     if (error.code === Code.Unavailable) return true;
     if (this.calls.isClosed || !this.wasServed || endsFeed(error)) return false;
     if (error.code === Code.Unauthenticated || error.code === Code.PermissionDenied) {
-      // The token of an open stream may have been replaced by one that the client already has.
+      // A stream keeps the token with which it was opened. The client may have a newer one by now, so it tries once more.
       const isFirstRefusal = wasOpen && !this.#wasRefused;
       this.#wasRefused = true;
       return isFirstRefusal;

@@ -65,7 +65,7 @@ export class FeedStreams {
       isSilent = true;
       ending.abort();
     };
-    // A node responds at once. But a proxy may buffer all of a stream that has an end, so such a stream gets the longer limit.
+    // A node responds at once. But a proxy may buffer all of a stream that has an end, so such a stream gets the limit that doubles.
     const isEndless = request.until === undefined;
     let cancel = this.timers.after(isEndless ? SILENCE_MS : this.#silenceMs, abandon);
     this.#mayBeBuffered = false;

@@ -1,4 +1,4 @@
-// The typed API of a database for a program that is no member. Only the types know the names of the calls, so a proxy accepts any.
+// The typed API of a database for a program that is no member. The client has only the definition's type, so a `Proxy` accepts any name.
 
 import { CommandRejected } from "../../protocol/command-rejected.js";
 import type { CommandFunction, CommandOptions, QueryFunction } from "../../protocol/typed/calls.js";

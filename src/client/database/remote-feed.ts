@@ -63,7 +63,7 @@ async function* follow(
   const request: ChangesRequest = { ...resume(start), ...(until !== undefined && { until }), asText: true };
   const advance = (response: DatabaseChangesResponse): ChangesRequest => {
     ({ index } = response);
-    // A node of an earlier version sends no id.
+    // A position with `now` needs no id, so that clears it. If a node of an earlier version sends neither, the last id stays.
     if (response.historyId.length > 0 || response.now !== undefined) ({ historyId } = response);
     if (response.tables.length > 0) ({ tables } = response);
     return resume(response);

@@ -54,7 +54,7 @@ export class DatabaseBinding extends EngineBinding {
     }).catch(async (error: unknown) => {
       if (!(error instanceof RaftNodeError) || error.code !== "invalidArgument") throw error;
       if (Array.isArray(error.cause)) throw error;
-      // An error from another node lacks the schema's issues, so this node validates the input too, unless it would have to wait.
+      // An error from another node lacks the schema's issues, so this node validates the input too, unless the schema is async.
       const own = refusalOf(command, input);
       throw own?.message === error.message && error.outcome === "notApplied" ? own : error;
     });
@@ -90,7 +90,7 @@ export class DatabaseBinding extends EngineBinding {
     warnOfUndeclaredBackfills(parts, catchUp);
   }
 
-  /** Returns a sender for the database's own commands, which do not wait for a turn among the application's. */
+  /** Returns a sender for the database's own commands, which skip `inTurn`, this node's queue for the application's commands. */
   #senderWith(attempt: CommandRoute["attempt"]): CommandSender {
     const { port, route } = this.link;
     const direct: CommandRoute = { retrier: route.retrier, inTurn: (_, send) => send(), attempt };

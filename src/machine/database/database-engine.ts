@@ -114,7 +114,7 @@ export class DatabaseEngine implements Engine {
     if (!this.#hasBegun) return this.#begin(entry, index);
     if (entry.kind === "command") return this.#skip(entry, index);
     if (entry.kind === "setup") requireSupportedFormat(entry.format);
-    // The entries that set up another kind of machine have nothing to add.
+    // The state is a database already, so a further entry that sets up or upgrades a machine has no effect.
     return Outcome.applied;
   }
 

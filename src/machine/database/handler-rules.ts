@@ -1,4 +1,4 @@
-// What the handlers of a database may return. Only the leader runs them, so a release can refuse more than an earlier one did.
+// What the handlers of a database may return. Only the leader runs them, so stricter rules cannot make replicas diverge.
 
 import { types } from "node:util";
 import { DATABASE_VERSION } from "../../protocol/machine-version.js";

@@ -59,7 +59,7 @@ export function positionOfRecord(index: Index, [rowKey, text]: StateRecord): str
   return positionOf(index, rowKey.slice(tablePrefix(index.table).length), decodeValue(text));
 }
 
-/** Returns a field whose value is of a type that an index holds, but which it cannot hold. */
+/** Returns an indexed field whose value is NaN, an invalid Date or a bigint beyond 64 bits, which no index can hold. */
 export function outOfRangeField({ fields }: Index, row: unknown): string | undefined {
   if (!isObject(row)) return undefined;
   return fields.find((field) => {

@@ -8,7 +8,7 @@ import { formatWith, isSupportedFormat } from "../formats.js";
 import { type CommandEntry, decodeEntry, encodeSetup, type MachineEntry } from "../ledger/entry-format.js";
 import { startsAsWrites } from "../ledger/writes-entry.js";
 
-/** The `parsedBy` of a request: no schema has parsed its input yet. A move-in writes `Machine.since` there, so the two are equal. */
+/** The `parsedBy` of a request, whose input no schema has parsed. It must equal a database's `since`, which `CommandSubmitter` sends. */
 export const REQUEST_MARK = DATABASE_VERSION;
 
 export function isRequest(entry: MachineEntry): boolean {

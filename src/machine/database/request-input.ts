@@ -49,7 +49,7 @@ function startOf(schema: DescMessage, input: object): string {
   }
 }
 
-/** Returns a shorter request that has only the names of its fields, or undefined if it has no binary form. */
+/** Returns the request without its binary form, or undefined if it has none. The fields remain, as names and values. */
 export function withoutBinary(request: Payload): string | undefined {
   if (typeof request !== "string" || !request.startsWith(BINARY_START)) return undefined;
   return OBJECT_START + request.slice(request.indexOf('"', BINARY_START.length) + 1);

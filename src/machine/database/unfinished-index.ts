@@ -1,4 +1,4 @@
-// A call that reads an unfinished index is retried. If its code could catch the error, it would return a wrong result instead.
+// A call that reads an unfinished index is retried. That holds even if its code catches the error, as its result would be wrong.
 
 import { NotYetReadable } from "../errors.js";
 

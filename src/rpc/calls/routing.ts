@@ -24,7 +24,7 @@ export interface CallSettings {
   readonly maxResponseBytes?: number | undefined;
   /** Authorizes every call. Default: all are accepted. */
   readonly guard?: CallGuard | undefined;
-  /** The header from which `GuardedCall.forwardedUser` is read. Default: none. */
+  /** The header from which `GuardInput.forwardedUser` is read. Default: none. */
   readonly forwardedUserHeader?: string | undefined;
   readonly logger: Logger;
 }

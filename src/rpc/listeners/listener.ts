@@ -22,7 +22,7 @@ export interface ListenerOptions extends ListenTarget {
   readonly selectRoutes?: SelectRoutes | undefined;
   /** Authorizes every call. Default: all are accepted. */
   readonly guard?: CallGuard | undefined;
-  /** The header from which `GuardedCall.forwardedUser` is read. Default: none. */
+  /** The header from which `GuardInput.forwardedUser` is read. Default: none. */
   readonly forwardedUserHeader?: string | undefined;
   /** The paths of the JSON gateway. Default: none. */
   readonly gateway?: GatewayPaths | undefined;

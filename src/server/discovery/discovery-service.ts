@@ -78,7 +78,7 @@ export class DiscoveryClient implements DiscoveryPeers {
     const node = requireDescription(
       (await this.#call(address, discover, { caller: own }, DISCOVER_DEADLINE_MS)).node,
     );
-    // Only a new connection can reach another process: one that shares this node's address, or the right one after a wrong one.
+    // A connection stays with one process. Reconnecting may find another at this node's own address, or the right node after a wrong one.
     const isOwn = isSameAddress(address, own.address);
     if (isOwn || !isSameAddress(node.address, address)) this.#disconnect(address);
     return node;

@@ -122,7 +122,7 @@ function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
-/** On a busy machine, the short timeouts of `IMPATIENT` can also fail a call to a healthy peer. */
+/** On a busy machine, the short timeouts of these tests can also fail a call to a healthy peer. */
 async function callUntilResponse(session: Http2Session): Promise<void> {
   while ((await failureKindOf(call(session))) !== "none") await sleep(10);
 }

@@ -4,7 +4,7 @@ export const MAX_BATCH_ROWS = 500;
 /** The total length of the keys and values of a batch, in characters. A single row may be longer. */
 export const MAX_BATCH_LENGTH = 128 * 1024;
 /**
- * The entry of a batch may exceed the size limit by this much. It has a longer name, key and result than that of a command may have, and
+ * The entry of a batch may exceed the size limit by this much. Its name, key and result may be longer than a command's, and it
  * must still hold any row that a command can store. The transport reserves 1 KiB for the rest of a message, and needs less than half.
  */
 export const BATCH_OVERHEAD_BYTES = 512;

@@ -23,7 +23,7 @@ const DEFAULT_PAGE_ROWS = 100;
 const MAX_PAGE_LENGTH = 1024 * 1024;
 const MAX_NAMES_LENGTH = 500;
 
-/** `TableInfo` describes the fields. */
+/** The message `TableInfo` in proto/service.proto describes the fields. */
 interface TableInfo {
   readonly name: string;
   readonly declared: boolean;

@@ -1,5 +1,5 @@
-// The commands with which a database maintains its indexes and runs its backfills. They take the same path as the user's commands,
-// so each batch takes effect exactly once, and takes its turn among the others.
+// Upkeep is a database's own work: maintaining its indexes and running its backfills. It is sent as commands, like the user's,
+// so each batch takes effect exactly once, and waits in the leader's queue with them.
 
 import type { Declaration } from "../catalog.js";
 

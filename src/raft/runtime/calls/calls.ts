@@ -23,7 +23,7 @@ export type CallKind = "proposal" | "membership" | "read" | "transfer" | "wait";
 /** @param isNotApplied see `CallHooks` */
 export type CallErrorOf = (kind: CallKind, isNotApplied: boolean) => RaftNodeError;
 
-/** Deadlines that are closer together than this share a timer. */
+/** The timer's delay is rounded up to a multiple of this, so that calls with close deadlines expire together. */
 const TIMER_RESOLUTION_MS = 5;
 
 export interface CallHooks {

@@ -11,7 +11,7 @@ import { canTakeOver, mostUpToDate, type Transfers } from "./transfer.js";
 
 /** Low space triggers a transfer only after this time as leader, so that leadership does not flap when several nodes are affected. */
 const MIN_LEADERSHIP_MS = 60_000;
-/** The pause after a transfer that failed. */
+/** The shortest time between two attempts, whether or not the first succeeds. */
 const RETRY_MS = 10_000;
 
 export type TransferReason = ImpairmentKind | "outOfSpace" | "diskLags";
@@ -40,7 +40,7 @@ export class AutomaticTransfer {
     // There are no writes while the group sleeps.
     if (!isLeader || nowMs < this.#notBeforeMs || isAsleep || this.transfers.inProgress) return;
     if (reason === "outOfSpace" && ledForMs < MIN_LEADERSHIP_MS) return;
-    // A successor may need this node's vote, which a hanging disk cannot store. With `diskLags`, the others are known to be a majority.
+    // A successor may need this node's vote, which a hanging disk cannot store. With `diskLags`, the faster voters can elect one alone.
     if (reason === "logWriteHangs") return;
     const { progress = [], firstIndex } = this.context.coreStatus();
     const eligible = progress.filter(

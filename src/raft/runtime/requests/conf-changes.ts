@@ -106,7 +106,7 @@ export class ConfChanges {
 
   #propose(node: RawNode, pending: PendingChange): void {
     try {
-      // `proposeConfChange` would refuse at once. The empty entry is applied after the pending change, when a retry can succeed.
+      // Unlike `proposeConfChange`, `step` turns a second change into an empty entry, so its call fails only once the first is applied.
       const outcome = node.step(confChangeProposal(pending.change));
       if (!outcome.accepted) {
         pending.call.reject(droppedBy(node, outcome.reason));

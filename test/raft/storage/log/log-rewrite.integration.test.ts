@@ -13,7 +13,7 @@ import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { testUnlessWindows as test } from "../../../support/windows-rules.js";
 import { changeOf, entriesOf, numbered } from "../support.js";
 
-/** Creates a rewrite of a file with `last` entries in group 0 and `ofOther` entries in group 7. */
+/** Creates a rewrite of a file with `last` entries in group 0 and `otherLast` entries in group 7. */
 async function rewriteOf(last: number, otherLast = 0) {
   const dir = temporaryFolder();
   const shared = new SharedLog();
