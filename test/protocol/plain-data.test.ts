@@ -150,6 +150,14 @@ test("a getter in the result of a remote query runs once", () => {
   expect(decodeValue(encodeResult(page))).toEqual({ rows: [1, 2] });
 });
 
+test("a proxy in the result of a remote query is asked only for its own fields", () => {
+  const tally = new Proxy<Record<PropertyKey, number>>(
+    { a: 1 },
+    { get: (counts, key) => (counts[key] ??= 0) },
+  );
+  expect(decodeValue(encodeResult(tally))).toEqual({ a: 1 });
+});
+
 test("the copy that comes with a text is what decoding that text gives", () => {
   fc.assert(
     fc.property(anyValue, ({ root }) => {

@@ -60,7 +60,7 @@ export class DatabaseBinding extends EngineBinding {
     });
   }
 
-  override runQuery(name: string, run: () => unknown): unknown {
+  override runQuery<Result>(name: string, run: () => Result): Result {
     return requiringIndexes(() => this.database.slowHandlers.time({ kind: "query", name }, run));
   }
 

@@ -2,7 +2,6 @@
 
 import { CommandRejected } from "../../protocol/command-rejected.js";
 import type { CommandFunction, QueryFunction } from "../../protocol/typed/calls.js";
-import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type BackfillWaitOptions, waitForBackfill } from "../database/database-binding.js";
 import type { MachineTypes } from "../definition.js";
@@ -12,7 +11,7 @@ import type { CommandOptions } from "../sending/command-sender.js";
 import type { ReplicaPort, ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
-import { runQuery, whenReadable } from "./run-query.js";
+import { queryFunction } from "./run-query.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
 
 export type { CommandFunction };
@@ -101,10 +100,7 @@ export function routedReplica(
   const commands = [...machine.commands].map(([name, command]) => [name, commandFunction(command)]);
   const queries = [...machine.queries.keys()].map((name) => [
     name,
-    (input: unknown, options: StateReadOptions = {}) => {
-      const reader = (): unknown => runQuery(stateMachine, binding, name, input, options);
-      return whenReadable(port, options, (limits) => port.read(reader, limits));
-    },
+    queryFunction(stateMachine, binding, port, name),
   ]);
   return {
     commands: withoutConversions(Object.fromEntries(commands)),

@@ -5,34 +5,50 @@ import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { delay } from "../../util/delay.js";
 import { NotYetReadable } from "../errors.js";
 import { notEnabled } from "../formats.js";
+import type { Query } from "../machine.js";
 import type { EngineBinding } from "../sending/engine-binding.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 
 const RETRY_MS = 100;
 
-/** Makes a query return the stored form of its result. The property is a symbol, because it is no option for applications. */
-export const AS_TEXT = Symbol("as text");
+export type QueryCall<Result = unknown> = (input: unknown, options?: StateReadOptions) => Promise<Result>;
 
-export type QueryOptions = StateReadOptions & { readonly [AS_TEXT]?: boolean };
+/** For each of our query functions, the variant that returns the stored form of the result instead of a copy. */
+const textVariants = new WeakMap<QueryCall, QueryCall<string>>();
 
-/** @throws NotYetReadable if the state still has to be migrated to a definition that has the query */
-export function runQuery(
+export function queryFunction(
   stateMachine: TypedStateMachine,
   binding: EngineBinding,
+  port: ReplicaServices,
   name: string,
-  input: unknown,
-  options: QueryOptions,
-): unknown {
+): QueryCall {
+  const variant =
+    <Result>(run: (query: (state: unknown) => unknown) => Result): QueryCall<Result> =>
+    (input, options = {}) => {
+      const reader = (): Result => {
+        const query = enabledQuery(stateMachine, name);
+        return binding.runQuery(name, () => run((state) => query(state, input)));
+      };
+      return whenReadable(port, options, (limits) => port.read(reader, limits));
+    };
+  const call = variant((query) => stateMachine.runQuery(query));
+  const callAsText = variant((query) => stateMachine.runQueryAsText(query));
+  textVariants.set(call, callAsText);
+  return call;
+}
+
+/** Returns undefined for a function that an application has put in the place of a query. */
+export function textVariantOf(call: QueryCall): QueryCall<string> | undefined {
+  return textVariants.get(call);
+}
+
+/** @throws NotYetReadable if the state still has to be migrated to a definition that has the query */
+function enabledQuery(stateMachine: TypedStateMachine, name: string): Query {
   const query = stateMachine.definition.queries.get(name);
-  if (query === undefined) {
-    const { machine, migrationFailure } = stateMachine;
-    throw new NotYetReadable(notEnabled(`query ${name}`, machine.since, migrationFailure));
-  }
-  const read = (state: unknown): unknown => query(state, input);
-  return binding.runQuery(name, () =>
-    options[AS_TEXT] ? stateMachine.runQueryAsText(read) : stateMachine.runQuery(read),
-  );
+  if (query !== undefined) return query;
+  const { machine, migrationFailure } = stateMachine;
+  throw new NotYetReadable(notEnabled(`query ${name}`, machine.since, migrationFailure));
 }
 
 /** Repeats a read while the state does not allow it yet, up to its deadline. */

@@ -30,7 +30,7 @@ export class EngineBinding {
       : this.#keyed.send(command, input, options);
   }
 
-  runQuery(_name: string, run: () => unknown): unknown {
+  runQuery<Result>(_name: string, run: () => Result): Result {
     return run();
   }
 

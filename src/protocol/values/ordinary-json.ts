@@ -1,6 +1,7 @@
 // Recognizes the values whose stored form is what `JSON.stringify` returns, which is several times faster than our encoders.
 
 import { type Fields, isObject } from "./object-kinds.js";
+import { types } from "./platform.js";
 import { lookUpGetter } from "./small-value.js";
 
 /** It bounds the call stack. */
@@ -11,7 +12,8 @@ export function needsNoTags(value: unknown, visited = new Set<object>(), levels 
   if (typeof value === "number") return Number.isFinite(value) && !Object.is(value, -0);
   if (!isObject(value)) return value === null || typeof value === "string" || typeof value === "boolean";
   const { size } = visited;
-  if (levels < 1 || visited.add(value).size === size || "toJSON" in value) return false;
+  if (levels < 1 || types.isProxy(value) || visited.add(value).size === size || "toJSON" in value)
+    return false;
   const prototype: unknown = Object.getPrototypeOf(value);
   if (Array.isArray(value)) {
     if (prototype !== Array.prototype) return false;

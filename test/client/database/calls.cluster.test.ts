@@ -1,12 +1,14 @@
 // `connectDatabase` against real nodes: it behaves as a replica does, and survives the loss of responses, sessions and nodes.
 
 import { randomBytes } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { UninterpretedOptionSchema } from "@bufbuild/protobuf/wkt";
 import { type CallOptions, Code, ConnectError, createClient, type Interceptor } from "@connectrpc/connect";
-import { describe, expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
+import { assert, describe, expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
+import { z } from "zod";
 import { ChangesCompacted, CommandFailed, clusterTransport, RaftNodeError } from "../../../src/client.js";
-import { DatabaseService } from "../../../src/gen/service_pb.js";
+import { DatabaseService, ReadConsistency } from "../../../src/gen/service_pb.js";
 import { type Replica, startRaftHost } from "../../../src/index.js";
 import { decodeValue } from "../../../src/protocol/values/plain-data.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
@@ -139,6 +141,42 @@ test("a command whose cluster has no leader fails as not applied", async () => {
   ]).toContainEqual([error.code, error.outcome]);
   const keyed = db.commands.add(TEA, { deadlineMs: 100, idempotencyKey: "k" });
   await expect(keyed).rejects.toMatchObject({ outcome: "unknown" });
+});
+
+test("a client gets the result of a query that the node's program has wrapped", async () => {
+  const { db, replica } = await startShop();
+  await db.commands.add(TEA);
+  const { count } = replica.queries;
+  vi.spyOn(replica.queries, "count").mockImplementation(async (...args) => ((await count(...args)) ?? 0) + 1);
+  expect(await db.queries.count("tea")).toBe(2);
+});
+
+test("a query whose deadline passes during its validation does not run", async () => {
+  const input = z.string().transform((item) => sleep(200, item));
+  const { replica } = await startShop({ http: "127.0.0.1:0", expose: { queries: { count: { input } } } });
+  const response = await fetch(
+    `http://127.0.0.1:${replica.httpAddress?.port}/${DatabaseService.typeName}/Query`,
+    {
+      method: "POST",
+      headers: { "content-type": "application/json", "connect-timeout-ms": "100" },
+      body: JSON.stringify({ name: "count", input: "tea", consistency: ReadConsistency.SERIALIZABLE }),
+    },
+  );
+  expect(await response.json()).toMatchObject({ code: "deadline_exceeded" });
+});
+
+test("a node that stops during a query does not say that the caller has cancelled it", async () => {
+  const members = await addressesFor(2);
+  const [one, two] = await Promise.all(members.map((at) => startShopNode(at, members)));
+  assert(one !== undefined);
+  await one.commands.add(TEA);
+  await two?.close();
+  const query = vi.spyOn(one.queries, "note");
+  const client = createClient(DatabaseService, transportTo(one));
+  const failure = failureOf(client.query({ name: "note" }), ConnectError);
+  await expect.poll(() => query).toHaveBeenCalled();
+  await one.close();
+  expect(await failure).toMatchObject({ code: Code.Unavailable });
 });
 
 describe("sessions", () => {

@@ -15,7 +15,7 @@ import {
 } from "../../../gen/service_pb.js";
 import { MAX_RESULT_LENGTH } from "../../../machine/handlers/budget.js";
 import { SESSION_ID_BYTES } from "../../../machine/ledger/entry-format.js";
-import { AS_TEXT, type QueryOptions } from "../../../machine/replica/run-query.js";
+import { textVariantOf } from "../../../machine/replica/run-query.js";
 import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/sending/client-id.js";
 import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/sending/decoded-input.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
@@ -31,6 +31,7 @@ import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import { lazyContextOf } from "../leader/lazy-call-context.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
+import { explainAbort } from "../leader/rpc-request.js";
 import { StreamLimit } from "../stream-limit.js";
 import { exposedChanges, type FeedSource, isReadyFor } from "./exposed-feed.js";
 import type { Exposure } from "./exposure.js";
@@ -129,7 +130,7 @@ async function runCommand(
     }
     if (error instanceof CommandFailed) throw handlerFailed(subject, problemOf(error));
     if (error instanceof SessionExpired) throw sessionExpired(error);
-    throw error instanceof RaftNodeError ? withIssues(error, "write") : error;
+    throw error instanceof RaftNodeError ? withIssues(explainAbort(error, context), "write") : error;
   }
 }
 
@@ -145,7 +146,10 @@ async function runQuery(
   const input = remoteInput(argument, { subject, message: query?.message, maxLength: maxInputBytes });
   try {
     const parsed = await queryArgument(name, query, input.value);
-    const resultText = String(await call(replica.queries, name, parsed, queryOptions(request, context)));
+    const options = queryOptions(request, context);
+    const resultText =
+      (await textVariantOf(Reflect.get(replica.queries, name))?.(parsed, options)) ??
+      encodeValue(await call(replica.queries, name, parsed, options));
     const refuse = (problem: string): Error => new RaftNodeError("tooLarge", problem);
     if (resultText.length > MAX_RESULT_LENGTH)
       throw refuse(
@@ -155,7 +159,7 @@ async function runQuery(
     const value = toValue(resultText, refuse);
     return { ...(value && { result: value }) };
   } catch (error) {
-    if (error instanceof RaftNodeError) throw withIssues(error, "read");
+    if (error instanceof RaftNodeError) throw withIssues(explainAbort(error, context), "read");
     replica.logger.error({ query: name, error }, "a query of a remote caller threw");
     throw handlerFailed(subject);
   }
@@ -196,11 +200,13 @@ function deadlineOf(context: HandlerContext): number | undefined {
   return Math.max(1, timeoutMs - Math.min(MAX_MARGIN_MS, timeoutMs / 10));
 }
 
-function queryOptions(request: DatabaseQueryRequest, context: HandlerContext): QueryOptions & CallOptions {
-  // The context's signal and its timer would cost more than a small query.
-  const ending = lazyContextOf(context)?.ending;
+function queryOptions(
+  request: DatabaseQueryRequest,
+  context: HandlerContext,
+): StateReadOptions & CallOptions {
+  // The context's signal and its timer would cost more than a small query. But only the signal shows that the deadline has passed.
+  const ending = (context.timeoutMs() ?? 1) > 0 ? lazyContextOf(context)?.ending : undefined;
   return {
-    [AS_TEXT]: true,
     ending,
     signal: ending === undefined ? context.signal : undefined,
     deadlineMs: deadlineOf(context),

@@ -64,24 +64,29 @@ export class RpcRequest extends RoutedRequest {
   }
 
   protected toCallerError(error: unknown): unknown {
-    const response = toClientError(this.#explainAbort(error), this.purpose, this.context, this.server);
+    const response = toClientError(
+      explainAbort(error, this.context),
+      this.purpose,
+      this.context,
+      this.server,
+    );
     return this.attempts.outcome === "notApplied" ? response : withUnknownOutcome(response);
   }
+}
 
-  /** Replaces `aborted` with its cause: the client's cancellation, its deadline, or the shutdown of this node. */
-  #explainAbort(error: unknown): unknown {
-    if (!(error instanceof RaftNodeError) || error.code !== "aborted") return error;
-    const { signal } = this.context;
-    if (!signal.aborted) return error;
-    const detail = { cause: error, outcome: error.outcome };
-    switch (ConnectError.from(signal.reason).code) {
-      case Code.DeadlineExceeded:
-        return new RaftNodeError("deadlineExceeded", "the client's deadline passed", detail);
-      case Code.Unavailable:
-        return new RaftNodeError("nodeStopped", "this node stopped while the call was in flight", detail);
-      default:
-        return new RaftNodeError("aborted", "the client cancelled the call", detail);
-    }
+/** Replaces `aborted` with its cause: the client's cancellation, its deadline, or the shutdown of this node. */
+export function explainAbort<Thrown>(error: Thrown, context: HandlerContext): Thrown | RaftNodeError {
+  if (!(error instanceof RaftNodeError) || error.code !== "aborted") return error;
+  const { signal } = context;
+  if (!signal.aborted) return error;
+  const detail = { cause: error, outcome: error.outcome };
+  switch (ConnectError.from(signal.reason).code) {
+    case Code.DeadlineExceeded:
+      return new RaftNodeError("deadlineExceeded", "the client's deadline passed", detail);
+    case Code.Unavailable:
+      return new RaftNodeError("nodeStopped", "this node stopped while the call was in flight", detail);
+    default:
+      return new RaftNodeError("aborted", "the client cancelled the call", detail);
   }
 }
 
