@@ -1,3 +1,4 @@
+import { deserialize, serialize } from "node:v8";
 import { create } from "@bufbuild/protobuf";
 import { type } from "arktype";
 import * as v from "valibot";
@@ -517,8 +518,8 @@ test("a new database takes commands while a member has never started", async () 
   expect((await (await cluster.leader()).commands.deposit({ name: "ada", amount: 1 })).balance).toBe(1);
 });
 
-test("a port of the application's own can send a leader's request as base64", async () => {
+test("a port of the application's own can serialize a leader's request, and send it as base64", async () => {
   const { commands, world } = await standalone(bank(0));
-  world.write = (data) => world.apply(Buffer.from((data as Buffer).toString("base64"), "base64"));
+  world.write = (data) => world.apply(Buffer.from(deserialize(serialize(data)).toString("base64"), "base64"));
   expect(await commands.deposit({ name: "ada", amount: 1 })).toMatchObject({ balance: 1 });
 });

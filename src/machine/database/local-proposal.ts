@@ -17,6 +17,7 @@ export class LocalProposal extends Uint8Array<ArrayBufferLike> {
 }
 // An application's `ReplicaPort.write` receives every entry as a Buffer, whose deprecated constructor cannot be extended.
 Object.setPrototypeOf(LocalProposal.prototype, Buffer.prototype);
+LocalProposal.prototype.constructor = Buffer;
 
 /** Returns a view of the entry's bytes, with the current async context. */
 export function localProposal(entry: Uint8Array, decoded: DecodedInput | undefined): LocalProposal {
