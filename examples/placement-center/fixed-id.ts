@@ -3,7 +3,13 @@
 
 import { parsePeers } from "raft-node";
 
-export function fixedIdOptions({ ID = "1", MEMBERS, LISTEN, ADVERTISE, DATA_DIR }: NodeJS.ProcessEnv) {
+export function fixedIdOptions(env: NodeJS.ProcessEnv) {
+  const { ID = "1", MEMBERS, LISTEN, ADVERTISE, DATA_DIR } = env;
+  // With the defaults below, a node whose ADDRESSES is misspelt would form a cluster of its own.
+  if (ADVERTISE && !env["ID"] && !MEMBERS && !LISTEN)
+    throw new Error(
+      "ADDRESSES is missing: set it to the addresses of all nodes, or set ID for a node with a fixed id",
+    );
   return {
     id: Number(ID),
     // A node that has an address but no members waits to be added to a running cluster.

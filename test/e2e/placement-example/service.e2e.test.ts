@@ -170,6 +170,13 @@ test("a node with ID and MEMBERS keeps its id and its placements when it gets AD
   expect(page.value.placements).toEqual(placements);
 });
 
+test("a node that lacks only ADDRESSES exits instead of forming a cluster of its own", async () => {
+  const { ADVERTISE, DATA_DIR } = nodeVariables(`127.0.0.1:${await freePorts(1)}`);
+  const node = run(await installExample(), ["main.mjs"], { ADVERTISE, DATA_DIR });
+  await node.finished;
+  expect(node.stderr).toContain("Error: ADDRESSES is missing");
+});
+
 test("a node with certificates and tokens serves only a broker that has a token", async () => {
   const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);
   const { cert, key, ca } = createAuthority("authority").issue("node-1");
