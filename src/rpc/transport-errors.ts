@@ -192,7 +192,7 @@ export function describeEarlyClose(authority: string, usesTls: boolean): string 
   const question = usesTls
     ? "does it trust this certificate"
     : "is it a --listen address, and does it require TLS";
-  return `${authority} ${CLOSED_AT_ONCE}: ${question}? Or has it reached maxConnections, because clients were never closed?`;
+  return `${authority} ${CLOSED_AT_ONCE}: ${question}? Or is it still starting, or has it reached maxConnections, because clients were never closed?`;
 }
 
 /** Whether a message has the text of `describeEarlyClose`, so that something is listening at its address. */
