@@ -1,11 +1,10 @@
 // Delays and timeouts on an injectable clock.
 
+import type { Clock } from "./clock.js";
 import { onAbortOf } from "./shared-signal.js";
 import { Wakeup } from "./wakeup.js";
 
-interface Timers {
-  after(delayMs: number, run: () => void): () => void;
-}
+type Timers = Pick<Clock, "after">;
 
 /** Resolves when the time has passed or the signal aborts. It never rejects, and leaves no timer or listener behind. */
 export function delay(clock: Timers, delayMs: number, signal?: AbortSignal): Promise<void> {

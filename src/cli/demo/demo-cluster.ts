@@ -3,6 +3,7 @@
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import type { ClusterNode } from "../cluster/cluster-file.js";
 import { toNodeArgs } from "../processes/node-args.js";
 import { NodeProcess } from "../processes/node-process.js";
 import { findFreePorts } from "../processes/ports.js";
@@ -11,19 +12,13 @@ const HOST = "127.0.0.1";
 const STOP_DEADLINE_MS = 10_000;
 const LOG_LINES_SHOWN = 20;
 
-interface DemoNode {
-  readonly id: number;
-  readonly listen: string;
-  readonly http: string;
-}
-
 export class DemoCluster {
   readonly #folder = mkdtempSync(join(tmpdir(), "placement-center-demo-"));
-  readonly #nodes: readonly DemoNode[];
-  readonly #initialNodes: readonly DemoNode[];
+  readonly #nodes: readonly ClusterNode[];
+  readonly #initialNodes: readonly ClusterNode[];
   readonly #processes = new Map<number, NodeProcess>();
 
-  private constructor(nodes: readonly DemoNode[], initialNodes: number) {
+  private constructor(nodes: readonly ClusterNode[], initialNodes: number) {
     this.#nodes = nodes;
     this.#initialNodes = nodes.slice(0, initialNodes);
   }
@@ -97,7 +92,7 @@ export class DemoCluster {
     return join(this.#folder, "logs", `node-${id}.jsonl`);
   }
 
-  #node(id: number): DemoNode {
+  #node(id: number): ClusterNode {
     const node = this.#nodes.find((candidate) => candidate.id === id);
     if (node === undefined) throw new Error(`the demo has no node ${id}`);
     return node;

@@ -3,23 +3,15 @@
 import type { ClientHttp2Stream } from "node:http2";
 import { Code, type ConnectError } from "@connectrpc/connect";
 import { ExchangeResponseSchema } from "../../gen/service_pb.js";
-import type { Clock } from "../../util/clock.js";
 import { afterMicrotasks } from "../../util/microtask.js";
 import { decodeMessage } from "../../util/protobuf/codec.js";
 import { RingMap } from "../../util/ring-map.js";
 import { MessageStream, type StreamEnd } from "../sessions/message-stream.js";
-import type { StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
 import { connectErrorOf } from "../wire/call-error.js";
 import type { AwaitedResponse } from "./awaited-response.js";
 import { encodeRequest, MAX_SHARED_BYTES } from "./exchange-codec.js";
-
-export interface CallStreamOptions {
-  readonly source: StreamSource;
-  readonly clock: Clock;
-  /** The size limit of one response. */
-  readonly maxResponseBytes: number;
-}
+import type { CallStreamOptions } from "./unary-fallback.js";
 
 interface CallStreamEvents {
   /** Waiting calls can be sent: on this stream, or on a new one if this one is no longer usable. */

@@ -5,8 +5,9 @@
 import { MAX_31_BITS } from "../limits.js";
 import { refusalOf, STREAM_HEADERS } from "../sessions/message-stream.js";
 import { AwaitedResponse, type ExchangeRequest } from "./awaited-response.js";
-import { CallStream, type CallStreamOptions } from "./call-stream.js";
+import { CallStream } from "./call-stream.js";
 import { EXCHANGE_PATH, inMessages } from "./exchange-codec.js";
+import type { CallStreamOptions } from "./unary-fallback.js";
 import { UnaryFallback } from "./unary-fallback.js";
 
 export class ExchangeClient {

@@ -13,7 +13,7 @@ import { noResponse, type StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
 import type { OutgoingRequest } from "./exchange-codec.js";
 
-export interface UnaryFallbackOptions {
+export interface CallStreamOptions {
   readonly source: StreamSource;
   readonly clock: Clock;
   /** The size limit of one response. */
@@ -47,7 +47,7 @@ const ANY_METHOD: DescMethodUnary<typeof EmptySchema, typeof EmptySchema> = {
 export const RETRY_STREAM: Backoff = { firstMs: 5_000, longestMs: 5 * 60_000 };
 
 export class UnaryFallback {
-  readonly #options: UnaryFallbackOptions;
+  readonly #options: CallStreamOptions;
   /** The connection on which a stream was refused. */
   #connection: object | undefined;
   /** The number of consecutive refusals before the last one. Infinite if the peer certainly serves no such stream. */
@@ -55,7 +55,7 @@ export class UnaryFallback {
   #retryAtMs = 0;
   #protocol: Protocol = "grpc";
 
-  constructor(options: UnaryFallbackOptions) {
+  constructor(options: CallStreamOptions) {
     this.#options = options;
   }
 

@@ -1,7 +1,5 @@
 // The options that an application passes to `connectNodeAdapter` or `fastifyConnectPlugin` to serve a node from its own server.
 
-import type { ServerResponse } from "node:http";
-import type { Http2ServerResponse } from "node:http2";
 import type { DescService } from "@bufbuild/protobuf";
 import type { ConnectRouter, ContextValues } from "@connectrpc/connect";
 import type { ConnectNodeAdapterOptions } from "@connectrpc/connect-node";
@@ -22,9 +20,8 @@ import {
   raftContextValues,
   type ServerRequest,
 } from "../../rpc/adapters/context-values.js";
+import type { NodeResponse } from "../../rpc/calls/node-handler.js";
 import type { MountedRoutes } from "./mounted-routes.js";
-
-type NodeResponse = ServerResponse | Http2ServerResponse;
 
 /** The options of `adapterOptions()`. */
 export interface MountOptions {

@@ -4,7 +4,6 @@ import type { Message } from "@bufbuild/protobuf";
 import {
   Code,
   ConnectError,
-  type ConnectRouter,
   type HandlerContext,
   type Interceptor,
   type MethodImplSpec,
@@ -18,13 +17,13 @@ import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import { eachRoute, type RouteOptions } from "../../rpc/calls/each-route.js";
+import type { Routes } from "../../rpc/calls/routing.js";
 import { mapStreamErrors } from "../../util/stream-errors.js";
 import { tryAsync } from "../../util/try-async.js";
 import { FORWARDED_HEADER } from "./leader/forwarding.js";
 import { markAsHandlerError } from "./leader/handler-errors.js";
 import { newRequestId, requestIdIn } from "./leader/request-id.js";
 
-type Routes = (router: ConnectRouter) => void;
 type RequestHead = Pick<HandlerContext, "method" | "requestHeader">;
 type Translate = (error: unknown, call: RequestHead) => unknown;
 

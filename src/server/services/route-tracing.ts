@@ -1,12 +1,12 @@
 // Runs the handlers of an application's routes in the trace that the client's `traceparent` header names.
 
 import type { Message } from "@bufbuild/protobuf";
-import type { ConnectRouter, HandlerContext, MethodImplSpec } from "@connectrpc/connect";
+import type { HandlerContext, MethodImplSpec } from "@connectrpc/connect";
 import type { TracePropagation } from "../../raft/runtime/tracing.js";
 import { eachRoute } from "../../rpc/calls/each-route.js";
+import type { Routes } from "../../rpc/calls/routing.js";
 import { isTraced } from "./leader/forwarding.js";
 
-type Routes = (router: ConnectRouter) => void;
 type Handler<I, O> = (input: I, context: HandlerContext) => O;
 
 export function withRouteTracing(routes: Routes, tracing: TracePropagation | undefined): Routes {

@@ -5,7 +5,7 @@ import { Code } from "@connectrpc/connect";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { describe, expect, test, vi } from "vitest";
 import { AwaitedResponse, type ExchangeRequest } from "../../../src/rpc/exchange/awaited-response.js";
-import { CallStream, type CallStreamOptions } from "../../../src/rpc/exchange/call-stream.js";
+import { CallStream } from "../../../src/rpc/exchange/call-stream.js";
 import { ExchangeBySize } from "../../../src/rpc/exchange/exchange-by-size.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import {
@@ -14,6 +14,7 @@ import {
   MAX_SHARED_BYTES,
   readRequest,
 } from "../../../src/rpc/exchange/exchange-codec.js";
+import type { CallStreamOptions } from "../../../src/rpc/exchange/unary-fallback.js";
 import { DeadlineBeforeSending } from "../../../src/rpc/transport-errors.js";
 import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";

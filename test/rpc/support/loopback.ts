@@ -2,8 +2,8 @@
 
 import { onTestFinished } from "vitest";
 import { transportLimits } from "../../../src/raft/transport/limits.js";
-import type { CallStreamOptions } from "../../../src/rpc/exchange/call-stream.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
+import type { CallStreamOptions } from "../../../src/rpc/exchange/unary-fallback.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { RecordingLogger, systemClock } from "../../raft/transport/support/doubles.js";
 
