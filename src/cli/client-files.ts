@@ -7,7 +7,7 @@ import { readPemSync, readTextFileSync } from "../server/files/text-file.js";
 import { AccessConfigInvalid, parseTokenFile } from "../server/services/access/access-tokens.js";
 import { messageOf } from "../util/thrown.js";
 import { type ClientOptions, TOKEN_VARIABLE } from "./arguments.js";
-import { CommandError, ExitStatus } from "./exit-status.js";
+import { usage } from "./exit-status.js";
 
 const CACHE_MS = 200;
 
@@ -42,7 +42,7 @@ export function readClientTls({ tls, tlsCa, tlsCert, tlsKey }: ClientOptions): C
   try {
     return clientTls({ ca: readPem(tlsCa), cert: readPem(tlsCert), key: readPem(tlsKey) });
   } catch (error) {
-    if (error instanceof TlsConfigInvalid) throw new CommandError(ExitStatus.usage, error.message);
+    if (error instanceof TlsConfigInvalid) throw usage(error.message);
     throw error;
   }
 }
@@ -59,11 +59,8 @@ export function readToken({ tokenFile = "", withoutToken }: ClientOptions): stri
       ? parseTokenFile(token, TOKEN_VARIABLE)
       : parseTokenFile(readFileOrPipe(tokenFile, readTextFileSync), tokenFile);
   } catch (error) {
-    if (error instanceof AccessConfigInvalid) throw new CommandError(ExitStatus.usage, error.message);
-    throw new CommandError(
-      ExitStatus.usage,
-      `the token file ${tokenFile} cannot be read: ${messageOf(error)}`,
-    );
+    if (error instanceof AccessConfigInvalid) throw usage(error.message);
+    throw usage(`the token file ${tokenFile} cannot be read: ${messageOf(error)}`);
   }
 }
 
@@ -90,7 +87,7 @@ function readPem(file: string | undefined): string | undefined {
   try {
     return readFileOrPipe(file, readPemSync);
   } catch (error) {
-    throw new CommandError(ExitStatus.usage, `the PEM file ${file} cannot be read: ${messageOf(error)}`);
+    throw usage(`the PEM file ${file} cannot be read: ${messageOf(error)}`);
   }
 }
 

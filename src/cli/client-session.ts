@@ -14,7 +14,7 @@ import { adviceOf, type Remedy, remedy } from "../raft/remedies/remedy.js";
 import { isTlsMismatch } from "../rpc/transport-errors.js";
 import type { ClientOptions } from "./arguments.js";
 import { certificateProblem, readAgain, readClientTls, readToken } from "./client-files.js";
-import { CommandError, ExitStatus } from "./exit-status.js";
+import { CommandError, ExitStatus, usage } from "./exit-status.js";
 
 /**
  * Runs `work` with a client and closes the client afterwards.
@@ -153,7 +153,7 @@ const STORE_SERVICES = /\b(Kv|PlacementCenter)Service\//;
 
 /** Converts a client error to a CommandError. Returns any other error unchanged. */
 export function toCommandError(error: unknown): unknown {
-  if (error instanceof PlacementConfigInvalid) return new CommandError(ExitStatus.usage, error.message);
+  if (error instanceof PlacementConfigInvalid) return usage(error.message);
   if (!(error instanceof PlacementError)) return error;
   const { reason, outcome, requestId } = error;
   const message =

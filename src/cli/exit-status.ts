@@ -45,6 +45,10 @@ export class CommandError extends Error {
   }
 }
 
+export function usage(message: string): CommandError {
+  return new CommandError(ExitStatus.usage, message);
+}
+
 function reasonOf(status: ExitStatus): string {
   const entry = Object.entries(ExitStatus).find(([, number]) => number === status);
   return entry?.[0] ?? "failed";

@@ -12,7 +12,7 @@ import type { ClusterMembers, PlacementClient } from "../client/client.js";
 import { PlacementError } from "../client/error.js";
 import type { MetricsResponse } from "../gen/service_pb.js";
 import { partlyDone, REFUSALS } from "./client-session.js";
-import { CommandError, ExitStatus } from "./exit-status.js";
+import { CommandError, ExitStatus, usage } from "./exit-status.js";
 
 /** The client methods that a replacement uses. */
 export type MembershipClient = Pick<
@@ -45,7 +45,7 @@ export async function replaceMember(
     if (error instanceof ReplaceError) {
       const { reason, message } = error;
       throw reason === "sameNode"
-        ? new CommandError(ExitStatus.usage, message)
+        ? usage(message)
         : new CommandError(ExitStatus.failed, message, reason, undefined, { cause: error });
     }
     throw hasStarted ? partlyDone(error, "completed steps are kept: repeat this command to continue") : error;

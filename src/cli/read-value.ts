@@ -3,7 +3,7 @@
 import { createReadStream } from "node:fs";
 import { MAX_VALUE_BYTES } from "../store/kv/kv-limits.js";
 import { messageOf } from "../util/thrown.js";
-import { CommandError, ExitStatus } from "./exit-status.js";
+import { CommandError, ExitStatus, usage } from "./exit-status.js";
 
 /** @param option the option that has named the file */
 export async function readValue(
@@ -12,7 +12,7 @@ export async function readValue(
   option = "--file",
 ): Promise<Uint8Array> {
   if ((text === undefined) === (file === undefined)) {
-    throw new CommandError(ExitStatus.usage, "give the value either as an argument or with --file");
+    throw usage("give the value either as an argument or with --file");
   }
   if (text === "-") return readLimited(process.stdin, "standard input");
   if (text !== undefined) return new TextEncoder().encode(text);
@@ -30,7 +30,7 @@ async function readLimited(source: AsyncIterable<Buffer>, name: string): Promise
       if (bytes > MAX_VALUE_BYTES) break;
     }
   } catch (error) {
-    throw new CommandError(ExitStatus.usage, `${name} cannot be read: ${messageOf(error)}`);
+    throw usage(`${name} cannot be read: ${messageOf(error)}`);
   }
   if (bytes <= MAX_VALUE_BYTES) return Buffer.concat(chunks);
   const problem = `${name} exceeds the maximum value size of ${MAX_VALUE_BYTES.toLocaleString("en")} bytes: store a smaller value`;

@@ -13,7 +13,7 @@ import type { ClientOptions } from "./arguments.js";
 import { describeFailure, withDialer } from "./client-session.js";
 import { noResponse } from "./doctor/no-response.js";
 import { queryNodes } from "./doctor/query-nodes.js";
-import { CommandError, ExitStatus } from "./exit-status.js";
+import { CommandError, ExitStatus, usage } from "./exit-status.js";
 import { queryGroup } from "./groups/query-group.js";
 import { announce, scopeOf } from "./groups/scope.js";
 import { type Output, toJsonLine } from "./output.js";
@@ -93,8 +93,7 @@ async function withGroup(
   work: (group: Group) => Promise<{ readonly lines: readonly string[]; readonly isRight: boolean }>,
 ): Promise<ExitStatus> {
   const scope = await scopeOf(options, "group0");
-  if (scope.kind === "all")
-    throw new CommandError(ExitStatus.usage, "these nodes have many groups: name one with --group");
+  if (scope.kind === "all") throw usage("these nodes have many groups: name one with --group");
   announce(scope, options, output, "--group selects another");
   const id = scope.kind === "group" ? scope.id : 0n;
   const replicas = scope.kind === "group" ? await queryGroup(options, id) : undefined;

@@ -12,7 +12,7 @@ import { logLevelControl, watchLogLevel } from "./log-level.js";
 import { printableText } from "./printable.js";
 import { allowHeapGrowth } from "./processes/heap-growth.js";
 import { describeFatalFailure, describeStartFailure } from "./processes/start-failure.js";
-import { listenForStop, TERMINAL_SIGNALS } from "./processes/stop-signals.js";
+import { listenForStop, TERMINAL_SIGNALS, whenAborted } from "./processes/stop-signals.js";
 import { isSupervised, onSupervisorStop, reportToSupervisor } from "./processes/supervision.js";
 
 const FORCED_EXIT_MS = 5_000;
@@ -69,7 +69,7 @@ export async function runNode(
       { address, httpAddress, ...(etcdAddress && { etcdAddress }), ...(probesAddress && { probesAddress }) },
       "listening",
     );
-    const failure = await Promise.race([center.fatal, aborted(stop.signal)]);
+    const failure = await Promise.race([center.fatal, whenAborted(stop.signal)]);
     if (failure !== undefined) {
       logger.error({ err: failure }, "the node has failed permanently");
       // There is nothing left to save. Do not wait, so that the failed component cannot delay the exit.
@@ -97,11 +97,4 @@ export async function runNode(
 function prettyLines(): pino.DestinationStream {
   const paint = paintFor(process.stdout);
   return { write: (line) => void process.stdout.write(prettyLine(line, paint)) };
-}
-
-function aborted(signal: AbortSignal): Promise<undefined> {
-  return new Promise((resolve) => {
-    if (signal.aborted) resolve(undefined);
-    else signal.addEventListener("abort", () => resolve(undefined), { once: true });
-  });
 }

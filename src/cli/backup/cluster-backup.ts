@@ -17,7 +17,7 @@ import { groupBy } from "../../admin/diagnosis/group-by.js";
 import { someOf } from "../../admin/diagnosis/group-view.js";
 import type { GroupId } from "../../raft/core/types.js";
 import type { ClientOptions } from "../arguments.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../exit-status.js";
 import { announce, scopeOf } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
 import { clusterAccess, runBackupTask } from "./backup-task.js";
@@ -52,7 +52,7 @@ export async function saveCluster(
     if (options.dryRun === true || except !== undefined) {
       const problem =
         "--dry-run and --except apply to all groups of a cluster: omit them, or check --group and --endpoints";
-      throw new CommandError(ExitStatus.usage, problem);
+      throw usage(problem);
     }
     announce(scope, options, output);
     return saveOne();

@@ -6,7 +6,7 @@ import {
 } from "../../admin/backup/cluster/restore-into-cluster.js";
 import type { GroupId } from "../../raft/core/types.js";
 import type { ClientOptions } from "../arguments.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { usage } from "../exit-status.js";
 import { announce, scopeOf } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
@@ -26,7 +26,7 @@ export async function restoreGroup(
   if ((await scopeOf({ ...options, allGroups: true })).kind === "only") {
     const problem =
       "these nodes have a single group, which can only be restored into a new cluster: see snapshot restore";
-    throw new CommandError(ExitStatus.usage, problem);
+    throw usage(problem);
   }
   announce({ kind: "group", id }, options, output);
   const stop = listenForStop();

@@ -1,7 +1,7 @@
 // Determines the members of the cluster that `snapshot restore` creates, from --advertise or from --id and --members.
 
 import { newNodeId } from "../../server/process/address-list.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { usage } from "../exit-status.js";
 
 export interface RestoredMembers {
   readonly id: bigint;
@@ -20,15 +20,14 @@ export function restoredMembers(
   if (advertise !== undefined) {
     if (hasManyGroups) {
       const problem = "this is a backup of many groups, whose nodes cannot use `addresses`";
-      throw new CommandError(ExitStatus.usage, `${problem}: give --id and --members in place of --advertise`);
+      throw usage(`${problem}: give --id and --members in place of --advertise`);
     }
     const newId = newNodeId();
     return { id: newId, members: new Map([[newId, advertise]]) };
   }
   if (id !== undefined && members !== undefined) return { id, members };
   const missing = id === undefined ? "--id <number>" : "--members <id=host:port,...>";
-  throw new CommandError(
-    ExitStatus.usage,
+  throw usage(
     `required option '${missing}' not specified: give --id and --members, or --advertise for a node with \`addresses\``,
   );
 }

@@ -5,7 +5,7 @@ import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from
 import { join } from "node:path";
 import { makeFolder } from "../../raft/storage/storage-files.js";
 import { messageOf } from "../../util/thrown.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../exit-status.js";
 
 export interface ClusterNode {
   readonly id: number;
@@ -97,8 +97,7 @@ function refuseSharedPorts({ nodes }: ClusterFile): void {
   const addresses = nodes.flatMap(({ listen, http }) => [listen, http]);
   const twice = addresses.find((address, at) => addresses.indexOf(address) !== at);
   if (twice === undefined) return;
-  throw new CommandError(
-    ExitStatus.usage,
+  throw usage(
     `${twice} would be used twice: the ${NODE_COUNT} ports starting at --port must not overlap those starting at --http-port`,
   );
 }

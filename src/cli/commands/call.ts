@@ -17,7 +17,7 @@ import { parseJson } from "../../util/json.js";
 import { messageOf } from "../../util/thrown.js";
 import { addClientOptions, type ClientOptions, groupOption } from "../arguments.js";
 import { withDatabase } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../exit-status.js";
 import type { Output } from "../output.js";
 
 type Kind = "command" | "query";
@@ -79,14 +79,13 @@ async function run(
   const deadlineMs = limits.requireTime();
   if (kind === "command") return calls.command(name, argument, { idempotencyKey, deadlineMs });
   if (idempotencyKey === undefined) return calls.query(name, argument, { deadlineMs });
-  throw new CommandError(ExitStatus.usage, `${name} is a query, which takes no --idempotency-key`);
+  throw usage(`${name} is a query, which takes no --idempotency-key`);
 }
 
 function kindOf(name: string, { commands, queries }: DescribeDatabaseResponse): Kind {
   const [isCommand, isQuery] = [commands.includes(name), queries.includes(name)];
   if (isCommand !== isQuery) return isCommand ? "command" : "query";
-  if (isCommand)
-    throw new CommandError(ExitStatus.usage, `${name} is both a command and a query: choose one with --kind`);
+  if (isCommand) throw usage(`${name} is both a command and a query: choose one with --kind`);
   const listed = `its commands are: ${commands.join(", ") || "none"}; its queries are: ${queries.join(", ") || "none"}`;
   const problem = `the node does not list ${name} in its option expose; ${listed}`;
   throw new CommandError(ExitStatus.failed, problem, "unimplemented");
@@ -102,7 +101,7 @@ function parseInput(text: string | undefined): Argument {
     requireExactNumbers(text);
     return { case: "input", value: fromJson(ValueSchema, json) };
   } catch (error) {
-    throw new CommandError(ExitStatus.usage, `the input is not valid JSON: ${messageOf(error)}${advice}`);
+    throw usage(`the input is not valid JSON: ${messageOf(error)}${advice}`);
   }
 }
 

@@ -4,7 +4,7 @@ import { Command, Option } from "commander";
 import type { KeySelection } from "../../client/key-space.js";
 import { addClientOptions, type ClientOptions } from "../arguments.js";
 import { withClient } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { ExitStatus, usage } from "../exit-status.js";
 import { deleteInParts } from "../kv/delete-in-parts.js";
 import { addIntervalOptions, parseRevision, type SelectionOptions, selectKeys } from "../kv/key-selection.js";
 import { type Output, toJsonLine } from "../output.js";
@@ -100,8 +100,4 @@ async function deleteMany(
   else if (refused) output.note(`nothing deleted: a key was written after revision ${ifUnchangedSince}`);
   else if (deleted === 0) output.note("no such keys");
   else output.line(`${deleted} ${deleted === 1 ? "key" : "keys"} deleted at revision ${revision}`);
-}
-
-function usage(message: string): CommandError {
-  return new CommandError(ExitStatus.usage, message);
 }

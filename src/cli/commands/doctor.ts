@@ -18,7 +18,7 @@ import { certificateProblem, readClientTls, readToken } from "../client-files.js
 import { examine } from "../doctor/examine.js";
 import { printFindings } from "../doctor/print-findings.js";
 import type { Responses } from "../doctor/second-look.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { ExitStatus, usage } from "../exit-status.js";
 import type { Output } from "../output.js";
 import { progressOn } from "../progress.js";
 
@@ -58,7 +58,7 @@ export function doctorCommand(output: Output, end: (status: ExitStatus) => void)
     const { waitMs, json = false } = options;
     if (folder !== undefined && (options.group !== undefined || options.metrics !== undefined)) {
       const problem = "--group and --metrics apply to running nodes: omit them, or omit the folder";
-      throw new CommandError(ExitStatus.usage, problem);
+      throw usage(problem);
     }
     const progress = progressOn();
     let isWaiting = false;

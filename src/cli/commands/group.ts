@@ -16,7 +16,7 @@ import { MAX_REPLICAS } from "../../server/host/place-group.js";
 import { addClientOptions, type ClientOptions, parseCount, parseGroupId } from "../arguments.js";
 import type { RestoreGroupOptions } from "../backup/restore-group.js";
 import { withDialer } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../exit-status.js";
 import { waitOption } from "../groups/host-operation.js";
 import { queryHost } from "../groups/query-host.js";
 import { announce, scopeOf } from "../groups/scope.js";
@@ -70,23 +70,19 @@ function restoreCommand(output: Output): Command {
 
 async function deleteGroup(group: GroupId, options: DeleteOptions, output: Output): Promise<void> {
   if (group === 0n || (await scopeOf({ ...options, allGroups: true })).kind === "only")
-    throw new CommandError(
-      ExitStatus.usage,
-      "only groups other than 0, on nodes with many groups, can be deleted",
-    );
+    throw usage("only groups other than 0, on nodes with many groups, can be deleted");
   const host = await queryHost(options, { id: group });
   const responding = host.processes.filter(({ metrics }) => metrics !== undefined);
   const holders = responding.filter(({ id }) => host.groups.some(({ processId }) => processId === id));
   const [process] = [...holders, ...responding];
   const clusterId = process?.metrics?.clusterId ?? "";
   if (process === undefined || spanClusters(responding))
-    throw new CommandError(ExitStatus.usage, "the endpoints belong to several clusters: name those of one");
+    throw usage("the endpoints belong to several clusters: name those of one");
   if (!mayExist(group, host)) throw new CommandError(ExitStatus.failed, `there is no group ${group}`);
   announce({ kind: "group", id: group }, options, output);
   // Advising the right id here would delete the group in a cluster that the operator did not mean.
   if (options.confirm !== undefined && options.confirm !== clusterId)
-    throw new CommandError(
-      ExitStatus.usage,
+    throw usage(
       `nothing was deleted: the endpoints belong to cluster ${clusterId}, not ${options.confirm}; check --endpoints and PLACEMENT_ENDPOINTS`,
     );
   if (options.confirm === undefined) {

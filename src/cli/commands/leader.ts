@@ -10,7 +10,7 @@ import {
   parseNodeName,
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { ExitStatus, usage } from "../exit-status.js";
 import { type BalancedNode, balanceLeaders } from "../groups/balance-leaders.js";
 import { dryRunOption, refuseDryRun } from "../groups/host-operation.js";
 import { allGroupsOption, announce, scopeOf, within } from "../groups/scope.js";
@@ -47,7 +47,7 @@ export function leaderCommand(output: Output, end: (status: ExitStatus) => void)
       const scope = await scopeOf(options, options.from === undefined ? "group0" : "all");
       if (scope.kind !== "all") refuseDryRun(options);
       if (scope.kind !== "all" && options.from !== undefined)
-        throw new CommandError(ExitStatus.usage, "--from is for nodes with many groups, and these have one");
+        throw usage("--from is for nodes with many groups, and these have one");
       announce(scope, options, output);
       if (scope.kind === "all") return transferLeaders(id, options, output);
       const leaderId = await withClient(await within(scope, options), (client) => client.transfer(id));

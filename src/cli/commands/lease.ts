@@ -7,7 +7,7 @@ import { addClientOptions, type ClientOptions, parseCount, parseLeaseId } from "
 import { withClient } from "../client-session.js";
 import { ExitStatus } from "../exit-status.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
-import { listenForStop } from "../processes/stop-signals.js";
+import { listenForStop, whenAborted } from "../processes/stop-signals.js";
 
 interface GrantOptions extends ClientOptions {
   readonly ttlMs: number;
@@ -95,7 +95,7 @@ async function keep(
       const { ttlMs } = lease;
       output.line(options.json === true ? toJsonLine({ id, ttlMs }) : `lease ${id}: renewed for ${ttlMs} ms`);
       if (options.once === true) return;
-      await fired(AbortSignal.any([signals.first, lease.signal]));
+      await whenAborted(AbortSignal.any([signals.first, lease.signal]));
       if (!lease.signal.aborted) return;
       end(ExitStatus.lost);
       const { reason } = lease.signal;
@@ -104,11 +104,4 @@ async function keep(
   } finally {
     signals.release();
   }
-}
-
-function fired(signal: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    if (signal.aborted) resolve();
-    else signal.addEventListener("abort", () => resolve(), { once: true });
-  });
 }

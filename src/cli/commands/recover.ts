@@ -18,7 +18,7 @@ import {
   parseMovedMembers,
   parseNodeName,
 } from "../arguments.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../exit-status.js";
 import { idAt } from "../node-names.js";
 import { type Output, toJsonLine } from "../output.js";
 import { progressOn } from "../progress.js";
@@ -130,7 +130,7 @@ async function recover(folder: string, options: RecoverOptions, output: Output):
 
 function readReport(file: string): Promise<string> {
   return readFile(file, "utf8").catch((error: unknown) => {
-    throw new CommandError(ExitStatus.usage, `the report ${file} cannot be read: ${messageOf(error)}`);
+    throw usage(`the report ${file} cannot be read: ${messageOf(error)}`);
   });
 }
 
@@ -146,16 +146,12 @@ async function confirm(
     return "flag";
   }
   if (options.confirm !== undefined) {
-    throw new CommandError(
-      ExitStatus.usage,
+    throw usage(
       `--confirm ${options.confirm} is not the id of this cluster, which is ${clusterId}: nothing was changed`,
     );
   }
   if (!process.stdin.isTTY || options.json === true) {
-    throw new CommandError(
-      ExitStatus.usage,
-      `give --confirm ${clusterId} to proceed, or --dry-run to see the plan: nothing was changed`,
-    );
+    throw usage(`give --confirm ${clusterId} to proceed, or --dry-run to see the plan: nothing was changed`);
   }
   for (const line of lines) output.note(line);
   const terminal = createInterface({ input: process.stdin, output: process.stderr });

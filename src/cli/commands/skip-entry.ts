@@ -9,7 +9,7 @@ import {
   parseIndex,
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { usage } from "../exit-status.js";
 import { announce, scopeOf, within } from "../groups/scope.js";
 import { type Output, toJsonLine } from "../output.js";
 
@@ -33,8 +33,7 @@ export function skipEntryCommand(output: Output): Command {
   return addClientOptions(command, LONG_DEADLINE_MS).action(async (index: bigint, options: SkipOptions) => {
     const { reason, dryRun = false } = options;
     const scope = await scopeOf(options, "group0");
-    if (scope.kind === "all")
-      throw new CommandError(ExitStatus.usage, "these nodes have many groups: name the entry's with --group");
+    if (scope.kind === "all") throw usage("these nodes have many groups: name the entry's with --group");
     announce(scope, options, output, "--group selects another");
     const result = await withClient(await within(scope, options), (client) =>
       client.skipEntry(index, { reason, dryRun }),

@@ -26,7 +26,7 @@ import { etcdNotes, etcdRestoreAdvice, etcdStatusLines } from "../backup/etcd-sn
 import { type MemberFlags, type RestoredMembers, restoredMembers } from "../backup/restored-members.js";
 import { withClient } from "../client-session.js";
 import { callEachEndpoint } from "../each-endpoint.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { type ExitStatus, usage } from "../exit-status.js";
 import { type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
 
@@ -93,8 +93,7 @@ function saveCommand(output: Output): Command {
     );
   return addClientOptions(command).action(async (file: string, options: SaveOptions) => {
     if (file === "-")
-      throw new CommandError(
-        ExitStatus.usage,
+      throw usage(
         "a backup is verified before it is complete, so it cannot be saved to standard output: name a file",
       );
     const stop = listenForStop();
@@ -240,9 +239,8 @@ function addGroupFile(text: string, files: GroupFiles | undefined): GroupFiles {
 
 function filesOf(file: string | undefined, groups: GroupFiles = new Map()): GroupFiles {
   if (file === undefined && groups.size > 0) return groups;
-  if (file === undefined) throw new CommandError(ExitStatus.usage, "missing required argument 'file'");
-  if (groups.has(0n))
-    throw new CommandError(ExitStatus.usage, "the argument is the backup of group 0: omit --group 0");
+  if (file === undefined) throw usage("missing required argument 'file'");
+  if (groups.has(0n)) throw usage("the argument is the backup of group 0: omit --group 0");
   return new Map([[0n, file], ...groups]);
 }
 

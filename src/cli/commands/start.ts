@@ -3,12 +3,13 @@
 import { Command, Option } from "commander";
 import { jsonOption } from "../arguments.js";
 import { checkStart } from "../check-start.js";
-import { type ConfiguredSettings, gatherSettings, requiredSetting, usage } from "../config/configuration.js";
+import { type ConfiguredSettings, gatherSettings, requiredSetting } from "../config/configuration.js";
 import { explainEtcdFlags, explainEtcdVariables } from "../config/etcd-settings.js";
 import { CLIENT_FILES, toPlacementConfig, withDerivedDefaults } from "../config/placement-config.js";
 import { REQUIRED, type Setting } from "../config/setting.js";
 import { SETTING_KEYS, SETTING_NAMES, SETTINGS } from "../config/settings.js";
 import { configToJson, configToToml } from "../config/show-config.js";
+import { usage } from "../exit-status.js";
 import type { Output } from "../output.js";
 
 export function startCommand(output: Output): Command {

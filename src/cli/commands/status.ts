@@ -10,7 +10,7 @@ import { toCommandError, withClient } from "../client-session.js";
 import { noResponse } from "../doctor/no-response.js";
 import { type NodeResponse, nodeJson, nodeLine, nodeTable } from "../doctor/node-table.js";
 import { queryNodes } from "../doctor/query-nodes.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { usage } from "../exit-status.js";
 import { queryGroup } from "../groups/query-group.js";
 import { queryHost } from "../groups/query-host.js";
 import { announce, findScope } from "../groups/scope.js";
@@ -48,10 +48,7 @@ export function statusCommand(output: Output): Command {
     const scope = await findScope(options);
     if (scope.kind === "all") {
       if (isWatch === true) {
-        throw new CommandError(
-          ExitStatus.usage,
-          "these nodes have many groups: select one to watch with --group ID",
-        );
+        throw usage("these nodes have many groups: select one to watch with --group ID");
       }
       const host = await queryHost(options, "unhealthy");
       announce(scope, options, output);

@@ -25,7 +25,7 @@ import {
 import { messageOf } from "../../util/thrown.js";
 import { addClientOptions, type ClientOptions, jsonOption } from "../arguments.js";
 import { withClient } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../exit-status.js";
 import { type Output, toJsonLine } from "../output.js";
 
 interface NewOptions {
@@ -139,7 +139,7 @@ function makeToken(options: NewOptions, output: Output): void {
   // Run all checks before the first write, so that a failure leaves nothing half done.
   if (out !== undefined && appendTo !== undefined && resolve(out) === resolve(appendTo)) {
     const problem = `--out and --append-to are the same file, ${out}: the token must not be stored with the entries`;
-    throw new CommandError(ExitStatus.usage, problem);
+    throw usage(problem);
   }
   const known = appendTo === undefined ? NO_BYTES : readEntries(appendTo, lines);
   if (out !== undefined) writeNew(out, `${token}\n`);
@@ -174,7 +174,7 @@ function requireValid(lines: readonly string[]): void {
     parseTokens(lines.join("\n"), "the entry");
   } catch (error) {
     if (!(error instanceof AccessConfigInvalid)) throw error;
-    throw new CommandError(ExitStatus.usage, `nothing was created: ${error.message}`);
+    throw usage(`nothing was created: ${error.message}`);
   }
 }
 

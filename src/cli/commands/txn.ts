@@ -4,7 +4,7 @@ import { Command } from "commander";
 import type { TxnCompare, TxnStep, TxnStepResult } from "../../client/kv.js";
 import { addClientOptions, type ClientOptions } from "../arguments.js";
 import { withClient } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { ExitStatus, usage } from "../exit-status.js";
 import { entryLine, entryToJson } from "../kv/format-entry.js";
 import { parseCompare, parseStep } from "../kv/txn-syntax.js";
 import { type Output, toJsonLine } from "../output.js";
@@ -44,7 +44,7 @@ export function txnCommand(output: Output, end: (status: ExitStatus) => void): C
   ).action(async (options: TxnOptions) => {
     const { if: compare = [], then: success = [], else: failure = [] } = options;
     if (success.length + failure.length === 0) {
-      throw new CommandError(ExitStatus.usage, "specify the operations: --then, --else or both");
+      throw usage("specify the operations: --then, --else or both");
     }
     const { succeeded, revision, results } = await withClient(options, (client) =>
       client.txn({ compare, success, failure }),

@@ -6,7 +6,7 @@ import type { KeySelection } from "../../client/key-space.js";
 import type { WatchedChange } from "../../client/watch.js";
 import { addClientOptions, type ClientOptions, parseCount } from "../arguments.js";
 import { describeFailure, withClient } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../exit-status.js";
 import { entryToJson, textLine, valueLine } from "../kv/format-entry.js";
 import {
   addIntervalOptions,
@@ -105,7 +105,7 @@ function watchedKeys(prefix: string | undefined, options: WatchOptions): KeySele
   const { key, from, to } = options;
   if (key === undefined) return selectKeys(prefix, options);
   if (prefix === undefined && from === undefined && to === undefined) return { key };
-  throw new CommandError(ExitStatus.usage, "give either --key, or a prefix, or --from and --to");
+  throw usage("give either --key, or a prefix, or --from and --to");
 }
 
 function changeLine(change: WatchedChange): string {

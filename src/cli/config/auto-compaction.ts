@@ -2,7 +2,7 @@
 
 import { InvalidArgumentError } from "commander";
 import type { AutoCompaction } from "../../store/kv/history/kv-auto-compaction.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { usage } from "../exit-status.js";
 
 export const COMPACTION_MODES = ["periodic", "revision"] as const;
 type Mode = (typeof COMPACTION_MODES)[number];
@@ -29,8 +29,7 @@ export function parseRetention(text: string): Retention {
  */
 export function readAutoCompaction(mode: Mode, retention: Retention): AutoCompaction | undefined {
   if (mode === "revision" && "ms" in retention) {
-    throw new CommandError(
-      ExitStatus.usage,
+    throw usage(
       "with auto-compaction-mode revision, auto-compaction-retention must be a number of revisions",
     );
   }

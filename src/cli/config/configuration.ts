@@ -12,7 +12,7 @@ import {
   TOKEN_FILE_VARIABLE,
   TOKEN_VARIABLE,
 } from "../arguments.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { usage } from "../exit-status.js";
 import { etcdAdvice } from "./etcd-settings.js";
 import type { Setting } from "./setting.js";
 import { environmentName, SETTING_KEYS, SETTINGS } from "./settings.js";
@@ -196,8 +196,4 @@ export function unknownVariables(environment: NodeJS.ProcessEnv): UnknownVariabl
 
 function adviceFor(nearest: string | undefined, known: readonly string[]): string {
   return nearest === undefined ? `valid names are ${known.join(", ")}` : `did you mean ${nearest}?`;
-}
-
-export function usage(message: string): CommandError {
-  return new CommandError(ExitStatus.usage, message);
 }

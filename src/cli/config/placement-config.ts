@@ -2,13 +2,13 @@
 
 import { PlacementConfigInvalid } from "../../client/endpoints.js";
 import { type AnyPlacementConfig, checkPlacementConfig, type PlacementConfig } from "../../store/config.js";
+import { usage } from "../exit-status.js";
 import { readAutoCompaction } from "./auto-compaction.js";
 import {
   type ConfiguredSettings,
   type ConfiguredValue,
   requiredSetting,
   settingValue,
-  usage,
 } from "./configuration.js";
 import { REQUIRED, type Setting } from "./setting.js";
 import { SETTINGS } from "./settings.js";

@@ -2,7 +2,7 @@
 
 import { readTextFileSync } from "../../server/files/text-file.js";
 import { messageOf } from "../../util/thrown.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { usage } from "../exit-status.js";
 
 export interface DemoRecord {
   readonly key: string;
@@ -15,18 +15,12 @@ export function readLockFile(path: string | URL): DemoRecord[] {
   try {
     lock = JSON.parse(readTextFileSync(path));
   } catch (error) {
-    throw new CommandError(
-      ExitStatus.usage,
-      `the input cannot be read as a package-lock.json: ${messageOf(error)}`,
-    );
+    throw usage(`the input cannot be read as a package-lock.json: ${messageOf(error)}`);
   }
   const packages =
     typeof lock === "object" && lock !== null && "packages" in lock ? lock.packages : undefined;
   if (typeof packages !== "object" || packages === null) {
-    throw new CommandError(
-      ExitStatus.usage,
-      "the input has no packages: name a package-lock.json of npm 7 or later",
-    );
+    throw usage("the input has no packages: name a package-lock.json of npm 7 or later");
   }
   const encoder = new TextEncoder();
   return Object.entries(packages).map(([name, locked]) => ({

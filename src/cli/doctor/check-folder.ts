@@ -24,7 +24,7 @@ import { FolderEpoch } from "../../server/process/peers/folder-epoch.js";
 import { readIdentities } from "../../server/process/peers/member-identities.js";
 import { Suspension } from "../../server/process/peers/suspension.js";
 import { systemClock } from "../../util/system-clock.js";
-import { messageOf } from "../../util/thrown.js";
+import { hasCode, messageOf } from "../../util/thrown.js";
 import { programName } from "../program-name.js";
 import { checkEntries } from "./check-entries.js";
 import { checkReplicas } from "./check-replicas.js";
@@ -296,8 +296,4 @@ async function checkSnapshot(file: string): Promise<{ readonly index: bigint; re
 async function findAudits(folder: string): Promise<Finding[]> {
   const audits = await recoveryAudits(folder);
   return audits.map((name) => ok("recovery", folder, `the membership was rewritten manually: see ${name}`));
-}
-
-function hasCode(error: unknown, ...codes: readonly string[]): boolean {
-  return error instanceof Error && "code" in error && codes.includes(String(error.code));
 }

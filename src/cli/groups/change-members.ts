@@ -12,7 +12,7 @@ import { adviceOf, type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import type { Condition } from "../../raft/runtime/error-facts.js";
 import type { ClientOptions } from "../arguments.js";
 import { partlyDone, withClient } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../exit-status.js";
 import { memberAdmin } from "../member-replace.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 import { deleteRemoved, type OperationOptions, operate, refuseDryRun } from "./host-operation.js";
@@ -43,8 +43,7 @@ export async function changeMembers(
   { operation, inGroup, needsOneGroup, joining = [] }: MemberChange,
 ): Promise<void> {
   if (scope.kind !== "all") refuseDryRun(options);
-  else if (needsOneGroup === true)
-    throw new CommandError(ExitStatus.usage, "--force and --learners apply to one group: add --group");
+  else if (needsOneGroup === true) throw usage("--force and --learners apply to one group: add --group");
   announce(scope, options, output);
   if (scope.kind === "all")
     return operate(operation, options, output, {

@@ -21,7 +21,7 @@ import { adviceOf, type Remedy, remedy, remedyOf } from "../../raft/remedies/rem
 import { type ClientOptions, parseCount } from "../arguments.js";
 import { readClientTls, readToken } from "../client-files.js";
 import { withDialer } from "../client-session.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../exit-status.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
 import { progressOn } from "../progress.js";
@@ -45,8 +45,7 @@ const EXIT_STATUS: Readonly<Record<HostOperationError["reason"], ExitStatus>> = 
 
 export function refuseDryRun({ dryRun }: OperationOptions): void {
   if (dryRun !== true) return;
-  throw new CommandError(
-    ExitStatus.usage,
+  throw usage(
     "--dry-run is for commands that apply to all of many groups, and this one applies to a single group; nothing was changed",
   );
 }

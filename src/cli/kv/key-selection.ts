@@ -2,7 +2,7 @@
 
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { KeySelection } from "../../client/key-space.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { usage } from "../exit-status.js";
 
 export interface SelectionOptions {
   readonly from?: string;
@@ -36,7 +36,7 @@ export function keyOption(command: Command, flags: string, description: string):
 export function selectKeys(prefix: string | undefined, { from, to }: SelectionOptions): KeySelection {
   if (from === undefined && to === undefined) return { prefix: prefix ?? "" };
   if (prefix === undefined) return { start: from, end: to };
-  throw new CommandError(ExitStatus.usage, "give either a prefix, or --from and --to");
+  throw usage("give either a prefix, or --from and --to");
 }
 
 export function parseRevision(text: string): bigint {

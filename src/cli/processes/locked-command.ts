@@ -4,9 +4,9 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Lock } from "../../client/lock.js";
-import { messageOf } from "../../util/thrown.js";
+import { hasCode, messageOf } from "../../util/thrown.js";
 import { LOCK_KEY_VARIABLE, LOCK_REVISION_VARIABLE } from "../arguments.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { ExitStatus, usage } from "../exit-status.js";
 import { type StopSignals, signalStatus } from "./stop-signals.js";
 
 /** The parts of a lock that `runLocked` uses. */
@@ -53,7 +53,7 @@ export async function runLocked(
         process.kill(target, signal);
       } catch (error) {
         // The process may belong to another user, as with sudo. Wait for it, however long it takes.
-        if (!isGone(error)) note(`${file} cannot be terminated: ${messageOf(error)}`);
+        if (!hasCode(error, "ESRCH")) note(`${file} cannot be terminated: ${messageOf(error)}`);
       }
     }
   };
@@ -90,7 +90,7 @@ export async function runLocked(
 function endOf(child: ChildProcess, file: string): Promise<number> {
   return new Promise((resolve, reject) => {
     child.once("error", (error) => {
-      reject(new CommandError(ExitStatus.usage, `${file} cannot be run: ${error.message}`));
+      reject(usage(`${file} cannot be run: ${error.message}`));
     });
     child.once("exit", (code, signal) => {
       resolve(code ?? (signal === null ? ExitStatus.failed : signalStatus(signal)));
@@ -120,7 +120,7 @@ function isRunning(group: number): boolean {
     process.kill(-group, 0);
     return true;
   } catch (error) {
-    return !isGone(error);
+    return !hasCode(error, "ESRCH");
   }
 }
 
@@ -135,8 +135,4 @@ function statusOf(process: string): string[] {
   } catch {
     return [];
   }
-}
-
-function isGone(error: unknown): boolean {
-  return error instanceof Error && "code" in error && error.code === "ESRCH";
 }

@@ -9,10 +9,10 @@ import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { TlsConfigInvalid } from "../../rpc/dialing/tls.js";
 import { ListenError } from "../../rpc/listeners/listen.js";
 import { AccessConfigInvalid } from "../../server/services/access/access-tokens.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../exit-status.js";
 
 export function describeStartFailure(error: unknown): unknown {
-  if (error instanceof PlacementConfigInvalid) return new CommandError(ExitStatus.usage, error.message);
+  if (error instanceof PlacementConfigInvalid) return usage(error.message);
   if (error instanceof TlsConfigInvalid || error instanceof AccessConfigInvalid) {
     // A file may not exist yet, or be in the middle of a rotation. A restart can then help, so this is not a usage error.
     return new CommandError(error.cause === undefined ? ExitStatus.usage : ExitStatus.failed, error.message);

@@ -53,3 +53,10 @@ export function listenForStop(ignored: readonly NodeJS.Signals[] = []): StopSign
     },
   };
 }
+
+export function whenAborted(signal: AbortSignal): Promise<undefined> {
+  return new Promise((resolve) => {
+    if (signal.aborted) resolve(undefined);
+    else signal.addEventListener("abort", () => resolve(undefined), { once: true });
+  });
+}

@@ -2,7 +2,7 @@
 
 import { countOf } from "../../admin/diagnosis/finding.js";
 import { groupBy } from "../../admin/diagnosis/group-by.js";
-import { someOf } from "../../admin/diagnosis/group-view.js";
+import { groupsNamed } from "../../admin/diagnosis/group-view.js";
 import type { RecoveryPlan } from "../../admin/recovery/recover-node.js";
 import { type Membership, toRecord } from "../../raft/runtime/membership/membership.js";
 import { membersOf } from "../../raft/storage/tools/member-roles.js";
@@ -29,7 +29,7 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
   const same = groupBy(changes, ({ before, after }) => `${list(before)} → ${list(after)}`);
   return [
     `${node}${renamed}: new members or addresses for ${countOf(changes.length, "group")}; the others stay as they are`,
-    ...[...same].map(([change, groups]) => `${named(groups.map((each) => each.group))}: ${change}`),
+    ...[...same].map(([change, groups]) => `${groupsNamed(groups.map((each) => each.group))}: ${change}`),
     ...contactLines(plan),
     ...divergedLines(plan),
     warning,
@@ -51,13 +51,13 @@ function contactLines({ contacted }: RecoveryPlan): readonly string[] {
 function divergedLines({ diverged, nodeId }: RecoveryPlan): readonly string[] {
   if (diverged.length === 0) return [];
   return [
-    `${named(diverged)}: the state of node ${nodeId} differs from that of the former majority. If another node survives, keep it too (--survivors), or recover that one (docs/diverged-replicas.md)`,
+    `${groupsNamed(diverged)}: the state of node ${nodeId} differs from that of the former majority. If another node survives, keep it too (--survivors), or recover that one (docs/diverged-replicas.md)`,
   ];
 }
 
 export function unrecoverableLines({ unrecoverable }: RecoveryPlan): readonly string[] {
   if (unrecoverable.length === 0) return [];
-  return [`${named(unrecoverable)}: only damaged replicas survive; restore a backup (docs/backups.md)`];
+  return [`${groupsNamed(unrecoverable)}: only damaged replicas survive; restore a backup (docs/backups.md)`];
 }
 
 export function nextStep({
@@ -102,8 +102,4 @@ function list(membership: Membership): string {
   return membersOf(toRecord(membership))
     .map(({ id, address, role }) => `${id} at ${address ?? "an unknown address"} (${role})`)
     .join(", ");
-}
-
-function named(ids: readonly bigint[]): string {
-  return `${ids.length === 1 ? "group" : "groups"} ${someOf(ids)}`;
 }

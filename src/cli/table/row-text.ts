@@ -4,7 +4,7 @@ import { keyText, parseKey } from "../../machine/tables/key-text.js";
 import { encodeKey } from "../../machine/tables/table-keys.js";
 import { parseJsonText, requireExactNumbers, storedToJsonText } from "../../protocol/values/json-text.js";
 import { messageOf } from "../../util/thrown.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { usage } from "../exit-status.js";
 
 export const KEY_HELP = `a string, or JSON: 12 is a number, 12n a bigint, '"12"' a string, '["eu",7]' a tuple`;
 
@@ -41,8 +41,7 @@ export function parseKeyNotation(text: string): unknown {
   if (typeof value !== "string") asUsage(`the key ${text} is invalid`, () => requireExactNumbers(text));
   // A shell removes the quotes of `["eu",7]`, and the rest must not be taken for a string.
   if (value !== text || !STARTS_AS_JSON.test(text)) return value;
-  throw new CommandError(
-    ExitStatus.usage,
+  throw usage(
     `the key ${text} is not valid JSON: quote it for the shell, as in '["eu",7]', or as '${JSON.stringify(text)}' if it is a string`,
   );
 }
@@ -52,6 +51,6 @@ export function asUsage<Result>(problem: string, parse: () => Result): Result {
   try {
     return parse();
   } catch (error) {
-    throw new CommandError(ExitStatus.usage, `${problem}: ${messageOf(error)}`);
+    throw usage(`${problem}: ${messageOf(error)}`);
   }
 }

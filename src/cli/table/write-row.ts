@@ -5,7 +5,7 @@ import type { WriteRowsResponse } from "../../gen/service_pb.js";
 import { keyText } from "../../machine/tables/key-text.js";
 import { parseJsonText, toJsonText } from "../../protocol/values/json-text.js";
 import type { ClientOptions } from "../arguments.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { ExitStatus, usage } from "../exit-status.js";
 import type { Output } from "../output.js";
 import { readValue } from "../read-value.js";
 import { keyAdvice } from "./key-advice.js";
@@ -106,8 +106,7 @@ async function conditionOf({ ifValue, ifValueFile }: DeleteOptions): Promise<{ r
 }
 
 function jsonIn(name: string, bytes: Uint8Array): string {
-  if (!isUtf8(bytes))
-    throw new CommandError(ExitStatus.usage, `${name} is not UTF-8: save it in that encoding`);
+  if (!isUtf8(bytes)) throw usage(`${name} is not UTF-8: save it in that encoding`);
   // The decoder drops a byte order mark.
   const json = new TextDecoder().decode(bytes);
   asUsage(`${name} must be JSON, such as '{"name":"Ada"}' or '"Ada"'`, () => parseJsonText(json));

@@ -3,7 +3,7 @@
 import { mkdir, readdir, realpath, rename, rmdir, stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { makeFolderDurable, syncFolder } from "../../../raft/storage/storage-files.js";
-import { messageOf } from "../../../util/thrown.js";
+import { hasCode, messageOf } from "../../../util/thrown.js";
 import { BackupError } from "../backup-error.js";
 import { writeExclusively } from "./exclusive-write.js";
 
@@ -28,7 +28,7 @@ export async function buildFolder<T>(folder: string, fill: (building: string) =>
     const result = await fill(building);
     // Some systems cannot rename onto an empty folder.
     await rmdir(folder).catch((error: unknown) => {
-      if (!isMissing(error)) throw error;
+      if (!hasCode(error, "ENOENT")) throw error;
     });
     await rename(building, folder);
     await syncFolder(dirname(folder));
@@ -41,7 +41,7 @@ async function modeFor(folder: string): Promise<number> {
   try {
     return ((await stat(folder)).mode & 0o777) | 0o700;
   } catch (error) {
-    if (isMissing(error)) return 0o777;
+    if (hasCode(error, "ENOENT")) return 0o777;
     throw error;
   }
 }
@@ -51,7 +51,7 @@ async function requireEmptyFolder(folder: string): Promise<void> {
   try {
     names = await readdir(folder);
   } catch (error) {
-    if (isMissing(error)) return;
+    if (hasCode(error, "ENOENT")) return;
     throw new BackupError("folderUnusable", `the data folder cannot be used: ${messageOf(error)}`);
   }
   if (await isMountPoint(folder)) {
@@ -71,8 +71,4 @@ async function requireEmptyFolder(folder: string): Promise<void> {
 async function isMountPoint(folder: string): Promise<boolean> {
   const [own, parent] = await Promise.all([stat(folder), stat(dirname(folder))]);
   return own.dev !== parent.dev;
-}
-
-function isMissing(error: unknown): boolean {
-  return error instanceof Error && "code" in error && error.code === "ENOENT";
 }

@@ -5,7 +5,7 @@ import { open, rename } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { writeExclusively } from "../../../admin/backup/file/exclusive-write.js";
 import { syncFolder } from "../../../raft/storage/storage-files.js";
-import { CommandError, ExitStatus } from "../../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../../exit-status.js";
 import type { Output } from "../../output.js";
 
 const END_OF_ROW = "}\n";
@@ -31,8 +31,7 @@ export async function printExport(texts: AsyncIterable<string>, output: Output):
 export function requireTarget(file: string, overwrite: boolean): void {
   const existing = statSync(file, { throwIfNoEntry: false });
   if (existing === undefined) return;
-  if (!existing.isFile())
-    throw new CommandError(ExitStatus.usage, `${file} is not a regular file: name one, or omit --output`);
+  if (!existing.isFile()) throw usage(`${file} is not a regular file: name one, or omit --output`);
   if (!overwrite)
     throw new CommandError(
       ExitStatus.failed,

@@ -6,7 +6,7 @@ import { PlacementError } from "../../../client/error.js";
 import type { ClientOptions } from "../../arguments.js";
 import { runBackupTask, showBytes } from "../../backup/backup-task.js";
 import { withClient } from "../../client-session.js";
-import { CommandError, ExitStatus } from "../../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../../exit-status.js";
 import { scopeOf, within } from "../../groups/scope.js";
 import { type Output, toJsonLine } from "../../output.js";
 import type { Progress } from "../../progress.js";
@@ -92,8 +92,7 @@ async function withCluster(
 ): Promise<void> {
   const named = atSource(given);
   const scope = await scopeOf(named);
-  if (scope.kind === "all")
-    throw new CommandError(ExitStatus.usage, "the nodes have several groups: choose one with --group");
+  if (scope.kind === "all") throw usage("the nodes have several groups: choose one with --group");
   const options = await within(scope, named);
   const isDeclared = (): Promise<boolean> =>
     withTables(options, (tables) =>

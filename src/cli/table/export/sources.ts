@@ -14,7 +14,7 @@ import { withUnpacked } from "../../../admin/backup/file/stored-forms.js";
 import type { OnProgress } from "../../../admin/backup/state-format.js";
 import { someOf } from "../../../admin/diagnosis/group-view.js";
 import type { GroupId } from "../../../raft/core/types.js";
-import { CommandError, ExitStatus } from "../../exit-status.js";
+import { usage } from "../../exit-status.js";
 
 /** Yields the body of a snapshot, and ends normally only if its checksum matches. */
 export type ReadBody = (signal: AbortSignal | undefined) => AsyncIterable<Uint8Array>;
@@ -60,19 +60,13 @@ async function selectFile(
 ): Promise<{ readonly file: string; requireChecksum?(checksum: number): void }> {
   if (statSync(name, { throwIfNoEntry: false })?.isDirectory() !== true) {
     if (group === undefined) return { file: name };
-    throw new CommandError(
-      ExitStatus.usage,
-      "--group needs the folder of a backup of many groups: omit it for a file",
-    );
+    throw usage("--group needs the folder of a backup of many groups: omit it for a file");
   }
   const manifest = requireComplete(name, await readManifest(name));
   const groups = [...manifest.groups.keys()];
   const id = group ?? (groups.length === 1 ? groups[0] : undefined);
   if (id === undefined || !groups.includes(id))
-    throw new CommandError(
-      ExitStatus.usage,
-      `${name} has the groups ${someOf(groups)}: choose one with --group`,
-    );
+    throw usage(`${name} has the groups ${someOf(groups)}: choose one with --group`);
   return {
     file: groupFile(name, id),
     requireChecksum: (checksum) => requireListedFile(name, manifest, id, checksum),

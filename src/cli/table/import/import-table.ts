@@ -7,7 +7,7 @@ import { parseJsonText } from "../../../protocol/values/json-text.js";
 import { messageOf } from "../../../util/thrown.js";
 import type { ClientOptions } from "../../arguments.js";
 import { describeFailure } from "../../client-session.js";
-import { CommandError, ExitStatus } from "../../exit-status.js";
+import { CommandError, ExitStatus, usage } from "../../exit-status.js";
 import { type Output, toJsonLine } from "../../output.js";
 import { progressOn } from "../../progress.js";
 import { interruptible } from "../interruptible.js";
@@ -71,10 +71,7 @@ async function* chunksOf(file: string, signal: AbortSignal): AsyncGenerator<Uint
   // /dev/stdin cannot be opened if it is a socket, as it is in a child process of Node.js.
   const isStdin = file === "-" || file === "/dev/stdin";
   if (isStdin && process.stdin.isTTY)
-    throw new CommandError(
-      ExitStatus.usage,
-      "standard input is a terminal: pipe rows into it, or name a file",
-    );
+    throw usage("standard input is a terminal: pipe rows into it, or name a file");
   try {
     yield* addAbortSignal(signal, isStdin ? process.stdin : createReadStream(file));
   } catch (error) {
