@@ -15,9 +15,9 @@ import {
   type UpdateAddressRequest,
 } from "../../../gen/service_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
+import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import type { Membership } from "../../../raft/runtime/membership/membership.js";
-import type { MembershipOptions } from "../../../raft/runtime/membership/membership-change.js";
 import type { TargetMember } from "../../../raft/runtime/membership/membership-target.js";
 import { addressProblem } from "../../../rpc/dialing/address.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";
@@ -28,15 +28,24 @@ import type { LeaderCalls } from "../leader/leader-calls.js";
 import { membershipMessage } from "./membership-message.js";
 import { idAt, type MemberAddress, requireReachable } from "./reachability.js";
 
+export interface ForceOptions extends CallOptions {
+  readonly force?: boolean | undefined;
+  /**
+   * A leader that would lose its vote first transfers leadership. The call then fails with `notLeader`, so retry on the new
+   * leader.
+   */
+  readonly handOver?: boolean | undefined;
+}
+
 /** The part of a RaftNode that these calls use. */
 export interface ChangedNode {
   readonly clusterId: string;
   readonly membership: Membership;
-  addLearner(id: NodeId, address: string, options?: MembershipOptions): Promise<Membership>;
-  promote(id: NodeId, options?: MembershipOptions): Promise<Membership>;
-  removeNode(id: NodeId, options?: MembershipOptions): Promise<Membership>;
-  updateAddress(id: NodeId, address: string, options?: MembershipOptions): Promise<Membership>;
-  changeMembershipTo(members: readonly TargetMember[], options?: MembershipOptions): Promise<Membership>;
+  addLearner(id: NodeId, address: string, options?: ForceOptions): Promise<Membership>;
+  promote(id: NodeId, options?: ForceOptions): Promise<Membership>;
+  removeNode(id: NodeId, options?: ForceOptions): Promise<Membership>;
+  updateAddress(id: NodeId, address: string, options?: ForceOptions): Promise<Membership>;
+  changeMembershipTo(members: readonly TargetMember[], options?: ForceOptions): Promise<Membership>;
 }
 
 export interface MembershipCallsOptions {
@@ -71,7 +80,7 @@ export function membershipCalls({
   const reachability = () => ({ dialer, clusterId: node.clusterId, commandFormat, typedMachineFormat });
   const checkAddresses = async (
     members: readonly MemberAddress[],
-    call: MembershipOptions & AuthorizedOptions,
+    call: ForceOptions & AuthorizedOptions,
   ): Promise<void> => {
     await requireReachable(members, reachability(), call);
     // That can take seconds, in which the caller may have lost its permission.
@@ -81,7 +90,7 @@ export function membershipCalls({
     context: HandlerContext,
     method: DescMethodUnary<Request, typeof MembershipResponseSchema>,
     request: MessageShape<Request> & { readonly force: boolean },
-    changed: (options: MembershipOptions) => Promise<Membership>,
+    changed: (options: ForceOptions) => Promise<Membership>,
   ) =>
     calls.write(context, {
       here: async (call) => membershipResponse(await changed({ ...call, force: request.force })),
