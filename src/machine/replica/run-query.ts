@@ -14,8 +14,8 @@ const RETRY_MS = 100;
 
 export type QueryCall<Result = unknown> = (input: unknown, options?: StateReadOptions) => Promise<Result>;
 
-/** For each of our query functions, the variant that returns the stored form of the result instead of a copy. */
-const textVariants = new WeakMap<QueryCall, QueryCall<string>>();
+/** For each query function, the variant that returns the stored form of the result. An application's wrapper has none. */
+export const textVariants = new WeakMap<QueryCall, QueryCall<string>>();
 
 export function queryFunction(
   stateMachine: TypedStateMachine,
@@ -36,11 +36,6 @@ export function queryFunction(
   const callAsText = variant((query) => stateMachine.runQueryAsText(query));
   textVariants.set(call, callAsText);
   return call;
-}
-
-/** Returns undefined for a function that an application has put in the place of a query. */
-export function textVariantOf(call: QueryCall): QueryCall<string> | undefined {
-  return textVariants.get(call);
 }
 
 /** @throws NotYetReadable if the state still has to be migrated to a definition that has the query */

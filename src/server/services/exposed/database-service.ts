@@ -15,7 +15,7 @@ import {
 } from "../../../gen/service_pb.js";
 import { MAX_RESULT_LENGTH } from "../../../machine/handlers/budget.js";
 import { SESSION_ID_BYTES } from "../../../machine/ledger/entry-format.js";
-import { textVariantOf } from "../../../machine/replica/run-query.js";
+import { textVariants } from "../../../machine/replica/run-query.js";
 import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/sending/client-id.js";
 import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/sending/decoded-input.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
@@ -148,7 +148,7 @@ async function runQuery(
     const parsed = await queryArgument(name, query, input.value);
     const options = queryOptions(request, context);
     const resultText =
-      (await textVariantOf(Reflect.get(replica.queries, name))?.(parsed, options)) ??
+      (await textVariants.get(Reflect.get(replica.queries, name))?.(parsed, options)) ??
       encodeValue(await call(replica.queries, name, parsed, options));
     const refuse = (problem: string): Error => new RaftNodeError("tooLarge", problem);
     if (resultText.length > MAX_RESULT_LENGTH)
