@@ -14,7 +14,7 @@ const RETRY_MS = 100;
 
 export type QueryCall<Result = unknown> = (input: unknown, options?: StateReadOptions) => Promise<Result>;
 
-/** For each query function, the variant that returns the stored form of the result. An application's wrapper has none. */
+/** Maps each query function to a variant that returns the stored form of the result. An application's wrapper has none. */
 export const textVariants = new WeakMap<QueryCall, QueryCall<string>>();
 
 export function queryFunction(
