@@ -1,4 +1,4 @@
-// A replicated map on a bare RawNode, with LmdbStorage as its disk and SendRaftMessage as its network. docs/ready-loop.md explains it.
+// A replicated map on a bare RawNode, with LmdbStorage as its disk and SendRaftMessage as its network. docs/library/ready-loop.md explains it.
 // Start nodes 1, 2 and 3 with `npx tsx ready-loop.ts ID`, and type `set KEY VALUE` or `add ID` into any of them.
 
 import { randomInt } from "node:crypto";

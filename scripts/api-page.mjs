@@ -1,11 +1,11 @@
-// Generates the sections of docs/api.md from the built declarations: one for each name that the manual links to, and for the options
+// Generates the sections of docs/reference/api.md from the built declarations: one for each name that the manual links to, and for the options
 // of those functions. The site has TypeDoc's pages instead, but those are neither in the repository nor in the package.
 
 import { join, posix } from "node:path";
 import { fileURLToPath } from "node:url";
 import { ENTRY_POINTS, exportedNames } from "./exports.mjs";
 
-export const API_PAGE = "docs/api.md";
+export const API_PAGE = "docs/reference/api.md";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const NAME_LINK = /\[`([^`]+)`\]\(([^):#\s]*)(?:#([^)]*))?\)/g;
@@ -167,6 +167,6 @@ function commentOf(node) {
     .replace(/\s*@returns /g, "\n\nReturns ")
     .replace(/\s*@throws /g, "\n\nThrows ")
     .replace(/\s*@(generated|interface)\b.*/g, "")
-    .replace(/\bdocs\/([\w-]+\.md)\b/g, "[$1]($1)")
+    .replace(/\bdocs\/([\w/-]+\.md)\b/g, "[$1](../$1)")
     .trim();
 }

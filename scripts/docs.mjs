@@ -22,8 +22,8 @@ const TABLES = {
   "examples/database/request-ids.ts": listing,
 };
 /** The only page that may link to the repository's code. The package leaves it out, so no page may link to it either. */
-const ARCHITECTURE = "docs/architecture.md";
-const NOT_PACKED = /^((src|test|scripts|api|bench)(\/|$)|docs\/architecture\.md$)/;
+const ARCHITECTURE = "docs/internals/architecture.md";
+const NOT_PACKED = /^((src|test|scripts|api|bench)(\/|$)|docs\/internals\/architecture\.md$)/;
 
 function read(path) {
   return readFileSync(join(root, path), "utf8");
@@ -79,7 +79,7 @@ async function commands() {
 async function remediesTable() {
   const { REMEDIES } = await load("raft/remedies/remedy.js");
   return Object.entries(REMEDIES)
-    .map(([name, { when, see }]) => `- \`${name}\`: ${see === undefined ? when : `[${when}](${see})`}`)
+    .map(([name, { when, see }]) => `- \`${name}\`: ${see === undefined ? when : `[${when}](../${see})`}`)
     .join("\n");
 }
 

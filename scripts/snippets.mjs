@@ -71,7 +71,7 @@ function modulesOf(text, scope) {
     add(groups.file ?? `${index}.${groups.language[0]}s`, indices.groups.code, isFragment);
   }
   // A page can continue with a file of another page in its folder.
-  for (const [, file, page] of text.matchAll(/\[`([\w.-]+\.mjs)`\]\(([\w-]+\.md)/g))
+  for (const [, file, page] of text.matchAll(/\[`([\w.-]+\.mjs)`\]\(([\w./-]+\.md)/g))
     modules.set(file, `export * from "../${page}/${file}";`);
   // A page can tell its reader to copy a file.
   for (const [, from, to] of text.matchAll(/`cp (\S+) (\S+)`/g)) {

@@ -1,4 +1,4 @@
-# Alerts on the metrics of the nodes (docs/metrics.md). The scrape job must be named placement-center.
+# Alerts on the metrics of the nodes (docs/reference/metrics.md). The scrape job must be named placement-center.
 # The limit of 5,000 entries is the lag at which /readyz fails.
 
 groups:
@@ -20,7 +20,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is not scraped"
-          description: "The process, its machine or the network is down. If its data is lost, see docs/running.md, Lose a disk, or for a node with an id docs/operations.md, Replace a node."
+          description: "The process, its machine or the network is down. If its data is lost, see docs/database/running.md, Lose a disk, or for a node with an id docs/operate/operations.md, Replace a node."
 
       - alert: PlacementCenterQuorumAtRisk
         expr: sum by (job) (up{job="placement-center"}) <= floor(count by (job) (up{job="placement-center"}) / 2) + 1 and count by (job) (up{job="placement-center"}) > sum by (job) (up{job="placement-center"})
@@ -39,7 +39,7 @@ groups:
           severity: warning
         annotations:
           summary: "Voter {{ $labels.voter }} at {{ $labels.address }} does not respond, and is not in a node's addresses"
-          description: "It still counts towards the majority. If it should stay a member, start it, and add its address to every list. Only if it is gone for good, run `placement-center member remove {{ $labels.voter }}`. See docs/addresses.md, A voter that is not listed."
+          description: "It still counts towards the majority. If it should stay a member, start it, and add its address to every list. Only if it is gone for good, run `placement-center member remove {{ $labels.voter }}`. See docs/operate/members.md, A voter that is not listed."
 
       - alert: PlacementCenterNoLeader
         expr: max by (job) (raftnode_server_has_leader{job="placement-center"}) == 0
@@ -48,7 +48,7 @@ groups:
           severity: critical
         annotations:
           summary: "The cluster has no leader and accepts no writes"
-          description: "A majority of the voters is down or disconnected. If it is permanently lost, see docs/recovery.md."
+          description: "A majority of the voters is down or disconnected. If it is permanently lost, see docs/operate/recovery.md."
 
       - alert: PlacementCenterNodeWithoutLeader
         expr: raftnode_server_has_leader{job="placement-center"} == 0
@@ -164,7 +164,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} runs but cannot serve"
-          description: "Its state machine or disk hangs, or its state is lost. See docs/operations.md, A node that cannot serve."
+          description: "Its state machine or disk hangs, or its state is lost. See docs/operate/operations.md, A node that cannot serve."
 
       - alert: PlacementCenterDiverged
         expr: raftnode_server_diverged{job="placement-center"} == 1 or raftnode_groups_diverged{job="placement-center"} > 0
@@ -172,7 +172,7 @@ groups:
           severity: critical
         annotations:
           summary: "The state of {{ $labels.instance }} differs from that of other members"
-          description: "Clients may have read wrong data. Run `placement-center state diff`. See docs/diverged-replicas.md."
+          description: "Clients may have read wrong data. Run `placement-center state diff`. See docs/operate/diverged-replicas.md."
 
       - alert: PlacementCenterOutOfSpace
         expr: raftnode_server_out_of_space{job="placement-center"} == 1 and on (job, instance) (raftnode_server_is_leader{job="placement-center"} == 1 or raftnode_groups_led{job="placement-center"} > 0)
@@ -181,7 +181,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} leads and refuses writes: its log or its disk is full"
-          description: "Less than min-free-bytes is free on its disk, or its log holds more than log-quota-bytes, and no other node with free space has taken over. See docs/operations.md, Full disk."
+          description: "Less than min-free-bytes is free on its disk, or its log holds more than log-quota-bytes, and no other node with free space has taken over. See docs/operate/operations.md, Full disk."
 
       - alert: PlacementCenterSpaceLow
         expr: raftnode_server_out_of_space{job="placement-center"} == 1 or raftnode_disk_free_size_bytes{job="placement-center"} < 4 * raftnode_disk_min_free_size_bytes{job="placement-center"}
@@ -190,7 +190,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is running out of disk space"
-          description: "Free disk space. A full leader refuses writes, and a full follower stops replicating. See docs/operations.md, Full disk."
+          description: "Free disk space. A full leader refuses writes, and a full follower stops replicating. See docs/operate/operations.md, Full disk."
 
       - alert: PlacementCenterLogNearQuota
         expr: raftnode_disk_log_in_use_size_bytes{job="placement-center"} > 0.8 * raftnode_disk_log_quota_size_bytes{job="placement-center"}
@@ -233,7 +233,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }} commands a second"
-          description: "The cluster is offered more writes than it can apply. See docs/operations.md, Overload."
+          description: "The cluster is offered more writes than it can apply. See docs/operate/operations.md, Overload."
 
       # Every replica reports the backfills of its database, so the nodes share one alert.
       - alert: PlacementCenterBackfillPaused

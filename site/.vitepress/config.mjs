@@ -41,9 +41,9 @@ export default defineConfig({
   },
   themeConfig: {
     nav: [
-      { text: "Getting started", link: "/docs/getting-started" },
+      { text: "Getting started", link: "/docs/store/getting-started" },
       { text: "API", link: "/reference/", activeMatch: "^/reference/" },
-      { text: "Command", link: "/docs/command-reference" },
+      { text: "Command", link: "/docs/reference/command-reference" },
       { text: "Playground", link: "/playground/", target: "_self" },
       { text: "Changelog", link: "/CHANGELOG" },
     ],
@@ -98,6 +98,6 @@ function sidebar() {
     })),
   }));
   // The index cannot link to this page, because the package leaves it out.
-  sections.at(-1).items.unshift({ text: "Architecture", link: "/docs/architecture" });
+  sections.at(-1).items.unshift({ text: "Architecture", link: "/docs/internals/architecture" });
   return sections;
 }

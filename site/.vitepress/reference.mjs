@@ -32,7 +32,7 @@ export function dropNameSections(state) {
 export function referenceSidebar(anchorOf) {
   const sections = [...read("index.md").matchAll(/^## (.+)$/gm)];
   return [
-    { text: "API reference", link: "/docs/api" },
+    { text: "API reference", link: "/docs/reference/api" },
     {
       text: "API index",
       items: sections.map(([, text]) => ({ text, link: `/reference/#${anchorOf(text)}` })),

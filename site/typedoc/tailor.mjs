@@ -49,7 +49,7 @@ export function tailor(app, specifiers) {
   on(Converter.EVENT_RESOLVE_END, -Infinity, (project) => tidyComments(project, exported));
   app.renderer.on(MarkdownPageEvent.END, (page) => {
     page.contents = page.contents
-      .replace(/\bdocs\/([\w-]+)\.md\b/g, "[$&](/docs/$1.md)")
+      .replace(/\bdocs\/([\w/-]+)\.md\b/g, "[$&](/docs/$1.md)")
       // The generated code renames protobuf's `Message`, because Raft has one too.
       .replaceAll("`Message$1`", "`protobuf.Message`")
       // The signatures and the lists of members already say this.
@@ -150,8 +150,9 @@ function introductionOf(page, exported) {
   const remark = others.map((other) => ` // or from "${other}"`).join("");
   const statement = `\`\`\`ts\n${keyword} { ${page.name} } from "${specifier}";${remark}\n\`\`\``;
   const guide =
-    "[Services](/docs/services.md) explains its methods, and [service.proto](../../proto/service.proto) their messages.";
-  const ownLoop = " [Drive it yourself](/docs/ready-loop.md) shows how to serve and call `SendRaftMessage`.";
+    "[Services](/docs/reference/services.md) explains its methods, and [service.proto](../../proto/service.proto) their messages.";
+  const ownLoop =
+    " [Drive it yourself](/docs/library/ready-loop.md) shows how to serve and call `SendRaftMessage`.";
   if (!isService(page)) return statement;
   return `${statement}\n\n${guide}${page.name === "PlacementCenterService" ? ownLoop : ""}`;
 }

@@ -18,7 +18,7 @@ export class PlacementError extends Error {
 
   constructor(
     message: string,
-    /** A stable error code from docs/errors.md, or `unreachable` if no endpoint could be connected to. */
+    /** A stable error code from docs/reference/errors.md, or `unreachable` if no endpoint could be connected to. */
     readonly reason: string,
     /** Whether the write took effect. Always `notApplied` for a read. */
     readonly outcome: WriteOutcome,

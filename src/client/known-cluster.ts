@@ -1,4 +1,4 @@
-// The cluster that a client has been using, and the rule by which it moves on to a successor. See docs/decisions/0016.
+// The cluster that a client has been using, and the rule by which it moves on to a successor. See docs/internals/decisions/0016.
 
 import type { MembersResponse, NodeIdentity } from "../gen/service_pb.js";
 import { type Folders, parseRecords, shareFolder } from "../protocol/folder-records.js";

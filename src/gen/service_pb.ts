@@ -6200,7 +6200,7 @@ export const CommandRejectionSchema: GenMessage<CommandRejection> = /*@__PURE__*
  */
 export type ErrorDetail = Message<"raftnode.v1.ErrorDetail"> & {
   /**
-   * A stable identifier such as "notLeader", "proposalDropped" or "outcomeUnknown". docs/errors.md lists them all.
+   * A stable identifier such as "notLeader", "proposalDropped" or "outcomeUnknown". docs/reference/errors.md lists them all.
    *
    * @generated from field: string reason = 1;
    */
@@ -6238,7 +6238,7 @@ export type ErrorDetail = Message<"raftnode.v1.ErrorDetail"> & {
   requestId: string;
 
   /**
-   * Narrows some reasons, for example "learnerBehind" for "membershipRefused". docs/errors.md lists them all. Versions
+   * Narrows some reasons, for example "learnerBehind" for "membershipRefused". docs/reference/errors.md lists them all. Versions
    * up to 0.2.0 do not set it.
    *
    * @generated from field: optional string condition = 7;
@@ -6742,7 +6742,7 @@ export const RaftClientService: GenService<{
 /**
  * Serves the commands, queries and tables that a node lists in its option `expose`. Any other name fails with
  * UNIMPLEMENTED. Values are JSON, in which only those that JSON lacks are tagged, as in {"$":"bigint","v":"7"}. An
- * absent value is `undefined`. docs/database-client.md describes the calls.
+ * absent value is `undefined`. docs/database/clients.md describes the calls.
  *
  * @generated from service raftnode.v1.DatabaseService
  */

@@ -147,7 +147,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.#context.logger.warn(
       { ...drop, needsAction: true },
       "a recent idempotency key was dropped for lack of room, so a retry with it would be applied again: " +
-        "return smaller results, or keep the ids of requests in a table (docs/database-recipes.md#keep-the-ids-of-requests)",
+        "return smaller results, or keep the ids of requests in a table (docs/database/recipes.md#keep-the-ids-of-requests)",
     );
   }
 

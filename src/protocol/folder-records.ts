@@ -1,5 +1,5 @@
 // The identity of a cluster: the random ids of its nodes' data folders. Nodes and clients that know one folder in common belong to
-// the same cluster. See docs/decisions/0016.
+// the same cluster. See docs/internals/decisions/0016.
 
 export interface FolderRecord {
   /** A random id, generated when the folder is created. */

@@ -34,7 +34,7 @@ export interface RpcLimits {
   readonly maxConcurrentStreams: number;
   /**
    * Maximum memory that callers can make the listeners hold: headers, requests and unread responses. Default: a quarter of the
-   * container's memory limit, and at most 768 MiB. See docs/security.md.
+   * container's memory limit, and at most 768 MiB. See docs/operate/security.md.
    */
   readonly maxCallMemoryBytes: number;
   /** Maximum size of a response message, unless its route has a limit of its own. Default 128 MiB. */

@@ -146,6 +146,6 @@ function warnOfIgnoredMembers(members: MemberList, membership: Membership, logge
   logger.warn(
     { ignored: ignored.map(({ id }) => id.toString()), needsAction: true },
     "members lists nodes that do not belong to this folder's cluster, and they may form a second one: the list only applies to an " +
-      "empty folder. Start each new node without members, and add it (docs/embedding-reference.md, From one member to three)",
+      "empty folder. Start each new node without members, and add it (docs/reference/database.md, From one member to three)",
   );
 }

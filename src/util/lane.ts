@@ -1,6 +1,6 @@
 // The scheduler of a process. It shares the turns of the event loop among any number of callers and groups, so that timers and I/O
 // run every few milliseconds. Each kind of work has a lane with a budget per turn, in which tasks run in arrival order. Long work
-// asks its lane for a slice, and has no time limit of its own. See docs/decisions/0038.
+// asks its lane for a slice, and has no time limit of its own. See docs/internals/decisions/0038.
 
 export interface WorkClock {
   /** The clock that this one wraps. Both share one budget. */

@@ -1,4 +1,4 @@
-// Runs the secure cluster section of docs/getting-started.md in one shell, from the clone to calls with tokens over TLS. The
+// Runs the secure cluster section of docs/store/getting-started.md in one shell, from the clone to calls with tokens over TLS. The
 // ports are replaced with free ones, and `npm` is stubbed because dist/ is already built.
 
 import { mkdirSync, statSync, symlinkSync } from "node:fs";
@@ -8,7 +8,7 @@ import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { binFolder, blocksOf, freeDecade, runScript } from "./script.js";
 
-const DOCUMENT = readText("docs/getting-started.md");
+const DOCUMENT = readText("docs/store/getting-started.md");
 /** Identifies the section: no other one starts nodes by hand on addresses with this prefix. */
 const PEERS = "127.0.0.1:720";
 

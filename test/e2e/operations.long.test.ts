@@ -8,12 +8,12 @@ import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { type Block, binFolder, blocksOf, freeDecade, runScript, saveFiles } from "./script.js";
 
-const DOCUMENT = readText("docs/operations.md");
+const DOCUMENT = readText("docs/operate/operations.md");
 const CONTINUED: readonly (readonly [page: string, section: string])[] = [
-  ["docs/backups.md", "Save and verify"],
-  ["docs/backups.md", "Restore"],
-  ["docs/recovery.md", "Lost quorum"],
-  ["docs/recovery.md", "All nodes at new addresses"],
+  ["docs/operate/backups.md", "Save and verify"],
+  ["docs/operate/backups.md", "Restore"],
+  ["docs/operate/recovery.md", "Lost quorum"],
+  ["docs/operate/recovery.md", "All nodes at new addresses"],
 ];
 const PORTS_IN_DOCUMENT = "710";
 const TIMEOUT_MS = 600_000;
@@ -34,7 +34,7 @@ async function run(blocks: readonly Block[], cwd: string): Promise<string> {
 }
 
 test(
-  "the commands of docs/operations.md, and those of the pages that continue it, succeed in order",
+  "the commands of docs/operate/operations.md, and those of the pages that continue it, succeed in order",
   async () => {
     const all = blocksOf(DOCUMENT);
     // The first sections assume a running cluster, which the last part of the page starts.
@@ -51,21 +51,21 @@ test(
 );
 
 test(
-  "the commands of docs/running.md take the guide's database from one node to a restored cluster",
+  "the commands of docs/database/running.md take the guide's database from one node to a restored cluster",
   async () => {
     const project = temporaryFolder();
     mkdirSync(join(project, "node_modules"));
     symlinkSync(PROJECT_ROOT, join(project, "node_modules/raft-node"));
     symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(project, "node_modules/zod"));
-    saveFiles("docs/embedding.md", project);
+    saveFiles("docs/guide.md", project);
     // The timer stands in for the reader's own server, which also keeps the process alive.
-    saveFiles("docs/running.md", project, (code) => `setInterval(() => {}, 60_000);\n${code}`);
+    saveFiles("docs/database/running.md", project, (code) => `setInterval(() => {}, 60_000);\n${code}`);
 
-    const fromVolumes = blocksOf(readText("docs/backups.md")).filter(
+    const fromVolumes = blocksOf(readText("docs/operate/backups.md")).filter(
       ({ section }) => section === "Restore from volume snapshots",
     );
     expect(fromVolumes).not.toEqual([]);
-    const output = await run([...blocksOf(readText("docs/running.md")), ...fromVolumes], project);
+    const output = await run([...blocksOf(readText("docs/database/running.md")), ...fromVolumes], project);
     expect(output.trimEnd().split("\n").at(-1)).toBe('{"name":"Ada"}');
   },
   TIMEOUT_MS,

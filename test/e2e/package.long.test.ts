@@ -141,7 +141,7 @@ test("the documented examples compile with --strict and without skipLibCheck, an
 
 test("raft-node/runtime alone runs a node that keeps its state over a restart", async () => {
   const [port] = await freePorts(1);
-  project.write("counter.js", codeOf("docs/ready-loop.md", "js").replace("7101", `${port}`));
+  project.write("counter.js", codeOf("docs/library/ready-loop.md", "js").replace("7101", `${port}`));
   expect([project.node("counter.js"), project.node("counter.js")]).toEqual(["1\n", "2\n"]);
 });
 
@@ -206,7 +206,7 @@ async function runExamples(target: NpmProject): Promise<void> {
   const node = new TestProcess(process.execPath, [main, ...start], { cwd: target.folder });
   onTestFinished(() => node.kill());
   await node.says(/listen/);
-  const pages = ["README.md", "docs/core.md"]
+  const pages = ["README.md", "docs/library/core.md"]
     .map((page) => readText(page))
     .join("\n")
     .replaceAll("127.0.0.1:7001", store)

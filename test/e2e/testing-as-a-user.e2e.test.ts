@@ -27,9 +27,9 @@ function runTests(cwd: string, ...words: string[]): string {
   return stdout;
 }
 
-test("the tests in docs/upgrading-your-machine.md pass, and catch the page's planted change", () => {
+test("the tests in docs/reference/upgrading-your-machine.md pass, and catch the page's planted change", () => {
   const folder = newProject();
-  const page = "docs/upgrading-your-machine.md";
+  const page = "docs/reference/upgrading-your-machine.md";
   saveFiles(page, folder, (code) => code.replace("seeds: 10", "seeds: 1"));
   cpSync(join(folder, "release-1.mjs"), join(folder, "deployed.mjs"));
   expect(runTests(folder)).toMatch(/# pass 2\n# fail 0\n/);
@@ -39,10 +39,9 @@ test("the tests in docs/upgrading-your-machine.md pass, and catch the page's pla
   );
 });
 
-test("the tests in docs/testing-your-machine.md pass, and catch the page's planted bug", () => {
+test("the tests in docs/database/testing.md pass, and catch the page's planted bug", () => {
   const folder = newProject();
-  const write = (edit: (code: string) => string): void =>
-    saveFiles("docs/testing-your-machine.md", folder, edit);
+  const write = (edit: (code: string) => string): void => saveFiles("docs/database/testing.md", folder, edit);
   write((code) => code.replace("seeds: 10", "seeds: 2"));
   expect(runTests(folder)).toMatch(/# pass 3\n# fail 0\n/);
   write((code) => code.replace('counters.put("tokens", token);', ""));

@@ -26,7 +26,7 @@ test("notLeader advises a delay only while no leader is known", () => {
   expect(errorDetail(error)?.retryAfterMs).toBe(250);
 });
 
-/** The retry delays that docs/errors.md lists. */
+/** The retry delays that docs/reference/errors.md lists. */
 const WAITS_MS: Readonly<Partial<Record<ErrorReason, number>>> = {
   proposalDropped: 50,
   readDropped: 50,

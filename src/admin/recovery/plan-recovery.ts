@@ -1,5 +1,5 @@
 // Decides how each group continues after processes are permanently lost. The result depends only on the survivors' reports, so
-// every survivor computes the same one. See docs/decisions/0030.
+// every survivor computes the same one. See docs/internals/decisions/0030.
 
 import { create } from "@bufbuild/protobuf";
 import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records/raft_pb.js";

@@ -57,7 +57,7 @@ const ADVICE: readonly (readonly [advice: string, flags: string])[] = [
     "initial-corrupt-check corrupt-check-time compact-hash-check-*",
   ],
   [
-    "this restriction is not supported, so do not rely on it (see docs/security.md)",
+    "this restriction is not supported, so do not rely on it (see docs/operate/security.md)",
     "client-crl-file peer-crl-file client-cert-allowed-hostname host-whitelist tls-min-version tls-max-version",
   ],
   [

@@ -11,7 +11,7 @@ const TIMEOUT_MS = 2_000;
 /** The pause between two scrapes. Their difference shows the node's current behaviour. */
 const PAUSE_MS = 2_000;
 const MAX_BYTES = 8 * 1024 * 1024;
-/** The threshold that docs/metrics.md recommends. */
+/** The threshold that docs/reference/metrics.md recommends. */
 const SLOW_FSYNC_SECONDS = 0.01;
 /** Elections are decided in tenths of seconds. */
 const SLOW_LOOP_SECONDS = 0.1;

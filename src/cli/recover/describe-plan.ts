@@ -51,13 +51,15 @@ function contactLines({ contacted }: RecoveryPlan): readonly string[] {
 function divergedLines({ diverged, nodeId }: RecoveryPlan): readonly string[] {
   if (diverged.length === 0) return [];
   return [
-    `${groupsNamed(diverged)}: the state of node ${nodeId} differs from that of the former majority. If another node survives, keep it too (--survivors), or recover that one (docs/diverged-replicas.md)`,
+    `${groupsNamed(diverged)}: the state of node ${nodeId} differs from that of the former majority. If another node survives, keep it too (--survivors), or recover that one (docs/operate/diverged-replicas.md)`,
   ];
 }
 
 export function unrecoverableLines({ unrecoverable }: RecoveryPlan): readonly string[] {
   if (unrecoverable.length === 0) return [];
-  return [`${groupsNamed(unrecoverable)}: only damaged replicas survive; restore a backup (docs/backups.md)`];
+  return [
+    `${groupsNamed(unrecoverable)}: only damaged replicas survive; restore a backup (docs/operate/backups.md)`,
+  ];
 }
 
 export function nextStep({
@@ -74,8 +76,8 @@ export function nextStep({
   const start = isRenamed ? "start it" : "start it as before";
   const regrow =
     group === undefined
-      ? "add new nodes, and give the groups their replicas back (docs/recovery.md)"
-      : "add new nodes with new ids and empty folders (docs/operations.md)";
+      ? "add new nodes, and give the groups their replicas back (docs/operate/recovery.md)"
+      : "add new nodes with new ids and empty folders (docs/operate/operations.md)";
   const withAddresses = changes.every((change) => change.group === 0n)
     ? "; with `addresses`, just start the other nodes with empty folders and the same cluster id"
     : "";

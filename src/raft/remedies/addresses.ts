@@ -27,7 +27,7 @@ export interface LostMembers {
 export const ADDRESS_REMEDIES = {
   awaitForming: {
     when: "nodes with `addresses` belong to no cluster yet",
-    see: "addresses.md#while-a-node-waits",
+    see: "operate/members.md#while-a-node-waits",
     options: () => [
       option`start every listed node with the same addresses and cluster id, and ${CHECK_AGAIN}`,
       option`if this persists, remove the cause that the nodes report`,
@@ -35,7 +35,7 @@ export const ADDRESS_REMEDIES = {
   },
   awaitJoining: {
     when: "a node with `addresses` is not a voter yet",
-    see: "addresses.md#while-a-node-waits",
+    see: "operate/members.md#while-a-node-waits",
     options: () => [
       option`it becomes a voter by itself: ${CHECK_AGAIN}`,
       option`if this persists, remove the cause that it reports`,
@@ -43,7 +43,7 @@ export const ADDRESS_REMEDIES = {
   },
   awaitReplacement: {
     when: "an empty node with `addresses` runs at the address of a member",
-    see: "addresses.md",
+    see: "operate/members.md",
     options: () => [
       option`the leader replaces the member by that node: ${CHECK_AGAIN}`,
       option`if this persists, remove the cause that the empty node reports`,
@@ -51,14 +51,14 @@ export const ADDRESS_REMEDIES = {
   },
   restoreMajority: {
     when: "a node with `addresses` waits for a majority",
-    see: "recovery.md#nodes-with-addresses",
+    see: "operate/recovery.md#nodes-with-addresses",
     options: () => [
       option`nodes cannot join or be replaced without a majority: follow the advice on the quorum`,
     ],
   },
   startListed: {
     when: "a node with `addresses` does not respond",
-    see: "addresses.md",
+    see: "operate/members.md",
     options: (id: Id = "ID") => [
       option`read the end of its log, and ${start([id])}`,
       option`if its folder is lost, damaged or an old copy, ${startEmpty([id], "move it away and start the node again")}, and it joins as a new member`,
@@ -67,7 +67,7 @@ export const ADDRESS_REMEDIES = {
   },
   sharedAddress: {
     when: "the address of a member with `addresses` leads to another member",
-    see: "addresses.md#limits",
+    see: "operate/members.md#limits",
     options: (id: Id = "ID") => [
       option`keep the folder of the node that runs there. If it has taken this member's place, run ${run("member", "remove", id)}, and write its address in the same way in every list`,
       option`otherwise make the address lead to this member again, and start it`,
@@ -75,7 +75,7 @@ export const ADDRESS_REMEDIES = {
   },
   returnedFolder: {
     when: "the folder of a replaced member with `addresses` has returned",
-    see: "addresses.md",
+    see: "operate/members.md",
     options: (id: Id = "ID", removed: Id = "REMOVED") => [
       option`if the folder of node ${id} still exists, ${stop([removed])}, and ${start([id], "start the node with that folder")}`,
       option`otherwise ${stop([removed])}, ${startEmpty([removed], "move its folder away and start it again")}, and it joins as a new member`,
@@ -83,7 +83,7 @@ export const ADDRESS_REMEDIES = {
   },
   unlistedVoter: {
     when: "a voter does not respond, and is not in a member's `addresses`",
-    see: "addresses.md#a-voter-that-is-not-listed",
+    see: "operate/members.md#a-voter-that-is-not-listed",
     options: (id: Id = "ID", hasMajority = true) => [
       option`if it should stay a member, ${start([id], "start it or restore its network")}, and add its address to every list`,
       option`if it has moved with its folder, run ${run("member", "update", id, "HOST:PORT")}`,
@@ -92,7 +92,7 @@ export const ADDRESS_REMEDIES = {
   },
   startUnjoined: {
     when: "nothing responds at a listed address that no member has",
-    see: "addresses.md",
+    see: "operate/members.md",
     options: () => [
       option`if a node belongs there, start it with an empty folder, and it joins by itself`,
       option`otherwise omit it from --endpoints, and take it off the list at the next restart`,
@@ -100,14 +100,14 @@ export const ADDRESS_REMEDIES = {
   },
   listMoreNodes: {
     when: "a cluster with `addresses` has too few voters, or an even number",
-    see: "addresses.md",
+    see: "operate/members.md",
     options: () => [
       option`three or five voters are best: start more nodes with empty folders and a list of all addresses, and they join by themselves`,
     ],
   },
   lostListedQuorum: {
     when: "a majority of the voters with `addresses` does not respond, or has lost its folders",
-    see: "recovery.md#nodes-with-addresses",
+    see: "operate/recovery.md#nodes-with-addresses",
     options: (
       lost: readonly Id[] = ["LOST"],
       survivors: readonly Id[] = ["SURVIVORS"],
@@ -115,7 +115,7 @@ export const ADDRESS_REMEDIES = {
       { awaited, rejoining }: LostMembers = { awaited: lost, rejoining: lost },
     ) => [
       option`nothing can be written until more voters run: ${stop(awaited, "stop all empty nodes that run in their place")}, and then ${start(awaited)} with the former data folders`,
-      option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop([...survivors, ...rejoining], "stop all nodes")} (if that would delete their disks, save backups first), collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from ${nodesNamed(survivors)}, run ${runOn(survivors, "recover", "FOLDER", "--lost", lost.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each survivor, ${start(survivors, "start the survivors with the new cluster id")}, and ${startEmpty(rejoining, "start the other nodes with that id too, after you have moved their folders away")}`,
+      option`only if that is permanently impossible, give up the writes that no survivor has (docs/operate/recovery.md): ${stop([...survivors, ...rejoining], "stop all nodes")} (if that would delete their disks, save backups first), collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from ${nodesNamed(survivors)}, run ${runOn(survivors, "recover", "FOLDER", "--lost", lost.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each survivor, ${start(survivors, "start the survivors with the new cluster id")}, and ${startEmpty(rejoining, "start the other nodes with that id too, after you have moved their folders away")}`,
     ],
   },
 } satisfies Record<string, RemedyEntry>;

@@ -7,7 +7,7 @@ import { CHECK_AGAIN, type Id, option, RETRY, type RemedyEntry, run, runOn, star
 export const DATA_REMEDIES = {
   damagedFolder: {
     when: "a node's files are damaged",
-    see: "operations.md#replace-a-node",
+    see: "operate/operations.md#replace-a-node",
     options: (id: Id = "ID") => [
       option`if the node still runs other groups, run ${run("member", "rebuild", id)}`,
       REJOINING,
@@ -16,7 +16,7 @@ export const DATA_REMEDIES = {
   },
   outdatedFolder: {
     when: "a node `has lost data that its group relies on`",
-    see: "operations.md#replace-a-node",
+    see: "operate/operations.md#replace-a-node",
     options: (id: Id = "ID") => [
       option`if the right folder still exists, start the node with that`,
       REJOINING,
@@ -25,10 +25,10 @@ export const DATA_REMEDIES = {
   },
   lostLog: {
     when: "a node's state is `beyond the last entry` of its log, as after its `log` folder was deleted",
-    see: "operations.md#replace-a-node",
+    see: "operate/operations.md#replace-a-node",
     options: (id: Id = "ID") => [
       option`if the log folder that the node last ran with still exists, put it back in place of the present one while the node is stopped, but never an older copy or another node's`,
-      option`if the node is the only voter of a group, keep its data folder, and restore a backup into a new one, which loses the writes made since (docs/backups.md)`,
+      option`if the node is the only voter of a group, keep its data folder, and restore a backup into a new one, which loses the writes made since (docs/operate/backups.md)`,
       option`if the other voters are no majority, keep the data folder, leave the node stopped, and follow the advice of ${run("doctor")}`,
       REJOINING,
       replacing(
@@ -39,7 +39,7 @@ export const DATA_REMEDIES = {
   },
   suspended: {
     when: "a peer knows a node with another data folder",
-    see: "operations.md#replace-a-node",
+    see: "operate/operations.md#replace-a-node",
     options: (id: Id = "ID") => [
       option`if the node has lost its folder and the right one still exists, start the node with that`,
       option`if the node is new and that peer is out of date or belongs to another cluster, let the node run: its leader ends the suspension`,
@@ -64,7 +64,7 @@ export const DATA_REMEDIES = {
   },
   foreignState: {
     when: "a state file belongs to another cluster or group",
-    see: "storage.md#faults",
+    see: "operate/disks.md#faults",
     options: () => [
       option`move the folder of that state away, and start the node: it rebuilds the state from its log, or fetches it from its leader`,
       option`if it is the only voter and does not start, put its own state back, or restore a backup, which loses the writes made since`,
@@ -72,7 +72,7 @@ export const DATA_REMEDIES = {
   },
   rebuildReplicas: {
     when: "replicas are damaged, and their groups have a majority",
-    see: "groups.md#failures",
+    see: "library/groups.md#failures",
     options: (id: Id = "ID") => [
       option`rebuild them from the other nodes with ${run("member", "rebuild", id)}`,
     ],
@@ -86,7 +86,7 @@ export const DATA_REMEDIES = {
   },
   replaceNode: {
     when: "the replica of group 0 is damaged or missing",
-    see: "operations.md#replace-a-node",
+    see: "operate/operations.md#replace-a-node",
     options: (id: Id = "ID") => [replacing("", id)],
   },
   restartFailed: {
@@ -97,7 +97,7 @@ export const DATA_REMEDIES = {
   },
   poisonEntry: {
     when: "a node `has died repeatedly` while it applied an entry",
-    see: "operations.md#an-entry-that-kills-nodes",
+    see: "operate/operations.md#an-entry-that-kills-nodes",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`restart the node to try again, with more memory, a larger stack or a corrected program`,
       option`or stop the client that sent the command, and give up its write with ${run("skip-entry", index, "--group", group)}`,
@@ -105,16 +105,16 @@ export const DATA_REMEDIES = {
   },
   exceededLimit: {
     when: "a node `has exceeded a limit` while it applied an entry, and keeps waiting",
-    see: "command-machines.md#stack-overflows",
+    see: "reference/command-machines.md#stack-overflows",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`start every node of the group, which then skips the command by itself if none can apply it`,
-      option`if a member is lost for good, recover the group without it (docs/recovery.md), because a group that waits cannot remove a member`,
+      option`if a member is lost for good, recover the group without it (docs/operate/recovery.md), because a group that waits cannot remove a member`,
       option`if a node has an earlier version of raft-node, give up the write with ${run("skip-entry", index, "--group", group)}`,
     ],
   },
   possiblyAppliedEntry: {
     when: "the entry is older than a reboot, an upgrade or a recovery of that node",
-    see: "command-machines.md#stack-overflows",
+    see: "reference/command-machines.md#stack-overflows",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`the node cannot rule out that the write was acknowledged: restart it with more memory, a larger stack or a corrected program`,
       option`or give up the write with ${run("skip-entry", index, "--group", group)}`,
@@ -122,29 +122,29 @@ export const DATA_REMEDIES = {
   },
   appliedEntry: {
     when: "that node has applied the same entry in an earlier run",
-    see: "operations.md#an-entry-that-kills-nodes",
+    see: "operate/operations.md#an-entry-that-kills-nodes",
     options: () => [
       option`the node has applied it before, so its write may have been acknowledged: restart it with the release that it had then, or with more memory or a larger stack`,
     ],
   },
   entryOfEarlierVersion: {
     when: "an earlier version of raft-node may have applied that entry",
-    see: "upgrading.md#a-stack-overflow-in-an-old-log",
+    see: "operate/upgrading.md#a-stack-overflow-in-an-old-log",
     options: () => [
-      option`an earlier version of raft-node may have acknowledged or failed this command: unless the node can fetch a leader's state, find out which before you apply or skip it (docs/upgrading.md, A stack overflow in an old log)`,
+      option`an earlier version of raft-node may have acknowledged or failed this command: unless the node can fetch a leader's state, find out which before you apply or skip it (docs/operate/upgrading.md, A stack overflow in an old log)`,
     ],
   },
   finishSkip: {
     when: "`skip-entry` did not reach every node",
-    see: "operations.md#an-entry-that-kills-nodes",
+    see: "operate/operations.md#an-entry-that-kills-nodes",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`restart every node until it responds and is not applying the entry, then run ${run("skip-entry", index, "--group", group)}`,
-      option`if a node is permanently lost, first recover the group without it (docs/recovery.md)`,
+      option`if a node is permanently lost, first recover the group without it (docs/operate/recovery.md)`,
     ],
   },
   repeatSplit: {
     when: "a split has failed",
-    see: "groups.md#split-a-group",
+    see: "library/groups.md#split-a-group",
     options: () => [
       option`fix the cause and restart the node, which repeats the split`,
       option`if the new group's id is in use, the program must choose another one for this command on every node. Delete neither group: the part that moves may exist only in this one`,
@@ -152,7 +152,7 @@ export const DATA_REMEDIES = {
   },
   fetchState: {
     when: "a node's state is missing, and its log is intact",
-    see: "operations.md#a-node-that-cannot-serve",
+    see: "operate/operations.md#a-node-that-cannot-serve",
     options: () => [
       option`start the node: it fetches the state from its leader`,
       option`if it is the only voter, restore a backup, which loses the writes made since`,
@@ -160,22 +160,22 @@ export const DATA_REMEDIES = {
   },
   lostQuorum: {
     when: "a majority of a group's voters does not respond",
-    see: "recovery.md",
+    see: "operate/recovery.md",
     options: (silent: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"], moved = "") => [
       option`nothing can be written until more voters run: ${start(silent)}`,
-      option`only if that is permanently impossible, give up the writes that no survivor has (docs/recovery.md): ${stop(survivors)}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each, run ${runOn(survivors, "recover", "FOLDER", "--lost", silent.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each, and ${start(survivors, "start them with the new cluster id")}`,
+      option`only if that is permanently impossible, give up the writes that no survivor has (docs/operate/recovery.md): ${stop(survivors)}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each, run ${runOn(survivors, "recover", "FOLDER", "--lost", silent.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each, and ${start(survivors, "start them with the new cluster id")}`,
     ],
   },
   majorityResponds: {
     when: "`recover` finds that a group still has a majority",
-    see: "recovery.md",
+    see: "operate/recovery.md",
     options: (id: Id = "ID") => [
       option`${start([id], `start node ${id} again`)}, and follow the advice of ${run("doctor")}`,
     ],
   },
   recoverFromReports: {
     when: "`recover --members` cannot keep several survivors safely",
-    see: "recovery.md#several-survivors",
+    see: "operate/recovery.md#several-survivors",
     options: (lost: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"]) => [
       option`collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each survivor, and add ${lost.length === 0 ? "" : `--lost ${lost.join()} and `}--survivors with these reports to this command, without --group`,
       option`or recover one node alone, the one with the newest log, and let the others rejoin under new ids`,
@@ -183,7 +183,7 @@ export const DATA_REMEDIES = {
   },
   outdatedSurvivor: {
     when: "`recover` is given a folder that is an old copy",
-    see: "recovery.md",
+    see: "operate/recovery.md",
     options: (id: Id = "ID") => [
       option`name node ${id} as lost (--lost) when you recover the others`,
       option`only if none survives, recover all its groups alone, which gives up the writes made since the copy`,
@@ -191,7 +191,7 @@ export const DATA_REMEDIES = {
   },
   failedMajority: {
     when: "a majority of a group's replicas has failed or is missing",
-    see: "recovery.md",
+    see: "operate/recovery.md",
     options: (ids: readonly Id[] = ["IDS"]) => [
       option`nothing can be written or rebuilt until a majority of the voters runs: fix the replicas that have failed`,
       option`if the group was meant to be removed, finish that with \`placement-center group delete\``,
@@ -214,15 +214,15 @@ export const DATA_REMEDIES = {
   },
   restoreBackup: {
     when: "no intact replica of a group responds",
-    see: "backups.md",
+    see: "operate/backups.md",
     options: () => [
       option`no intact replica responds: start any other node that has one`,
-      option`otherwise only a backup has the data, without the writes made since: use group delete and group restore, or snapshot restore for group 0 (docs/backups.md)`,
+      option`otherwise only a backup has the data, without the writes made since: use group delete and group restore, or snapshot restore for group 0 (docs/operate/backups.md)`,
     ],
   },
   groupExists: {
     when: "a group that is to be restored still exists",
-    see: "backups.md#restore-one-group-into-a-running-cluster",
+    see: "operate/backups.md#restore-one-group-into-a-running-cluster",
     options: (group: Id = "GROUP", clusterId = "CLUSTER-ID") => [
       option`to keep it, restore the backup under an unused id`,
       option`to lose all its writes since the backup, run ${run("group", "delete", group, "--confirm", clusterId)} and ${RETRY}`,
@@ -239,7 +239,7 @@ export const DATA_REMEDIES = {
   },
   backupLacksGroups: {
     when: "a new backup would lack groups of the one that it replaces",
-    see: "backups.md#many-groups",
+    see: "operate/backups.md#many-groups",
     options: (silent: readonly Id[] = ["ID"]) =>
       [
         silent.length === 0 ? [] : option`${start(silent)}, and ${RETRY}`,
@@ -249,7 +249,7 @@ export const DATA_REMEDIES = {
   },
   groupsNotSaved: {
     when: "some groups cannot be saved",
-    see: "backups.md#many-groups",
+    see: "operate/backups.md#many-groups",
     options: () => [
       option`follow the advice of ${run("doctor")}, then ${RETRY} to resume`,
       option`or leave them out (except; --except)`,
@@ -257,7 +257,7 @@ export const DATA_REMEDIES = {
   },
   allMoved: {
     when: "a majority of the nodes has new addresses",
-    see: "recovery.md#all-nodes-at-new-addresses",
+    see: "operate/recovery.md#all-nodes-at-new-addresses",
     options: (ids: readonly Id[] = ["IDS"], members = "ID=HOST:PORT,...") => [
       option`start the nodes at their old addresses`,
       option`or ${stop(ids)}, collect the output of ${runOn(ids, "recover", "FOLDER", "--report")} from each, run ${runOn(ids, "recover", "FOLDER", "--members", members, "--survivors", "REPORTS")} on each, and ${start(ids, "start them")}`,
@@ -271,26 +271,26 @@ export const DATA_REMEDIES = {
   },
   twinClusters: {
     when: "two clusters have the same cluster id",
-    see: "recovery.md#two-clusters-with-one-id",
+    see: "operate/recovery.md#two-clusters-with-one-id",
     options: () => [
       option`if they are meant to be separate, list the nodes of one cluster only, and correct any address that leads to the other`,
-      option`otherwise delete no data folder, because each cluster may have the only copy of some writes: stop the clients, save a backup of each with ${run("snapshot", "save", "FILE", "--endpoints", "ENDPOINT", "--from", "ENDPOINT")}, and only then choose the one to keep (docs/recovery.md, Two clusters with one id)`,
+      option`otherwise delete no data folder, because each cluster may have the only copy of some writes: stop the clients, save a backup of each with ${run("snapshot", "save", "FILE", "--endpoints", "ENDPOINT", "--from", "ENDPOINT")}, and only then choose the one to keep (docs/operate/recovery.md, Two clusters with one id)`,
     ],
   },
   restoredDifferently: {
     when: "nodes were restored from different backups",
-    see: "backups.md#restore",
+    see: "operate/backups.md#restore",
     options: () => [
-      option`to keep the writes made since, replace the nodes that differ (docs/operations.md)`,
+      option`to keep the writes made since, replace the nodes that differ (docs/operate/operations.md)`,
       option`or give up those writes, and restore all nodes again, from the same file and with the same --restored-before`,
     ],
   },
   bootstrappedDifferently: {
     when: "replicas began with different members or states",
-    see: "groups.md#replicas-that-began-differently",
+    see: "library/groups.md#replicas-that-began-differently",
     options: () => [
       option`a replica that has acknowledged nothing adopts its group's state automatically: ${CHECK_AGAIN}`,
-      option`otherwise stop all writes, and replace the nodes of the side whose writes you give up (docs/groups.md, Replicas that began differently)`,
+      option`otherwise stop all writes, and replace the nodes of the side whose writes you give up (docs/library/groups.md, Replicas that began differently)`,
     ],
   },
   twoLeaders: {
@@ -309,7 +309,7 @@ export const DATA_REMEDIES = {
   },
   storageFault: {
     when: "another storage fault occurs",
-    see: "storage.md#faults",
+    see: "operate/disks.md#faults",
     options: (advice = "do what the message says") => [option`${advice}`],
   },
 } satisfies Record<string, RemedyEntry>;

@@ -22,7 +22,7 @@ export function replacing(condition: string, id: Id): RemedyOption {
 export const MEMBER_REMEDIES = {
   startNode: {
     when: "a node does not respond",
-    see: "operations.md#replace-a-node",
+    see: "operate/operations.md#replace-a-node",
     options: (id: Id = "ID", isReplaceable = true) => [
       option`read the end of its log, and ${start([id])}, unless a recovery has named it as lost`,
       ...(isReplaceable
@@ -46,21 +46,21 @@ export const MEMBER_REMEDIES = {
   },
   addVoter: {
     when: "a single group has too few voters, or an even number",
-    see: "operations.md#add-a-node",
+    see: "operate/operations.md#add-a-node",
     options: () => [
       option`three or five voters are best: ${NEW_NODE}, run ${run("member", "add", "NEW-ID", "HOST:PORT")}, ${WAIT} until it has caught up, and run ${run("member", "promote", "NEW-ID")}`,
     ],
   },
   addReplicas: {
     when: "some of many groups have fewer than three voters",
-    see: "groups.md#add-drain-and-remove-nodes",
+    see: "library/groups.md#add-drain-and-remove-nodes",
     options: () => [
       option`three voters survive one failure: run ${run("member", "rebalance", "--replicas", "3")}`,
     ],
   },
   addNodeForReplicas: {
     when: "there are too few nodes for three voters, or too few zones",
-    see: "groups.md#add-drain-and-remove-nodes",
+    see: "library/groups.md#add-drain-and-remove-nodes",
     options: (where = "") => [
       option`${NEW_NODE}${where}, then run ${run("member", "add", "NEW-ID", "HOST:PORT", "--all-groups")} and ${run("member", "rebalance", "--replicas", "3")}`,
     ],
@@ -75,7 +75,7 @@ export const MEMBER_REMEDIES = {
   },
   join: {
     when: "a node waits to be added",
-    see: "operations.md#add-a-node",
+    see: "operate/operations.md#add-a-node",
     options: (id: Id = "ID", address = "HOST:PORT", mayUseAddresses = false) => [
       ...(mayUseAddresses
         ? [option`if it has \`addresses\`, let it run: it finds its cluster by itself`]
@@ -85,14 +85,14 @@ export const MEMBER_REMEDIES = {
   },
   addProcess: {
     when: "a node with many groups was not added",
-    see: "groups.md#add-drain-and-remove-nodes",
+    see: "library/groups.md#add-drain-and-remove-nodes",
     options: (id: Id = "ID", address = "HOST:PORT") => [
       option`if it is meant to get replicas, run ${run("member", "add", id, address, "--all-groups")}`,
     ],
   },
   removed: {
     when: "a node was removed from a group",
-    see: "operations.md#remove-a-node",
+    see: "operate/operations.md#remove-a-node",
     options: (id: Id = "ID") => [
       option`if it has other groups, keep it running`,
       option`otherwise ${stop([id], "stop it")}: its machine can only return as a new node, so move its data folder away before you start it again and, unless it runs with \`addresses\`, give it an id that was never used`,
@@ -100,7 +100,7 @@ export const MEMBER_REMEDIES = {
   },
   leftGroup0: {
     when: "a command would return a node to group 0",
-    see: "groups.md#add-drain-and-remove-nodes",
+    see: "library/groups.md#add-drain-and-remove-nodes",
     options: (id: Id = "ID", address = "HOST:PORT") => [
       option`to use it for other groups, run ${run("member", "add", id, address, "--all-groups")}`,
       option`for group 0, ${NEW_NODE}, and name that node instead`,
@@ -108,22 +108,22 @@ export const MEMBER_REMEDIES = {
   },
   removeFromGroup0: {
     when: "a node was added to group 0 after it had left it",
-    see: "groups.md#add-drain-and-remove-nodes",
+    see: "library/groups.md#add-drain-and-remove-nodes",
     options: (id: Id = "ID") => [
       option`run ${run("member", "remove", id, "--group", "0")}; the node keeps its other groups`,
     ],
   },
   updateAddress: {
     when: "a node runs at another address than its groups name",
-    see: "operations.md#move-a-node",
+    see: "operate/operations.md#move-a-node",
     options: (id: Id = "ID", address = "HOST:PORT") => [option`run ${run("member", "update", id, address)}`],
   },
   swappedFolders: {
     when: "members run at each other's addresses, as after their volumes were swapped",
-    see: "recovery.md#all-nodes-at-new-addresses",
+    see: "operate/recovery.md#all-nodes-at-new-addresses",
     options: (ids: readonly Id[] = ["IDS"]) => [
       option`delete no folder: ${stop(ids)}, and ${start(ids, "start each folder at the address that the membership names for it")}`,
-      option`or keep the folders where they are, and rewrite the addresses (docs/recovery.md, All nodes at new addresses)`,
+      option`or keep the folders where they are, and rewrite the addresses (docs/operate/recovery.md, All nodes at new addresses)`,
     ],
   },
   deleteLeftovers: {
@@ -132,7 +132,7 @@ export const MEMBER_REMEDIES = {
   },
   deleteGroup: {
     when: "a group is no longer needed",
-    see: "groups.md#delete-a-group",
+    see: "library/groups.md#delete-a-group",
     options: (group: Id = "GROUP", clusterId = "CLUSTER-ID") => [
       option`to lose all data of the group on every node, run ${run("group", "delete", group, "--confirm", clusterId)}`,
     ],
@@ -143,12 +143,12 @@ export const MEMBER_REMEDIES = {
   },
   separateZones: {
     when: "voters share a zone",
-    see: "groups.md#nodes-and-zones",
+    see: "library/groups.md#nodes-and-zones",
     options: () => [option`separate them with ${run("member", "rebalance")}`],
   },
   balanceLeaders: {
     when: "one node leads too many groups",
-    see: "groups.md#leaders",
+    see: "library/groups.md#leaders",
     options: () => [
       option`run ${run("leader", "balance")}; nodes do this automatically some time after they start, unless it is disabled`,
     ],
@@ -166,7 +166,7 @@ export const MEMBER_REMEDIES = {
   },
   resumeOperation: {
     when: "an operation has stopped",
-    see: "groups.md#add-drain-and-remove-nodes",
+    see: "library/groups.md#add-drain-and-remove-nodes",
     options: (args: readonly string[] = ["COMMAND"]) => [option`resume it: ${run(...args)}`],
   },
   endDrain: {

@@ -13,7 +13,7 @@ export interface SpareNodes {
 export const OPERATION_REMEDIES = {
   makeRoom: {
     when: "no node can take a replica",
-    see: "groups.md#add-drain-and-remove-nodes",
+    see: "library/groups.md#add-drain-and-remove-nodes",
     options: (
       { down, shrinking }: SpareNodes = { down: ["IDS"], shrinking: ["member", "remove", "ID", "--shrink"] },
     ) => [
@@ -26,7 +26,7 @@ export const OPERATION_REMEDIES = {
   },
   tooFewNodes: {
     when: "a group that is to be restored needs more nodes than can take replicas",
-    see: "backups.md#restore-one-group-into-a-running-cluster",
+    see: "operate/backups.md#restore-one-group-into-a-running-cluster",
     options: () => [
       option`lower --replicas, or end the drain of a node, or free space on a full one`,
       option`or ${NEW_NODE}, run ${run("member", "add", "NEW-ID", "HOST:PORT", "--all-groups")}, and ${RETRY}`,
@@ -34,7 +34,7 @@ export const OPERATION_REMEDIES = {
   },
   needNode: {
     when: "an operation needs a node that does not respond",
-    see: "groups.md#add-drain-and-remove-nodes",
+    see: "library/groups.md#add-drain-and-remove-nodes",
     options: (id: Id = "ID") => [
       option`${start([id])}, and ${RETRY}`,
       replacing("if it is permanently lost, ", id),
@@ -42,7 +42,7 @@ export const OPERATION_REMEDIES = {
   },
   nameScope: {
     when: "a command cannot tell which groups it applies to",
-    see: "groups.md#what-a-command-applies-to",
+    see: "library/groups.md#what-a-command-applies-to",
     options: (ids: readonly Id[] = ["IDS"]) => [
       option`${start(ids)}, and ${RETRY}`,
       option`or name the groups with --all-groups or --group`,

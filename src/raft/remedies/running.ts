@@ -9,7 +9,7 @@ export const RUNNING_REMEDIES = {
   },
   checkListener: {
     when: "an endpoint accepts connections, and closes them at once",
-    see: "troubleshooting.md#a-client-gets-errors",
+    see: "operate/troubleshooting.md#a-client-gets-errors",
     options: () => [
       option`if the node's log says that maxConnections is reached, restart the programs that hold the connections, and make them keep one client, or close each`,
       option`otherwise check the address and the TLS options, and that a proxy there has a running node behind it`,
@@ -51,7 +51,7 @@ export const RUNNING_REMEDIES = {
   },
   impaired: {
     when: "a node cannot serve",
-    see: "operations.md#a-node-that-cannot-serve",
+    see: "operate/operations.md#a-node-that-cannot-serve",
     options: () => [
       option`${CHECK_AGAIN}: a lost state is fetched from the leader`,
       option`if something still hangs, check the node's log and disk, then restart it`,
@@ -59,21 +59,21 @@ export const RUNNING_REMEDIES = {
   },
   freeSpace: {
     when: "a disk or a log is full, and writes are refused with `noSpace`",
-    see: "operations.md#full-disk",
+    see: "operate/operations.md#full-disk",
     options: () => [
-      option`free space on its disk, but delete nothing in the data folder, or raise log-quota-bytes (docs/operations.md, Full disk); deletes are accepted until the reserve is used up`,
+      option`free space on its disk, but delete nothing in the data folder, or raise log-quota-bytes (docs/operate/operations.md, Full disk); deletes are accepted until the reserve is used up`,
     ],
   },
   leaveFullLeader: {
     when: "only the leader is full",
-    see: "operations.md#full-disk",
+    see: "operate/operations.md#full-disk",
     options: (id: bigint | string = "ID") => [
-      option`transfer leadership to a node with free space with ${run("leader", "transfer", id)}, then free space on this one's disk (docs/operations.md, Full disk)`,
+      option`transfer leadership to a node with free space with ${run("leader", "transfer", id)}, then free space on this one's disk (docs/operate/operations.md, Full disk)`,
     ],
   },
   fasterDisk: {
     when: "writes wait for a disk",
-    see: "metrics.md#what-to-watch",
+    see: "reference/metrics.md#what-to-watch",
     options: () => [
       option`give the data folder a faster disk, or a disk of its own: writes wait for the disks of a majority`,
       option`if the node logs "busy thread pool", raise UV_THREADPOOL_SIZE, or run less other work in its process`,
@@ -81,15 +81,17 @@ export const RUNNING_REMEDIES = {
   },
   moreCpu: {
     when: "an event loop is delayed",
-    see: "metrics.md#what-to-watch",
+    see: "reference/metrics.md#what-to-watch",
     options: () => [
       option`give it more CPU time: late heartbeats look like a lost leader, and cause elections`,
     ],
   },
   finishUpgrade: {
     when: "nodes run different versions",
-    see: "operations.md#rolling-restart",
-    options: () => [option`finish the upgrade: one node at a time (docs/operations.md, Rolling restart)`],
+    see: "operate/operations.md#rolling-restart",
+    options: () => [
+      option`finish the upgrade: one node at a time (docs/operate/operations.md, Rolling restart)`,
+    ],
   },
   repairSnapshots: {
     when: "a snapshot has failed",
@@ -99,26 +101,26 @@ export const RUNNING_REMEDIES = {
   },
   awaitMigration: {
     when: "a migration is running",
-    see: "upgrading-your-machine.md#while-it-runs",
+    see: "reference/upgrading-your-machine.md#while-it-runs",
     options: () => [option`wait, and restart no node: its work would begin again`],
   },
   correctMigration: {
     when: "a migration has failed",
-    see: "upgrading-your-machine.md#while-it-runs",
+    see: "reference/upgrading-your-machine.md#while-it-runs",
     options: () => [
       option`the state is unchanged: roll all nodes back to the previous release, then deploy a corrected one`,
     ],
   },
   splitHandler: {
     when: "a handler, a backfill or a query blocks a node",
-    see: "embedding-reference.md#slow-handlers",
+    see: "reference/database.md#slow-handlers",
     options: () => [
       option`deploy a release in which it does less at a time, for example by giving its range a limit: the node serves nothing while it runs, and may lose its leadership`,
     ],
   },
   correctBackfill: {
     when: "a backfill is paused",
-    see: "troubleshooting.md#a-database-does-not-finish-a-change",
+    see: "operate/troubleshooting.md#a-database-does-not-finish-a-change",
     options: () => [
       option`if the row is wrong, correct or delete it with a command: the leader tries it again every 30 seconds`,
       option`otherwise deploy a release with a corrected backfill of the same name, which continues at that row`,
@@ -126,7 +128,7 @@ export const RUNNING_REMEDIES = {
   },
   declareBackfill: {
     when: "a backfill waits for a member",
-    see: "troubleshooting.md#a-database-does-not-finish-a-change",
+    see: "operate/troubleshooting.md#a-database-does-not-finish-a-change",
     options: () => [
       option`start every member with the release that declares the backfill, learners too`,
       option`if it has begun and is no longer needed, declare it with an empty apply until it is complete`,
@@ -134,14 +136,14 @@ export const RUNNING_REMEDIES = {
   },
   keepPrevious: {
     when: "a database may still need its earlier definitions",
-    see: "troubleshooting.md#a-database-does-not-finish-a-change",
+    see: "operate/troubleshooting.md#a-database-does-not-finish-a-change",
     options: () => [
       option`keep \`previous\` in the program, run that release on every member with all of its groups, and ${CHECK_AGAIN}`,
     ],
   },
   repairLeaderTask: {
     when: "a `whileLeader` task fails",
-    see: "embedding-reference.md#work-on-the-leader",
+    see: "reference/database.md#work-on-the-leader",
     options: () => [
       option`read the error in that node's log, and remove its cause: the task restarts by itself, and no other node runs it meanwhile`,
     ],
@@ -154,7 +156,7 @@ export const RUNNING_REMEDIES = {
   },
   renewCertificate: {
     when: "a certificate is not valid",
-    see: "security.md#renew-certificates",
+    see: "operate/security.md#renew-certificates",
     options: () => [option`replace it: nodes that require a certificate will reject it`],
   },
   reachMetrics: {
@@ -165,7 +167,7 @@ export const RUNNING_REMEDIES = {
   },
   metricsToken: {
     when: "`doctor --metrics` is refused",
-    see: "security.md#when-a-call-is-refused",
+    see: "operate/security.md#when-a-call-is-refused",
     options: () => [option`use a token that has the role metrics or admin (--token-file)`],
   },
 } satisfies Record<string, RemedyEntry>;

@@ -5,7 +5,7 @@ import { nodesNamed } from "./nodes-named.js";
 /** An id, or a placeholder such as `ID` where it is not known. */
 export type Id = bigint | string;
 
-/** One thing for an operator to do. docs/remedies.md describes the actions and the placeholders. */
+/** One thing for an operator to do. docs/reference/remedies.md describes the actions and the placeholders. */
 export type Step =
   | {
       readonly action: "run";

@@ -2,7 +2,7 @@
 
 import type { NodeId } from "../core/types.js";
 
-/** The values of `ErrorDetail.condition`. docs/errors.md describes each one. */
+/** The values of `ErrorDetail.condition`. docs/reference/errors.md describes each one. */
 export const CONDITIONS = [
   "changePending",
   "learnerBehind",

@@ -1,4 +1,4 @@
-// Answers "was it applied, and may I retry?" for the runtime, the router and the clients. docs/errors.md has the same table.
+// Answers "was it applied, and may I retry?" for the runtime, the router and the clients. docs/reference/errors.md has the same table.
 
 /**
  * The reason why a call of a `RaftNode` failed.
@@ -75,7 +75,7 @@ export const SERVICE_REASONS = [
   "permissionDenied",
 ] as const;
 
-/** The reason of a `ServiceError`. docs/errors.md describes each one. */
+/** The reason of a `ServiceError`. docs/reference/errors.md describes each one. */
 export type ServiceReason = (typeof SERVICE_REASONS)[number] | "notMember";
 
 /** The values of `ErrorDetail.reason`. `internal` stands for every unexpected error. */

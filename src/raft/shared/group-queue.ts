@@ -1,6 +1,6 @@
 // The one queue in which the groups of a process wait for work that thousands of them may need at once. A limited number of jobs
 // run, and the next one begins when one ends, so the pace follows the work that completes. The limit grows while the event loop
-// is punctual, because the jobs then wait for timers or the network, and shrinks when it is late. See docs/decisions/0021.
+// is punctual, because the jobs then wait for timers or the network, and shrinks when it is late. See docs/internals/decisions/0021.
 
 /**
  * Why a group has a job to do, from the most urgent reason to the least.

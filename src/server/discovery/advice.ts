@@ -7,8 +7,8 @@ import type { Sighting, Wait } from "./ports.js";
 
 /** Empty nodes must stop first: once there is a leader again, it removes each member at whose address an empty node runs. */
 const WITH_FOLDERS = "with their data folders (first stop every empty node whose folder will return)";
-const WITHOUT_MAJORITY = `if that lasts, start a majority of its voters ${WITH_FOLDERS}, or else recover it (docs/recovery.md)`;
-const ONE_ADDRESS_EACH = "give each process an address that leads only to it (docs/addresses.md)";
+const WITHOUT_MAJORITY = `if that lasts, start a majority of its voters ${WITH_FOLDERS}, or else recover it (docs/operate/recovery.md)`;
+const ONE_ADDRESS_EACH = "give each process an address that leads only to it (docs/operate/members.md)";
 
 export type Change = "added" | "promoted";
 
@@ -38,7 +38,7 @@ export const WAITS = {
     const causes = others.map(
       (other) => `${other.address} (${other.node === undefined ? other.problem : "it has no data"})`,
     );
-    const advice = `start those nodes ${WITH_FOLDERS}, or remove that cause (docs/troubleshooting.md)`;
+    const advice = `start those nodes ${WITH_FOLDERS}, or remove that cause (docs/operate/troubleshooting.md)`;
     return waitToJoin(contact, `no node with its data responds: ${causes.join(", ")}; ${advice}`);
   },
   forSnapshot: (): Wait => ({

@@ -1,6 +1,6 @@
 // Makes a voter of a node that has only an empty folder and a list, the option `addresses`. The node forms a cluster with the listed
 // nodes, or joins theirs. It works in rounds, each of which does the next step of the node's phase (phase.ts). What must survive
-// a crash is on disk before the node acts on it. See docs/decisions/0051.
+// a crash is on disk before the node acts on it. See docs/internals/decisions/0051.
 
 import { create } from "@bufbuild/protobuf";
 import { type NodeDescription, NodeDescriptionSchema } from "../../gen/service_pb.js";

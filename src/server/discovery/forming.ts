@@ -1,4 +1,4 @@
-// Decides whether empty nodes may form a cluster, and which of them does it. See docs/decisions/0051.
+// Decides whether empty nodes may form a cluster, and which of them does it. See docs/internals/decisions/0051.
 
 import type { NodeDescription } from "../../gen/service_pb.js";
 import { canonicalAddress } from "../../util/same-address.js";

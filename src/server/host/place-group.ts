@@ -1,5 +1,5 @@
 // Creates a group from one process, on members that follow from the process directory. It first makes sure that the group does
-// not exist anywhere, and that the processes agree on the directory. See docs/decisions/0028.
+// not exist anywhere, and that the processes agree on the directory. See docs/internals/decisions/0028.
 
 import { create } from "@bufbuild/protobuf";
 import { type Client, createClient } from "@connectrpc/connect";

@@ -1,5 +1,5 @@
 // Renders the metrics of an embedded node for Prometheus. Metrics that etcd also has use etcd's names with a different prefix.
-// docs/metrics.md lists them all.
+// docs/reference/metrics.md lists them all.
 
 import { differs } from "../../raft/runtime/comparison/standing.js";
 import type { NodeMetricsView } from "../../raft/runtime/metrics.js";

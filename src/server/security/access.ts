@@ -37,7 +37,7 @@ import { clientsMayActAsNodes, OpenAccess } from "./open-access.js";
 import { isLoopbackHost, type TlsOptions } from "./tls.js";
 import { warnOfMisspeltServices, warnOfUnknownTlsOptions } from "./unknown-names.js";
 
-/** Options for authentication and authorization. See docs/security.md. */
+/** Options for authentication and authorization. See docs/operate/security.md. */
 export interface AccessOptions {
   /**
    * Path of a TOML file of `[[token]]` tables with `name`, `roles` and `sha256`. It is reloaded while the node runs. Without it

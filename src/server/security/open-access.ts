@@ -35,7 +35,7 @@ export class OpenAccess {
     logger.warn(
       { needsAction: true },
       `${option} does not limit callers, because this node has no tokens: whoever may call it can read and delete all data. ` +
-        "Give each caller a token of the role client, and then set access.tokensFile (docs/database-client.md#limit-what-callers-can-do)",
+        "Give each caller a token of the role client, and then set access.tokensFile (docs/database/clients.md#limit-what-callers-can-do)",
     );
   }
 }

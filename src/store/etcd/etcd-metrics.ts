@@ -1,4 +1,4 @@
-// Writes a node's metrics under etcd's names, so that etcd's alerts and dashboards work unchanged. docs/metrics.md lists them.
+// Writes a node's metrics under etcd's names, so that etcd's alerts and dashboards work unchanged. docs/reference/metrics.md lists them.
 
 import type { NodeStatus } from "../../raft/runtime/status/status.js";
 import type { EmbedContext, EmbedMetricsView } from "../../server/embedded-node.js";

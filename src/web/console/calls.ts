@@ -59,7 +59,7 @@ export function sentence(text: string): string {
   return /[.!?]$/.test(first) ? first : `${first}.`;
 }
 
-/** Returns the error's reason, as listed in docs/errors.md. */
+/** Returns the error's reason, as listed in docs/reference/errors.md. */
 export function reasonOf(error: unknown): string | undefined {
   return ConnectError.from(error).findDetails(ErrorDetailSchema)[0]?.reason;
 }

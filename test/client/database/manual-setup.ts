@@ -1,4 +1,4 @@
-// Runs a server of docs/database-client.md as a process, with the certificates and tokens that the page asks for.
+// Runs a server of docs/database/clients.md as a process, with the certificates and tokens that the page asks for.
 
 import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -37,8 +37,8 @@ export async function startManualServer(file: string, origin = "", edit = (code:
     await runInProcess("token", "new", "--name", name, "--role", role, ...files);
   }
   const [address = "", http = ""] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
-  saveFiles("docs/embedding.md", folder, withPasswords);
-  saveFiles("docs/database-client.md", folder, (code) =>
+  saveFiles("docs/guide.md", folder, withPasswords);
+  saveFiles("docs/database/clients.md", folder, (code) =>
     edit(code)
       .replace(/\["node-1\.example.*?\]/, `["${address}"]`)
       .replace(/\["https:\/\/node-1\.example.*?\]/, `["https://${http}"]`)

@@ -75,7 +75,7 @@ export class Requests {
     return { ...this.#span(), prevKv: this.random.chance(0.5) };
   }
 
-  /** etcd does not detect that an open-ended deletion overlaps another write. This store rejects it (see docs/etcd.md). */
+  /** etcd does not detect that an open-ended deletion overlaps another write. This store rejects it (see docs/store/etcd.md). */
   #deleteAmongOthers(): MessageInitShape<typeof DeleteRangeRequestSchema> {
     const { rangeEnd, ...request } = this.#delete();
     return {

@@ -1,4 +1,4 @@
-// The cases of docs/decisions/0016, in which node 1 sends a request to node 2.
+// The cases of docs/internals/decisions/0016, in which node 1 sends a request to node 2.
 
 import { expect, test } from "vitest";
 import type { Report } from "../../../src/protocol/folder-records.js";

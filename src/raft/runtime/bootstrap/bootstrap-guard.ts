@@ -1,5 +1,5 @@
 // Keeps replicas that were bootstrapped differently from trusting each other's logs. Every message carries its sender's bootstrap
-// id, and the core never sees one with another id, unless this replica adopts it. See docs/decisions/0025.
+// id, and the core never sees one with another id, unless this replica adopts it. See docs/internals/decisions/0025.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { newMessage } from "../../core/messages.js";

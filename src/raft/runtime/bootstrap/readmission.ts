@@ -1,5 +1,5 @@
 // Lets a replica return to a process that has deleted an earlier one of the same group. Both have one id, and members with an
-// outdated membership may still count on the old one's log. See docs/decisions/0026.
+// outdated membership may still count on the old one's log. See docs/internals/decisions/0026.
 
 import { create } from "@bufbuild/protobuf";
 import { type HardState, type Message, MessageType } from "../../../gen/eraftpb_pb.js";

@@ -1,5 +1,5 @@
 // Compares this replica's state with those of the other members, at an index that the leader announces. The steps travel beside
-// Raft and add nothing to the log. A round does not wake a sleeping group. See docs/decisions/0034.
+// Raft and add nothing to the log. A round does not wake a sleeping group. See docs/internals/decisions/0034.
 
 import { create } from "@bufbuild/protobuf";
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";

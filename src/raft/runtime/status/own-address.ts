@@ -34,7 +34,7 @@ export function copyWarning(advertised: string, recorded: string | undefined): s
   return (
     `this node advertises ${advertised}, but its folder records ${recorded}. If it runs on a copy of another cluster's folder, stop ` +
     "it, and make the copy with `snapshot restore --rehearsal`. If the recorded address leads to this very node, set advertise to " +
-    "it. If the node has moved, see docs/operations.md, Move a node"
+    "it. If the node has moved, see docs/operate/operations.md, Move a node"
   );
 }
 

@@ -6,7 +6,7 @@
 // | a CallService.Exchange stream | if the peer has refused the first | the same |
 // | single SendRaftMessage calls | – | always |
 //
-// The channel changes carriers only while nothing is in flight, so that no envelope overtakes another. See docs/decisions/0040.
+// The channel changes carriers only while nothing is in flight, so that no envelope overtakes another. See docs/internals/decisions/0040.
 
 import { TransportError } from "../../../rpc/transport-errors.js";
 import type { Cancel } from "../../runtime/ports.js";

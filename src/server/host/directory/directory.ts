@@ -1,5 +1,5 @@
 // This process's copy of the process directory. Copies are exchanged during operations, status queries and the creation of
-// groups, so an idle cluster spends nothing on them. See docs/decisions/0028.
+// groups, so an idle cluster spends nothing on them. See docs/internals/decisions/0028.
 
 import { create, equals, fromJsonString, toJsonString } from "@bufbuild/protobuf";
 import {

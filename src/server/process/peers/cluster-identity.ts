@@ -1,4 +1,4 @@
-// Tells callers which cluster this node belongs to, and rejects those that expect another one. See docs/decisions/0016.
+// Tells callers which cluster this node belongs to, and rejects those that expect another one. See docs/internals/decisions/0016.
 
 import { create, type DescMethod } from "@bufbuild/protobuf";
 import { type NodeIdentity, NodeIdentitySchema } from "../../../gen/service_pb.js";

@@ -1,4 +1,4 @@
-// Decides who is at fault when two nodes know different folders for one node id. See the table in docs/decisions/0016.
+// Decides who is at fault when two nodes know different folders for one node id. See the table in docs/internals/decisions/0016.
 
 import {
   areDifferentClusters,

@@ -1,6 +1,6 @@
 // Remembers each member's data folder id and the highest term seen from it. Every request between nodes carries the sender's
 // records in a header. They reveal a node of another cluster, and one that has come back with a different folder or an older copy
-// of its own, and so lacks votes and entries that the others rely on. See docs/decisions/0016.
+// of its own, and so lacks votes and entries that the others rely on. See docs/internals/decisions/0016.
 
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";

@@ -40,7 +40,7 @@ test.each(SEEDS)("a workload with a third of its deadlines to spare loses no cal
   expect(failuresOf((await runWorkload(workload)).flat()), JSON.stringify(workload)).toBe(0);
 });
 
-// Any window can delay a call by a commit, a batch or a stall of the disks. See docs/decisions/0046.
+// Any window can delay a call by a commit, a batch or a stall of the disks. See docs/internals/decisions/0046.
 test("at most one in twenty workloads with only a tenth of their deadlines to spare loses a call", async () => {
   const losing: number[] = [];
   for (const seed of SEEDS) {
