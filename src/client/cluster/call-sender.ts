@@ -29,7 +29,7 @@ import { type AttemptOptions, type CallLimits, type CallPlan, Failover } from ".
 import type { KnownNodes } from "../known-nodes.js";
 import { withConnectionLimit } from "./browser-connections.js";
 import { mayFollowAcceptedCopy } from "./browser-resend.js";
-import { attemptFailure, callError, NotSent, statesOutcome } from "./failures.js";
+import { attemptFailure, callError, NotSent, statesOutcome, withoutDenial } from "./failures.js";
 import { NodeMonitor, type NodeTrouble } from "./node-monitor.js";
 import { NodeWatch } from "./node-watch.js";
 import type { StreamOrigin } from "./stream-origin.js";
@@ -103,7 +103,7 @@ export class CallSender {
       return await this.#run(method, call, send, () => attempts.lateResponse);
     } catch (error) {
       throw signal?.aborted === true
-        ? ConnectError.from(signal.reason, Code.Canceled)
+        ? withoutDenial(method, ConnectError.from(signal.reason, Code.Canceled))
         : ConnectError.from(error);
     } finally {
       attempts.end();

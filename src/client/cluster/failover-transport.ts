@@ -29,6 +29,7 @@ import { type Call, type CallHeaders, CallSender, hasOneRequest, snapshotOf } fr
 import { invalidCall } from "./failures.js";
 import { InterceptorDeadline, limitedForStream } from "./interceptor-deadline.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
+import { SentRequests } from "./sent-requests.js";
 import { StreamOrigin } from "./stream-origin.js";
 
 /** How a platform reaches the nodes. */
@@ -124,14 +125,17 @@ export class FailoverTransport implements ClusterTransport {
       return await send({ header: base.header, message: input, signal: own });
     const ending = abortedWith(own, this.#nodes.closing);
     const deadline = new InterceptorDeadline(limits, ending, mayBeRetry(method, base.header, randomKey));
+    const sent = new SentRequests(method);
     try {
       const response = runUnaryCall<I, O>({
         req: { ...base, stream: false, message: input },
         signal: ending.signal,
         interceptors: this.#interceptors,
-        next: (request) => deadline.whileSending(() => send(request)),
+        next: (request) => deadline.whileSending(() => sent.track(send(request))),
       });
       return await Promise.race([response, deadline.expired]);
+    } catch (error) {
+      throw sent.errorFor(error);
     } finally {
       ending.abort();
     }
@@ -152,18 +156,21 @@ export class FailoverTransport implements ClusterTransport {
     const randomKey = ensureIdempotencyKey(method, base.header);
     const hasOwnKey = mayBeRetry(method, base.header, randomKey);
     const origin = hasOneRequest(method) ? StreamOrigin.of(signal) : undefined;
+    const sent = new SentRequests(method);
     return await runStreamingCall<I, O>({
       req: { ...base, stream: true, message: input },
       ...(signal && { signal }),
       ...(deadlineMs && { timeoutMs: deadlineMs }),
       interceptors: limitedForStream(this.#interceptors, deadlineMs ?? this.#deadlineMs, hasOwnKey),
       next: async (request) =>
-        await this.#sender.stream(
-          request,
-          { ...limits, ...callHeaders(method, request.header, randomKey) },
-          origin,
+        await sent.track(
+          this.#sender.stream(
+            request,
+            { ...limits, ...callHeaders(method, request.header, randomKey) },
+            origin,
+          ),
         ),
-    });
+    }).catch((error: unknown) => Promise.reject(sent.errorFor(error)));
   }
 }
 

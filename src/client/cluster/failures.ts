@@ -6,13 +6,14 @@ import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../../
 import { errorDetail, NO_LEADER, toConnectError } from "../../protocol/connect-errors.js";
 import { rejectionOf } from "../../protocol/rejections.js";
 import { hasSideEffects, isIdempotent, wasNotStarted } from "../../protocol/retry-safety.js";
+import { HANDLER_FAILED } from "../../protocol/typed/errors.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
 import { type AttemptFailure, failureOf, type PlacementError } from "../error.js";
 import { RetriesExhausted } from "../failover.js";
 import { rowOf } from "../failure-table.js";
 
-const { NOT_APPLIED, UNKNOWN } = ErrorDetail_Outcome;
+const { NOT_APPLIED, UNKNOWN, UNSPECIFIED } = ErrorDetail_Outcome;
 
 /** The call was not sent, because its node failed the probe. */
 export class NotSent extends Error {
@@ -83,9 +84,9 @@ export function callError(
   const detail = errorDetail(cause);
   const row = rowOf(cause);
   const isBareRefusal = detail === undefined && statesOutcome(method) && row.isRefusal === true;
-  const deniesEffect = detail !== undefined || isBareRefusal;
+  const hasOutcome = detail !== undefined || isBareRefusal;
   const hidesEarlierAttempt =
-    deniesEffect && failures.slice(0, -1).some(({ outcome }) => outcome !== "notApplied");
+    hasOutcome && failures.slice(0, -1).some(({ outcome }) => outcome !== "notApplied");
   // These codes alone do not tell the caller whether the request or the response was refused.
   const lacksOutcome = isBareRefusal && row.isRemoteOnly !== true && hasSideEffects(method);
   if (code === undefined && !hidesEarlierAttempt && !lacksOutcome) return cause;
@@ -104,6 +105,28 @@ export function callError(
     ...(detail === undefined ? cause.details : []),
   ];
   return result;
+}
+
+/** Whether a caller would conclude from this error that the call had no effect. */
+export function deniesEffect(method: DescMethod, error: unknown): boolean {
+  const outcome = errorDetail(error)?.outcome ?? UNSPECIFIED;
+  const { reason, isRefusal = false } = rowOf(error);
+  if (outcome === NOT_APPLIED || reason === HANDLER_FAILED) return true;
+  return outcome === UNSPECIFIED && isRefusal && statesOutcome(method);
+}
+
+/** Gives an unknown outcome to an error of the caller's own code, if it would deny the call's effect. */
+export function withoutDenial(method: DescMethod, thrown: unknown): unknown {
+  if (!hasSideEffects(method) || !deniesEffect(method, thrown)) return thrown;
+  const { rawMessage, code, metadata, details } = ConnectError.from(thrown);
+  const error = new ConnectError(rawMessage, code, metadata, undefined, thrown);
+  error.details = [
+    encoded(create(ErrorDetailSchema, { reason: "outcomeUnknown", outcome: UNKNOWN })),
+    ...details.filter(
+      (detail) => ("type" in detail ? detail.type : detail.desc.typeName) !== ErrorDetailSchema.typeName,
+    ),
+  ];
+  return error;
 }
 
 /** The error of a call whose deadline has passed in an interceptor. */
