@@ -1,13 +1,14 @@
 // Checks the docs against the program: links and anchors resolve, npm scripts exist, snippets compile, and every user-facing name is
 // documented. `npm run check` calls it. With --write, it regenerates the tables, the references and the links on names.
 
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join, posix, relative, sep } from "node:path";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join, posix, relative } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { API_PAGE, apiSections, nameLinks } from "./api-page.mjs";
 import { commandReference } from "./command-reference.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { exportedNames } from "./exports.mjs";
+import { anchorOf, brokenReferences, pagePaths } from "./links.mjs";
 import { snippetErrors } from "./snippets.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
@@ -27,16 +28,6 @@ const NOT_PACKED = /^((src|test|scripts|api|bench)(\/|$)|docs\/internals\/archit
 
 function read(path) {
   return readFileSync(join(root, path), "utf8");
-}
-
-/** Lists the pages of the manual, relative to the project root. */
-export function pagePaths() {
-  const inFolders = ["docs", "deploy", "examples"].flatMap((folder) =>
-    readdirSync(join(root, folder), { recursive: true }).map((name) => join(folder, name)),
-  );
-  return ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", ...inFolders]
-    .map((path) => path.split(sep).join("/"))
-    .filter((path) => path.endsWith(".md"));
 }
 
 function load(path) {
@@ -90,33 +81,6 @@ function withTable(text, name, table) {
   const end = text.indexOf(`\n<!-- end of ${name} -->`, start);
   if (start < 0 || end < 0) return undefined;
   return text.slice(0, start + begins.length) + table + text.slice(end);
-}
-
-/** Returns the anchor that GitHub gives a heading. */
-export function anchorOf(heading) {
-  return heading
-    .toLowerCase()
-    .replace(/[^\p{L}\p{N} _-]/gu, "")
-    .replaceAll(" ", "-");
-}
-
-function anchorsOf(text) {
-  const headings = text.replace(/^```[\s\S]*?^```/gm, "").matchAll(/^#+ (.+)$/gm);
-  return [...headings].map(([, heading]) => anchorOf(heading));
-}
-
-function brokenLinks(path, text, pages) {
-  return [...text.matchAll(/\]\(([^):#\s]*)(?:#([^)]*))?\)/g)].flatMap(([, file, anchor]) => {
-    const target = file === "" ? path : posix.join(posix.dirname(path), file);
-    if (!existsSync(join(root, target))) return `${path} links to ${file}, which does not exist`;
-    if (
-      anchor === undefined ||
-      !target.endsWith(".md") ||
-      anchorsOf(pages.get(target) ?? read(target)).includes(anchor)
-    )
-      return [];
-    return `${path} links to ${file}#${anchor}, but that page has no such heading`;
-  });
 }
 
 function misdirectedLinks(path, text, exported) {
@@ -189,11 +153,11 @@ export async function checkDocs({ write = false } = {}) {
   }
   const exported = exportedNames();
   for (const [path, text] of pages) {
-    problems.push(...brokenLinks(path, text, pages), ...misdirectedLinks(path, text, exported));
+    problems.push(...misdirectedLinks(path, text, exported));
     // The changelog may mention scripts and files that no longer exist.
     if (path !== "CHANGELOG.md") problems.push(...missingScripts(path, text), ...missingFiles(path, text));
   }
-  problems.push(...snippetErrors(pages));
+  problems.push(...brokenReferences(), ...snippetErrors(pages));
   const guides = [...pages].filter(([path]) => path.startsWith("docs/") && path !== API_PAGE);
   for (const name of await namesToExplain())
     if (!guides.some(([, text]) => text.includes(`\`${name}\``)))

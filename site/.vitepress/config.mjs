@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { join, posix } from "node:path";
 import { fileURLToPath } from "node:url";
 import { defineConfig } from "vitepress";
-import { anchorOf, pagePaths } from "../../scripts/docs.mjs";
+import { anchorOf, pagePaths } from "../../scripts/links.mjs";
 import { buildPage } from "../../scripts/pages.mjs";
 import { dropNameSections, linkNames, referenceSidebar, searchable } from "./reference.mjs";
 import { sourceLinks } from "./source-links.mjs";
