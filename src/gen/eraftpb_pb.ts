@@ -145,6 +145,7 @@ export type Message = Message$1<"eraftpb.Message"> & {
 
   /**
    * In MsgAppend, the term of the entry at `index`. In vote messages, the term of the sender's last entry.
+   * raft-node extension: in MsgReadIndex, a value other than 0 is the term that `from` was in after its read began.
    *
    * @generated from field: uint64 log_term = 5;
    */

@@ -50,6 +50,11 @@ export interface Config {
    * `checkQuorum`, and a clock that does not jump or stall by more than the lease allows for. Default `safe`.
    */
   readonly readOnlyOption: ReadOnlyOption;
+  /**
+   * Lets the leader respond to a follower's read at once if the two are a majority, as with three voters. That saves a round trip,
+   * and relies on no clock. It takes effect between nodes that both set it. Default false.
+   */
+  readonly fastFollowerReads?: boolean;
   /** Skips the empty MsgAppend that would only notify followers of a new commit index. Default false. */
   readonly skipBcastCommit: boolean;
   /** Adds new entries to a MsgAppend that `ready()` has not yet returned. Default false. */
@@ -96,6 +101,7 @@ export const DEFAULT_CONFIG: Omit<Config, "id" | "randomInt"> = Object.freeze({
   minElectionTick: 0,
   maxElectionTick: 0,
   readOnlyOption: "safe",
+  fastFollowerReads: false,
   skipBcastCommit: false,
   batchAppend: false,
   priority: 0n,

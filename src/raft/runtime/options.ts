@@ -118,6 +118,7 @@ type OwnConfig =
   | "applied"
   | "randomInt"
   | "disableProposalForwarding"
+  | "fastFollowerReads"
   | "readOnlyOption"
   | "maxApplyUnpersistedLogLimit";
 
@@ -279,6 +280,7 @@ export function raftConfig(
     randomInt,
     applied,
     disableProposalForwarding: true,
+    fastFollowerReads: true,
     readOnlyOption: "safe",
     maxApplyUnpersistedLogLimit: 0,
   };

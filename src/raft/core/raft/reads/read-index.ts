@@ -1,5 +1,5 @@
 // Linearizable reads without writing to the log (thesis §6.4). The leader records its commit index, confirms that it was still
-// the leader after the request arrived, and responds. The requester serves the read once it has applied that index.
+// the leader after the read began, and responds. The requester serves the read once it has applied that index.
 
 import { type Message, MessageType } from "../../../../gen/eraftpb_pb.js";
 import { newMessage, newNormalEntry } from "../../messages.js";
@@ -26,8 +26,19 @@ export function handleReadIndex(raft: RaftState, leader: LeaderRole, message: Me
     leader.reads.addEarly(request);
     return ACCEPTED;
   }
-  confirmLeadership(raft, leader, [request]);
+  if (isConfirmedByRequest(raft, message)) respond(raft, request, raft.log.committed);
+  else confirmLeadership(raft, leader, [request]);
   return ACCEPTED;
+}
+
+/**
+ * A follower that asks in this term had not voted in a later one when its read began, and neither had this leader. If the two are
+ * a quorum, no later leader existed then (decision 0056). The request may be of any age, so it proves nothing for other reads or
+ * for the lease.
+ */
+function isConfirmedByRequest(raft: RaftState, { from, logTerm }: Message): boolean {
+  if (!raft.settings.fastFollowerReads || logTerm !== raft.term) return false;
+  return raft.tracker.hasQuorum(new Set([raft.id, from]));
 }
 
 /** Starts confirming the reads that arrived before the first commit of this term. */
@@ -91,10 +102,13 @@ function respond(raft: RaftState, request: ReadRequest, index: LogIndex): void {
 /** Forwards a read from a follower to its leader, keeping the original sender. */
 export function forwardReadIndex(raft: RaftState, follower: FollowerRole, message: Message): StepOutcome {
   if (follower.leader === NO_NODE) return dropped("noLeader");
+  // The leader takes the term for that of `from`, so a node that only relays a request must not state its own.
+  const statesTerm = raft.settings.fastFollowerReads && message.from === NO_NODE;
   send(
     raft,
     newMessage(MessageType.MsgReadIndex, follower.leader, {
       from: message.from,
+      logTerm: statesTerm ? raft.term : 0n,
       entries: [...message.entries],
     }),
   );
