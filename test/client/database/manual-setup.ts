@@ -1,4 +1,4 @@
-// Runs a server of docs/database/clients.md as a process, with the certificates and tokens that the page asks for.
+// Runs the server of docs/database/clients.md as a process, with the certificates and tokens that the page asks for.
 
 import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -16,7 +16,7 @@ export const SECRET = "hunter2";
 /** The guide's machine gets a table that no server lists. */
 const withPasswords = (code: string): string => code.replace("tables: {", "tables: { passwords: table(),");
 
-export async function startManualServer(file: string, origin = "", edit = (code: string): string => code) {
+export async function startManualServer(origin = "", edit = (code: string): string => code) {
   const folder = temporaryFolder();
   const path = (name: string): string => join(folder, name);
   mkdirSync(path("node_modules"));
@@ -45,7 +45,7 @@ export async function startManualServer(file: string, origin = "", edit = (code:
       .replace("https://app.example", origin),
   );
   const env = { ADDRESSES: address, ADVERTISE: address, HTTP: http };
-  const server = new TestProcess(process.execPath, [file], { cwd: folder, env });
+  const server = new TestProcess(process.execPath, ["secure-server.mjs"], { cwd: folder, env });
   onTestFinished(() => server.kill());
   /** Runs the command with the worker's certificate, and with the token of this name if there is one. */
   const run = (token: string | undefined, ...args: string[]) =>

@@ -5,7 +5,8 @@ import { TestProcess } from "../../support/test-process.js";
 import { startManualServer } from "./manual-setup.js";
 
 test("a worker that is set up by the manual calls its command, and can reach no unlisted row", async () => {
-  const { folder, server, run } = await startManualServer("for-workers.mjs");
+  const withoutWebPages = (code: string): string => code.replace(/^.*\/\/ for web pages.*\n/gm, "");
+  const { folder, server, run } = await startManualServer("", withoutWebPages);
   const worker = new TestProcess(process.execPath, ["worker.mjs"], { cwd: folder });
   onTestFinished(() => worker.kill());
   expect(await worker.finished).toMatchObject({ status: 0, stdout: expect.stringContaining("Ada") });
@@ -26,11 +27,7 @@ test("a worker does not become a node when the nodes get a public certificate fo
         (files) => `certFile: "public.crt", keyFile: "public.key", peer: { ${files} },`,
       )
       .replace("optionalClientCertificates: true,", "");
-  const { server, run } = await startManualServer(
-    "for-pages.mjs",
-    "https://app.example",
-    withPublicCertificate,
-  );
+  const { server, run } = await startManualServer("https://app.example", withPublicCertificate);
   expect((await run("worker", "call", "book", '{"seat":12,"name":"Ada"}')).status).toBe(0);
   // A node needs no token to list the members.
   expect((await run(undefined, "member", "list")).notes).toContain("requires an access token");

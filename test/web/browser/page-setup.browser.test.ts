@@ -54,7 +54,7 @@ test.runIf(hasBrowser)(
   "a page that is set up by the manual calls its command, and can reach no unlisted row, also through the console",
   async () => {
     const origin = await serveEmptyPage();
-    const { folder, server, http, run } = await startManualServer("for-pages.mjs", origin);
+    const { folder, server, http, run } = await startManualServer(origin);
     const nodeUrl = `https://${http}`;
     const tokenOf = (name: string): string => readFileSync(join(folder, `${name}.token`), "utf8").trim();
     const token = tokenOf("page");
