@@ -92,6 +92,8 @@ export {
   type OpenMachineOptions,
   openMachine,
   type QueryDefinitions,
+  type ReadableIndex,
+  type ReadableTable,
   type ReadonlyDatabaseTable,
   type ReadonlyTable,
   type Rejection,
@@ -102,6 +104,8 @@ export {
   type TableIndex,
   type TableRangeOptions,
   type TypedStateMachine,
+  type WritableIndex,
+  type WritableTable,
 } from "./machine/index.js";
 export { ConnectDialer, type ConnectDialerOptions } from "./protocol/connect-dialer.js";
 export {

@@ -26,6 +26,7 @@ export {
   defineMachine,
   type HeartbeatTracker,
   type Machine,
+  type ReadableTables,
   type ReadonlyState,
   type ReadTransaction,
   type Replica,
@@ -34,6 +35,7 @@ export {
   type Transaction,
   table,
   trackHeartbeats,
+  type WritableTables,
 } from "./machine/index.js";
 export { type Entry, MemoryStorage, type Message, RawNode, type Ready } from "./raft/core/index.js";
 export { RaftNodeError } from "./raft/runtime/errors.js";

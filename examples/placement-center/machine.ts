@@ -2,11 +2,11 @@
 // does not grow with the number of partitions.
 
 import {
-  type DatabaseReadTransaction,
-  type DatabaseTransaction,
   defineDatabase,
   type MachineGroup,
+  type ReadableTables,
   table,
+  type WritableTables,
 } from "raft-node";
 import {
   BrokerSessionSchema,
@@ -40,7 +40,7 @@ const tables = {
   loads: table<[brokerId: number, brokerAddress: string], number>(),
 };
 
-export type Tables = DatabaseReadTransaction<typeof tables>;
+export type Tables = ReadableTables<typeof tables>;
 type Load = { owner: Owner; count: number };
 
 export const machine = defineDatabase({
@@ -54,7 +54,7 @@ export const machine = defineDatabase({
             "invalidArgument",
             `a broker needs an id, and an address of 1 to ${MAX_NAME_LENGTH} letters, digits or ._-:@/[]`,
           );
-        if (!brokers.has(id) && [...brokers.range()].length >= MAX_BROKERS)
+        if (!brokers.has(id) && brokers.count() >= MAX_BROKERS)
           return reject("resourceExhausted", `the cluster already has ${MAX_BROKERS} brokers`);
         brokers.put(id, { id, address, epoch: index });
         return { id, epoch: index };
@@ -141,7 +141,7 @@ function nextMove(state: Tables): { from: Owner; to: Load[]; limit: number } | u
 }
 
 /** Counts one more partition for the candidate that has the fewest. */
-function pickOwner(state: DatabaseTransaction<typeof tables>, candidates: Load[]): Owner {
+function pickOwner(state: WritableTables<typeof tables>, candidates: Load[]): Owner {
   const least = candidates.reduce((a, b) => (b.count < a.count ? b : a));
   least.count += 1;
   addLoad(state, least.owner, 1);
@@ -149,7 +149,7 @@ function pickOwner(state: DatabaseTransaction<typeof tables>, candidates: Load[]
 }
 
 function addLoad(
-  { loads }: DatabaseTransaction<typeof tables>,
+  { loads }: WritableTables<typeof tables>,
   { brokerId, brokerAddress }: Owner,
   change: number,
 ): void {

@@ -14,9 +14,15 @@ export type {
   DatabaseTransaction,
   DatabaseTypes,
   IndexRangeOptions,
+  ReadableIndex,
+  ReadableTable,
+  ReadableTables,
   ReadonlyDatabaseTable,
   RowChange,
   TableIndex,
+  WritableIndex,
+  WritableTable,
+  WritableTables,
 } from "./database/definition.js";
 export type {
   ChangeHistoryLimits,

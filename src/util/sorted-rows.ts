@@ -23,6 +23,14 @@ export class SortedRows<R extends { readonly key: string }> {
     this.#blocks.splice(at + 1, 0, { key: middle.key, rows: rows.splice(MAX_BLOCK_ROWS / 2) });
   }
 
+  /** The key must exist. */
+  remove(key: string): void {
+    const at = intervalOf(this.#blocks, key);
+    const rows = this.#blocks[at]?.rows ?? [];
+    rows.splice(lowerBound(rows, key), 1);
+    if (at > 0 && rows.length === 0) this.#blocks.splice(at, 1);
+  }
+
   /** Visits all rows in order, and keeps those for which `keep` returns true. */
   retain(keep: (row: R) => boolean): void {
     for (const block of this.#blocks) block.rows = block.rows.filter(keep);

@@ -1,4 +1,4 @@
-// The tables of a database. They add indexes and pages to those of a durable machine, and refuse options that they do not know.
+// The tables of a database. They add indexes, pages, counts and batches to those of a durable machine, and refuse unknown options.
 
 import { types } from "node:util";
 import type { EncodeOptions } from "../../protocol/values/plain-data.js";
@@ -11,13 +11,32 @@ import { AFTER_PREFIX, pageFor, type RecordAccess, RecordTable, tablePrefix } fr
 import type { IndexFields } from "../tables/table-definition.js";
 import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../tables/table-keys.js";
 import { CatalogReader, findIndex, type StoredIndex } from "./catalog.js";
-import { encodeIndexValue, positionOf, positionOfRecord, rowsInIndex } from "./index-records.js";
+import { deleteBatch } from "./delete-batch.js";
+import {
+  countInIndex,
+  encodeIndexValue,
+  positionOf,
+  positionOfRecord,
+  rowsInIndex,
+} from "./index-records.js";
 import { RangeWrites, type WriteLog } from "./range-writes.js";
 import { Transaction } from "./transaction.js";
 import { unfinishedIndex } from "./unfinished-index.js";
 import { type Warn, warningOnce } from "./warning-once.js";
 
 type Rows = IterableIterator<[unknown, unknown]>;
+
+interface UntypedIndex {
+  range(options?: unknown): Rows;
+  count(options?: unknown): number;
+  deleteBatch(options?: unknown): number;
+}
+
+/** The part of an index that a range selects. */
+interface IndexSelection {
+  readonly index: StoredIndex;
+  readonly positions: Bounds & { readonly end: string };
+}
 
 export function openDatabaseTables(
   { tables }: DatabaseSchema,
@@ -54,15 +73,20 @@ class IndexedTable extends RecordTable {
   }
 
   override range(options: unknown = {}): Rows {
-    const range = readStrictRangeOptions(options);
-    const { start, end, reverse } = boundsOf(range, {
-      prefix: encodePrefixBound,
-      bound: encodeBound,
-      row: (row) => this.#positionInTable(row),
-    });
-    const prefix = tablePrefix(this.name);
-    return this.decodeRows(
-      this.#records.range({ start: prefix + start, end: prefix + end, reverse }, pageFor(range.limit)),
+    const range = readStrictRangeOptions(options, "range");
+    return this.decodeRows(this.#records.range(this.#keysOf(range), pageFor(range.limit)), range.limit);
+  }
+
+  count(options: unknown = {}): number {
+    const range = readStrictRangeOptions(options, "count");
+    return this.#records.count(this.#keysOf(range), Math.floor(range.limit));
+  }
+
+  deleteBatch(options: unknown = {}): number {
+    const range = readStrictRangeOptions(options, "deleteBatch");
+    return deleteBatch(
+      this.#transaction,
+      this.#records.range(this.#keysOf(range), pageFor(range.limit)),
       range.limit,
     );
   }
@@ -71,10 +95,14 @@ class IndexedTable extends RecordTable {
     return new IndexedTable(this.name, this.#records, this.#indexes, this.#catalog);
   }
 
-  index(name: unknown): { range(options?: unknown): Rows } {
+  index(name: unknown): UntypedIndex {
     const fields = typeof name === "string" && Object.hasOwn(this.#indexes, name) && this.#indexes[name];
     if (typeof name === "string" && fields)
-      return { range: (options = {}) => this.#inIndex(name, fields, options) };
+      return {
+        range: (options = {}) => this.#inIndex(name, fields, options),
+        count: (options = {}) => this.#countInIndex(name, fields, options),
+        deleteBatch: (options = {}) => this.#deleteInIndex(name, fields, options),
+      };
     throw new TypeError(
       `table ${this.name} has no index ${shown(name)}: declare it with table().index(name, fields)`,
     );
@@ -85,8 +113,16 @@ class IndexedTable extends RecordTable {
     return super.encode(value, { isStrict, maxLength, acceptsDefaults: true });
   }
 
-  #inIndex(name: string, fields: readonly string[], options: unknown): Rows {
-    const range = readStrictRangeOptions(options);
+  get #transaction(): Transaction {
+    if (this.#records instanceof Transaction) return this.#records;
+    throw new TypeError("deleteBatch can be called only inside a command handler or a backfill");
+  }
+
+  #keysOf(range: CheckedPage): Bounds {
+    return keysInTable(this.name, range, (row) => this.#positionInTable(row));
+  }
+
+  #select(name: string, fields: readonly string[], range: CheckedPage): IndexSelection {
     const index = findIndex(this.#catalog.read(), { table: this.name, fields });
     if (index?.state !== "ready") throw unfinishedIndex(this.name, name);
     const bound = (values: unknown): string => encodeIndexBound(fields, values);
@@ -95,6 +131,29 @@ class IndexedTable extends RecordTable {
       bound,
       row: (row) => this.#positionInIndex(index, row),
     });
+    return { index, positions };
+  }
+
+  #countInIndex(name: string, fields: readonly string[], options: unknown): number {
+    const range = readStrictRangeOptions(options, "count");
+    const { index, positions } = this.#select(name, fields, range);
+    return countInIndex(this.#records, index, positions, Math.floor(range.limit));
+  }
+
+  #deleteInIndex(name: string, fields: readonly string[], options: unknown): number {
+    const transaction = this.#transaction;
+    const range = readStrictRangeOptions(options, "deleteBatch");
+    const { index, positions } = this.#select(name, fields, range);
+    return deleteBatch(
+      transaction,
+      rowsInIndex(transaction, index, positions, undefined, pageFor(range.limit)),
+      range.limit,
+    );
+  }
+
+  #inIndex(name: string, fields: readonly string[], options: unknown): Rows {
+    const range = readStrictRangeOptions(options, "range");
+    const { index, positions } = this.#select(name, fields, range);
     const log = this.#records instanceof Transaction ? this.#records : undefined;
     const rows = rowsInIndex(this.#records, index, positions, log, pageFor(range.limit));
     return this.decodeRows(
@@ -161,6 +220,17 @@ interface Encoding {
   prefix(prefix: unknown): string;
   bound(bound: unknown): string;
   row(row: readonly unknown[]): string;
+}
+
+/** Returns the keys of the records that a range selects. @param row returns the position of `after` */
+export function keysInTable(
+  table: string,
+  range: CheckedPage,
+  row: Encoding["row"] = ([key]) => encodeBound(key),
+): Bounds {
+  const { start, end, reverse } = boundsOf(range, { prefix: encodePrefixBound, bound: encodeBound, row });
+  const prefix = tablePrefix(table);
+  return { start: prefix + start, end: prefix + end, reverse };
 }
 
 function boundsOf(

@@ -18,12 +18,12 @@ import type {
   AnyResult,
   Backfill,
   DatabaseCommand,
-  DatabaseReadTransaction,
-  DatabaseTransaction,
   DatabaseTypes,
   NoPromise,
+  ReadableTables,
   RowChange,
   StrictCommands,
+  WritableTables,
 } from "./definition.js";
 import { isUpkeep } from "./upkeep/commands.js";
 
@@ -42,16 +42,16 @@ export interface DatabaseOptions<
   readonly tables: Tables;
   /** The commands by name. A release may add, edit, rename or remove any of them. */
   readonly commands: {
-    readonly [Name in keyof Schemas]: DatabaseCommand<DatabaseTransaction<NoInfer<Tables>>, Schemas[Name]>;
+    readonly [Name in keyof Schemas]: DatabaseCommand<WritableTables<NoInfer<Tables>>, Schemas[Name]>;
   } & Commands &
     NoInfer<StrictCommands<Commands>>;
   /** The queries by name, as in `{ topic: ({ topics }, name: string) => topics.get(name) }`. */
   readonly queries?: Queries &
-    QueryDefinitions<DatabaseReadTransaction<NoInfer<Tables>>, AnyResult<AsyncQuery>> &
+    QueryDefinitions<ReadableTables<NoInfer<Tables>>, AnyResult<AsyncQuery>> &
     NoInfer<NoPromise<AsyncQuery, "a query">>;
   /** The backfills by name. Each runs once, in the order of declaration, when every member's release declares it. */
   readonly backfills?: {
-    readonly [_ in Backfills]: Backfill<NoInfer<Tables>> & {
+    readonly [_ in Backfills]: Backfill<NoInfer<Tables>, WritableTables<NoInfer<Tables>>> & {
       readonly apply: (tables: never, row: never, context: never) => AnyResult<AsyncBackfill>;
     };
   } & NoInfer<NoPromise<AsyncBackfill, "a backfill">>;
@@ -107,13 +107,13 @@ export function defineDatabase<
   >,
 ): Machine<
   DatabaseTypes<
-    DatabaseReadTransaction<Tables> | NoInfer<Previous>["types"]["state"],
+    ReadableTables<Tables> | NoInfer<Previous>["types"]["state"],
     Commands,
     Queries,
     readonly RowChange<Tables>[] | ([Previous] extends [never] ? never : undefined),
     Backfills
   >,
-  DatabaseReadTransaction<Tables>
+  ReadableTables<Tables>
 > {
   const tables = new Map(tablesOf(definition).map(([name, table]) => [name, checkTable(name, table)]));
   requireKnownOptions(definition, OPTIONS, "", "a database");

@@ -29,7 +29,7 @@ export interface IndexRangeOptions<Key, Value, Fields>
   readonly after?: readonly [key: Key, value: Partial<Value> | Value] | undefined;
 }
 
-/** A secondary index of a table. */
+/** The basic method of a secondary index. `ReadableIndex` and `WritableIndex` have all methods. */
 export interface TableIndex<Key, Value, Fields> {
   /**
    * Iterates lazily over the table's `[key, value]` pairs, in the order of the indexed fields and then of the key. While the index
@@ -38,7 +38,7 @@ export interface TableIndex<Key, Value, Fields> {
   range(options?: IndexRangeOptions<Key, Value, Fields>): IterableIterator<[Key, Value]>;
 }
 
-/** A table of a database, as queries see it. */
+/** The basic methods of a `ReadableTable`. */
 export interface ReadonlyDatabaseTable<Key, Value, Indexes = unknown> extends ReadonlyTable<Key, Value> {
   /** Iterates lazily over `[key, value]` pairs in key order. The table may be changed during the iteration. */
   range(options?: DatabaseRangeOptions<Key, Value>): IterableIterator<[Key, Value]>;
@@ -46,14 +46,14 @@ export interface ReadonlyDatabaseTable<Key, Value, Indexes = unknown> extends Re
   index<Name extends keyof Indexes>(name: Name): TableIndex<Key, Value, Indexes[Name]>;
 }
 
-/** A table of a database, as handlers see it. Reads include the handler's own writes. */
+/** The basic methods of a `WritableTable`. */
 export interface DatabaseTable<Key, Value, Indexes = unknown>
   extends ReadonlyDatabaseTable<Key, Value, Indexes>,
     Pick<Table<Key, Value>, "put" | "delete"> {}
 
 type IndexesOf<Definition> = Definition extends { readonly indexes: infer Indexes } ? Indexes : unknown;
 
-/** The first argument of the handlers of a database. */
+/** The tables of a handler with only their basic methods, which a test double can implement. `WritableTables` has all methods. */
 export type DatabaseTransaction<Tables> = {
   readonly [Name in keyof Tables]: DatabaseTable<
     KeyOf<Tables[Name]>,
@@ -62,9 +62,63 @@ export type DatabaseTransaction<Tables> = {
   >;
 };
 
-/** The first argument of the queries of a database. */
+/** The tables of a query with only their basic methods, which a test double can implement. `ReadableTables` has all methods. */
 export type DatabaseReadTransaction<Tables> = {
   readonly [Name in keyof Tables]: ReadonlyDatabaseTable<
+    KeyOf<Tables[Name]>,
+    ValueOf<Tables[Name]>,
+    IndexesOf<Tables[Name]>
+  >;
+};
+
+// Programs implement the types above with their own objects, so new methods belong in the types below.
+
+/** A secondary index, as queries see it. Later versions may add methods. */
+export interface ReadableIndex<Key, Value, Fields> extends TableIndex<Key, Value, Fields> {
+  /** Returns the number of rows that `range` would yield, without decoding them. */
+  count(options?: IndexRangeOptions<Key, Value, Fields>): number;
+}
+
+/** A secondary index, as handlers see it. Later versions may add methods. */
+export interface WritableIndex<Key, Value, Fields> extends ReadableIndex<Key, Value, Fields> {
+  /** Deletes the first rows of a range from the table, as many as fit one batch. Returns their number, so 0 means that none is left. */
+  deleteBatch(options?: IndexRangeOptions<Key, Value, Fields>): number;
+}
+
+/** A table of a database, as queries see it. Later versions may add methods. */
+export interface ReadableTable<Key, Value, Indexes = unknown>
+  extends ReadonlyDatabaseTable<Key, Value, Indexes> {
+  /** Returns the number of rows that `range` would yield, without decoding them. */
+  count(options?: DatabaseRangeOptions<Key, Value>): number;
+  /** Returns an index that was declared with `table().index(name, fields)`. */
+  index<Name extends keyof Indexes>(name: Name): ReadableIndex<Key, Value, Indexes[Name]>;
+}
+
+/** A table of a database, as handlers see it. Reads include the handler's own writes. Later versions may add methods. */
+export interface WritableTable<Key, Value, Indexes = unknown>
+  extends ReadableTable<Key, Value, Indexes>,
+    Pick<Table<Key, Value>, "put" | "delete"> {
+  /**
+   * Deletes the first rows of a range, as many as fit one batch. Returns their number, so 0 means that none is left. To delete a
+   * large range, repeat the command until then.
+   */
+  deleteBatch(options?: DatabaseRangeOptions<Key, Value>): number;
+  /** Returns an index that was declared with `table().index(name, fields)`. */
+  index<Name extends keyof Indexes>(name: Name): WritableIndex<Key, Value, Indexes[Name]>;
+}
+
+/** The first argument of the handlers of a database. Write it as `WritableTables<typeof tables>`. */
+export type WritableTables<Tables> = {
+  readonly [Name in keyof Tables]: WritableTable<
+    KeyOf<Tables[Name]>,
+    ValueOf<Tables[Name]>,
+    IndexesOf<Tables[Name]>
+  >;
+};
+
+/** The first argument of the queries of a database. Write it as `ReadableTables<typeof tables>`. */
+export type ReadableTables<Tables> = {
+  readonly [Name in keyof Tables]: ReadableTable<
     KeyOf<Tables[Name]>,
     ValueOf<Tables[Name]>,
     IndexesOf<Tables[Name]>
@@ -119,14 +173,17 @@ type Synchronous<Handler> = Handler extends (...args: never) => infer Result
       : Mistake<"a handler must not be async">
   : unknown;
 
-/** A function that the leader calls once for each row of a table, in small batches between commands. */
-export type Backfill<Tables> = {
+/**
+ * A function that the leader calls once for each row of a table, in small batches between commands. For all methods of the tables,
+ * pass `WritableTables<Tables>` as `State`.
+ */
+export type Backfill<Tables, State = DatabaseTransaction<Tables>> = {
   readonly [Name in keyof Tables]: {
     /** The table whose rows are visited, in key order. */
     readonly table: Name;
     /** Writes to any table, as a handler does. If it throws, the backfill pauses in front of the row. */
     readonly apply: (
-      tables: DatabaseTransaction<Tables>,
+      tables: State,
       row: [key: KeyOf<Tables[Name]>, value: ValueOf<Tables[Name]>],
       context: Pick<CommandContext, "now" | "index">,
     ) => void;

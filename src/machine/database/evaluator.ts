@@ -25,7 +25,8 @@ import { writeBatch } from "./operator/write-batch.js";
 import type { Batch } from "./operator-command.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
 import { type ParsedRequest, parsePlain, parseRequest } from "./request-input.js";
-import { Transaction } from "./transaction.js";
+import { DELETION_ADVICE, Transaction } from "./transaction.js";
+import { roomForBatches } from "./upkeep/batch.js";
 import { isUpkeep, type UpkeepCommand } from "./upkeep/commands.js";
 import { runUpkeep } from "./upkeep/steps.js";
 
@@ -166,7 +167,7 @@ export class Evaluator {
     };
     const startedMs = this.context.clock.nowMs();
     let finished: Finished;
-    transaction.begin(pending.records);
+    transaction.begin(pending.records, roomForBatches(maxBytes - Buffer.byteLength(job.input)));
     try {
       finished = finish(job.input, job.run(nowMs));
       requireFits(finished.bytes, maxBytes);
@@ -223,6 +224,6 @@ function validate(
 function requireFits({ length }: Uint8Array, maxBytes: number): void {
   if (length <= maxBytes) return;
   throw new RangeError(
-    `its input, result and rows have ${length} bytes, but an entry holds ${maxBytes}: split the work into several commands, or raise the smaller of nodeLimits.maxProposalBytes and transportLimits.maxMessageBytes on every node`,
+    `its input, result and rows have ${length} bytes, but an entry holds ${maxBytes}: split the work into several commands, or raise the smaller of nodeLimits.maxProposalBytes and transportLimits.maxMessageBytes on every node${DELETION_ADVICE}`,
   );
 }

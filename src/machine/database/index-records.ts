@@ -103,6 +103,25 @@ export function* rowsInIndex(
   }
 }
 
+/** Counts the rows whose positions are within the bounds, up to `limit`. It reads only the rows of a run that a bound divides. */
+export function countInIndex(
+  records: Records & Pick<RecordAccess, "count">,
+  index: Index,
+  positions: Bounds & { readonly end: string },
+  limit: number,
+): number {
+  const cut = (position: string): string => indexPrefix(index) + position.slice(0, MAX_POSITION_BYTES);
+  const dividesRun = (position: string): boolean => position.length > MAX_POSITION_BYTES;
+  const { start, end } = positions;
+  let count = records.count(
+    { start: cut(start) + (dividesRun(start) ? AFTER_PREFIX : ""), end: cut(end) },
+    limit,
+  );
+  for (const run of new Set([start, end].filter(dividesRun).map(cut)))
+    for (const _ of rowsInRun(records, index, run, positions, undefined)) count += 1;
+  return Math.min(count, limit);
+}
+
 function* rowsInRun(
   records: Records,
   index: Index,

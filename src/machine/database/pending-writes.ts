@@ -6,7 +6,7 @@
 import type { LogIndex, Term } from "../../raft/core/types.js";
 import type { CommandEntry } from "../ledger/entry-format.js";
 import type { RecordChange } from "../records.js";
-import { BufferedRecords, type RecordSource } from "../state/buffered-records.js";
+import { BufferedRecords, type CountedSource } from "../state/buffered-records.js";
 import type { DurableBackend } from "../state/durable-backend.js";
 
 export interface PendingEntry {
@@ -25,7 +25,7 @@ export function namesOf({ id, idempotencyKey }: CommandEntry): readonly string[]
 }
 
 export class PendingWrites {
-  records: BufferedRecords<RecordSource>;
+  records: BufferedRecords<CountedSource>;
   #entries: PendingEntry[] = [];
   readonly #callNames = new Set<string>();
   #term: Term = 0n;

@@ -6,20 +6,27 @@ import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
 import { Budget } from "../handlers/budget.js";
+import { sizeOfChange } from "../ledger/writes-entry.js";
 import { type RecordChange, RecordKind, type StateRecord } from "../records.js";
-import type { BufferedRecords, RecordSource } from "../state/buffered-records.js";
+import type { BufferedRecords, CountedSource } from "../state/buffered-records.js";
 import { UndoLog, type Write } from "../state/undo-log.js";
 import { keyText } from "../tables/key-text.js";
-import { type RecordAccess, tablePrefix } from "../tables/table.js";
+import { type RecordAccess, STEPS_PER_RECORD, tablePrefix } from "../tables/table.js";
 import { decodeKey } from "../tables/table-keys.js";
 import { type Catalog, CatalogReader, isAheadOfUpkeep, type StoredIndex } from "./catalog.js";
 import { indexRecordOf, outOfRangeField } from "./index-records.js";
 import { requiringIndexes } from "./unfinished-index.js";
 import { type Warn, warningOnce } from "./warning-once.js";
 
+/** Ends the error of a command that is too large. */
+export const DELETION_ADVICE = ". To delete many rows, call deleteBatch once in each command";
+
 interface OpenEntry {
-  readonly records: BufferedRecords<RecordSource>;
+  readonly records: BufferedRecords<CountedSource>;
   readonly undo: UndoLog;
+  readonly room: number;
+  /** The size of the writes before a savepoint, so that `bytesLeft` measures each write once. */
+  measured: { readonly savepoint: number; readonly bytes: number } | undefined;
 }
 
 /** One instance serves all entries in turn, because the tables of the handlers refer to it. */
@@ -41,8 +48,9 @@ export class Transaction implements RecordAccess {
     this.warnOnce = warningOnce(logger);
   }
 
-  begin(records: BufferedRecords<RecordSource>): void {
-    this.#open = { records, undo: new UndoLog(records) };
+  /** @param room the size up to which batches may fill the entry with writes */
+  begin(records: BufferedRecords<CountedSource>, room: number): void {
+    this.#open = { records, undo: new UndoLog(records), room, measured: undefined };
     this.#catalog = undefined;
   }
 
@@ -68,7 +76,18 @@ export class Transaction implements RecordAccess {
     return this.#writes.slice(savepoint);
   }
 
+  /** Returns how many more bytes a batch may write. */
+  bytesLeft(): number {
+    const entry = this.#entry;
+    let bytes = entry.measured?.bytes ?? 0;
+    for (const { key, value } of this.writesSince(entry.measured?.savepoint ?? 0))
+      bytes += sizeOfChange(key, value);
+    entry.measured = { savepoint: this.savepoint, bytes };
+    return entry.room - bytes;
+  }
+
   rollBack(savepoint = 0): void {
+    if (savepoint < (this.#entry.measured?.savepoint ?? 0)) this.#entry.measured = undefined;
     this.#entry.undo.rollBack(savepoint);
     this.#recent = undefined;
     this.#catalog = undefined;
@@ -76,7 +95,7 @@ export class Transaction implements RecordAccess {
 
   /** Runs a function of the user with a new budget. The caller rolls back if it throws. */
   run<T>(userCode: () => T): T {
-    this.#budget = new Budget();
+    this.#budget = new Budget(DELETION_ADVICE);
     this.#unfinishedWrites = 0;
     try {
       const result = requiringIndexes(userCode);
@@ -115,6 +134,12 @@ export class Transaction implements RecordAccess {
       yield record;
       if (entry !== this.#open) throw usedAfterReturn();
     }
+  }
+
+  count(bounds: Bounds, limit: number): number {
+    const count = this.#entry.records.count(bounds, limit);
+    this.#budget.work(STEPS_PER_RECORD + count);
+    return count;
   }
 
   /** Changes a row and its index records. The catalog decides which indexes exist, whatever this release declares. */

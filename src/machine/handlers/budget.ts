@@ -21,15 +21,21 @@ export const Cost = {
 
 export class Budget {
   /** Queries and the commands of format 1 have no budget. */
-  static readonly UNLIMITED = new Budget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
+  static readonly UNLIMITED = new Budget("", Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
 
+  /** @param advice ends the message of the error */
   constructor(
+    private readonly advice: string = "",
     private steps: number = MAX_STEPS,
     private bytes: number = MAX_BYTES,
   ) {}
 
   get isLimited(): boolean {
     return this !== Budget.UNLIMITED;
+  }
+
+  allows(steps: number, bytes: number): boolean {
+    return steps <= this.steps && bytes <= this.bytes;
   }
 
   work(steps: number): void {
@@ -46,6 +52,8 @@ export class Budget {
   check(): void {
     if (this.steps >= 0 && this.bytes >= 0) return;
     const limit = this.steps < 0 ? `${MAX_STEPS / 1e6} million steps` : `${MAX_BYTES / MIB} MiB of data`;
-    throw new RangeError(`the command exceeds its limit of ${limit}: split the work into several commands`);
+    throw new RangeError(
+      `the command exceeds its limit of ${limit}: split the work into several commands${this.advice}`,
+    );
   }
 }

@@ -2,7 +2,7 @@
 // wait for the disk, and on the leader of a database, that in turn with the writes of the entries in flight.
 
 import type { LogIndex } from "../../raft/core/types.js";
-import type { Bounds, Chunk, Row } from "../../util/rows.js";
+import { type Bounds, boundsAfter, type Chunk, type Row } from "../../util/rows.js";
 import { type BufferedRow, type WriteBatch, WriteBuffers } from "../../util/write-buffer.js";
 import type { StateRecord } from "../records.js";
 import { EmptySpans } from "./empty-spans.js";
@@ -11,6 +11,8 @@ import type { RecordStore } from "./record-store.js";
 const FIRST_PAGE_RECORDS = 8;
 const PAGE_GROWTH = 8;
 const MAX_PAGE_RECORDS = 256;
+/** A count handles this many buffered changes at a time, so that one with a limit need not visit them all. */
+const COUNT_STEP_CHANGES = 64;
 /** Fewer deleted records are passed faster than they are remembered. */
 const MIN_SPAN_RECORDS = 4;
 /** It is above every key. */
@@ -23,6 +25,7 @@ function precedes([key]: StateRecord, buffered: Row<string> | undefined, reverse
 }
 
 export type RecordSource = Pick<RecordStore, "get" | "scan">;
+export type CountedSource = RecordSource & Pick<RecordStore, "has" | "count">;
 
 export class BufferedRecords<Store extends RecordSource = RecordStore> {
   #store: Store;
@@ -48,6 +51,34 @@ export class BufferedRecords<Store extends RecordSource = RecordStore> {
   get(key: string): string | undefined {
     const row = this.#buffers.get(key);
     return row === undefined ? this.#store.get(key) : row.encoded;
+  }
+
+  has(this: BufferedRecords<CountedSource>, key: string): boolean {
+    const row = this.#buffers.get(key);
+    return row === undefined ? this.#store.has(key) : row.encoded !== undefined;
+  }
+
+  /** Corrects the store's count for each buffered key. The store is asked about each, because it may have the change already. */
+  count(this: BufferedRecords<CountedSource>, bounds: Bounds, limit: number): number {
+    const { end = END_OF_KEYS } = bounds;
+    let count = 0;
+    for (let start = this.#empty.skipForward(bounds.start); start < end && count < limit; ) {
+      const changes = this.#buffers.overlay(
+        NO_ROWS,
+        { start, end },
+        COUNT_STEP_CHANGES,
+        (row) => row.encoded,
+      );
+      const next = boundsAfter({ start, end }, changes)?.start ?? end;
+      const stored = this.#store.count({ start, end: next }, limit - count + changes.rows.length);
+      count += stored;
+      for (const { key, value } of changes.rows) {
+        if (value !== undefined) count += 1;
+        if (stored > 0 && this.#store.has(key)) count -= 1;
+      }
+      start = next;
+    }
+    return Math.min(count, limit);
   }
 
   set(key: string, value: string | undefined): void {

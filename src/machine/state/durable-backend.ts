@@ -17,7 +17,7 @@ import { Ledger } from "../ledger/ledger.js";
 import { inBatches, type RecordChange, RecordKind, type StateRecord } from "../records.js";
 import type { RecordAccess, RecordTable } from "../tables/table.js";
 import type { PinnedRecords, StateBackend } from "./backend.js";
-import { BufferedRecords, type RecordSource } from "./buffered-records.js";
+import { BufferedRecords, type CountedSource } from "./buffered-records.js";
 import { storedContents, tableContents } from "./contents.js";
 import type { RecordBatches, RecordStore } from "./record-store.js";
 import { UndoLog } from "./undo-log.js";
@@ -27,6 +27,8 @@ const FLUSH_DELAY_MS = 100;
 const FLUSH_BYTES = 2 * MIB;
 /** Beyond this, commands wait for the disk. */
 const MAX_PENDING_BYTES = 8 * MIB;
+/** A page of large records ends early, because its reader may need only the first. */
+const MAX_PAGE_LENGTH = 256 * 1024;
 const HISTORY_BOUNDS: Bounds = { start: RecordKind.changes, end: RecordKind.header };
 const LEDGER_BOUNDS: Bounds = { start: RecordKind.header, end: RecordKind.state };
 
@@ -36,11 +38,17 @@ export class DurableBackend implements StateBackend<unknown> {
   appliedIndex: LogIndex = 0n;
   changeChecksum = 0;
   /** The applied records, over which the leader of a database lays its entries in flight. */
-  readonly records: RecordSource = {
+  readonly records: CountedSource = {
     get: (key) => this.#get(key),
+    has: (key) => this.#read(() => this.#records.has(key)),
+    count: (bounds, limit) => this.#read(() => this.#records.count(bounds, limit)),
     scan: (bounds, limit) => {
       const page: StateRecord[] = [];
-      for (const record of this.#range(bounds, limit)) if (page.push(record) >= limit) break;
+      let length = 0;
+      for (const record of this.#range(bounds, limit)) {
+        length += record[1].length;
+        if (page.push(record) >= limit || length >= MAX_PAGE_LENGTH) break;
+      }
       return page;
     },
   };
@@ -254,14 +262,19 @@ export class DurableBackend implements StateBackend<unknown> {
       get: (key) => this.#get(key),
       set: (key, value, before) => this.#set(key, value, before),
       range: (bounds, pageRecords) => this.#range(bounds, pageRecords),
+      count: this.records.count,
     };
     this.state = this.openTables(access, this.ledger);
   }
 
   #get(key: string): string | undefined {
+    return this.#read(() => this.#records.get(key));
+  }
+
+  #read<T>(read: () => T): T {
     this.requireIntact();
     try {
-      return this.#records.get(key);
+      return read();
     } catch (error) {
       throw this.#readFailure(error);
     }

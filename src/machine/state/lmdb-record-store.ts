@@ -11,7 +11,7 @@ import { verifyLmdbFile } from "../../raft/storage/lmdb/lmdb-verify.js";
 import { freeSpaceIn } from "../../raft/storage/space-guard.js";
 import { CHECKSUM_BYTES, rowChecksum, verifiedLength } from "../../raft/storage/state/row-checksum.js";
 import { type Pin, StateEnvironment } from "../../raft/storage/state/state-environment.js";
-import { BORROWING_ENCODER, scanRows } from "../../raft/storage/state/state-table.js";
+import { BORROWING_ENCODER, countKeys, keyAt, scanRows } from "../../raft/storage/state/state-table.js";
 import { inconsistentRecord, StorageFault } from "../../raft/storage/storage-fault.js";
 import { isMissing, makeFolderDurable, requireSpaceFor } from "../../raft/storage/storage-files.js";
 import { type Bounds, binaryString, type RowKey } from "../../util/rows.js";
@@ -134,6 +134,18 @@ export class LmdbRecordStore implements RecordStore {
   get(key: string): string | undefined {
     const stored = this.#lmdb.get(key);
     return stored && unseal(this.#path, key, stored);
+  }
+
+  has(key: string): boolean {
+    return this.#lmdb.get(key) !== undefined;
+  }
+
+  count(bounds: Bounds, limit: number): number {
+    return countKeys(this.#lmdb.root, bounds, limit);
+  }
+
+  keyAt(bounds: Bounds, offset: number): string | undefined {
+    return keyAt(this.#lmdb.root, bounds, offset);
   }
 
   scan(bounds: Bounds, limit: number): StateRecord[] {

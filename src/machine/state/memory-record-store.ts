@@ -17,21 +17,31 @@ export class MemoryRecordStore implements RecordStore {
     return this.#values.get(key);
   }
 
+  has(key: string): boolean {
+    return this.#values.has(key);
+  }
+
+  count(bounds: Bounds, limit: number): number {
+    return this.#keys.first(bounds, limit).length;
+  }
+
+  keyAt({ start, end }: Bounds, offset: number): string | undefined {
+    return this.#keys.first({ start, end }, offset + 1)[offset]?.key;
+  }
+
   scan(bounds: Bounds, limit: number): StateRecord[] {
     return this.#keys.first(bounds, limit).map(({ key }) => [key, this.#values.get(key) ?? ""]);
   }
 
   async write(changes: Iterable<RecordChange>, appliedIndex: LogIndex): Promise<void> {
-    let hasDeleted = false;
     for (const [key, value] of changes) {
       if (value === undefined) {
-        hasDeleted = this.#values.delete(key) || hasDeleted;
+        if (this.#values.delete(key)) this.#keys.remove(key);
         continue;
       }
       if (!this.#values.has(key)) this.#keys.insert({ key });
       this.#values.set(key, value);
     }
-    if (hasDeleted) this.#keys.retain(({ key }) => this.#values.has(key));
     this.appliedIndex = appliedIndex;
   }
 

@@ -20,8 +20,13 @@ export interface RecordStore {
   /** Absent if the store has no file. */
   readonly fileBytes?: number;
   get(key: string): string | undefined;
+  has(key: string): boolean;
   /** Returns up to `limit` records from the start of the bounds. It may return fewer, but none only if the bounds are empty. */
   scan(bounds: Bounds, limit: number): StateRecord[];
+  /** Counts the records within the bounds without reading their values. It stops at `limit`, an integer or infinity. */
+  count(bounds: Bounds, limit: number): number;
+  /** Returns the key that follows the lowest `offset` keys within the bounds. */
+  keyAt(bounds: Bounds, offset: number): string | undefined;
   /** Stores the changes and the index atomically. */
   write(changes: Iterable<RecordChange>, appliedIndex: LogIndex): Promise<void>;
   /** @param start the lowest key. Default: all records. */

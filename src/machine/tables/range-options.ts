@@ -22,14 +22,14 @@ const DATABASE_OPTIONS = ["after", ...OPTIONS];
  * @throws TypeError if the options are null, or the limit is invalid
  */
 export function readRangeOptions(options: unknown, onIgnored: (problem: string) => void): CheckedRange {
-  const problem = ignoredIn(options, OPTIONS);
+  const problem = ignoredIn(options, OPTIONS, "range");
   if (problem !== undefined) onIgnored(problem);
   return readKnown(options);
 }
 
 /** Reads the options of a range in a database. @throws TypeError if one is unknown or invalid */
-export function readStrictRangeOptions(options: unknown): CheckedPage {
-  const problem = ignoredIn(options, DATABASE_OPTIONS);
+export function readStrictRangeOptions(options: unknown, method: string): CheckedPage {
+  const problem = ignoredIn(options, DATABASE_OPTIONS, method);
   if (problem !== undefined) throw new TypeError(problem);
   const { prefix, start, end, reverse, limit } = readKnown(options);
   return { prefix, start, end, reverse, limit, after: Object(options).after };
@@ -42,15 +42,15 @@ function readKnown(options: unknown): CheckedRange {
   return { prefix, start, end, reverse: Boolean(reverse), limit };
 }
 
-function ignoredIn(options: unknown, names: readonly string[]): string | undefined {
-  if (options === null) throw new TypeError("the options of range must be an object, but are null");
+function ignoredIn(options: unknown, names: readonly string[], method: string): string | undefined {
+  if (options === null) throw new TypeError(`the options of ${method} must be an object, but are null`);
   if (typeof options !== "object" || Array.isArray(options)) {
     const kind = Array.isArray(options) ? "an array" : `a ${typeof options}`;
-    return `range takes an object, as in range({ prefix }), but got ${kind}`;
+    return `${method} takes an object, as in ${method}({ prefix }), but got ${kind}`;
   }
   for (const name in options) {
     if (!names.includes(name))
-      return `range has no option ${JSON.stringify(name)}: its options are ${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
+      return `${method} has no option ${JSON.stringify(name)}: its options are ${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
   }
   return undefined;
 }

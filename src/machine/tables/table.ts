@@ -72,13 +72,15 @@ export interface RecordAccess {
   set(key: string, value: string | undefined, before: string | undefined, row: unknown): void;
   /** @param pageRecords how many records are read ahead. By default, that grows with each page. */
   range(bounds: Bounds, pageRecords?: number): Iterable<StateRecord>;
+  /** See `RecordStore.count`. */
+  count(bounds: Bounds, limit: number): number;
 }
 
 /** No encoded key continues with this byte, so it ends the range of a prefix. */
 export const AFTER_PREFIX = "\xff";
 
 /** The cost of one access to a record, in steps. */
-const STEPS_PER_RECORD = 10;
+export const STEPS_PER_RECORD = 10;
 const CHARACTERS_PER_STEP = 256;
 
 const MIN_PAGE_ROWS = 4;
@@ -89,6 +91,10 @@ const EXACT_ROW: EncodeOptions = { isStrict: true, maxLength: MAX_BYTES };
 
 export function tablePrefix(name: string): string {
   return `${RecordKind.table}${name}\0`;
+}
+
+export function stepsToRead(text: string | undefined): number {
+  return STEPS_PER_RECORD + Math.floor((text?.length ?? 0) / CHARACTERS_PER_STEP);
 }
 
 /** A short range is read in one page. Returns undefined for a long one, which its reader may leave early. */
@@ -189,7 +195,7 @@ export class RecordTable implements Table<unknown, unknown> {
 
   #read(recordKey: string): string | undefined {
     const text = this.#records.get(recordKey);
-    this.#records.budget().work(STEPS_PER_RECORD + Math.floor((text?.length ?? 0) / CHARACTERS_PER_STEP));
+    this.#records.budget().work(stepsToRead(text));
     return text;
   }
 

@@ -155,6 +155,7 @@ function readOnly({ records }: DurableBackend): RecordAccess {
     budget: () => Budget.UNLIMITED,
     get: (key) => records.get(key),
     range: (bounds, pageRecords) => new BufferedRecords(records).range(bounds, pageRecords),
+    count: (bounds, limit) => records.count(bounds, limit),
     set: () => {
       throw new TypeError("a read cannot change a table");
     },

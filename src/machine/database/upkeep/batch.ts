@@ -11,11 +11,11 @@ import { addsData, DatabaseFull } from "../full-disk.js";
 import type { Transaction } from "../transaction.js";
 
 /** Batches are small, because commands wait behind them, on the leader and on the way to the followers. */
-const MAX_BATCH_BYTES = 128 * 1024;
-const MAX_BATCH_ROWS = 2_000;
+export const MAX_BATCH_BYTES = 128 * 1024;
+export const MAX_BATCH_ROWS = 2_000;
 /** Few records are read at a time, because the next batch has to read those again that this one did not visit. */
 const PAGE_RECORDS = 64;
-/** The part of an entry that is left for the catalog. */
+/** The part of an entry that is left for the catalog, or for the result of a command. */
 const RESERVED_BYTES = 64 * 1024;
 
 /** What the upkeep of one entry works with. */
@@ -42,13 +42,18 @@ export function cursorOver(transaction: Transaction, prefix: string): Cursor {
   return { start: prefix, end: last === undefined ? prefix : `${last[0]}\0`, rows: 0 };
 }
 
+/** Returns how many of the free bytes of an entry batches may fill. */
+export function roomForBatches(freeBytes: number): number {
+  return freeBytes - Math.min(RESERVED_BYTES, freeBytes / 2);
+}
+
 /** Visits the next records. Each visit is atomic. */
 export function runBatch(
   { transaction, clock, maxBytes, mustNotGrow }: UpkeepContext,
   cursor: Cursor,
   visit: (record: StateRecord) => void,
 ): Batch {
-  const room = maxBytes - Math.min(RESERVED_BYTES, maxBytes / 2);
+  const room = roomForBatches(maxBytes);
   const isOver = Lane.of(clock, "background").slice();
   let [rows, bytes] = [0, 0];
   const stopAt = (start: string): Batch => ({

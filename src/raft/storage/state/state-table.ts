@@ -9,6 +9,9 @@ export type StateTable = Database<Uint8Array, RowKey>;
 /** A scan ends after reading this much. */
 const SCAN_BYTES = 256 * 1024;
 
+/** lmdb skips keys without regard to the end of the range, so a count skips only this many at a time. */
+const COUNT_STEP_KEYS = 1_024;
+
 const MAX_LMDB_KEY_BYTES = 1_978;
 
 /** Keys pass between strings and lmdb's memory directly, without a buffer for each. */
@@ -66,6 +69,25 @@ export function scanKeys(table: StateTable | undefined, bounds: Bounds, limit: n
     if (rows.push({ key, value: true }) >= limit) return { rows, more: true };
   }
   return { rows, more: false };
+}
+
+/** Counts the keys within the bounds, up to `limit`. lmdb's own count ignores a limit, so it gets only the last step. */
+export function countKeys(table: StateTable, { start, end }: Bounds, limit: number): number {
+  for (let from = start, count = 0; count < limit; count += COUNT_STEP_KEYS) {
+    const rest = { start: from, end };
+    const next = Number.isFinite(limit)
+      ? keyAt(table, rest, Math.min(limit - count, COUNT_STEP_KEYS))
+      : undefined;
+    if (next === undefined) return count + table.getKeysCount(rangeOf(rest));
+    from = next;
+  }
+  return limit;
+}
+
+/** Returns the key that follows the lowest `offset` keys within the bounds. */
+export function keyAt(table: StateTable, { start, end }: Bounds, offset: number): string | undefined {
+  const [key] = table.getKeys({ ...rangeOf({ start, end }), offset });
+  return key === undefined ? undefined : binaryString(key);
 }
 
 /** A reverse range also includes the key `end` and the keys below `start`. */

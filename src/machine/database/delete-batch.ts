@@ -1,0 +1,43 @@
+// A large range cannot be deleted in one command, and no fixed number of rows suits both small and large ones. A batch therefore
+// measures its deletions, and ends before it would hold up the leader or make its command fail.
+
+import { Cost } from "../handlers/budget.js";
+import { sizeOfChange } from "../ledger/writes-entry.js";
+import type { StateRecord } from "../records.js";
+import { stepsToRead } from "../tables/table.js";
+import type { Transaction } from "./transaction.js";
+import { MAX_BATCH_BYTES, MAX_BATCH_ROWS } from "./upkeep/batch.js";
+
+/** Bounds the time for reading large rows. With a time slice instead, a pause of the process could split the smallest batch. */
+const MAX_READ_LENGTH = 2 * 1024 * 1024;
+
+/** Deletes the first rows, at least one unless `limit` is 0, and returns their number. */
+export function deleteBatch(transaction: Transaction, rows: Iterable<StateRecord>, limit: number): number {
+  const maxRows = Math.min(Math.floor(limit), MAX_BATCH_ROWS);
+  if (maxRows === 0) return 0;
+  const maxBytes = Math.min(transaction.bytesLeft(), MAX_BATCH_BYTES);
+  const budget = transaction.budget();
+  let [deleted, entryBytes, readLength, spentSteps, spentBytes] = [0, 0, 0, 0, 0];
+  for (const [key, text] of rows) {
+    const [steps, bytes] = [stepsToRead(text), Cost.change + key.length + text.length];
+    readLength += text.length;
+    spentSteps += steps;
+    spentBytes += bytes;
+    // The batch leaves as much of the budget as it spends, because the handler continues after it.
+    const fits = readLength <= MAX_READ_LENGTH && budget.allows(spentSteps + steps, spentBytes + bytes);
+    if (deleted > 0 && !fits) break;
+    budget.work(steps);
+    budget.allocate(bytes);
+    const { savepoint } = transaction;
+    transaction.set(key, undefined, text, undefined);
+    for (const write of transaction.writesSince(savepoint))
+      entryBytes += sizeOfChange(write.key, write.value);
+    if (deleted > 0 && entryBytes > maxBytes) {
+      transaction.rollBack(savepoint);
+      break;
+    }
+    deleted += 1;
+    if (deleted === maxRows) break;
+  }
+  return deleted;
+}
