@@ -117,7 +117,7 @@ function refuseForeignFolder(folder: string): void {
   if (names.length === 0 || names.every((name) => name === "cluster.json.tmp")) return;
   throw new CommandError(
     ExitStatus.failed,
-    `${folder} is not empty and holds no data of a local cluster (there is no cluster.json): choose another folder with --data, or empty this one.`,
+    `${folder} is not empty and holds no data of a local cluster (there is no cluster.json): choose another folder with --data, or empty this one, which loses any data in it.`,
     "foreignData",
   );
 }

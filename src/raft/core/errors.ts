@@ -59,7 +59,8 @@ export class CommitBeyondLog extends InvariantViolation {
     super(
       `cannot commit ${commit}, because the log ends at ${lastIndex}: entries that this node acknowledged ` +
         "are gone. Its disk lost data, or its data folder was replaced by an older copy. Replace this node with one " +
-        "that has an empty data folder and an id that was never used",
+        "that has an empty data folder and an id that was never used, but keep the old folder: if the other voters are " +
+        "no majority, the group must be recovered, which can lose writes",
     );
   }
 }

@@ -1,21 +1,18 @@
 // The remedies for nodes with `addresses`. They join and replace members by themselves, so nobody chooses an id or adds a member.
 
+import { WITHOUT_SURVIVORS } from "./last-copy.js";
 import { nodesNamed } from "./nodes-named.js";
 import {
   CHECK_AGAIN,
   type Id,
   option,
   type RemedyEntry,
-  type RemedyOption,
   run,
   runOn,
   start,
   startEmpty,
   stop,
 } from "./steps.js";
-
-/** This advice has no steps, because only a person knows whether the node runs with `addresses`. */
-export const REJOINING: RemedyOption = option`if it runs with \`addresses\`, move the folder away and start the node again, and it joins as a new member`;
 
 export interface LostMembers {
   /** The voters whose return would restore the majority. */
@@ -51,7 +48,7 @@ export const ADDRESS_REMEDIES = {
   },
   restoreMajority: {
     when: "a node with `addresses` waits for a majority",
-    see: "operate/recovery.md#nodes-with-addresses",
+    see: "operate/recovery.md#lost-quorum",
     options: () => [
       option`nodes cannot join or be replaced without a majority: follow the advice on the quorum`,
     ],
@@ -67,7 +64,7 @@ export const ADDRESS_REMEDIES = {
   },
   sharedAddress: {
     when: "the address of a member with `addresses` leads to another member",
-    see: "operate/members.md#limits",
+    see: "reference/special-cases.md#limits-of-addresses",
     options: (id: Id = "ID") => [
       option`keep the folder of the node that runs there. If it has taken this member's place, run ${run("member", "remove", id)}, and write its address in the same way in every list`,
       option`otherwise make the address lead to this member again, and start it`,
@@ -94,7 +91,7 @@ export const ADDRESS_REMEDIES = {
     when: "nothing responds at a listed address that no member has",
     see: "operate/members.md",
     options: () => [
-      option`if a node belongs there, start it with an empty folder, and it joins by itself`,
+      option`if a node belongs there, start it, with its data folder if it has one: an empty node joins by itself`,
       option`otherwise omit it from --endpoints, and take it off the list at the next restart`,
     ],
   },
@@ -107,7 +104,7 @@ export const ADDRESS_REMEDIES = {
   },
   lostListedQuorum: {
     when: "a majority of the voters with `addresses` does not respond, or has lost its folders",
-    see: "operate/recovery.md#nodes-with-addresses",
+    see: "operate/recovery.md#lost-quorum",
     options: (
       lost: readonly Id[] = ["LOST"],
       survivors: readonly Id[] = ["SURVIVORS"],
@@ -115,7 +112,9 @@ export const ADDRESS_REMEDIES = {
       { awaited, rejoining }: LostMembers = { awaited: lost, rejoining: lost },
     ) => [
       option`nothing can be written until more voters run: ${stop(awaited, "stop all empty nodes that run in their place")}, and then ${start(awaited)} with the former data folders`,
-      option`only if that is permanently impossible, give up the writes that no survivor has (docs/operate/recovery.md): ${stop([...survivors, ...rejoining], "stop all nodes")} (if that would delete their disks, save backups first), collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from ${nodesNamed(survivors)}, run ${runOn(survivors, "recover", "FOLDER", "--lost", lost.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each survivor, ${start(survivors, "start the survivors with the new cluster id")}, and ${startEmpty(rejoining, "start the other nodes with that id too, after you have moved their folders away")}`,
+      survivors.length === 0
+        ? WITHOUT_SURVIVORS
+        : option`only if that is permanently impossible, give up the writes that no survivor has (docs/operate/recovery.md): ${stop([...survivors, ...rejoining], "stop all nodes")} (if that would delete their disks, save backups first), collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from ${nodesNamed(survivors)}, run ${runOn(survivors, "recover", "FOLDER", "--lost", lost.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each survivor, ${start(survivors, "start the survivors with the new cluster id")}, and ${startEmpty(rejoining, "start the other nodes with that id too, after you have moved their folders away")}`,
     ],
   },
 } satisfies Record<string, RemedyEntry>;

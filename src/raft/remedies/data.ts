@@ -1,36 +1,57 @@
 // The remedies for data that is damaged, lost or in the wrong place.
 
-import { REJOINING } from "./addresses.js";
+import { IF_NO_MAJORITY, IF_SOLE_VOTER, WITHOUT_SURVIVORS } from "./last-copy.js";
 import { replacing } from "./members.js";
-import { CHECK_AGAIN, type Id, option, RETRY, type RemedyEntry, run, runOn, start, stop } from "./steps.js";
+import {
+  CHECK_AGAIN,
+  type Id,
+  option,
+  RETRY,
+  type RemedyEntry,
+  type RemedyOption,
+  run,
+  runOn,
+  start,
+  stop,
+} from "./steps.js";
+
+/** The last option has no steps, because only a person knows whether the node runs with `addresses`. */
+const REJOINING: readonly RemedyOption[] = [
+  IF_SOLE_VOTER,
+  IF_NO_MAJORITY,
+  option`if the others are a majority and it runs with \`addresses\`, move the folder away and start the node again, and it joins as a new member`,
+];
+
+/** The advice for two sides that have each accepted writes. */
+function savingBoth(condition: string): RemedyOption {
+  return option`${condition}delete no data folder, because each cluster may have the only copy of some writes: stop the clients, save a backup of each with ${run("snapshot", "save", "FILE", "--endpoints", "ENDPOINT", "--from", "ENDPOINT")}, and only then choose the one to keep (docs/operate/recovery.md, Two clusters with one id)`;
+}
 
 export const DATA_REMEDIES = {
   damagedFolder: {
     when: "a node's files are damaged",
-    see: "operate/operations.md#replace-a-node",
+    see: "operate/nodes-with-ids.md#replace-a-node",
     options: (id: Id = "ID") => [
       option`if the node still runs other groups, run ${run("member", "rebuild", id)}`,
-      REJOINING,
+      ...REJOINING,
       replacing("otherwise move the folder away, and never start the node from an older copy: ", id),
     ],
   },
   outdatedFolder: {
     when: "a node `has lost data that its group relies on`",
-    see: "operate/operations.md#replace-a-node",
+    see: "operate/nodes-with-ids.md#replace-a-node",
     options: (id: Id = "ID") => [
       option`if the right folder still exists, start the node with that`,
-      REJOINING,
+      ...REJOINING,
       replacing("otherwise never start it with this one again: ", id),
     ],
   },
   lostLog: {
     when: "a node's state is `beyond the last entry` of its log, as after its `log` folder was deleted",
-    see: "operate/operations.md#replace-a-node",
+    see: "operate/nodes-with-ids.md#replace-a-node",
     options: (id: Id = "ID") => [
       option`if the log folder that the node last ran with still exists, put it back in place of the present one while the node is stopped, but never an older copy or another node's`,
-      option`if the node is the only voter of a group, keep its data folder, and restore a backup into a new one, which loses the writes made since (docs/operate/backups.md)`,
-      option`if the other voters are no majority, keep the data folder, leave the node stopped, and follow the advice of ${run("doctor")}`,
-      REJOINING,
+      ...REJOINING,
       replacing(
         "otherwise move the whole data folder away, and never start the node under its id again: ",
         id,
@@ -39,12 +60,12 @@ export const DATA_REMEDIES = {
   },
   suspended: {
     when: "a peer knows a node with another data folder",
-    see: "operate/operations.md#replace-a-node",
+    see: "operate/nodes-with-ids.md#replace-a-node",
     options: (id: Id = "ID") => [
       option`if the node has lost its folder and the right one still exists, start the node with that`,
       option`if the node is new and that peer is out of date or belongs to another cluster, let the node run: its leader ends the suspension`,
       option`if its cluster has never had a leader, correct the addresses of the other cluster, and start the node with an empty folder`,
-      REJOINING,
+      ...REJOINING,
       replacing("otherwise replace it: ", id),
     ],
   },
@@ -52,19 +73,19 @@ export const DATA_REMEDIES = {
     when: "a node was given a folder that is not its own",
     options: () => [
       option`give the node the folder that it last ran with`,
-      option`only a node with an id that was never used may start with an empty folder`,
+      option`only a node with an id that was never used may start with an empty folder, and it has no data unless it joins other voters`,
     ],
   },
   otherClusterId: {
     when: "a node's cluster id is not that of its folder",
     options: () => [
-      option`correct the cluster id, or give the node the folder that it last ran with`,
-      option`if the folder's cluster id was a mistake, or a recovery has replaced it, move the folder away: the node can then join with \`addresses\`, or with an id that was never used`,
+      option`correct the cluster id, which a recovery or a restore of this folder may have changed, or give the node the folder that it last ran with`,
+      option`only if other nodes run the right cluster, as after their recovery, move the folder away, which gives up the writes that only it has: the node can then join with \`addresses\`, or with an id that was never used`,
     ],
   },
   foreignState: {
     when: "a state file belongs to another cluster or group",
-    see: "operate/disks.md#faults",
+    see: "reference/data-folder.md#faults",
     options: () => [
       option`move the folder of that state away, and start the node: it rebuilds the state from its log, or fetches it from its leader`,
       option`if it is the only voter and does not start, put its own state back, or restore a backup, which loses the writes made since`,
@@ -86,7 +107,7 @@ export const DATA_REMEDIES = {
   },
   replaceNode: {
     when: "the replica of group 0 is damaged or missing",
-    see: "operate/operations.md#replace-a-node",
+    see: "operate/nodes-with-ids.md#replace-a-node",
     options: (id: Id = "ID") => [replacing("", id)],
   },
   restartFailed: {
@@ -97,7 +118,7 @@ export const DATA_REMEDIES = {
   },
   poisonEntry: {
     when: "a node `has died repeatedly` while it applied an entry",
-    see: "operate/operations.md#an-entry-that-kills-nodes",
+    see: "reference/special-cases.md#an-entry-that-kills-nodes",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`restart the node to try again, with more memory, a larger stack or a corrected program`,
       option`or stop the client that sent the command, and give up its write with ${run("skip-entry", index, "--group", group)}`,
@@ -122,21 +143,21 @@ export const DATA_REMEDIES = {
   },
   appliedEntry: {
     when: "that node has applied the same entry in an earlier run",
-    see: "operate/operations.md#an-entry-that-kills-nodes",
+    see: "reference/special-cases.md#an-entry-that-kills-nodes",
     options: () => [
       option`the node has applied it before, so its write may have been acknowledged: restart it with the release that it had then, or with more memory or a larger stack`,
     ],
   },
   entryOfEarlierVersion: {
     when: "an earlier version of raft-node may have applied that entry",
-    see: "operate/upgrading.md#a-stack-overflow-in-an-old-log",
+    see: "reference/older-versions.md#a-stack-overflow-in-an-old-log",
     options: () => [
-      option`an earlier version of raft-node may have acknowledged or failed this command: unless the node can fetch a leader's state, find out which before you apply or skip it (docs/operate/upgrading.md, A stack overflow in an old log)`,
+      option`an earlier version of raft-node may have acknowledged or failed this command: unless the node can fetch a leader's state, find out which before you apply or skip it (docs/reference/older-versions.md, A stack overflow in an old log)`,
     ],
   },
   finishSkip: {
     when: "`skip-entry` did not reach every node",
-    see: "operate/operations.md#an-entry-that-kills-nodes",
+    see: "reference/special-cases.md#an-entry-that-kills-nodes",
     options: (index: Id = "INDEX", group: Id = "GROUP") => [
       option`restart every node until it responds and is not applying the entry, then run ${run("skip-entry", index, "--group", group)}`,
       option`if a node is permanently lost, first recover the group without it (docs/operate/recovery.md)`,
@@ -152,7 +173,7 @@ export const DATA_REMEDIES = {
   },
   fetchState: {
     when: "a node's state is missing, and its log is intact",
-    see: "operate/operations.md#a-node-that-cannot-serve",
+    see: "reference/special-cases.md#a-node-that-cannot-serve",
     options: () => [
       option`start the node: it fetches the state from its leader`,
       option`if it is the only voter, restore a backup, which loses the writes made since`,
@@ -163,7 +184,9 @@ export const DATA_REMEDIES = {
     see: "operate/recovery.md",
     options: (silent: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"], moved = "") => [
       option`nothing can be written until more voters run: ${start(silent)}`,
-      option`only if that is permanently impossible, give up the writes that no survivor has (docs/operate/recovery.md): ${stop(survivors)}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each, run ${runOn(survivors, "recover", "FOLDER", "--lost", silent.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each, and ${start(survivors, "start them with the new cluster id")}`,
+      survivors.length === 0
+        ? WITHOUT_SURVIVORS
+        : option`only if that is permanently impossible, give up the writes that no survivor has (docs/operate/recovery.md): ${stop(survivors)}, collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each, run ${runOn(survivors, "recover", "FOLDER", "--lost", silent.join(), ...(moved === "" ? [] : ["--members", moved]), "--new-cluster-id", "NEW-CLUSTER-ID", "--survivors", "REPORTS")} on each, and ${start(survivors, "start them with the new cluster id")}`,
     ],
   },
   majorityResponds: {
@@ -175,10 +198,10 @@ export const DATA_REMEDIES = {
   },
   recoverFromReports: {
     when: "`recover --members` cannot keep several survivors safely",
-    see: "operate/recovery.md#several-survivors",
+    see: "reference/backups-and-recovery.md#several-survivors",
     options: (lost: readonly Id[] = ["LOST"], survivors: readonly Id[] = ["SURVIVORS"]) => [
       option`collect the output of ${runOn(survivors, "recover", "FOLDER", "--report")} from each survivor, and add ${lost.length === 0 ? "" : `--lost ${lost.join()} and `}--survivors with these reports to this command, without --group`,
-      option`or recover one node alone, the one with the newest log, and let the others rejoin under new ids`,
+      option`or recover one node alone, the one with the newest log, and let the others rejoin under new ids, which gives up the writes that only they have`,
     ],
   },
   outdatedSurvivor: {
@@ -222,7 +245,7 @@ export const DATA_REMEDIES = {
   },
   groupExists: {
     when: "a group that is to be restored still exists",
-    see: "operate/backups.md#restore-one-group-into-a-running-cluster",
+    see: "reference/backups-and-recovery.md#restore-one-group-into-a-running-cluster",
     options: (group: Id = "GROUP", clusterId = "CLUSTER-ID") => [
       option`to keep it, restore the backup under an unused id`,
       option`to lose all its writes since the backup, run ${run("group", "delete", group, "--confirm", clusterId)} and ${RETRY}`,
@@ -239,7 +262,7 @@ export const DATA_REMEDIES = {
   },
   backupLacksGroups: {
     when: "a new backup would lack groups of the one that it replaces",
-    see: "operate/backups.md#many-groups",
+    see: "reference/backups-and-recovery.md#many-groups",
     options: (silent: readonly Id[] = ["ID"]) =>
       [
         silent.length === 0 ? [] : option`${start(silent)}, and ${RETRY}`,
@@ -249,7 +272,7 @@ export const DATA_REMEDIES = {
   },
   groupsNotSaved: {
     when: "some groups cannot be saved",
-    see: "operate/backups.md#many-groups",
+    see: "reference/backups-and-recovery.md#many-groups",
     options: () => [
       option`follow the advice of ${run("doctor")}, then ${RETRY} to resume`,
       option`or leave them out (except; --except)`,
@@ -266,7 +289,8 @@ export const DATA_REMEDIES = {
   duplicateNode: {
     when: "two processes run as one node",
     options: () => [
-      option`stop the one that is not at the member's address, and never start that copy of the data folder again`,
+      savingBoth("if each has had its own leader, as copies of a sole voter do, they are two clusters, so "),
+      option`otherwise stop the one that is not at the member's address, and keep that copy of the data folder, but never start it again`,
     ],
   },
   twinClusters: {
@@ -274,15 +298,15 @@ export const DATA_REMEDIES = {
     see: "operate/recovery.md#two-clusters-with-one-id",
     options: () => [
       option`if they are meant to be separate, list the nodes of one cluster only, and correct any address that leads to the other`,
-      option`otherwise delete no data folder, because each cluster may have the only copy of some writes: stop the clients, save a backup of each with ${run("snapshot", "save", "FILE", "--endpoints", "ENDPOINT", "--from", "ENDPOINT")}, and only then choose the one to keep (docs/operate/recovery.md, Two clusters with one id)`,
+      savingBoth("otherwise "),
     ],
   },
   restoredDifferently: {
     when: "nodes were restored from different backups",
     see: "operate/backups.md#restore",
     options: () => [
-      option`to keep the writes made since, replace the nodes that differ (docs/operate/operations.md)`,
-      option`or give up those writes, and restore all nodes again, from the same file and with the same --restored-before`,
+      option`if a majority of the voters agrees, keep its writes: replace the nodes that differ, which gives up the data that only they have (docs/operate/nodes-with-ids.md)`,
+      option`or give up the writes made since, and restore all nodes again, from the same file and with the same --restored-before`,
     ],
   },
   bootstrappedDifferently: {
@@ -309,7 +333,7 @@ export const DATA_REMEDIES = {
   },
   storageFault: {
     when: "another storage fault occurs",
-    see: "operate/disks.md#faults",
+    see: "reference/data-folder.md#faults",
     options: (advice = "do what the message says") => [option`${advice}`],
   },
 } satisfies Record<string, RemedyEntry>;

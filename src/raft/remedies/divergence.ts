@@ -1,5 +1,6 @@
 // The remedies for replicas whose states differ.
 
+import { IF_NO_MAJORITY } from "./last-copy.js";
 import { type Id, NEW_NODE, option, type RemedyEntry, run, startEmpty, stop } from "./steps.js";
 
 function inGroup(group: Id | undefined): readonly Id[] {
@@ -19,8 +20,9 @@ export const DIVERGENCE_REMEDIES = {
     when: "a replica has committed other entries than its leader",
     see: "operate/diverged-replicas.md#two-histories",
     options: (id: Id = "ID") => [
-      option`keep its folder, which may have the only copy of some writes (docs/operate/diverged-replicas.md, Two histories). If it runs with \`addresses\`, ${stop([id])}, move the folder away, and ${startEmpty([id], "start the node again")}`,
-      option`otherwise ${stop([id])}, ${NEW_NODE}, then run ${run("member", "replace", id, "--with", "NEW-ID=HOST:PORT")}`,
+      IF_NO_MAJORITY,
+      option`in any case keep its folder, which may have the only copy of some writes (docs/operate/diverged-replicas.md, Two histories). If it runs with \`addresses\`, ${stop([id])}, move the folder away, and ${startEmpty([id], "start the node again")}`,
+      option`otherwise ${stop([id])}, ${NEW_NODE}, then run ${run("member", "replace", id, "--with", "NEW-ID=HOST:PORT")}. Either way, the cluster continues without those writes`,
     ],
   },
   disputed: {

@@ -22,7 +22,7 @@ export function replacing(condition: string, id: Id): RemedyOption {
 export const MEMBER_REMEDIES = {
   startNode: {
     when: "a node does not respond",
-    see: "operate/operations.md#replace-a-node",
+    see: "operate/nodes-with-ids.md#replace-a-node",
     options: (id: Id = "ID", isReplaceable = true) => [
       option`read the end of its log, and ${start([id])}, unless a recovery has named it as lost`,
       ...(isReplaceable
@@ -46,7 +46,7 @@ export const MEMBER_REMEDIES = {
   },
   addVoter: {
     when: "a single group has too few voters, or an even number",
-    see: "operate/operations.md#add-a-node",
+    see: "operate/nodes-with-ids.md#add-a-node",
     options: () => [
       option`three or five voters are best: ${NEW_NODE}, run ${run("member", "add", "NEW-ID", "HOST:PORT")}, ${WAIT} until it has caught up, and run ${run("member", "promote", "NEW-ID")}`,
     ],
@@ -75,7 +75,7 @@ export const MEMBER_REMEDIES = {
   },
   join: {
     when: "a node waits to be added",
-    see: "operate/operations.md#add-a-node",
+    see: "operate/nodes-with-ids.md#add-a-node",
     options: (id: Id = "ID", address = "HOST:PORT", mayUseAddresses = false) => [
       ...(mayUseAddresses
         ? [option`if it has \`addresses\`, let it run: it finds its cluster by itself`]
@@ -92,10 +92,10 @@ export const MEMBER_REMEDIES = {
   },
   removed: {
     when: "a node was removed from a group",
-    see: "operate/operations.md#remove-a-node",
+    see: "operate/nodes-with-ids.md#remove-a-node",
     options: (id: Id = "ID") => [
       option`if it has other groups, keep it running`,
-      option`otherwise ${stop([id], "stop it")}: its machine can only return as a new node, so move its data folder away before you start it again and, unless it runs with \`addresses\`, give it an id that was never used`,
+      option`otherwise ${stop([id], "stop it")}: its machine can only return as a new node, so move its data folder away before you start it again, and give it either \`addresses\` that list the current members, or an id that was never used`,
     ],
   },
   leftGroup0: {
@@ -115,7 +115,7 @@ export const MEMBER_REMEDIES = {
   },
   updateAddress: {
     when: "a node runs at another address than its groups name",
-    see: "operate/operations.md#move-a-node",
+    see: "operate/members.md#move-a-node",
     options: (id: Id = "ID", address = "HOST:PORT") => [option`run ${run("member", "update", id, address)}`],
   },
   swappedFolders: {

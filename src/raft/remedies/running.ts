@@ -15,11 +15,33 @@ export const RUNNING_REMEDIES = {
       option`otherwise check the address and the TLS options, and that a proxy there has a running node behind it`,
     ],
   },
+  matchTls: {
+    when: "an endpoint responds, but the TLS handshake fails",
+    see: "reference/access.md#when-a-call-is-refused",
+    options: () => [
+      option`a server runs there, but TLS fails: correct --tls-ca, --tls-cert and --tls-key, use a host name that the node's certificate covers, or replace that certificate`,
+    ],
+  },
+  useCredentials: {
+    when: "a node responds, but denies access",
+    see: "reference/access.md#when-a-call-is-refused",
+    options: () => [
+      option`the node runs, but denies access: use a token that has the role admin (--token-file), and check that the node's token file lists it`,
+    ],
+  },
+  checkServer: {
+    when: "an endpoint responds with an error, or not in time",
+    see: "operate/troubleshooting.md#a-client-gets-errors",
+    options: () => [
+      option`the server there may be busy, starting or stopping: ${CHECK_AGAIN}`,
+      option`if this persists, read its log, and check that the address leads to the right node's --listen`,
+    ],
+  },
   oneCluster: {
     when: "the endpoints belong to different clusters",
     options: () => [
       option`list the nodes of one cluster only`,
-      option`a node that was started with a wrong --cluster-id can only join as a new node, with an empty folder and, unless it runs with \`addresses\`, a new id`,
+      option`a node that was started with a wrong --cluster-id can only join as a new node, with an empty folder and, unless it runs with \`addresses\`, a new id. That gives up the writes that it has accepted, so save a backup of it first`,
     ],
   },
   reachLeader: {
@@ -46,12 +68,12 @@ export const RUNNING_REMEDIES = {
   lagging: {
     when: "a node lags",
     options: () => [
-      option`${CHECK_AGAIN}: if the gap grows, its disk or its network is too slow for the write load`,
+      option`${CHECK_AGAIN}: if the gap grows, its disk, its CPU or its network is too slow for the write load`,
     ],
   },
   impaired: {
     when: "a node cannot serve",
-    see: "operate/operations.md#a-node-that-cannot-serve",
+    see: "reference/special-cases.md#a-node-that-cannot-serve",
     options: () => [
       option`${CHECK_AGAIN}: a lost state is fetched from the leader`,
       option`if something still hangs, check the node's log and disk, then restart it`,
@@ -59,16 +81,16 @@ export const RUNNING_REMEDIES = {
   },
   freeSpace: {
     when: "a disk or a log is full, and writes are refused with `noSpace`",
-    see: "operate/operations.md#full-disk",
+    see: "operate/disks.md#full-disk",
     options: () => [
-      option`free space on its disk, but delete nothing in the data folder, or raise log-quota-bytes (docs/operate/operations.md, Full disk); deletes are accepted until the reserve is used up`,
+      option`free space on its disk, but delete nothing in the data folder, or raise log-quota-bytes (docs/operate/disks.md, Full disk); deletes are accepted until the reserve is used up`,
     ],
   },
   leaveFullLeader: {
     when: "only the leader is full",
-    see: "operate/operations.md#full-disk",
+    see: "operate/disks.md#full-disk",
     options: (id: bigint | string = "ID") => [
-      option`transfer leadership to a node with free space with ${run("leader", "transfer", id)}, then free space on this one's disk (docs/operate/operations.md, Full disk)`,
+      option`transfer leadership to a node with free space with ${run("leader", "transfer", id)}, then free space on this one's disk (docs/operate/disks.md, Full disk)`,
     ],
   },
   fasterDisk: {
@@ -77,6 +99,15 @@ export const RUNNING_REMEDIES = {
     options: () => [
       option`give the data folder a faster disk, or a disk of its own: writes wait for the disks of a majority`,
       option`if the node logs "busy thread pool", raise UV_THREADPOOL_SIZE, or run less other work in its process`,
+      option`if another finding names a slow handler or a delayed event loop, fix that first: it also makes writes look slow`,
+    ],
+  },
+  reduceLoad: {
+    when: "many writes wait for a response",
+    see: "reference/metrics.md#what-to-watch",
+    options: () => [
+      option`if another finding names a slow disk, a slow handler or a missing voter, follow its advice`,
+      option`otherwise writes arrive faster than the node completes them: send fewer at a time, make their handlers faster, or give it more CPU time`,
     ],
   },
   moreCpu: {
@@ -88,9 +119,9 @@ export const RUNNING_REMEDIES = {
   },
   finishUpgrade: {
     when: "nodes run different versions",
-    see: "operate/operations.md#rolling-restart",
+    see: "operate/restarts.md#rolling-restart",
     options: () => [
-      option`finish the upgrade: one node at a time (docs/operate/operations.md, Rolling restart)`,
+      option`finish the upgrade: one node at a time (docs/operate/restarts.md, Rolling restart)`,
     ],
   },
   repairSnapshots: {
@@ -167,7 +198,7 @@ export const RUNNING_REMEDIES = {
   },
   metricsToken: {
     when: "`doctor --metrics` is refused",
-    see: "operate/security.md#when-a-call-is-refused",
+    see: "reference/access.md#when-a-call-is-refused",
     options: () => [option`use a token that has the role metrics or admin (--token-file)`],
   },
 } satisfies Record<string, RemedyEntry>;

@@ -16,7 +16,7 @@ export class NodeRemoved extends Error {
     super(
       `node ${id} was removed from its group by the membership change at index ${index} and must not start again: ` +
         "the group continues without it. To bring this machine back, add it to the group as a new node, with an id " +
-        "that was never used and an empty data folder. With `addresses`, the empty folder is enough",
+        "that was never used and an empty data folder. With `addresses` that list the current members, the empty folder is enough",
     );
   }
 }
@@ -54,8 +54,8 @@ export class BootstrapMismatch extends Error {
     super(
       `node ${id} was bootstrapped with other members or another initial state than nodes ${majority.join(", ")}, ` +
         "so their logs are unrelated. Its data is unchanged. If the data of those nodes is right, replace this node " +
-        "with an empty one; if this node's is right, stop the others and recover the group from this one " +
-        "(docs/library/groups.md, Replicas that began differently)",
+        "with an empty one; if this node's is right, stop the others and recover the group from this one. " +
+        "Either gives up the writes of the other side (docs/library/groups.md, Replicas that began differently)",
     );
   }
 }

@@ -134,7 +134,9 @@ export class GroupLogs {
    */
   async removeGroup(groupId: GroupId): Promise<void> {
     if (groupId === 0n)
-      throw new RangeError("group 0 cannot be removed: delete the data folder of the node instead");
+      throw new RangeError(
+        "group 0 cannot be removed: delete the data folder of the node instead, which loses the groups that only it has",
+      );
     this.#file.requireOpen();
     const known = this.#groups.get(groupId);
     if (known === undefined) return this.#removals.get(groupId);

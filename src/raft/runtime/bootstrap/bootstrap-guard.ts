@@ -208,7 +208,7 @@ export class BootstrapGuard {
     if (!isKnown) {
       logger.warn(
         { from: from.toString(), needsAction: true },
-        "a peer was bootstrapped with other members or another initial state: give every initial member the same, on an empty folder. A folder keeps the members of its first start",
+        "a peer was bootstrapped with other members or another initial state: give every initial member the same, on an empty folder. A folder keeps the members of its first start, and emptying it loses the writes that only it has",
       );
     }
     // A learner never campaigns, so it would not hear from the other voters.

@@ -99,7 +99,7 @@ function awaitSnapshot({ id, log, stateMachine, logger }: RecoveryParts, cause: 
   const { voters, votersOutgoing } = fromRecord(log.membership);
   if ([...voters, ...votersOutgoing].every((voter) => voter === id)) {
     throw new InvariantViolation(
-      `${problem}: the entries in between are lost, and there is no other voter to get them from; restore a backup`,
+      `${problem}: the entries in between are lost, and there is no other voter to get them from; restore a backup, which loses the writes made since`,
     );
   }
   logger.warn({ problem }, "the state is lost: fetching a snapshot from the leader");

@@ -6,7 +6,7 @@ import { type Stats, statSync } from "node:fs";
 import { isAbsolute, resolve } from "node:path";
 import { endsWithin } from "../../../util/delay.js";
 import type { Clock } from "../../runtime/ports.js";
-import { StorageFault } from "../storage-fault.js";
+import { REBUILD_REMEDY, StorageFault } from "../storage-fault.js";
 import { syncFile } from "../storage-files.js";
 
 /** A write looks up the file's name only if the last lookup is at least this old. */
@@ -61,7 +61,7 @@ export class WrittenFile {
       throw new StorageFault("unreachable", {
         file: path,
         problem: "the file was deleted, moved or replaced while the node was running",
-        remedy: "if it was moved, put it back and start the node again; otherwise replace the node",
+        remedy: `if it was moved, put it back and start the node again. If it is gone, the folder is damaged: ${REBUILD_REMEDY}`,
       });
     }
     this.#lookedUpMs = nowMs;

@@ -316,7 +316,9 @@ export class HostedGroups<M extends StateMachine> {
   async #remove(id: GroupId): Promise<void> {
     this.requireOpen();
     if (id === 0n) {
-      throw invalid("group 0 cannot be removed: delete the data folder of the node instead");
+      throw invalid(
+        "group 0 cannot be removed: delete the data folder of the node instead, which loses the groups that only it has",
+      );
     }
     const { logs, options } = this.#host;
     // A group whose opening started earlier in this turn is only registered after a microtask.
