@@ -232,8 +232,8 @@ export class RawNode {
     const softState = sameSoftState(this.#previousSoftState, raft) ? undefined : softStateOf(raft);
     if (softState !== undefined) this.#previousSoftState = softState;
     const hardStateBefore = this.#previousHardState;
-    // A node that has persisted a membership change must know after a crash that the previous change is committed. Otherwise it
-    // could campaign with a membership that is two changes old.
+    // A starting node searches the entries after the stored commit index for membership changes, so that index must keep up with
+    // the log. Releases up to 0.6.0 do not search: after a rollback, only this keeps them from campaigning with an old membership.
     const owesCommit = unstable.entries.length > 0 && raft.log.committed !== this.#commitInHardState;
     const hardState = sameHardState(hardStateBefore, raft) && !owesCommit ? undefined : hardStateOf(raft);
     if (hardState !== undefined) {

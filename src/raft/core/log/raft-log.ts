@@ -259,17 +259,26 @@ export class RaftLog {
     return limitSize([...stored, ...this.unstable.slice(offset, high)], maxBytes);
   }
 
-  /** Whether `[low, high)` holds a membership change. Reads page by page: the range may be large. */
+  /** Whether `[low, high)` holds a membership change. */
   hasConfChange(low: LogIndex, high: LogIndex, pageBytes: number, context: GetEntriesContext): boolean {
+    return !this.confChanges(low, high, pageBytes, context).next().done;
+  }
+
+  /** Yields the indexes of the membership changes in `[low, high)`. Reads page by page: the range may be large. */
+  *confChanges(
+    low: LogIndex,
+    high: LogIndex,
+    pageBytes: number,
+    context: GetEntriesContext,
+  ): Generator<LogIndex> {
     let next = maxOf(low, this.firstIndex());
     while (next < high) {
       const page = this.slice(next, high, pageBytes, context);
-      if (page.some((entry) => entry.entryType !== EntryType.EntryNormal)) return true;
+      for (const entry of page) if (entry.entryType !== EntryType.EntryNormal) yield entry.index;
       if (page.length === 0)
         throw new InvariantViolation(`the storage returned nothing for [${next}, ${high})`);
       next += BigInt(page.length);
     }
-    return false;
   }
 
   /** Returns a snapshot for `to` that covers `requestIndex`. @throws StorageError `snapshotTemporarilyUnavailable`. */

@@ -6,7 +6,7 @@ import { ConfigInvalid, InvariantViolation } from "../errors.js";
 import { type EntryId, RaftLog } from "../log/raft-log.js";
 import type { GetEntriesContext, InitialState, Storage } from "../log/storage.js";
 import { ProgressTracker } from "../tracker/progress-tracker.js";
-import { type LogIndex, maxOf, minOf, NO_NODE } from "../types.js";
+import { type LogIndex, maxOf, NO_NODE } from "../types.js";
 import { maybeLeaveJoint } from "./membership/leave-joint.js";
 import { refreshPromotable } from "./membership/membership.js";
 import { Outbox } from "./outbox.js";
@@ -17,6 +17,7 @@ import {
   sendAppendAggressively,
   shouldBroadcastCommit,
 } from "./replication/replication.js";
+import { hardStateAtStart } from "./restart.js";
 import { becomeFollower } from "./roles.js";
 import type { RaftState } from "./state.js";
 
@@ -33,9 +34,8 @@ export function createRaft(config: Config, storage: Storage, initial: InitialSta
         "has lost entries, or mixes two nodes' files",
     );
   }
-  // Compacted and applied entries were committed, even if the stored commit index lags behind them.
-  const knownCommitted = maxOf(log.committed, minOf(config.applied, log.lastIndex()));
-  log.committed = maxOf(hardState.commit, knownCommitted);
+  const { term, vote, commit } = hardStateAtStart(hardState, log, config);
+  log.committed = commit;
   const raft: RaftState = {
     id: config.id,
     settings: { ...config },
@@ -43,8 +43,8 @@ export function createRaft(config: Config, storage: Storage, initial: InitialSta
     tracker: new ProgressTracker(config.maxInflightMsgs, config.maxInflightBytes),
     outbox: new Outbox(),
     readStates: [],
-    term: hardState.term,
-    vote: hardState.vote,
+    term,
+    vote,
     role: { kind: "follower", leader: NO_NODE },
     electionElapsed: 0,
     randomizedElectionTimeout: 0,

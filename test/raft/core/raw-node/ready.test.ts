@@ -183,6 +183,7 @@ test("storing a second membership change also stores the commit of the first", (
 
   node.proposeConfChange(changeV1("v3"));
   storeAndAdvance(node, node.node.ready());
+  expect(storage.initialState().hardState.commit).toBe(3n);
   const restarted = new TestNode(1n, { storage });
   // The node would win alone, while 2 and 3 may have elected another leader.
   expect(restarted.act((raw) => raw.campaign())).toEqual({ accepted: false, reason: "pendingConfChange" });
