@@ -64,7 +64,7 @@ function section(command, shared, { SETTINGS, environmentName }) {
   const aliases = command.aliases().map((alias) => `Its other name is ${code(alias)}.`);
   return [
     `### ${path}`,
-    `\`\`\`sh\nplacement-center ${path} ${command.usage()}\n\`\`\``,
+    `\`\`\`sh\nraft-node ${path} ${command.usage()}\n\`\`\``,
     ...command.description().split("\n").map(prose),
     ...aliases,
     ...(operands.length + options.length > 0 ? [optionTable([...operands, ...options])] : []),
@@ -123,9 +123,10 @@ function code(text) {
   return `\`${text}\``;
 }
 
-/** Converts help text to Markdown: flags and variables become code, and nothing else counts as markup. */
+/** Converts help text to Markdown, with the manual's name for the command. Flags and variables become code, and nothing else is markup. */
 function prose(text) {
-  return text.replace(/`[^`]*`|(?<![\w-])--[a-z][a-z-]*|\bPLACEMENT_\w+|[<*_[\\]/g, (found) => {
+  const renamed = text.replaceAll("placement-center ", "raft-node ");
+  return renamed.replace(/`[^`]*`|(?<![\w-])--[a-z][a-z-]*|\bPLACEMENT_\w+|[<*_[\\]/g, (found) => {
     if (found.startsWith("`")) return found;
     return found.length === 1 ? `\\${found}` : code(found);
   });

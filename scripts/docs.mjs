@@ -11,6 +11,9 @@ import { exportedNames } from "./exports.mjs";
 import { anchorOf, brokenReferences, pagePaths } from "./links.mjs";
 import { snippetErrors } from "./snippets.mjs";
 
+// scripts/last-release.mjs looks for it here, in every release.
+export { pagePaths };
+
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 /** The generated tables, by the name in their markers. Each can be on any page. */
 const TABLES = {

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { binFolder, blocksOf, freeDecade, runScript } from "./script.js";
+import { binFolder, blocksOf, commandsOf, freeDecade, runScript } from "./script.js";
 
 const DOCUMENT = readText("docs/store/getting-started.md");
 /** Identifies the section: no other one starts nodes by hand on addresses with this prefix. */
@@ -19,11 +19,16 @@ test("the guide's commands start three nodes with TLS and tokens", async () => {
   for (const name of ["dist", "package.json"]) symlinkSync(join(PROJECT_ROOT, name), join(clone, name));
   const all = blocksOf(DOCUMENT);
   const secure = all.find(({ commands }) => commands.includes(PEERS))?.section;
-  const blocks = all.filter(({ section }) => section === secure);
-  expect(blocks.length).toBeGreaterThan(0);
+  const [setUp, ...steps] = all.filter(({ section }) => section === secure).map(({ commands }) => commands);
+  const stop = steps.pop();
   const [ports, httpPorts] = [await freeDecade(), await freeDecade()];
-  const script = blocks
-    .map(({ commands }) => commands)
+  const script = [
+    setUp,
+    commandsOf("docs/operate/security.md"),
+    ...steps,
+    commandsOf("docs/store/configuration.md"),
+    stop,
+  ]
     .join("\n")
     .replaceAll(PEERS, `127.0.0.1:${ports}`)
     .replaceAll("127.0.0.1:820", `127.0.0.1:${httpPorts}`);
@@ -37,5 +42,5 @@ test("the guide's commands start three nodes with TLS and tokens", async () => {
   expect(output).toMatch(/has the role client, and \S+ needs admin/);
   expect(output).toContain('"code":"unauthenticated"');
   // Anyone who can read a token can use it.
-  expect(statSync(join(clone, "secure", "shop.token")).mode & 0o777).toBe(0o600);
+  expect(statSync(join(clone, "secure", "worker.token")).mode & 0o777).toBe(0o600);
 });

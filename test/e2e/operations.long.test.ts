@@ -4,28 +4,19 @@
 import { mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { PROJECT_ROOT, readText } from "../support/source-files.js";
+import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
-import { type Block, binFolder, blocksOf, freeDecade, runScript, saveFiles } from "./script.js";
+import { binFolder, commandsOf, freeDecade, runScript, saveFiles } from "./script.js";
 
-const DOCUMENT = readText("docs/operate/operations.md");
-const CONTINUED: readonly (readonly [page: string, section: string])[] = [
-  ["docs/operate/backups.md", "Save and verify"],
-  ["docs/operate/backups.md", "Restore"],
-  ["docs/operate/recovery.md", "Lost quorum"],
-  ["docs/operate/recovery.md", "All nodes at new addresses"],
-];
 const PORTS_IN_DOCUMENT = "710";
 const TIMEOUT_MS = 600_000;
 
 /** Returns the output. The script stops at the first command that fails. */
-async function run(blocks: readonly Block[], cwd: string): Promise<string> {
-  expect(blocks.length).toBeGreaterThan(0);
+async function run(steps: readonly string[], cwd: string): Promise<string> {
   const path = binFolder(temporaryFolder(), {
-    npx: '[ "$1" != --no-install ] || shift; shift; exec placement-center "$@"',
+    npx: '[ "$1" != --no-install ] || shift; shift; exec raft-node "$@"',
   });
-  const script = blocks
-    .map(({ commands }) => commands)
+  const script = steps
     .join("\n")
     .replaceAll(`127.0.0.1:${PORTS_IN_DOCUMENT}`, `127.0.0.1:${await freeDecade()}`);
   const { status, output } = await runScript(script, { cwd, path, timeoutMs: TIMEOUT_MS - 10_000 });
@@ -33,25 +24,40 @@ async function run(blocks: readonly Block[], cwd: string): Promise<string> {
   return output;
 }
 
+// The pages of docs/operate/ describe these steps in words. The functions are those of docs/database/running.md.
+const STOP_ALL = "for id in 1 2 3; do stop_node $id; done";
+const START_ALL = "for id in 1 2 3; do start_node $id; done; for id in 1 2 3; do await_node $id; done";
+const READ_ROW = "raft-node table get seats 12";
+
+/** Starts a node whose port has moved up by six. */
+function startMoved(id: number): string {
+  return `ADVERTISE=127.0.0.1:710${id + 6} HTTP=127.0.0.1:710${id + 3} DATA=data/${id} node server.mjs >> node-${id}.log 2>&1 &
+    echo $! > node-${id}.pid`;
+}
+
+/** Returns the commands of a section. Each section assumes the cluster id `seats`, so that is replaced by the current one. */
+function operate(page: string, title?: string): string {
+  return commandsOf(`docs/operate/${page}.md`, title)
+    .replaceAll("--confirm seats", "--confirm $CLUSTER_ID")
+    .replaceAll("seats-2", "$CLUSTER_ID-2");
+}
+
+/** Stops the cluster, lets `steps` make the folder of node 1 from those in `former/`, and starts the new cluster. */
+function rebuild(...steps: readonly string[]): string[] {
+  const moveAway = "rm -rf former; mv data former; mkdir data";
+  return [STOP_ALL, moveAway, ...steps, "export CLUSTER_ID=$CLUSTER_ID-2", START_ALL, READ_ROW];
+}
+
 test(
-  "the commands of docs/operate/operations.md, and those of the pages that continue it, succeed in order",
+  "the manual's commands manage nodes with ids",
   async () => {
-    const all = blocksOf(DOCUMENT);
-    // The first sections assume a running cluster, which the last part of the page starts.
-    const start = all.findIndex(({ commands }) => commands.includes("start_node()"));
-    const blocks = [...all.slice(start), ...all.slice(0, start)];
-    for (const [page, title] of CONTINUED) {
-      const more = blocksOf(readText(page)).filter(({ section }) => section === title);
-      expect(more, `${page}: ${title}`).not.toEqual([]);
-      blocks.push(...more);
-    }
-    await run(blocks, temporaryFolder());
+    await run([operate("nodes-with-ids")], temporaryFolder());
   },
   TIMEOUT_MS,
 );
 
 test(
-  "the commands of docs/database/running.md take the guide's database from one node to a restored cluster",
+  "the guide's database keeps its row while the manual's commands grow, restore, recover and move it",
   async () => {
     const project = temporaryFolder();
     mkdirSync(join(project, "node_modules"));
@@ -61,11 +67,28 @@ test(
     // The timer stands in for the reader's own server, which also keeps the process alive.
     saveFiles("docs/database/running.md", project, (code) => `setInterval(() => {}, 60_000);\n${code}`);
 
-    const fromVolumes = blocksOf(readText("docs/operate/backups.md")).filter(
-      ({ section }) => section === "Restore from volume snapshots",
-    );
-    expect(fromVolumes).not.toEqual([]);
-    const output = await run([...blocksOf(readText("docs/database/running.md")), ...fromVolumes], project);
+    const steps = [
+      commandsOf("docs/database/running.md"),
+      operate("restarts"),
+      operate("troubleshooting"),
+      operate("disks"),
+      operate("backups", "Save and verify"),
+      operate("backups", "Rehearse a restore"),
+      ...rebuild(operate("backups", "Restore")),
+      ...rebuild("cp -r former/2 data/1", operate("backups", "Restore from volume snapshots")),
+      ...rebuild("mv former/1 data/1", operate("recovery", "Lost quorum")),
+      STOP_ALL,
+      operate("recovery", "All nodes at new addresses"),
+      "export ADDRESSES=127.0.0.1:7107,127.0.0.1:7108,127.0.0.1:7109",
+      ...[1, 2, 3].map(startMoved),
+      "export PLACEMENT_ENDPOINTS=$ADDRESSES; for id in 1 2 3; do await_node $id; done",
+      "stop_node 3; ADDRESSES=127.0.0.1:7107,127.0.0.1:7108,127.0.0.1:7103 start_node 3",
+      `until ${operate("members", "Move a node")} do sleep 1; done; await_node 3`,
+      operate("members", "How a cluster forms"),
+      operate("members", "Remove a node"),
+      READ_ROW,
+    ];
+    const output = await run(steps, project);
     expect(output.trimEnd().split("\n").at(-1)).toBe('{"name":"Ada"}');
   },
   TIMEOUT_MS,

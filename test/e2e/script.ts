@@ -9,21 +9,28 @@ import { readText } from "../support/source-files.js";
 import { TestProcess } from "../support/test-process.js";
 import { MAIN } from "./support.js";
 
-export interface Block {
+interface Block {
   /** The heading above the block. */
   readonly section: string;
   readonly commands: string;
 }
 
-/** Returns the code blocks marked as `sh`. */
+/** Returns the code blocks marked as `sh`, including those in the items of a list. */
 export function blocksOf(text: string): Block[] {
   return text.split(/^## /m).flatMap((part) => {
     const [section = ""] = part.split("\n", 1);
-    return [...part.matchAll(/^```sh\n([\s\S]*?)^```$/gm)].map(([, commands = ""]) => ({
+    return [...part.matchAll(/^ *```sh\n([\s\S]*?)^ *```$/gm)].map(([, commands = ""]) => ({
       section,
       commands,
     }));
   });
+}
+
+/** Returns the commands of a page, or of one of its sections. Throws if there are none, as after the section was renamed. */
+export function commandsOf(page: string, title?: string): string {
+  const blocks = blocksOf(readText(page)).filter(({ section }) => title === undefined || section === title);
+  if (blocks.length === 0) throw new Error(`${page} has no commands under ${title ?? "any heading"}`);
+  return blocks.map(({ commands }) => commands).join("\n");
 }
 
 /** Saves the files that a guide shows. */
@@ -40,11 +47,11 @@ export async function freeDecade(): Promise<string> {
   return String(first / 10);
 }
 
-/** Creates a folder for PATH that contains `placement-center` and the given scripts. */
+/** Creates a folder for PATH that contains `raft-node` and the given scripts. */
 export function binFolder(folder: string, scripts: Readonly<Record<string, string>> = {}): string {
   const bin = join(folder, "bin");
   mkdirSync(bin);
-  const all = { "placement-center": `exec '${process.execPath}' '${MAIN}' "$@"`, ...scripts };
+  const all = { "raft-node": `exec '${process.execPath}' '${MAIN}' "$@"`, ...scripts };
   for (const [name, body] of Object.entries(all)) {
     writeFileSync(join(bin, name), `#!/bin/sh\n${body}\n`);
     chmodSync(join(bin, name), 0o755);
