@@ -20,7 +20,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is not scraped"
-          description: "The process, its machine or the network is down. If its data is lost, see docs/database/running.md, Lose a disk, or for a node with an id docs/operate/operations.md, Replace a node."
+          description: "The process, its machine or the network is down. If its data is lost, see docs/database/running.md, Lose a disk, or for a node with an id docs/operate/nodes-with-ids.md, Replace a node."
 
       - alert: PlacementCenterQuorumAtRisk
         expr: sum by (job) (up{job="placement-center"}) <= floor(count by (job) (up{job="placement-center"}) / 2) + 1 and count by (job) (up{job="placement-center"}) > sum by (job) (up{job="placement-center"})
@@ -164,7 +164,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} runs but cannot serve"
-          description: "Its state machine or disk hangs, or its state is lost. See docs/operate/operations.md, A node that cannot serve."
+          description: "Its state machine or disk hangs, or its state is lost. See docs/reference/special-cases.md, A node that cannot serve."
 
       - alert: PlacementCenterDiverged
         expr: raftnode_server_diverged{job="placement-center"} == 1 or raftnode_groups_diverged{job="placement-center"} > 0
@@ -181,7 +181,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} leads and refuses writes: its log or its disk is full"
-          description: "Less than min-free-bytes is free on its disk, or its log holds more than log-quota-bytes, and no other node with free space has taken over. See docs/operate/operations.md, Full disk."
+          description: "Less than min-free-bytes is free on its disk, or its log holds more than log-quota-bytes, and no other node with free space has taken over. See docs/operate/disks.md, Full disk."
 
       - alert: PlacementCenterSpaceLow
         expr: raftnode_server_out_of_space{job="placement-center"} == 1 or raftnode_disk_free_size_bytes{job="placement-center"} < 4 * raftnode_disk_min_free_size_bytes{job="placement-center"}
@@ -190,7 +190,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} is running out of disk space"
-          description: "Free disk space. A full leader refuses writes, and a full follower stops replicating. See docs/operate/operations.md, Full disk."
+          description: "Free disk space. A full leader refuses writes, and a full follower stops replicating. See docs/operate/disks.md, Full disk."
 
       - alert: PlacementCenterLogNearQuota
         expr: raftnode_disk_log_in_use_size_bytes{job="placement-center"} > 0.8 * raftnode_disk_log_quota_size_bytes{job="placement-center"}
@@ -233,7 +233,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }} commands a second"
-          description: "The cluster is offered more writes than it can apply. See docs/operate/operations.md, Overload."
+          description: "The cluster is offered more writes than it can apply. See docs/operate/overload.md."
 
       # Every replica reports the backfills of its database, so the nodes share one alert.
       - alert: PlacementCenterBackfillPaused

@@ -61,7 +61,7 @@ test.each([
   ],
   [
     "entryOfEarlierVersion",
-    "an earlier version of raft-node may have acknowledged or failed this command: unless the node can fetch a leader's state, find out which before you apply or skip it (docs/operate/upgrading.md, A stack overflow in an old log)",
+    "an earlier version of raft-node may have acknowledged or failed this command: unless the node can fetch a leader's state, find out which before you apply or skip it (docs/reference/older-versions.md, A stack overflow in an old log)",
   ],
 ])("doctor gives the remedy %s that a waiting node names", (remedy, advice) => {
   const problem = "the node has died repeatedly while it applied entry 9 (put), and waits in front of it";

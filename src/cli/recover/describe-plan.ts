@@ -77,7 +77,7 @@ export function nextStep({
   const regrow =
     group === undefined
       ? "add new nodes, and give the groups their replicas back (docs/operate/recovery.md)"
-      : "add new nodes with new ids and empty folders (docs/operate/operations.md)";
+      : "add new nodes with new ids and empty folders (docs/operate/nodes-with-ids.md)";
   const withAddresses = changes.every((change) => change.group === 0n)
     ? "; with `addresses`, just start the other nodes with empty folders and the same cluster id"
     : "";
