@@ -1,4 +1,5 @@
 import { deserialize, serialize } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { create } from "@bufbuild/protobuf";
 import { type } from "arktype";
 import * as v from "valibot";
@@ -180,6 +181,40 @@ test.each<[string, StandardSchema<string, string>]>([
     await Promise.all([node.commands.grant("ADA"), node.commands.revoke(), node.commands.grant("BOB")]);
     expect(await node.queries.all()).toEqual([["bob", 1]]);
   }
+});
+
+/** A schema whose standard method works, but whose internals differ from those of today's zod. */
+function laterZod(
+  internals: object,
+  clone = (): unknown => laterZod(internals),
+): StandardSchema<string, string> {
+  const schema = {
+    "~standard": miniTransform(lower)["~standard"],
+    _zod: { def: { type: "transform", transform: lower }, ...internals },
+    clone,
+  };
+  return schema;
+}
+
+function frozenTransform(): StandardSchema<string, string> {
+  const schema = miniTransform(async (text) => lower(text));
+  Object.freeze(schema.def.out.def);
+  return schema;
+}
+
+test.each<[string, StandardSchema<string, unknown>]>([
+  [
+    "returns a promise of another realm",
+    miniTransform((text) => runInNewContext("Promise").resolve(lower(text))),
+  ],
+  ["has a frozen definition", frozenTransform()],
+  ["lacks an internal function", laterZod({})],
+  ["has an internal function with another meaning", laterZod({ run: () => true })],
+  ["cannot be cloned", laterZod({ run: () => true }, () => expect.fail("clone needs an argument"))],
+])("a handler gets the output of a schema of zod that %s", async (_, input) => {
+  const commands = { echo: { input, apply: (_: unknown, name: unknown) => name } };
+  await using cluster = await testCluster({ machine: defineDatabase({ tables, commands }), size: 1 });
+  expect(await cluster.node(1).commands.echo("ADA")).toBe("ada");
 });
 
 const parseLater = async (text: string): Promise<unknown> => JSON.parse(text);

@@ -1,6 +1,7 @@
 // Runs a schema of zod 4, in any of its editions. zod's standard method first tries a synchronous run, and drops the promise of an
 // asynchronous check. If that check throws, the rejection is unhandled and ends the process. `safeParseAsync` would make every schema
-// asynchronous, so that commands could overtake each other. This file calls the function on which both are built.
+// asynchronous, so that commands could overtake each other. This file calls the function on which both are built, and falls
+// back to the standard method if a version of zod works differently.
 
 import type { StandardSchema, Validate } from "./standard-schema.js";
 
@@ -37,37 +38,52 @@ interface ZodSchema extends StandardSchema {
 const MAX_DEPTH = 24;
 const MAX_PARTS = 10_000;
 
-/** A program may have replaced the standard method, which must then be called. A clone has zod's own. */
 export function isZodSchema(schema: StandardSchema): schema is ZodSchema {
-  const clone: unknown = Reflect.get(schema, "clone");
-  if (typeof clone !== "function" || !isPart(schema)) return false;
-  const fresh: StandardSchema = clone.call(schema);
-  return String(fresh["~standard"].validate) === String(schema["~standard"].validate);
+  return isPart(schema) && typeof Reflect.get(schema._zod, "run") === "function";
 }
 
 export function zodValidator(schema: ZodSchema): Validate {
+  const standard: Validate = (value) => schema["~standard"].validate(value);
   // A recursive schema may refer to names that are not defined until the first call.
   let validate: Validate | undefined;
   return (value) => {
-    validate ??= chooseValidator(schema);
+    try {
+      validate ??= singleRunValidator(schema) ?? standard;
+    } catch {
+      // The choice is not kept, because the exception may have come from a lazy schema that works later.
+      return standard(value);
+    }
     return validate(value);
   };
 }
 
-function chooseValidator(schema: ZodSchema): Validate {
+/** Returns undefined if the standard method is enough, or if zod's internals are not as expected. They may also make it throw. */
+function singleRunValidator(schema: ZodSchema): Validate | undefined {
   const { parts, isComplete } = partsOf(schema);
   // The standard method is several times faster, because only a synchronous run uses zod's compiled code.
-  if (isComplete && !parts.some(mayReturnPromise)) return schema["~standard"].validate;
+  if (isComplete && !parts.some(mayReturnPromise)) return undefined;
   // A wrapper may share its definition with the schema that it wraps.
   const transforms = [...new Set(parts.filter(isMiniTransform).map(({ _zod }) => _zod.def))];
-  // Only the public methods give issues their messages. A second parse could have another result, so this clone parses nothing.
-  const reporter = schema.clone();
-  reporter._zod.run = ({ value }) => value as Payload;
-  const report = reporter["~standard"].validate;
+  const report = reporterOf(schema);
+  if (report === undefined || !transforms.every(canWatch)) return undefined;
   return (value) => {
     const parsed = parse(schema, value, transforms);
     return parsed instanceof Promise ? parsed.then(report) : report(parsed);
   };
+}
+
+/** Only the public methods give issues their messages. A second parse could have another result, so the reporter parses nothing. */
+function reporterOf(schema: ZodSchema): Validate | undefined {
+  const clone = schema.clone();
+  const { validate } = clone["~standard"];
+  // A program may have replaced the standard method, which must then be called. A clone has zod's own.
+  if (clone._zod === schema._zod || String(validate) !== String(schema["~standard"].validate))
+    return undefined;
+  clone._zod.run = ({ value }) => value as Payload;
+  const probe: Payload = { value: Symbol(), issues: [] };
+  const report = validate(probe);
+  if (report instanceof Promise) report.catch(() => {});
+  return "value" in report && report.value === probe.value ? validate : undefined;
 }
 
 /**
@@ -90,12 +106,16 @@ function parse(
   }
 }
 
+function canWatch(definition: Definition): boolean {
+  return Object.getOwnPropertyDescriptor(definition, "transform")?.writable === true;
+}
+
 /** @returns a function that gives the program's schema its own transform back */
 function watchTransform(definition: Definition, context: Context): () => void {
   const { transform } = definition;
   Reflect.set(definition, "transform", (value: unknown, payload: Payload): unknown => {
     const output = transform?.call(definition, value, payload);
-    if (output instanceof Promise) context.async = true;
+    if (typeof Reflect.get(Object(output), "then") === "function") context.async = true;
     return output;
   });
   return () => Reflect.set(definition, "transform", transform);
