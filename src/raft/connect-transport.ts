@@ -1,11 +1,11 @@
 // The sending side of the network for a process with one group.
 
 import { randomBytes } from "node:crypto";
+import { addressProblem } from "../rpc/dialing/address.js";
 import { systemClock } from "../util/system-clock.js";
 import { plainOptions } from "./core/plain-options.js";
 import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "./runtime/ports.js";
 import { DEFAULT_LOGGER } from "./shared/default-logger.js";
-import { addressProblem } from "./transport/headers.js";
 import {
   createHostTransport,
   type HostTransport,

@@ -50,23 +50,6 @@ export function groupField(id: GroupId): { readonly group?: string } {
   return id === 0n ? {} : { group: id.toString() };
 }
 
-const ADDRESS = /^(?:\[[0-9A-Fa-f:.]{2,64}\]|[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?):([0-9]{1,5})$/;
-
-/** Returns whether the text is `host:port`, with IPv6 in brackets, and therefore safe to put into a URL. */
-export function isAddress(text: string): boolean {
-  const match = ADDRESS.exec(text);
-  if (match === null) return false;
-  const port = Number(match[2]);
-  return port > 0 && port < 65_536;
-}
-
-/** See `PeerTransport.addressProblem`. */
-export function addressProblem(text: string): string | undefined {
-  return isAddress(text)
-    ? undefined
-    : `${JSON.stringify(text)} is not host:port, as in 127.0.0.1:7001 or [::1]:7001`;
-}
-
 /** Parses a decimal id below 2^64. Returns undefined for anything else. */
 export function parseGroupId(text: string): GroupId | undefined {
   if (!/^(0|[1-9][0-9]{0,19})$/.test(text)) return undefined;

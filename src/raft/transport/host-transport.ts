@@ -2,6 +2,7 @@
 
 import type { SecureClientSessionOptions } from "node:http2";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
+import { isAddress } from "../../rpc/dialing/address.js";
 import { classifyFailure, TransportError } from "../../rpc/transport-errors.js";
 import { endsWithin } from "../../util/delay.js";
 import type { GroupId, NodeId } from "../core/types.js";
@@ -14,7 +15,6 @@ import type {
   SnapshotStore,
 } from "../runtime/ports.js";
 import type { GroupQueue } from "../shared/group-queue.js";
-import { isAddress } from "./headers.js";
 import { type TransportLimits, transportLimits } from "./limits.js";
 import { CrashDetector, type InboundConnection } from "./liveness/crash-detector.js";
 import { ProcessLiveness } from "./liveness/process-liveness.js";

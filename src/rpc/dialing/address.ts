@@ -39,7 +39,13 @@ export function splitAddress(text: string): HostAndPort | { readonly problem: st
 export function addressProblem(text: string): string | undefined {
   const parts = splitAddress(text);
   if ("problem" in parts) return parts.problem;
+  if (parts.host.includes("%")) return `${shown(text)} has an IPv6 zone, which cannot be dialled`;
   return parts.port === 0 ? `${JSON.stringify(text)} has port 0, which cannot be dialled` : undefined;
+}
+
+/** Whether other nodes can dial this address. It is then safe to put into a URL. */
+export function isAddress(text: string): boolean {
+  return addressProblem(text) === undefined;
 }
 
 /** The opposite of `splitAddress`. */

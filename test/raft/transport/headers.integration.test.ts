@@ -5,10 +5,10 @@ import {
   GROUP_HEADER,
   IDENTITY_HEADER,
   identityHeaders,
-  isAddress,
   parseGroupId,
   parseNodeId,
 } from "../../../src/raft/transport/headers.js";
+import { isAddress } from "../../../src/rpc/dialing/address.js";
 
 test("a node identifies itself with the headers that other versions read", () => {
   const identity = {
@@ -54,6 +54,7 @@ test("accepts only well-formed IDs and addresses", () => {
     "[FE80::a]:80",
     "[::ffff:10.0.0.1]:80",
     "Node-A:1",
+    "node-0.shop.test.:1",
   ])
     expect([text, isAddress(text)]).toEqual([text, true]);
   const noAddresses = [
@@ -71,6 +72,8 @@ test("accepts only well-formed IDs and addresses", () => {
     "u@h:1",
     "-h:1",
     "h-:1",
+    "h..:1",
+    "[fe80::1%1]:1",
     "::1:80",
     "h:1\n",
     "http://h:1",

@@ -80,7 +80,7 @@ describe("addresses", () => {
     for (const each of [transport, alone]) {
       expect([each.addressProblem?.("two:1"), each.addressProblem?.("two")]).toEqual([
         undefined,
-        expect.stringContaining("is not host:port"),
+        expect.stringContaining("write host:port"),
       ]);
       expect(each.maxCommandBytes).toBe(300_000 - 1_024);
     }

@@ -208,7 +208,7 @@ const ADDRESS_INPUTS: Readonly<Record<string, (node: RaftNode, address: string) 
 test("every membership change requires a dialable address, in any valid form", async () => {
   const refused = {
     code: "invalidArgument",
-    message: expect.stringContaining("is not host:port, as in 127.0.0.1:7001 or [::1]:7001"),
+    message: expect.stringMatching(/write host:port, as in 127.0.0.1:7001|port 0, which cannot be dialled/),
   };
   const { node } = await embed({ dataDir: temporaryFolder() });
   await node.leaderKnown({ deadlineMs: 20_000 });
@@ -219,7 +219,7 @@ test("every membership change requires a dialable address, in any valid form", a
       await expect(passAddress(node, address), `${method} ${address}`).rejects.toMatchObject(refused);
   expect(node.status().lastIndex).toBe(lastIndex);
   // The node updates its own address, so nothing is dialled.
-  for (const address of ["127.0.0.1:80", "[::1]:7001", "shop_raft_1:7001", "node-1.example:65535"])
+  for (const address of ["127.0.0.1:80", "[::1]:7001", "shop_raft_1:7001", "node-1.example.:65535"])
     expect((await node.updateAddress(1, address)).addresses.get(1n)).toBe(address);
 
   const blank = await embed({ dataDir: temporaryFolder(), members: [] });

@@ -4,6 +4,7 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorDetailSchema, NodeIdentitySchema } from "../../../gen/service_pb.js";
 import { type Connection, connectionKey, isLoopback } from "../../../rpc/connection.js";
+import { isAddress } from "../../../rpc/dialing/address.js";
 import type { NodeId } from "../../core/types.js";
 import type { PeerInbox } from "../../runtime/ports.js";
 import {
@@ -13,7 +14,6 @@ import {
   FROM_HEADER,
   IDENTITY_HEADER,
   INCARNATION_HEADER,
-  isAddress,
   parseNodeId,
   TO_HEADER,
 } from "../headers.js";

@@ -1,9 +1,9 @@
 // The groups that are open in this process, as the network sees them.
 
+import { addressProblem } from "../../../rpc/dialing/address.js";
 import type { TransportError } from "../../../rpc/transport-errors.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { Message, PeerInbox, PeerTransport, SnapshotStore } from "../../runtime/ports.js";
-import { addressProblem } from "../headers.js";
 import type { Addresses } from "./address-book.js";
 import type { SendingGroup } from "./group-queues.js";
 

@@ -1,6 +1,7 @@
 // Creates the objects for sending to a peer: its sessions, its sender and its failure log.
 
 import type { SecureClientSessionOptions } from "node:http2";
+import { isAddress } from "../../../rpc/dialing/address.js";
 import { RpcMetrics } from "../../../rpc/dialing/rpc-metrics.js";
 import { Http2Session, type Http2SessionOptions } from "../../../rpc/sessions/http2-session.js";
 import { SharedSession } from "../../../rpc/sessions/shared-session.js";
@@ -8,7 +9,6 @@ import { describeError, TransportError } from "../../../rpc/transport-errors.js"
 import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../runtime/ports.js";
 import { PeerLink } from "../carriers/peer-link.js";
-import { isAddress } from "../headers.js";
 import type { TransportLimits } from "../limits.js";
 import type { ProcessLiveness } from "../liveness/process-liveness.js";
 import { identityOfRejecter } from "./admission.js";
