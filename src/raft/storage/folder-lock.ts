@@ -19,7 +19,7 @@ const CLAIM_NAME = /^lock-\d+-[0-9a-f]{12}(\.pid)?$/;
 const MAX_SOCKET_PATH_BYTES = 100;
 const CONNECT_TIMEOUT_MS = 5_000;
 
-/** How a claim is held. Where neither sockets nor named pipes are available, a file relies on process ids. */
+/** How a claim is held. Without sockets and named pipes, a file relies on process ids, which other containers cannot see. */
 export type LockKind = "socket" | "file";
 
 export class FolderLock {
@@ -105,7 +105,10 @@ function pipeOf(claim: string): string {
   return `\\\\.\\pipe\\raft-node-${basename(claim)}`;
 }
 
-/** Listens on a socket at `file`. Returns undefined if the file system does not support sockets. */
+/**
+ * Listens on a socket at `file`. Returns undefined if the file system does not support sockets, or cannot change their mode, as in a
+ * folder that a Mac shares with a container.
+ */
 async function listen(file: string): Promise<Server | undefined> {
   const server = createServer((socket) => socket.destroy());
   const listening = await withShortPath(file, (path) => {
@@ -114,7 +117,7 @@ async function listen(file: string): Promise<Server | undefined> {
       // `exclusive`: otherwise the primary process of `node:cluster` would hold the socket for its workers. `writableAll`: a user
       // with read-only access to the folder must be able to check whether the holder is alive.
       server.listen({ path, exclusive: true, writableAll: true }, () => settle(true));
-    });
+    }).catch(() => false);
   });
   if (listening !== true) return undefined;
   server.removeAllListeners("error");

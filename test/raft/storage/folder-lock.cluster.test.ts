@@ -10,6 +10,7 @@ import { join } from "node:path";
 import { Worker } from "node:worker_threads";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { FolderLock, findHolder, type LockKind } from "../../../src/raft/storage/folder-lock.js";
+import { replace, systemError } from "../../cli/surroundings.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
 import { inFolder, temporaryFolder } from "../../support/temporary-folder.js";
@@ -114,6 +115,16 @@ describe.each<LockKind>(["socket", "file"])("a %s lock", (kind) => {
     const acquired = beforeFileOperations(() => FolderLock.acquire(dir, kind), removeClaims);
     await expect(acquired).rejects.toMatchObject({ code: "locked" });
   });
+});
+
+test("locks a folder in which the mode of a socket cannot be changed", async () => {
+  replace(Server.prototype, "listen", () => {
+    throw systemError("EINVAL");
+  });
+  const dir = temporaryFolder();
+  const lock = await FolderLock.acquire(dir);
+  await expect(FolderLock.acquire(dir)).rejects.toMatchObject({ code: "locked" });
+  await lock.release();
 });
 
 test("locks a folder whose path is too long for a socket", async () => {
