@@ -121,7 +121,7 @@ test("compact and snapshot take run on one node at a time and print a row for ea
     "h:1                41          43          42",
     "h:2                41          43          42",
   ]);
-  const kept = expect.stringMatching(/^h:\d: the log file was not rewritten/);
+  const kept = expect.stringMatching(/^h:\d: the log file was not rewritten.*Windows/);
   expect(compacted.lines.slice(3)).toEqual(["", kept, kept]);
   fileKept = false;
   expect((await run("compact --file", node, ...both)).lines).toEqual(compacted.lines.slice(0, 3));

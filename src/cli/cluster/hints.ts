@@ -1,6 +1,7 @@
 // Builds commands that the user can paste unchanged into another terminal with the same working directory.
 
 import { basename, relative } from "node:path";
+import { shellWord } from "../../util/shell-word.js";
 import { toNodeArgs } from "../processes/node-args.js";
 import { programName } from "../program-name.js";
 import { type ClusterFile, DEFAULT_PORT, nodeFolder } from "./cluster-file.js";
@@ -12,7 +13,7 @@ function commandName(): string {
   // npm installs the program under this name, either in the project or on the PATH.
   if (basename(script) === name) return script.includes("node_modules") ? `npx --no-install ${name}` : name;
   const shown = relative(process.cwd(), script);
-  return `node ${quote(shown.startsWith("..") ? script : shown)}`;
+  return `node ${shellWord(shown.startsWith("..") ? script : shown)}`;
 }
 
 export function exampleCommands(file: ClusterFile): string[] {
@@ -22,6 +23,9 @@ export function exampleCommands(file: ClusterFile): string[] {
   const endpoints = file.nodes.map((node) => node.listen).join(",");
   const isDefault = first.listen.endsWith(`:${DEFAULT_PORT}`);
   const at = isDefault ? "" : ` --endpoints ${endpoints}`;
+  const request = ["-H", "content-type: application/json", "-d", '{"key":"greeting"}']
+    .map(shellWord)
+    .join(" ");
   return [
     `Open the console in a browser: http://${first.http}/`,
     "",
@@ -30,7 +34,7 @@ export function exampleCommands(file: ClusterFile): string[] {
     `  ${own} get greeting${at}`,
     `  ${own} status${at}`,
     `  ${own} leader transfer${at}`,
-    `  curl -s -H 'content-type: application/json' -d '{"key":"greeting"}' http://${first.http}/raftnode.v1.KvService/Get`,
+    `  curl -s ${request} http://${first.http}/raftnode.v1.KvService/Get`,
   ];
 }
 
@@ -44,9 +48,5 @@ export function restartCommand(file: ClusterFile, id: number, shownFolder: strin
     clusterId: file.clusterId,
     members: file.nodes,
   });
-  return [commandName(), "start", ...args.map(quote)].join(" ");
-}
-
-function quote(word: string): string {
-  return /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+  return [commandName(), "start", ...args.map(shellWord)].join(" ");
 }

@@ -54,7 +54,7 @@ export function compactCommand(output: Output, end: (status: ExitStatus) => void
       ],
       note: ({ fileKept }) =>
         fileKept
-          ? "the log file was not rewritten: the disk has no space for a copy, or the write load is too high"
+          ? "the log file was not rewritten: either the node runs on Windows, where files never shrink, or its disk has no space for a copy, or the write load is too high"
           : undefined,
     });
   });

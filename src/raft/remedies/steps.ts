@@ -1,5 +1,6 @@
 // The steps that remedies consist of. A remedy is written once, as a sentence with steps in it, so its text and its data agree.
 
+import { shellWord } from "../../util/shell-word.js";
 import { nodesNamed } from "./nodes-named.js";
 
 /** An id, or a placeholder such as `ID` where it is not known. */
@@ -85,8 +86,6 @@ export function stop(nodes: readonly Id[], text = `stop ${nodesNamed(nodes)}`): 
 
 /** Paths and addresses come from users and peers, so they are quoted for the shell that they will be pasted into. */
 function commandLine(args: readonly Id[]): string {
-  const words = args
-    .map(String)
-    .map((arg) => (/^[\w@%+=:,./-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`));
+  const words = args.map(String).map(shellWord);
   return `\`placement-center ${words.join(" ")}\``;
 }

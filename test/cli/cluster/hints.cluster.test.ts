@@ -9,6 +9,7 @@ import { findCluster } from "../../../src/cli/cluster/cluster-file.js";
 import { exampleCommands, restartCommand } from "../../../src/cli/cluster/hints.js";
 import { readLockFile } from "../../../src/cli/demo/records.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { replace } from "../surroundings.js";
 
 function calledAs(script: string): void {
   const [node = "", own = ""] = process.argv;
@@ -46,6 +47,15 @@ test("every example uses the cluster's own ports", () => {
     ),
     expect.stringMatching(/^ {2}curl .* http:\/\/127.0.0.1:9201\/raftnode.v1.KvService\/Get$/),
   ]);
+});
+
+test("on Windows, commands have the quotes of cmd.exe", () => {
+  calledAs("dist\\cli\\main.js");
+  replace(process, "platform", "win32");
+  const examples = exampleCommands(newCluster()).join("\n");
+  expect(examples).toContain('node "dist\\cli\\main.js" put greeting hello');
+  expect(examples).toContain(String.raw`-H "content-type: application/json" -d "{\"key\":\"greeting\"}"`);
+  expect(restartCommand(newCluster(), 2, "my data")).toContain(`--data "${join("my data", "node-2")}"`);
 });
 
 test("the restart command uses the node's folder and quotes its name", () => {

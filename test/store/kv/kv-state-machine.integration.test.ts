@@ -311,7 +311,8 @@ describe("damaged files", () => {
     await applyAll(machine, [setCommand(1n, "a", "x".repeat(500_000))]);
     await machine.close();
     const path = join(dir, "state.mdb");
-    truncateSync(path, statSync(path).size - 4096);
+    // On Windows, LMDB pads the file by up to 256 KiB, so cutting off its end may remove no data.
+    truncateSync(path, Math.floor(statSync(path).size / 2));
     await expect(KvStateMachine.open({ dir })).rejects.toThrow(/the file is too short/);
   });
 
