@@ -4,6 +4,7 @@ import { randomUUID } from "node:crypto";
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { makeFolder } from "../../raft/storage/storage-files.js";
+import { isDesktopFile } from "../../util/desktop-files.js";
 import { messageOf } from "../../util/thrown.js";
 import { CommandError, ExitStatus, usage } from "../exit-status.js";
 
@@ -114,7 +115,7 @@ function refuseForeignFolder(folder: string): void {
       "foreignData",
     );
   }
-  if (names.length === 0 || names.every((name) => name === "cluster.json.tmp")) return;
+  if (names.every((name) => name === "cluster.json.tmp" || isDesktopFile(name))) return;
   throw new CommandError(
     ExitStatus.failed,
     `${folder} is not empty and holds no data of a local cluster (there is no cluster.json): choose another folder with --data, or empty this one, which loses any data in it.`,

@@ -23,6 +23,7 @@ import { groupFolder, groupsWithFolder, logFolder } from "../../server/process/h
 import { FolderEpoch } from "../../server/process/peers/folder-epoch.js";
 import { readIdentities } from "../../server/process/peers/member-identities.js";
 import { Suspension } from "../../server/process/peers/suspension.js";
+import { isDesktopFile } from "../../util/desktop-files.js";
 import { systemClock } from "../../util/system-clock.js";
 import { hasCode, messageOf } from "../../util/thrown.js";
 import { programName } from "../program-name.js";
@@ -235,7 +236,7 @@ async function checkSnapshots(
     if (!hasCode(error, "ENOENT")) found.push(faultFinding("snapshot", folder, error));
     return [];
   });
-  for (const name of names.filter((candidate) => candidate.endsWith(".snap"))) {
+  for (const name of names.filter((each) => each.endsWith(".snap") && !isDesktopFile(each))) {
     try {
       const { index, bytes } = await checkSnapshot(join(dir, name));
       found.push(ok("snapshot", folder, `${name}: index ${index}, ${bytes} bytes, the checksum is correct`));

@@ -21,6 +21,7 @@ import { openDivergenceFile } from "../../server/group/divergence-file.js";
 import { requireOwnState } from "../../server/group/state-owner.js";
 import { groupFolder, logFolder } from "../../server/process/host-folder.js";
 import { checkStoreFile } from "../../store/kv/disk/kv-store-check.js";
+import { isDesktopFile } from "../../util/desktop-files.js";
 import { faultFinding } from "./fault-finding.js";
 
 export interface CheckedFolder {
@@ -179,7 +180,7 @@ async function checkMissingState(
   const { folder } = checked;
   const dir = groupFolder(folder, id);
   const names = await readdir(join(dir, "state")).catch((): string[] => []);
-  if (names.some((name) => name !== PROGRAM_FILE))
+  if (names.some((name) => name !== PROGRAM_FILE && !isDesktopFile(name)))
     return ok("state", folder, "only the program that writes it can read it");
   if (log === undefined || positionOf(checked, id, log, 0n) !== "lost")
     return ok("state", folder, "there is none yet: it will be built from the log");

@@ -3,6 +3,7 @@
 import { existsSync, lstatSync, mkdirSync, statSync } from "node:fs";
 import { open, rm } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
+import { flushHandle } from "../../util/flush-handle.js";
 import { messageOf } from "../../util/thrown.js";
 import { StorageFault } from "./storage-fault.js";
 
@@ -75,7 +76,7 @@ export function syncFile(file: string): Promise<void> {
 async function flush(path: string, flags: "r" | "r+"): Promise<void> {
   const handle = await open(path, flags);
   try {
-    await handle.sync();
+    await flushHandle(handle);
   } finally {
     await handle.close();
   }
@@ -91,7 +92,7 @@ export async function requireSpaceFor(file: string): Promise<void> {
   const handle = await open(file, "w");
   try {
     await handle.writeFile(Buffer.alloc(SPACE_BYTES));
-    await handle.sync();
+    await flushHandle(handle);
   } finally {
     await handle.close();
     await rm(file, { force: true });

@@ -4,6 +4,7 @@ import { open, readFile, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { Logger } from "../../raft/runtime/ports.js";
 import { syncFolder } from "../../raft/storage/storage-files.js";
+import { flushHandle } from "../../util/flush-handle.js";
 
 export class DurableTextFile {
   #pending: (() => string) | undefined;
@@ -31,7 +32,7 @@ export class DurableTextFile {
       const handle = await open(unfinished, "w");
       try {
         await handle.writeFile(text);
-        await handle.sync();
+        await flushHandle(handle);
       } finally {
         await handle.close();
       }

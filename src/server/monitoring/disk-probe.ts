@@ -5,6 +5,7 @@ import { open } from "node:fs/promises";
 import { join } from "node:path";
 import type { Cancel, Clock } from "../../raft/runtime/ports.js";
 import { isPoolBusy } from "../../raft/storage/lmdb/written-file.js";
+import { flushHandle } from "../../util/flush-handle.js";
 
 const FILE_NAME = "disk-probe";
 const CACHE_MS = 5_000;
@@ -63,7 +64,7 @@ async function writeProbe(path: string): Promise<void> {
   const file = await open(path, "w");
   try {
     await file.write(Buffer.from("written to see that the disk takes writes\n"));
-    await file.datasync();
+    await flushHandle(file, "datasync");
   } finally {
     await file.close();
   }

@@ -18,6 +18,7 @@ import { COMPLETE } from "../../raft/storage/snapshots/snapshot-file.js";
 import { LogInspector } from "../../raft/storage/tools/inspect-log.js";
 import { SkipRecords } from "../../server/group/poison/skip-records.js";
 import { groupFolder } from "../../server/process/host-folder.js";
+import { isDesktopFile } from "../../util/desktop-files.js";
 
 export interface StoredReplica {
   /** Loads the oldest state from which the log continues, using an empty folder. */
@@ -84,7 +85,7 @@ async function oldestState(folder: string, log: LogInspector): Promise<StoredRep
 async function listSnapshots(dir: string): Promise<Pick<BackupFile, "path" | "info">[]> {
   const files: BackupFile[] = [];
   for (const name of existsSync(dir) ? await readdir(dir) : []) {
-    if (!name.endsWith(COMPLETE)) continue;
+    if (!name.endsWith(COMPLETE) || isDesktopFile(name)) continue;
     const file = await BackupFile.open(join(dir, name));
     await file.close();
     files.push(file);

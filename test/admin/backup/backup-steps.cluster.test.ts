@@ -30,6 +30,7 @@ import { SnapshotFiles } from "../../../src/raft/storage/snapshots/snapshot-file
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { replace, systemError } from "../../cli/surroundings.js";
 import { snapshotBytes } from "../../store/kv/support.js";
+import { addDesktopFiles } from "../../support/desktop-files.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
 import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "./backup-files.js";
@@ -420,6 +421,16 @@ describe("restoring a backup", () => {
     expect(outcomes).toEqual(new Set(["locked", "usage", "folderNotEmpty"]));
     expect(readdirSync(folder).toSorted()).toEqual(["backup", "node"]);
     expect(await stateOf(request)).toMatchObject({ last: INDEX, store: [INDEX, BigInt(KEYS)] });
+  });
+
+  test("accepts a folder that has only the files of a desktop", async () => {
+    const { folder, file } = await newBackup();
+    const data = join(folder, "node");
+    mkdirSync(data);
+    addDesktopFiles(data);
+    const request = restoreOptions(data, { members });
+    await restoreBackup(file, request);
+    expect(await stateOf(request)).toMatchObject({ last: INDEX });
   });
 
   test("rejects invalid or unsafe options and changes nothing", async () => {

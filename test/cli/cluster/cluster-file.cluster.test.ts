@@ -10,6 +10,7 @@ import {
   findCluster,
   saveCluster,
 } from "../../../src/cli/cluster/cluster-file.js";
+import { addDesktopFiles } from "../../support/desktop-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { replace, systemError } from "../surroundings.js";
 
@@ -70,6 +71,11 @@ test("rejects a folder with unrelated files and leaves it unchanged", () => {
   for (const name of ["letter.txt", "cluster.json.tmp"]) writeFileSync(join(parent, name), "dear");
   expect(() => openClusterFile(parent, DEFAULT_PORTS)).toThrow(/choose another folder with --data/);
   expect(existsSync(join(parent, "cluster.json"))).toBe(false);
+});
+
+test("accepts a folder that has only the files of a desktop", () => {
+  addDesktopFiles(parent);
+  expect(openClusterFile(parent, DEFAULT_PORTS).nodes).toHaveLength(3);
 });
 
 test("rejects a path that is a file", () => {

@@ -30,6 +30,7 @@ import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { INDEX, newBackup, restoreOptions } from "../../admin/backup/backup-files.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../raft/storage/support.js";
 import { allowCommand, applyAll, inChunks, setCommand, snapshotBytes } from "../../store/kv/support.js";
+import { addDesktopFiles } from "../../support/desktop-files.js";
 import { openFiles } from "../../support/open-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { replace, systemError } from "../surroundings.js";
@@ -107,10 +108,13 @@ const FOLDERS: Readonly<
   Record<string, readonly [change: (data: string) => unknown, says: readonly string[]]>
 > = {
   "with intact files": [() => {}, []],
+  "with the files of a desktop": [addDesktopFiles, []],
   "without a snapshot, but with a current state": [removeSnapshots, []],
   "without a state, but with a snapshot": [(data) => rmSync(join(data, "kv"), { recursive: true }), []],
   "without its state file and its snapshot": [
     (data) => {
+      mkdirSync(join(data, "state"));
+      addDesktopFiles(join(data, "state"));
       rmSync(join(data, "kv", "state.mdb"));
       removeSnapshots(data);
     },

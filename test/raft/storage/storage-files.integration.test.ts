@@ -1,6 +1,6 @@
 // Tests which folders are created and flushed.
 
-import { fstatSync, mkdirSync, readdirSync, type Stats, statSync } from "node:fs";
+import fs, { fstatSync, mkdirSync, readdirSync, type Stats, statSync, writeFileSync } from "node:fs";
 import type { FileHandle } from "node:fs/promises";
 import { join, relative } from "node:path";
 import { create } from "@bufbuild/protobuf";
@@ -11,8 +11,10 @@ import {
   makeFolder,
   makeFolderDurable,
   requireSpaceFor,
+  syncFile,
   syncFolder,
 } from "../../../src/raft/storage/storage-files.js";
+import { replace, systemError } from "../../cli/surroundings.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { testUnlessWindows } from "../../support/windows-rules.js";
@@ -86,4 +88,18 @@ test("folders are not flushed on Windows, which cannot open them", async () => {
   const missing = join(temporaryFolder(), "missing");
   await expect(onPlatform("linux", () => syncFolder(missing))).rejects.toThrow("ENOENT");
   await expect(onPlatform("win32", () => syncFolder(missing))).resolves.toBeUndefined();
+});
+
+test("under Yarn's Plug'n'Play, a file is flushed by its descriptor, and a failure is reported", async () => {
+  const file = join(temporaryFolder(), "file");
+  writeFileSync(file, "");
+  const flushed: number[] = [];
+  replace(process.versions, "pnp", "3");
+  replace(await fileHandles(), "sync", () => Promise.reject(new Error("Method not implemented.")));
+  replace(fs, "fsync", (descriptor: number, done: (error: Error) => void) => {
+    flushed.push(fstatSync(descriptor).ino);
+    done(systemError("EIO"));
+  });
+  await expect(syncFile(file)).rejects.toMatchObject({ code: "EIO" });
+  expect(flushed).toEqual([statSync(file).ino]);
 });

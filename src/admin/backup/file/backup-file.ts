@@ -20,6 +20,7 @@ import {
 import { StorageFault } from "../../../raft/storage/storage-fault.js";
 import { membershipMessage } from "../../../server/services/membership/membership-message.js";
 import { crc32 } from "../../../util/checksum.js";
+import { flushHandle } from "../../../util/flush-handle.js";
 import { messageOf } from "../../../util/thrown.js";
 import { damagedBackup, unreadableBackup } from "../backup-error.js";
 
@@ -143,6 +144,6 @@ export class BackupWriter {
 
   async finish(info: SnapshotInfo): Promise<void> {
     await writeFully(this.handle, encodeBackupTrailer(info), this.#bytes);
-    await this.handle.sync();
+    await flushHandle(this.handle);
   }
 }

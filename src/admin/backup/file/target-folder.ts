@@ -1,8 +1,9 @@
 // A restored data folder is built next to its target and then renamed, so that a node never starts with half of it.
 
-import { mkdir, readdir, realpath, rename, rmdir, stat } from "node:fs/promises";
+import { mkdir, readdir, realpath, rename, rm, rmdir, stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { makeFolderDurable, syncFolder } from "../../../raft/storage/storage-files.js";
+import { isDesktopFile } from "../../../util/desktop-files.js";
 import { hasCode, messageOf } from "../../../util/thrown.js";
 import { BackupError } from "../backup-error.js";
 import { writeExclusively } from "./exclusive-write.js";
@@ -27,13 +28,19 @@ export async function buildFolder<T>(folder: string, fill: (building: string) =>
     await mkdir(building, { mode: await modeFor(folder) });
     const result = await fill(building);
     // Some systems cannot rename onto an empty folder.
-    await rmdir(folder).catch((error: unknown) => {
+    await removeEmptyFolder(folder).catch((error: unknown) => {
       if (!hasCode(error, "ENOENT")) throw error;
     });
     await rename(building, folder);
     await syncFolder(dirname(folder));
     return result;
   });
+}
+
+async function removeEmptyFolder(folder: string): Promise<void> {
+  for (const name of (await readdir(folder)).filter(isDesktopFile))
+    await rm(join(folder, name), { recursive: true });
+  await rmdir(folder);
 }
 
 /** The new folder must not be accessible to more users than the one that it replaces. */
@@ -49,7 +56,7 @@ async function modeFor(folder: string): Promise<number> {
 async function requireEmptyFolder(folder: string): Promise<void> {
   let names: string[];
   try {
-    names = await readdir(folder);
+    names = (await readdir(folder)).filter((name) => !isDesktopFile(name));
   } catch (error) {
     if (hasCode(error, "ENOENT")) return;
     throw new BackupError("folderUnusable", `the data folder cannot be used: ${messageOf(error)}`);

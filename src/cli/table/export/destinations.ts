@@ -5,6 +5,7 @@ import { open, rename } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { writeExclusively } from "../../../admin/backup/file/exclusive-write.js";
 import { syncFolder } from "../../../raft/storage/storage-files.js";
+import { flushHandle } from "../../../util/flush-handle.js";
 import { CommandError, ExitStatus, usage } from "../../exit-status.js";
 import type { Output } from "../../output.js";
 
@@ -53,7 +54,7 @@ export async function saveExport(
       const handle = await open(partial, "w", 0o600);
       try {
         for await (const text of texts) await handle.appendFile(text);
-        await handle.sync();
+        await flushHandle(handle);
       } finally {
         await handle.close();
       }

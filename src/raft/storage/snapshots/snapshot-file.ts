@@ -6,6 +6,7 @@ import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Snapshot, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
+import { flushHandle } from "../../../util/flush-handle.js";
 import { StorageFault } from "../storage-fault.js";
 
 const FOOTER_MAGIC = Buffer.from("RAFTSNP1");
@@ -138,7 +139,7 @@ export async function writeUnlessFull(
     await writeFully(handle, data, offset);
     const end = offset + data.length;
     if (Math.floor(offset / FLUSH_EVERY_BYTES) < Math.floor(end / FLUSH_EVERY_BYTES)) {
-      await flushOrRemove(file, handle.datasync());
+      await flushOrRemove(file, flushHandle(handle, "datasync"));
     }
   } catch (error) {
     const code = error instanceof Error && "code" in error ? error.code : undefined;

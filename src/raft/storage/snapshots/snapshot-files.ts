@@ -13,6 +13,8 @@ import {
 } from "../../../gen/records/raft_pb.js";
 import { isBytes } from "../../../util/bytes.js";
 import { crc32 } from "../../../util/checksum.js";
+import { isDesktopFile } from "../../../util/desktop-files.js";
+import { flushHandle } from "../../../util/flush-handle.js";
 import { SerialQueue } from "../../../util/serial-queue.js";
 import { snapshotPosition } from "../../core/messages.js";
 import type { LogIndex } from "../../core/types.js";
@@ -124,7 +126,7 @@ export class SnapshotFiles implements SnapshotStore {
     if (options.createFolderLater !== true) await makeFolderDurable(dir);
     const store = new SnapshotFiles(dir, options);
     for (const name of existsSync(dir) ? await readdir(dir) : []) {
-      if (!name.endsWith(COMPLETE)) continue;
+      if (!name.endsWith(COMPLETE) || isDesktopFile(name)) continue;
       const id = name.slice(0, -COMPLETE.length);
       try {
         await store.#load(id);
@@ -170,7 +172,7 @@ export class SnapshotFiles implements SnapshotStore {
       });
       snapshot = create(SnapshotSchema, { data: toBinary(SnapshotDescriptorSchema, descriptor), metadata });
       await writeUnlessFull(handle, temporary, encodeTrailer(snapshot), sizeBytes);
-      await handle.sync();
+      await flushHandle(handle);
     } catch (error) {
       await handle.close();
       await rm(temporary, { force: true });
@@ -289,7 +291,7 @@ export class SnapshotFiles implements SnapshotStore {
         // An attempt interrupted by a crash may have left part of the description after the body.
         await handle.truncate(Number(sizeBytes));
         await writeUnlessFull(handle, body, encodeTrailer(snapshot), Number(sizeBytes));
-        await handle.sync();
+        await flushHandle(handle);
         await readTrailer(handle, body);
       } finally {
         await handle.close();

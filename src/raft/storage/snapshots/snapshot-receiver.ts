@@ -4,6 +4,7 @@ import { constants, type FileHandle, open, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { SnapshotDescriptor } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
+import { flushHandle } from "../../../util/flush-handle.js";
 import { SerialQueue } from "../../../util/serial-queue.js";
 import type { SnapshotReceiver } from "../../runtime/ports.js";
 import { StorageFault } from "../storage-fault.js";
@@ -129,7 +130,7 @@ export class FileReceiver implements SnapshotReceiver {
           : damaged("incomplete", this.#partFile, `only ${this.#received} bytes of the body arrived`);
       }
       try {
-        await flushOrRemove(this.#partFile, handle.sync());
+        await flushOrRemove(this.#partFile, flushHandle(handle));
         await rename(this.#partFile, this.#bodyFile);
         await syncFolder(dirname(this.#bodyFile));
       } finally {

@@ -14,6 +14,7 @@ import type { SnapshotReader, SnapshotReceiver } from "../../../../src/raft/runt
 import { writeUnlessFull } from "../../../../src/raft/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../../src/raft/storage/snapshots/snapshot-files.js";
 import { crc32ByTable } from "../../../../src/util/crc32.js";
+import { addDesktopFiles } from "../../../support/desktop-files.js";
 import { beforeFileOperations } from "../../../support/failing-files.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 import { MEMBERS } from "../support.js";
@@ -46,6 +47,13 @@ describe("creating a snapshot", () => {
       await writeUnlessFull(handle, "body", chunk, mib * chunk.length);
     }
     expect(flush).toHaveBeenCalledTimes(2);
+  });
+
+  test("is found again among the files of a desktop", async () => {
+    const dir = temporaryFolder();
+    const snapshot = await make(await SnapshotFiles.open(dir), 10n, bytes(10, 1));
+    addDesktopFiles(dir);
+    expect((await SnapshotFiles.open(dir)).latest()).toEqual(snapshot);
   });
 
   test("accepts an empty body", async () => {
