@@ -25,6 +25,7 @@ export {
   defineDurableMachine,
   defineMachine,
   type HeartbeatTracker,
+  type IndexOptions,
   type Machine,
   type ReadableTables,
   type ReadonlyState,
@@ -35,6 +36,7 @@ export {
   type Transaction,
   table,
   trackHeartbeats,
+  type UniqueViolation,
   type WritableTables,
 } from "./machine/index.js";
 export { type Entry, MemoryStorage, type Message, RawNode, type Ready } from "./raft/core/index.js";

@@ -120,14 +120,14 @@ type ReturnOf<Command> = Command extends { readonly apply: (...args: never) => i
 type SchemaOf<Command> = Command extends { readonly input: infer Schema } ? Schema : undefined;
 
 /** The types that are inferred from a definition. It is exported because declaration files name it. */
-export type InferredTypes<State, Commands, Queries> = {
+export type InferredTypes<State, Commands, Queries, CommonRejection = never> = {
   readonly state: State;
   readonly commands: {
     readonly [Name in keyof Commands]: {
       readonly input: InputOf<SchemaOf<Commands[Name]>>;
       readonly parsedInput: ParsedInputOf<SchemaOf<Commands[Name]>>;
       readonly result: Exclude<ReturnOf<Commands[Name]>, Rejection>;
-      readonly rejection: Extract<ReturnOf<Commands[Name]>, Rejection>;
+      readonly rejection: Extract<ReturnOf<Commands[Name]>, Rejection> | CommonRejection;
     };
   };
   readonly queries: Queries;

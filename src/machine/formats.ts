@@ -63,6 +63,13 @@ const FORMATS = [
       "database",
     ],
   },
+  {
+    format: 6,
+    features: [
+      // An index can be unique, or sort nulls first. Only a database that declares such an index enables this format.
+      "indexOptions",
+    ],
+  },
 ] as const;
 
 export type Feature = (typeof FORMATS)[number]["features"][number];

@@ -20,6 +20,7 @@ export type {
   ReadonlyDatabaseTable,
   RowChange,
   TableIndex,
+  UniqueViolation,
   WritableIndex,
   WritableTable,
   WritableTables,
@@ -56,5 +57,10 @@ export type {
   TableRangeOptions,
   Transaction,
 } from "./tables/table.js";
-export { type TableBuilder, type TableDefinition, table } from "./tables/table-definition.js";
+export {
+  type IndexOptions,
+  type TableBuilder,
+  type TableDefinition,
+  table,
+} from "./tables/table-definition.js";
 export type { TypedStateMachine } from "./typed-state-machine.js";

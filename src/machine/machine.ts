@@ -13,7 +13,7 @@ import type { StateBackend } from "./state/backend.js";
 import { DurableBackend } from "./state/durable-backend.js";
 import type { RecordStore } from "./state/record-store.js";
 import { openTables } from "./tables/table.js";
-import type { IndexFields } from "./tables/table-definition.js";
+import type { DeclaredIndexes } from "./tables/table-definition.js";
 
 // Every handler belongs to a machine, so this runs before any of them.
 useNodeUtil({ isDeepStrictEqual, types });
@@ -40,7 +40,7 @@ export interface CompiledBackfill {
 /** What a release declares about its database, apart from commands and queries. */
 export interface DatabaseSchema {
   /** The indexes of each table. */
-  readonly tables: ReadonlyMap<string, IndexFields>;
+  readonly tables: ReadonlyMap<string, DeclaredIndexes>;
   /** They run in this order. */
   readonly backfills: ReadonlyMap<string, CompiledBackfill>;
 }

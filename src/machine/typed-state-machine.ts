@@ -246,7 +246,9 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   /** The part of the replicated state that belongs to the library. */
-  get ledger(): Readonly<Pick<Ledger, "format" | "nowMs" | "isBlank" | "isDatabase" | "findKey">> {
+  get ledger(): Readonly<
+    Pick<Ledger, "format" | "nowMs" | "isBlank" | "isDatabase" | "isNewDatabase" | "findKey">
+  > {
     return this.#backend.ledger;
   }
 

@@ -4,6 +4,8 @@
 /** The most urgent state comes first. */
 export const TASK_STATES = [
   { kind: "backfill", state: "paused" },
+  { kind: "index", state: "paused" },
+  { kind: "index", state: "waiting" },
   { kind: "backfill", state: "waiting" },
   { kind: "index", state: "building" },
   { kind: "backfill", state: "running" },
@@ -45,12 +47,12 @@ export interface DatabaseStatus {
 export function mergeTasks(tasks: Iterable<DatabaseTaskStatus>): DatabaseTaskStatus[] {
   const merged = new Map<string, DatabaseTaskStatus>();
   for (const task of tasks) {
-    const key = `${task.state} ${task.name}`;
+    const key = `${task.kind} ${task.state} ${task.name}`;
     const other = merged.get(key);
     merged.set(key, other === undefined ? task : sumOf(other, task));
   }
   const rankOf = (task: DatabaseTaskStatus): number =>
-    TASK_STATES.findIndex(({ state }) => state === task.state);
+    TASK_STATES.findIndex(({ kind, state }) => kind === task.kind && state === task.state);
   return [...merged.values()].sort((a, b) => rankOf(a) - rankOf(b));
 }
 

@@ -127,7 +127,6 @@ test("a range refuses bounds and rows of the wrong shape", async () => {
   expect(() => jobs.index("byQueue").range(Object({ prefix: "a" }))).toThrow("first values of [queue, due]");
   expect(() => jobs.range(Object({ after: 5 }))).toThrow("[key, value] row");
   expect(() => jobs.index("byQueue").range({ after: [5, { due: 1 }] })).toThrow("has the fields queue, due");
-  expect(() => Object(plain.jobs).index("byDue", ["due"], { unique: true })).toThrow("takes no options");
   expect(() => Object(plain.jobs).index("byDay", ["due.day"])).toThrow("nested field");
   expectTypeOf(jobs.index("byQueue").range({ end: ["a", 5] })).toEqualTypeOf<
     IterableIterator<[number, Job]>

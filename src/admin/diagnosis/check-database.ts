@@ -5,7 +5,7 @@ import type { Member, MetricsResponse, ProcessReport } from "../../gen/service_p
 import type { DatabaseTaskStatus } from "../../protocol/database-report.js";
 import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { remedy } from "../../raft/remedies/remedy.js";
-import { obstacleOf, type TaskList } from "./database-tasks.js";
+import { obstacleOf, type TaskList, waitsForFormat } from "./database-tasks.js";
 import { countOf, type Finding, ok, warning } from "./finding.js";
 
 const CLUSTER = "cluster";
@@ -21,7 +21,9 @@ function checkTask(task: DatabaseTaskStatus, hasManyGroups: boolean): Finding {
   const place = hasManyGroups ? ` in ${countOf(groups, "group")}` : "";
   const obstacle = obstacleOf(task, hasManyGroups);
   const says = `${state}${place}, ${countOf(Number(rows), "row")} visited${obstacle && `; ${obstacle}`}`;
-  if (failure !== undefined) return warning(kind, subject, says, remedy("correctBackfill"));
+  if (failure !== undefined)
+    return warning(kind, subject, says, remedy(kind === "index" ? "correctDuplicate" : "correctBackfill"));
+  if (waitsForFormat(task)) return warning(kind, subject, says, remedy("enableIndexOptions"));
   if (waitingFor.length > 0) return warning(kind, subject, says, remedy("declareBackfill"));
   return ok(kind, subject, says);
 }

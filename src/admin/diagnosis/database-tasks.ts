@@ -16,10 +16,16 @@ export const MORE_TASKS = "Less urgent indexes and backfills are left out.";
 
 /** Returns the tasks of one group, as the replica that has applied the most knows them. */
 export function tasksOfGroup(replicas: readonly MetricsResponse[]): TaskList {
-  const [newest] = replicas
+  const reports = replicas
     .filter(({ database }) => database !== undefined)
     .sort((a, b) => Number(b.applied - a.applied));
-  const { tasks = [], hasMoreTasks = false } = newest?.database ?? {};
+  const [newest] = reports;
+  // The replica that holds an index back does not know of it.
+  const heldBack = reports.find(
+    ({ typedMachineFormat, database }) =>
+      typedMachineFormat > (newest?.typedMachineFormat ?? 0) && database?.tasks.some(waitsForFormat),
+  );
+  const { tasks = [], hasMoreTasks = false } = (heldBack ?? newest)?.database ?? {};
   return { tasks, hasMore: hasMoreTasks, hasManyGroups: false };
 }
 
@@ -35,11 +41,15 @@ export function tasksOfProcesses(
   };
 }
 
-/** Says why a backfill does not run. Returns an empty string for any other task. */
-export function obstacleOf(
-  { state, waitingFor, failure }: DatabaseTaskStatus,
-  hasManyGroups: boolean,
-): string {
+export function waitsForFormat({ kind, state }: DatabaseTaskStatus): boolean {
+  return kind === "index" && state === "waiting";
+}
+
+/** Says why a task is paused or waiting. Returns an empty string for any other. */
+export function obstacleOf(task: DatabaseTaskStatus, hasManyGroups: boolean): string {
+  const { state, waitingFor, failure } = task;
+  if (waitsForFormat(task))
+    return "it takes effect once every member responds and runs raft-node 0.7.0 or later";
   if (failure !== undefined) {
     const { row, table, groupId, error } = failure;
     return `row ${row} of table ${table}${hasManyGroups ? ` in group ${groupId}` : ""} has failed: ${error}`;

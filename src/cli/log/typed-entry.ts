@@ -7,7 +7,7 @@ import { type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { type Row, rowsOf } from "../../machine/database/changes.js";
 import { OPERATOR_COMMAND } from "../../machine/database/operator-command.js";
 import { isUpkeep } from "../../machine/database/upkeep/commands.js";
-import { hasFeature, machineVersionName } from "../../machine/formats.js";
+import { formatWith, machineVersionName } from "../../machine/formats.js";
 import { valueText } from "../../machine/inspection/value-text.js";
 import { decodeEntry, type MachineEntry, Outcome } from "../../machine/ledger/entry-format.js";
 import { decodeWrites, type WritesEntry } from "../../machine/ledger/writes-entry.js";
@@ -27,7 +27,7 @@ export function summarizeTypedEntry(entry: MachineEntry): string {
     case "migration":
       return `migrate the state to ${machineVersionName(entry.version)}`;
     case "setup":
-      return `use format ${entry.format} of typed machines${hasFeature(entry.format, "database") ? ": the state becomes a database" : ""}`;
+      return `use format ${entry.format} of typed machines${entry.format === formatWith("database") ? ": the state becomes a database" : ""}`;
     case "command": {
       const { name, payload, idempotencyKey } = entry;
       const call = `${keyText(name)}(${inputText(payload, SUMMARY_LENGTH)})`;

@@ -2,6 +2,7 @@
 
 import { isUtf8 } from "node:buffer";
 import type { WriteRowsResponse } from "../../gen/service_pb.js";
+import { describeViolation } from "../../machine/database/unique-values.js";
 import { keyText } from "../../machine/tables/key-text.js";
 import { parseJsonText, toJsonText } from "../../protocol/values/json-text.js";
 import type { ClientOptions } from "../arguments.js";
@@ -42,7 +43,9 @@ export async function putRow(
     const advice = options.json ? undefined : await keyAdvice(tables, table, key);
     const response = await tables.write(table, [row], { replace });
     const result = resultOf(response, replace ? "unchanged" : "refused");
-    const refusal = replace ? NOT_AS_READ : "the row exists";
+    const { uniqueIndex } = response;
+    const unexpected = replace ? NOT_AS_READ : "the row exists";
+    const refusal = uniqueIndex === "" ? unexpected : describeViolation(table, uniqueIndex);
     return report({ table, key, result, index: response.index, refusal, advice }, options, output);
   });
 }

@@ -9,7 +9,7 @@ import { runInSlices, type Work } from "../../util/work.js";
 import { makesDatabase, notYetDatabase } from "../database/proposals.js";
 import type { Engine, EngineContext, EngineStatus } from "../engine.js";
 import { WrongRelease } from "../errors.js";
-import { hasFeature, isSupportedFormat, machineVersionName } from "../formats.js";
+import { hasFeature, machineVersionName, NEWEST_COMMAND_FORMAT } from "../formats.js";
 import {
   type CommandEntry,
   decodeEntry,
@@ -88,7 +88,11 @@ export class CommandEngine implements Engine, EngineStatus {
     if (entry.kind === "setup" && this.#isOfOtherStorage(entry.payload))
       throw invalid("the caller's machine and the leader's keep their state in different kinds of storage");
     if (entry.kind !== "command") {
-      if (entry.kind === "setup" ? isSupportedFormat(entry.format) : entry.version <= this.definition.version)
+      if (
+        entry.kind === "setup"
+          ? entry.format <= NEWEST_COMMAND_FORMAT
+          : entry.version <= this.definition.version
+      )
         return;
       throw invalid("the entry enables a version or format that the leader does not support");
     }

@@ -3,10 +3,13 @@
 
 import { RecordKind } from "../records.js";
 
-/** An index is identified by its table and fields. Its name exists only in the program. */
+/** An index is identified by its table, fields and options. A release may change its name. */
 export interface IndexSpec {
   readonly table: string;
   readonly fields: readonly string[];
+  readonly nulls?: "first";
+  /** Set if the records are the claims of a unique index. It is that index's name, for a leader whose release does not declare it. */
+  readonly unique?: string;
 }
 
 /** The records that a pass over a table or an index has yet to visit. */
@@ -22,6 +25,8 @@ export interface StoredIndex extends IndexSpec {
   readonly id: number;
   readonly state: "building" | "ready" | "removing";
   readonly cursor: Cursor;
+  /** The record keys of two rows with equal values. The build of a unique index is paused until the values of one change. */
+  readonly conflict?: readonly [string, string] | undefined;
 }
 
 export interface StoredBackfill {
@@ -67,7 +72,26 @@ export class CatalogReader {
   }
 }
 
+export function isUnique({ unique }: IndexSpec): boolean {
+  return unique !== undefined;
+}
+
+/** Whether the index needs the format with `indexOptions`. */
+export function hasOptions(spec: IndexSpec): boolean {
+  return isUnique(spec) || spec.nulls !== undefined;
+}
+
+/** Names an index for operators. */
+export function labelOf(spec: IndexSpec): string {
+  const option = isUnique(spec) ? " unique" : spec.nulls === "first" ? " nulls first" : "";
+  return `${spec.table}(${spec.fields.join(", ")})${option}`;
+}
+
 export function isSameIndex(a: IndexSpec, b: IndexSpec): boolean {
+  return hasSameFields(a, b) && a.nulls === b.nulls && isUnique(a) === isUnique(b);
+}
+
+export function hasSameFields(a: IndexSpec, b: IndexSpec): boolean {
   return (
     a.table === b.table &&
     a.fields.length === b.fields.length &&
@@ -91,7 +115,10 @@ export function isAhead({ start, end }: Cursor, key: string): boolean {
 /** Whether a build or a backfill has yet to visit a key. */
 export function isAheadOfUpkeep({ indexes, backfills }: Catalog, key: string): boolean {
   const hasYetToVisit = ({ cursor }: StoredIndex | StoredBackfill): boolean => isAhead(cursor, key);
-  return indexes.some(hasYetToVisit) || backfills.some(hasYetToVisit);
+  return (
+    indexes.some((index) => index.conflict === undefined && hasYetToVisit(index)) ||
+    backfills.some(hasYetToVisit)
+  );
 }
 
 export function visitedRows({ indexes, backfills }: Catalog): number {

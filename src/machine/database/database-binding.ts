@@ -5,9 +5,8 @@ import type { Change } from "../../protocol/typed/changes.js";
 import { predatesDatabase } from "../../protocol/typed/errors.js";
 import { isObject } from "../../protocol/values/object-kinds.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
-import type { Cancel } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
-import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
+import { checkedSignal } from "../../util/shared-signal.js";
 import { shown } from "../../util/shown.js";
 import { tryAsync } from "../../util/try-async.js";
 import type { AppliedCommand } from "../feed/change-history.js";
@@ -27,6 +26,7 @@ import { BATCH_SENDER, BatchSender } from "./operator/batch-sender.js";
 import { warnOfUndeclaredBackfills } from "./undeclared-backfills.js";
 import { requiringIndexes } from "./unfinished-index.js";
 import type { UpkeepCommand } from "./upkeep/commands.js";
+import { enableIndexOptions } from "./upkeep/index-format.js";
 import { Upkeep, type UpkeepParts } from "./upkeep/upkeep.js";
 
 /** Options of `replica.waitForBackfill`. */
@@ -86,6 +86,7 @@ export class DatabaseBinding extends EngineBinding {
       if (!node.isLeader) await catchUp();
     };
     const parts = { database, node, clock, logger, send, stopped };
+    void enableIndexOptions({ ...this.link, database, node });
     new Upkeep(parts).start();
     warnOfUndeclaredBackfills(parts, catchUp);
   }
@@ -132,17 +133,7 @@ export async function waitForBackfill(
   if (database?.schema.backfills.has(name) !== true)
     throw invalid(`this release declares no backfill named ${shown(name)}`);
   const isComplete = (): boolean => findBackfill(database.catalog, name)?.isComplete === true;
-  const signals = signal === undefined ? [stopped] : [stopped, signal];
-  if (!isComplete() && !signals.some(({ aborted }) => aborted)) {
-    let cancels: readonly Cancel[] = [];
-    await new Promise<void>((resolve) => {
-      cancels = [
-        database.watch(() => isComplete() && resolve()),
-        ...signals.map((each) => onAbortOf(each, resolve)),
-      ];
-    });
-    for (const cancel of cancels) cancel();
-  }
+  await database.until(isComplete, signal === undefined ? [stopped] : [stopped, signal]);
   if (isComplete()) return;
   const [code, problem] = stopped.aborted
     ? (["nodeStopped", "the node has stopped"] as const)

@@ -3,11 +3,12 @@
 import { DATABASE_VERSION } from "../../protocol/machine-version.js";
 import { NO_BYTES } from "../../raft/core/messages.js";
 import type { LogIndex } from "../../raft/core/types.js";
-import { invalid } from "../../raft/runtime/errors.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { AppendPosition, Command, CommandFormats } from "../../raft/runtime/ports.js";
 import { emptyContext } from "../../util/async-context.js";
 import type { Engine, EngineContext } from "../engine.js";
 import { ChangeHistory } from "../feed/change-history.js";
+import { hasFeature } from "../formats.js";
 import {
   type CommandEntry,
   decodeEntry,
@@ -82,6 +83,8 @@ export class DatabaseEngine implements Engine {
   evaluate(data: Uint8Array, position: AppendPosition): Uint8Array | Promise<void> {
     const request = requestIn(data, position, this.#hasBegun);
     if (request === undefined) return data;
+    if (this.database.hold !== undefined && !this.database.allowsIndexOptions)
+      throw new RaftNodeError("proposalDropped", "the leader is enabling the format that its indexes need");
     this.#evaluator ??= new Evaluator(this.database, this.backend, this.context);
     const evaluator = this.#evaluator;
     const ofCall = data instanceof LocalProposal && !isUpkeep(request.name) ? data.asyncContext : undefined;
@@ -103,7 +106,7 @@ export class DatabaseEngine implements Engine {
       ledger.lastWrites = entry.id;
       backend.write(changes);
       if (isChange(entry)) backend.history.append({ index, now: command.timeMs, data, outcome: NO_BYTES });
-      if (isUpkeep(command.name)) this.loaded();
+      if (isUpkeep(command.name) || changes.some(([key]) => key === RecordKind.catalog)) this.loaded();
       return entry.outcome;
     });
   }
@@ -113,9 +116,16 @@ export class DatabaseEngine implements Engine {
     if (entry === undefined) return NOT_A_COMMAND;
     if (!this.#hasBegun) return this.#begin(entry, index);
     if (entry.kind === "command") return this.#skip(entry, index);
-    if (entry.kind === "setup") requireSupportedFormat(entry.format);
-    // The state is a database already, so a further entry that sets up or upgrades a machine has no effect.
+    if (entry.kind === "setup") this.#enableFormat(entry.format);
+    // The state is a database already, so any other entry that sets up or upgrades a machine has no effect.
     return Outcome.applied;
+  }
+
+  #enableFormat(format: number): void {
+    requireSupportedFormat(format);
+    if (format <= this.backend.ledger.format) return;
+    this.backend.ledger.format = format;
+    this.loaded();
   }
 
   /** @throws WrongRelease if the log begins as that of another kind of machine */
@@ -142,6 +152,7 @@ export class DatabaseEngine implements Engine {
   }
 
   loaded(): void {
+    this.database.allowsIndexOptions = hasFeature(this.backend.ledger.format, "indexOptions");
     this.database.publish(this.#hasBegun ? new CatalogReader(this.backend.records).read() : undefined);
   }
 

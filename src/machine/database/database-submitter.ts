@@ -23,16 +23,19 @@ export class DatabaseSubmitter implements Submitter {
   #hasWrittenBeginning = false;
 
   constructor(
-    private readonly database: Pick<Database, "isActive">,
+    private readonly database: Pick<Database, "isActive" | "hold">,
     private readonly node: { readonly isLeader: boolean },
   ) {}
 
   /** The first command makes a blank state a database, without waiting for every member. */
   async setUp({ survey, retry }: Preparation): Promise<boolean> {
     await survey();
-    if (this.database.isActive || this.#hasWrittenBeginning) return true;
-    await retry((propose) => propose(encodeBeginning()));
-    this.#hasWrittenBeginning = true;
+    if (!this.database.isActive && !this.#hasWrittenBeginning) {
+      await retry((propose) => propose(encodeBeginning()));
+      this.#hasWrittenBeginning = true;
+    }
+    // The leader would drop the commands meanwhile. Here they keep their order.
+    if (this.database.hold !== undefined) await this.database.hold;
     return true;
   }
 

@@ -8,9 +8,10 @@ import type { DatabaseSchema } from "../machine.js";
 import type { StateRecord } from "../records.js";
 import { type CheckedPage, readStrictRangeOptions } from "../tables/range-options.js";
 import { AFTER_PREFIX, pageFor, type RecordAccess, RecordTable, tablePrefix } from "../tables/table.js";
-import type { IndexFields } from "../tables/table-definition.js";
+import type { DeclaredIndex, DeclaredIndexes } from "../tables/table-definition.js";
 import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../tables/table-keys.js";
-import { CatalogReader, findIndex, type StoredIndex } from "./catalog.js";
+import { CatalogReader, findIndex, type IndexSpec, type StoredIndex } from "./catalog.js";
+import { orderedSpec } from "./declared-indexes.js";
 import { deleteBatch } from "./delete-batch.js";
 import {
   countInIndex,
@@ -22,11 +23,13 @@ import {
 import { RangeWrites, type WriteLog } from "./range-writes.js";
 import { Transaction } from "./transaction.js";
 import { unfinishedIndex } from "./unfinished-index.js";
+import { ownerOf } from "./unique-values.js";
 import { type Warn, warningOnce } from "./warning-once.js";
 
 type Rows = IterableIterator<[unknown, unknown]>;
 
 interface UntypedIndex {
+  get(values: unknown): [unknown, unknown] | undefined;
   range(options?: unknown): Rows;
   count(options?: unknown): number;
   deleteBatch(options?: unknown): number;
@@ -52,11 +55,11 @@ export function openDatabaseTables(
 
 class IndexedTable extends RecordTable {
   readonly #records: RecordAccess;
-  readonly #indexes: IndexFields;
+  readonly #indexes: DeclaredIndexes;
   readonly #catalog: CatalogReader;
   readonly #warnOnce: Warn;
 
-  constructor(name: string, records: RecordAccess, indexes: IndexFields, catalog: CatalogReader) {
+  constructor(name: string, records: RecordAccess, indexes: DeclaredIndexes, catalog: CatalogReader) {
     super(name, records);
     this.#records = records;
     this.#indexes = indexes;
@@ -96,12 +99,13 @@ class IndexedTable extends RecordTable {
   }
 
   index(name: unknown): UntypedIndex {
-    const fields = typeof name === "string" && Object.hasOwn(this.#indexes, name) && this.#indexes[name];
-    if (typeof name === "string" && fields)
+    const declared = typeof name === "string" && Object.hasOwn(this.#indexes, name) && this.#indexes[name];
+    if (typeof name === "string" && declared)
       return {
-        range: (options = {}) => this.#inIndex(name, fields, options),
-        count: (options = {}) => this.#countInIndex(name, fields, options),
-        deleteBatch: (options = {}) => this.#deleteInIndex(name, fields, options),
+        get: (values) => this.#getInIndex(name, declared, values),
+        range: (options = {}) => this.#inIndex(name, declared, options),
+        count: (options = {}) => this.#countInIndex(name, declared, options),
+        deleteBatch: (options = {}) => this.#deleteInIndex(name, declared, options),
       };
     throw new TypeError(
       `table ${this.name} has no index ${shown(name)}: declare it with table().index(name, fields)`,
@@ -122,10 +126,10 @@ class IndexedTable extends RecordTable {
     return keysInTable(this.name, range, (row) => this.#positionInTable(row));
   }
 
-  #select(name: string, fields: readonly string[], range: CheckedPage): IndexSelection {
-    const index = findIndex(this.#catalog.read(), { table: this.name, fields });
+  #select(name: string, declared: DeclaredIndex, range: CheckedPage): IndexSelection {
+    const index = findIndex(this.#catalog.read(), orderedSpec(this.name, declared));
     if (index?.state !== "ready") throw unfinishedIndex(this.name, name);
-    const bound = (values: unknown): string => encodeIndexBound(fields, values);
+    const bound = (values: unknown): string => encodeIndexBound(index, values);
     const positions = boundsOf(range, {
       prefix: bound,
       bound,
@@ -134,16 +138,34 @@ class IndexedTable extends RecordTable {
     return { index, positions };
   }
 
-  #countInIndex(name: string, fields: readonly string[], options: unknown): number {
+  #getInIndex(name: string, declared: DeclaredIndex, values: unknown): [unknown, unknown] | undefined {
+    const records = this.#records;
+    const encoded = encodeUniqueValues(name, declared, values);
+    const claims = findIndex(this.#catalog.read(), {
+      table: this.name,
+      fields: declared.fields,
+      unique: name,
+    });
+    // Some rows lack their claims during a build, and while a handler swaps values.
+    if (claims?.state !== "ready" || (records instanceof Transaction && !records.uniqueValues.isSettled)) {
+      const [first] = this.#inIndex(name, declared, { prefix: values, limit: 1 });
+      return first;
+    }
+    const key = ownerOf(records, claims, encoded);
+    const [row] = this.decodeRows(key === undefined ? [] : [[key, records.get(key) ?? ""]], 1);
+    return row;
+  }
+
+  #countInIndex(name: string, declared: DeclaredIndex, options: unknown): number {
     const range = readStrictRangeOptions(options, "count");
-    const { index, positions } = this.#select(name, fields, range);
+    const { index, positions } = this.#select(name, declared, range);
     return countInIndex(this.#records, index, positions, Math.floor(range.limit));
   }
 
-  #deleteInIndex(name: string, fields: readonly string[], options: unknown): number {
+  #deleteInIndex(name: string, declared: DeclaredIndex, options: unknown): number {
     const transaction = this.#transaction;
     const range = readStrictRangeOptions(options, "deleteBatch");
-    const { index, positions } = this.#select(name, fields, range);
+    const { index, positions } = this.#select(name, declared, range);
     return deleteBatch(
       transaction,
       rowsInIndex(transaction, index, positions, undefined, pageFor(range.limit)),
@@ -151,9 +173,9 @@ class IndexedTable extends RecordTable {
     );
   }
 
-  #inIndex(name: string, fields: readonly string[], options: unknown): Rows {
+  #inIndex(name: string, declared: DeclaredIndex, options: unknown): Rows {
     const range = readStrictRangeOptions(options, "range");
-    const { index, positions } = this.#select(name, fields, range);
+    const { index, positions } = this.#select(name, declared, range);
     const log = this.#records instanceof Transaction ? this.#records : undefined;
     const rows = rowsInIndex(this.#records, index, positions, log, pageFor(range.limit));
     return this.decodeRows(
@@ -197,14 +219,14 @@ class IndexedTable extends RecordTable {
       `the field ${field} of after is a string, but a Date in table ${this.name}. If the row has travelled as JSON, pages can be wrong: convert it back to a Date`,
     );
     // If the index has strings in this field too, the row may really have had one when it was read. Otherwise it stands for a Date.
-    const earlier = index.fields.slice(0, index.fields.indexOf(field)).map((name) => given[name]);
+    const earlier = index.fields.slice(0, index.fields.indexOf(field)).map((name) => given[name] ?? null);
     if (this.#hasStringAfter(index, earlier)) return position;
     return this.#positionInIndex(index, [key, { ...given, [field]: new Date(given[field]) }]);
   }
 
   /** Whether a row of the index begins with these values, and has a string in the next field. */
   #hasStringAfter(index: StoredIndex, values: readonly unknown[]): boolean {
-    const start = encodeIndexBound(index.fields, values) + encodePrefixBound("");
+    const start = encodeIndexBound(index, values) + encodePrefixBound("");
     const [row] = rowsInIndex(this.#records, index, { start, end: start + AFTER_PREFIX }, undefined);
     return row !== undefined;
   }
@@ -248,12 +270,28 @@ function boundsOf(
   return { start: starts.sort().at(-1) ?? first, end: ends.sort()[0] ?? first, reverse };
 }
 
-function encodeIndexBound(fields: readonly string[], values: unknown): string {
+function encodeIndexBound({ fields, nulls }: IndexSpec, values: unknown): string {
   const parts =
-    Array.isArray(values) && values.length <= fields.length ? values.map(encodeIndexValue) : [undefined];
+    Array.isArray(values) && values.length <= fields.length
+      ? values.map((value) => encodeIndexValue(value, nulls))
+      : [undefined];
   if (!parts.includes(undefined)) return parts.join("");
+  const hasNull = nulls === undefined && Array.isArray(values) && values.includes(null);
+  const advice = hasNull ? '. Only an index with { nulls: "first" } accepts null' : "";
   throw new TypeError(
-    `a bound in this index must be an array with the first values of [${fields.join(", ")}], but is ${shown(values)}`,
+    `a bound in this index must be an array with the first values of [${fields.join(", ")}], but is ${shown(values)}${advice}`,
+  );
+}
+
+function encodeUniqueValues(name: string, { fields, unique }: DeclaredIndex, values: unknown): string {
+  if (unique !== true)
+    throw new TypeError(
+      `get needs a unique index: declare ${name} with { unique: true }, or use range({ prefix })`,
+    );
+  const parts = Array.isArray(values) ? Array.from(values, (value) => encodeIndexValue(value)) : [];
+  if (parts.length === fields.length && !parts.includes(undefined)) return parts.join("");
+  throw new TypeError(
+    `get takes an array with a value other than null for each of [${fields.join(", ")}], but got ${shown(values)}`,
   );
 }
 

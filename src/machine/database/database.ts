@@ -1,6 +1,7 @@
 // What upkeep and monitoring see of a database on one node. It exists before the state is a database, and the engine updates it.
 
 import type { Cancel } from "../../raft/runtime/ports.js";
+import { onAbortOf } from "../../util/shared-signal.js";
 import type { DatabaseSchema } from "../machine.js";
 import { type Catalog, EMPTY_CATALOG } from "./catalog.js";
 import type { SlowHandlers } from "./slow-handlers.js";
@@ -16,6 +17,10 @@ export class Database {
   needsMoveIn = false;
   /** Whether this node, or a new member that gets its log, could still apply a command of `previous`. */
   needsPrevious = false;
+  /** Whether the format that unique indexes and `nulls: "first"` need is enabled. */
+  allowsIndexOptions = false;
+  /** Defined during this node's first attempt to enable that format. Commands wait for it, so that none escapes a unique index. */
+  hold: Promise<void> | undefined;
   readonly #listeners = new Set<() => void>();
 
   constructor(
@@ -27,6 +32,31 @@ export class Database {
   watch(listener: () => void): Cancel {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
+  }
+
+  /** Resolves when the condition holds, or a signal aborts. */
+  async until(condition: () => boolean, signals: readonly AbortSignal[]): Promise<void> {
+    if (condition() || signals.some(({ aborted }) => aborted)) return;
+    let cancels: readonly Cancel[] = [];
+    await new Promise<void>((resolve) => {
+      cancels = [
+        this.watch(() => condition() && resolve()),
+        ...signals.map((signal) => onAbortOf(signal, resolve)),
+      ];
+    });
+    for (const cancel of cancels) cancel();
+  }
+
+  /** Sets `hold`, and returns the function that ends it. */
+  holdCommands(): Cancel {
+    let release: Cancel;
+    this.hold = new Promise((resolve) => {
+      release = resolve;
+    });
+    return () => {
+      this.hold = undefined;
+      release();
+    };
   }
 
   /** @param catalog is undefined while the state is not a database */

@@ -12,7 +12,7 @@ import {
   tablesOf,
 } from "../machine.js";
 import type { Transaction } from "../tables/table.js";
-import { type IndexFields, indexesOf, type TableDefinition } from "../tables/table-definition.js";
+import { type DeclaredIndexes, indexesOf, type TableDefinition } from "../tables/table-definition.js";
 import { databaseMachine } from "./database-machine.js";
 import type {
   AnyResult,
@@ -23,6 +23,7 @@ import type {
   ReadableTables,
   RowChange,
   StrictCommands,
+  UniqueViolation,
   WritableTables,
 } from "./definition.js";
 import { isUpkeep } from "./upkeep/commands.js";
@@ -111,7 +112,8 @@ export function defineDatabase<
     Commands,
     Queries,
     readonly RowChange<Tables>[] | ([Previous] extends [never] ? never : undefined),
-    Backfills
+    Backfills,
+    UniqueViolation<Tables>
   >,
   ReadableTables<Tables>
 > {
@@ -128,7 +130,7 @@ export function defineDatabase<
   return databaseMachine(definition, { tables, backfills });
 }
 
-function checkTable(name: string, definition: unknown): IndexFields {
+function checkTable(name: string, definition: unknown): DeclaredIndexes {
   const indexes = indexesOf(definition);
   if (indexes !== undefined) return indexes;
   throw new TypeError(`tables.${name} must be the result of table(), but is ${shown(definition)}`);

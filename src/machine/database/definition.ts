@@ -2,6 +2,7 @@
 
 import type { Mistake } from "../../protocol/typed/mistake.js";
 import type { CommandContext, CommandDefinition, InferredTypes } from "../definition.js";
+import type { Rejection } from "../errors.js";
 import type { KeyOf, KeyPrefix, ReadonlyTable, Table, TableRangeOptions, ValueOf } from "../tables/table.js";
 import type { FieldOf, IndexValue } from "../tables/table-definition.js";
 
@@ -11,10 +12,25 @@ export interface DatabaseRangeOptions<Key, Value> extends TableRangeOptions<Key>
   readonly after?: readonly [key: Key, value?: Value] | undefined;
 }
 
-/** The values of the fields of an index, in their declared order. */
-export type IndexKey<Value, Fields> = {
-  readonly [At in keyof Fields]: unknown extends Value ? IndexValue : NonNullable<FieldOf<Value, Fields[At]>>;
+type ValuesOf<Value, Fields, Null = never> = {
+  readonly [At in keyof Fields]:
+    | (unknown extends Value ? IndexValue : NonNullable<FieldOf<Value, Fields[At]>>)
+    | Null;
 };
+
+/** The values of the fields of an index, in their declared order. */
+export type IndexKey<Value, Index> = Index extends { readonly fields: infer Fields }
+  ? ValuesOf<Value, Fields, Index extends { readonly nulls: "first" } ? null : never>
+  : ValuesOf<Value, Index>;
+
+/** The fields of an index that may be unique, and `never` for any other. */
+type UniqueFields<Index> = Index extends { readonly fields: infer Fields; readonly unique?: infer Unique }
+  ? "unique" extends keyof Index
+    ? true extends Unique
+      ? Fields
+      : never
+    : never
+  : never;
 
 /** Selects a range in an index. Each bound is an array with the values of the first fields, as in `{ prefix: ["eu"] }`. */
 export interface IndexRangeOptions<Key, Value, Fields>
@@ -77,6 +93,12 @@ export type DatabaseReadTransaction<Tables> = {
 export interface ReadableIndex<Key, Value, Fields> extends TableIndex<Key, Value, Fields> {
   /** Returns the number of rows that `range` would yield, without decoding them. */
   count(options?: IndexRangeOptions<Key, Value, Fields>): number;
+  /** Returns the row of a unique index that has these values, one for each field, as in `get(["ada@example.com"])`. */
+  get(
+    values: [UniqueFields<Fields>] extends [never]
+      ? Mistake<"get needs a unique index: use range">
+      : ValuesOf<Value, UniqueFields<Fields>>,
+  ): [Key, Value] | undefined;
 }
 
 /** A secondary index, as handlers see it. Later versions may add methods. */
@@ -198,11 +220,23 @@ export type RowChange<Tables> = {
   );
 }[keyof Tables];
 
+type ViolationsIn<Table, Indexes> = {
+  [Index in keyof Indexes]: [UniqueFields<Indexes[Index]>] extends [never]
+    ? never
+    : Rejection<"alreadyExists", { readonly table: Table; readonly index: Index }>;
+}[keyof Indexes];
+
+/** The rejections of the unique indexes. Any command may write to any table, so every command has them. */
+export type UniqueViolation<Tables> = {
+  [Table in keyof Tables]: ViolationsIn<Table, IndexesOf<Tables[Table]>>;
+}[keyof Tables];
+
 /** The types that are inferred from the definition of a database. It is exported because declaration files name it. */
-export type DatabaseTypes<State, Commands, Queries, Rows, Backfills> = InferredTypes<
+export type DatabaseTypes<State, Commands, Queries, Rows, Backfills, Violation = never> = InferredTypes<
   State,
   Commands,
-  Queries
+  Queries,
+  Violation
 > & {
   readonly rows: Rows;
   readonly backfills: Backfills;

@@ -1,6 +1,7 @@
 // Runs the commands of a database on the leader, and turns each into the entry that carries its writes.
 
 import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
+import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { AppendPosition } from "../../raft/runtime/ports.js";
 import type { CommandContext } from "../definition.js";
@@ -15,8 +16,10 @@ import type { CompiledCommand } from "../machine.js";
 import type { RecordChange } from "../records.js";
 import type { DecodedInput } from "../sending/decoded-input.js";
 import type { DurableBackend } from "../state/durable-backend.js";
+import { type Catalog, type IndexSpec, isUnique } from "./catalog.js";
 import type { Database } from "./database.js";
 import { openDatabaseTables } from "./database-table.js";
+import { nameOfUnique, specsOf } from "./declared-indexes.js";
 import { addsData, DatabaseFull } from "./full-disk.js";
 import { outcomeOf } from "./handler-rules.js";
 import { LocalProposal } from "./local-proposal.js";
@@ -26,9 +29,10 @@ import type { Batch } from "./operator-command.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
 import { type ParsedRequest, parsePlain, parseRequest } from "./request-input.js";
 import { DELETION_ADVICE, Transaction } from "./transaction.js";
+import { describeViolation } from "./unique-values.js";
 import { roomForBatches } from "./upkeep/batch.js";
 import { isUpkeep, type UpkeepCommand } from "./upkeep/commands.js";
-import { runUpkeep } from "./upkeep/steps.js";
+import { createIndexes, runUpkeep } from "./upkeep/steps.js";
 
 /** The work of one entry. */
 interface Job {
@@ -53,6 +57,10 @@ export class Evaluator {
   readonly #tables: unknown;
   /** The results of asynchronous schemas, for the requests that wait in the leader's queue. */
   readonly #validated = new WeakMap<Uint8Array, Validation>();
+  /** The indexes that must exist before a row is written. The first commands can overtake this node's declaration. */
+  readonly #requiredIndexes: readonly IndexSpec[];
+  /** The last catalog that had all of them. */
+  #completeCatalog: Catalog | undefined;
   #runs = 0;
 
   constructor(
@@ -61,7 +69,9 @@ export class Evaluator {
     private readonly context: EngineContext,
   ) {
     this.#pending = new PendingWrites(backend);
-    this.#transaction = new Transaction(context.logger);
+    this.#transaction = new Transaction(database.schema, context.logger);
+    const specs = specsOf(database.schema);
+    this.#requiredIndexes = specs.some(isUnique) ? specs : [];
     this.#tables = openDatabaseTables(database.schema, this.#transaction);
   }
 
@@ -110,7 +120,7 @@ export class Evaluator {
   /** Returns the job for an operator's batch. The rows are among the entry's writes, so its input only names the table. */
   #batch(batch: Batch, { index }: AppendPosition): Job {
     const handler = (context: CommandContext): unknown => writeBatch(batch, this.#transaction, context);
-    return { input: encodeValue({ table: batch.table }), run: (now) => outcomeOf(handler, now, index) };
+    return { input: encodeValue({ table: batch.table }), run: (now) => this.#outcomeOf(handler, now, index) };
   }
 
   /** @throws RaftNodeError if this release lacks the command, or its schema refuses the input */
@@ -130,7 +140,7 @@ export class Evaluator {
       const { input, text } = validation;
       const handler = (context: CommandContext): unknown =>
         this.#transaction.run(() => command.apply(this.#tables, input, context));
-      return { input: text, run: (now) => outcomeOf(handler, now, index) };
+      return { input: text, run: (now) => this.#outcomeOf(handler, now, index) };
     }
     const { error } = validation;
     if (error instanceof RaftNodeError) throw error;
@@ -140,6 +150,28 @@ export class Evaluator {
         throw error;
       },
     };
+  }
+
+  /** Runs a handler, and rejects its command if it leaves two rows with equal values in a unique index. */
+  #outcomeOf(handler: (context: CommandContext) => unknown, now: number, index: LogIndex): string {
+    this.#createRequiredIndexes();
+    const outcome = outcomeOf(handler, now, index);
+    const violation = outcome[0] === Outcome.applied ? this.#transaction.uniqueValues.settle() : undefined;
+    if (violation === undefined) return outcome;
+    const details = {
+      table: violation.index.table,
+      index: nameOfUnique(this.database.schema, violation.index),
+    };
+    const message = describeViolation(details.table, details.index);
+    return outcomeOf(({ reject }) => reject("alreadyExists", message, details), now, index);
+  }
+
+  #createRequiredIndexes(): void {
+    const [database, transaction] = [this.database, this.#transaction];
+    if (this.#requiredIndexes.length === 0 || !database.allowsIndexOptions) return;
+    if (transaction.catalog === this.#completeCatalog) return;
+    createIndexes(this.#requiredIndexes, { database, transaction });
+    this.#completeCatalog = transaction.catalog;
   }
 
   #run(job: Job, request: CommandEntry, callNames: readonly string[], position: AppendPosition): Uint8Array {

@@ -17,8 +17,10 @@ import { RangeWrites, type WriteLog } from "./range-writes.js";
 
 /** With the longest key of a row and the prefix of the index, this stays below LMDB's 1,978 bytes. */
 const MAX_POSITION_BYTES = 896;
+/** It sorts before every encoded value. */
+const NULL = "\0";
 
-type Index = Pick<StoredIndex, "id" | "table" | "fields">;
+type Index = Pick<StoredIndex, "id" | "table" | "fields" | "nulls">;
 type Records = Pick<RecordAccess, "get" | "range" | "budget">;
 
 export function indexPrefix({ id }: Pick<Index, "id">): string {
@@ -26,22 +28,29 @@ export function indexPrefix({ id }: Pick<Index, "id">): string {
 }
 
 /** Returns undefined for a value that an index cannot hold. */
-export function encodeIndexValue(value: unknown): string | undefined {
+export function encodeIndexValue(value: unknown, nulls?: Index["nulls"]): string | undefined {
   if (typeof value === "string") return encodePart(value.toWellFormed());
+  if (value === null && nulls === "first") return NULL;
   const part = typeof value === "boolean" || types.isDate(value) ? Number(value) : value;
   return isKeyPart(part) ? encodePart(part) : undefined;
 }
 
 /** Returns undefined if the row is not in the index. */
-export function positionOf({ fields }: Index, encodedKey: string, row: unknown): string | undefined {
+export function encodeFields({ fields, nulls }: Index, row: unknown): string | undefined {
   if (!isObject(row)) return undefined;
-  let position = "";
+  let values = "";
   for (const field of fields) {
-    const encoded = encodeIndexValue(Reflect.get(row, field));
+    const encoded = encodeIndexValue(Reflect.get(row, field) ?? null, nulls);
     if (encoded === undefined) return undefined;
-    position += encoded;
+    values += encoded;
   }
-  return position + encodedKey;
+  return values;
+}
+
+/** Returns undefined if the row is not in the index. */
+export function positionOf(index: Index, encodedKey: string, row: unknown): string | undefined {
+  const values = encodeFields(index, row);
+  return values === undefined ? undefined : values + encodedKey;
 }
 
 /** Returns undefined if the row is not in the index. */
@@ -67,6 +76,22 @@ export function outOfRangeField({ fields }: Index, row: unknown): string | undef
     const isNumeric = typeof value === "number" || typeof value === "bigint" || types.isDate(value);
     return isNumeric && encodeIndexValue(value) === undefined;
   });
+}
+
+/** Returns the field that keeps a row out of an index, unless the row lacks the first field, which is usually intended. */
+export function omittingField({ fields, nulls }: Index, row: unknown): string | undefined {
+  if (!isObject(row)) return undefined;
+  const valueIn = (field = ""): unknown => Reflect.get(row, field) ?? null;
+  if (nulls === undefined && valueIn(fields[0]) === null) return undefined;
+  return fields.find((field) => encodeIndexValue(valueIn(field), nulls) === undefined);
+}
+
+/** Whether several rows have these encoded values. It is false for values that are cut, because it reads no row. */
+export function hasSeveralRows(records: Pick<Records, "range">, index: Index, values: string): boolean {
+  if (values.length > MAX_POSITION_BYTES) return false;
+  const start = indexPrefix(index) + values;
+  const [, second] = records.range({ start, end: start + AFTER_PREFIX });
+  return second !== undefined;
 }
 
 /**

@@ -24,3 +24,9 @@ export interface BatchResult {
   unchanged: number;
   readonly index: bigint;
 }
+
+/** `WriteRowsResponse` describes the fields. */
+export interface BatchConflict {
+  readonly conflict: number;
+  readonly uniqueIndex?: string;
+}

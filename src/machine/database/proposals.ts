@@ -50,6 +50,7 @@ export function requestIn(
     if (hasBegun) return entry;
     throw new RaftNodeError("proposalDropped", "the state is not a database yet");
   }
+  if (!hasBegun && entry?.kind === "setup" && entry.format > formatWith("database")) throw notYetDatabase();
   if (mustNotGrow === true) throw noSpace("full");
   return undefined;
 }

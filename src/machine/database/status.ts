@@ -1,7 +1,9 @@
-// Describes the backfills of a database for operators.
+// Describes the indexes and backfills of a database for operators.
 
-import { type Catalog, findBackfill } from "./catalog.js";
-import { membersWithout } from "./upkeep/plan.js";
+import { rowName } from "../tables/key-text.js";
+import { type Catalog, findBackfill, labelOf, type StoredIndex } from "./catalog.js";
+import type { Database } from "./database.js";
+import { membersWithout, missingIndexes } from "./upkeep/plan.js";
 
 export interface BackfillStatus {
   readonly name: string;
@@ -11,6 +13,31 @@ export interface BackfillStatus {
   /** The IDs of the members whose releases do not declare it. */
   readonly waitingFor: readonly string[];
   readonly failure: { readonly table: string; readonly row: string; readonly error: string } | undefined;
+}
+
+export interface IndexStatus extends Pick<BackfillStatus, "name" | "rows" | "failure"> {
+  /** It is `waiting` until its format is enabled, and `paused` while two rows keep it from being unique. */
+  readonly state: StoredIndex["state"] | "waiting" | "paused";
+}
+
+export function indexStatuses(
+  { catalog, allowsIndexOptions }: Pick<Database, "catalog" | "allowsIndexOptions">,
+  members: readonly string[],
+): IndexStatus[] {
+  const stored = catalog.indexes.map((index): IndexStatus => {
+    const { table, state, cursor, conflict } = index;
+    const failure = conflict && {
+      table,
+      row: rowName(table, conflict[1]),
+      error: `it has the same values as row ${rowName(table, conflict[0])}`,
+    };
+    return { name: labelOf(index), state: failure ? "paused" : state, rows: cursor.rows, failure };
+  });
+  const state = allowsIndexOptions ? "building" : "waiting";
+  const missing = missingIndexes(catalog, members).map(
+    (spec): IndexStatus => ({ name: labelOf(spec), state, rows: 0, failure: undefined }),
+  );
+  return [...stored, ...missing];
 }
 
 /** Lists the backfills that a member declares, and those that have begun and not ended. */

@@ -7,15 +7,24 @@ import type { Logger } from "../../raft/runtime/ports.js";
 import type { Bounds } from "../../util/rows.js";
 import { Budget } from "../handlers/budget.js";
 import { sizeOfChange } from "../ledger/writes-entry.js";
+import type { DatabaseSchema } from "../machine.js";
 import { type RecordChange, RecordKind, type StateRecord } from "../records.js";
 import type { BufferedRecords, CountedSource } from "../state/buffered-records.js";
 import { UndoLog, type Write } from "../state/undo-log.js";
-import { keyText } from "../tables/key-text.js";
+import { rowName } from "../tables/key-text.js";
 import { type RecordAccess, STEPS_PER_RECORD, tablePrefix } from "../tables/table.js";
-import { decodeKey } from "../tables/table-keys.js";
-import { type Catalog, CatalogReader, isAheadOfUpkeep, type StoredIndex } from "./catalog.js";
-import { indexRecordOf, outOfRangeField } from "./index-records.js";
+import {
+  type Catalog,
+  CatalogReader,
+  isAheadOfUpkeep,
+  isUnique,
+  labelOf,
+  type StoredIndex,
+} from "./catalog.js";
+import { expectsAllRows } from "./declared-indexes.js";
+import { indexRecordOf, omittingField, outOfRangeField } from "./index-records.js";
 import { requiringIndexes } from "./unfinished-index.js";
+import { UniqueValues } from "./unique-values.js";
 import { type Warn, warningOnce } from "./warning-once.js";
 
 /** Ends the error of a command that is too large. */
@@ -41,10 +50,17 @@ export class Transaction implements RecordAccess {
   #recent: RecordChange | undefined;
   /** It stays above 0 if an exception has interrupted a write, which the handler may have caught. */
   #unfinishedWrites = 0;
+  /** The IDs of the indexes whose omitted rows have been reported, or are intended. */
+  readonly #knownOmissions = new Set<number>();
 
   readonly warnOnce: Warn;
+  /** The writer of rows must call its `settle` at the end of a command. */
+  readonly uniqueValues: UniqueValues = new UniqueValues(this);
 
-  constructor(readonly logger: Logger) {
+  constructor(
+    readonly schema: DatabaseSchema,
+    readonly logger: Logger,
+  ) {
     this.warnOnce = warningOnce(logger);
   }
 
@@ -56,6 +72,7 @@ export class Transaction implements RecordAccess {
 
   /** The writes stay in the records that `begin` was given. */
   end(): void {
+    this.uniqueValues.reset();
     this.#open = undefined;
     this.#recent = undefined;
   }
@@ -151,6 +168,10 @@ export class Transaction implements RecordAccess {
     for (const index of this.catalog.indexes) {
       if (index.state === "removing" || !key.startsWith(tablePrefix(index.table))) continue;
       rows ??= [decodeValue(before ?? ""), this.#readsAsStored(row) ? row : decodeValue(value ?? "")];
+      if (isUnique(index)) {
+        this.uniqueValues.update(index, key, ...rows);
+        continue;
+      }
       const [old, current] = [indexRecordOf(index, key, rows[0]), this.newIndexRecord(index, key, rows[1])];
       if (old?.[0] === current?.[0]) continue;
       if (old !== undefined) this.write(old[0], undefined, this.get(old[0]));
@@ -162,14 +183,28 @@ export class Transaction implements RecordAccess {
   /** Returns the record that a row gets in an index. It warns if a value unexpectedly keeps the row out. */
   newIndexRecord(index: StoredIndex, key: string, row: unknown): StateRecord | undefined {
     const record = indexRecordOf(index, key, row);
-    const field = record === undefined ? outOfRangeField(index, row) : undefined;
-    if (field === undefined) return record;
-    const { table, fields } = index;
-    this.warnOnce(
-      { table, row: keyText(decodeKey(key, tablePrefix(table).length)) },
-      `the index ${table}(${fields.join(", ")}) omits a row whose field ${field} is NaN, an invalid Date or a bigint beyond 64 bits: store another value`,
-    );
+    if (record !== undefined || !isObject(row)) return record;
+    const problem = this.#unexpectedOmission(index, row);
+    const { table } = index;
+    if (problem !== undefined)
+      this.warnOnce(
+        { table, row: rowName(table, key) },
+        `the index ${labelOf(index)} omits a row whose field ${problem}`,
+      );
     return undefined;
+  }
+
+  #unexpectedOmission(index: StoredIndex, row: object): string | undefined {
+    const outOfRange = outOfRangeField(index, row);
+    if (outOfRange !== undefined)
+      return `${outOfRange} is NaN, an invalid Date or a bigint beyond 64 bits: store another value`;
+    const field = this.#knownOmissions.has(index.id) ? undefined : omittingField(index, row);
+    if (field === undefined) return undefined;
+    this.#knownOmissions.add(index.id);
+    if (!expectsAllRows(this.schema, index)) return undefined;
+    return isObject(Reflect.get(row, field))
+      ? `${field} is an object or an array: store a string, number, bigint, boolean or Date`
+      : `${field} is null or missing, so ranges miss that row: declare the index with { nulls: "first" }, or with { nulls: "omit" } if that is intended`;
   }
 
   /** Changes one record. @param before the value that a rollback restores */

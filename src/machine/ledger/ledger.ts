@@ -93,6 +93,11 @@ export class Ledger {
     return this.database !== undefined;
   }
 
+  /** Whether the state is a database that has inherited no rows, and has applied no command. */
+  get isNewDatabase(): boolean {
+    return this.database?.hasMovedIn === false && this.lastWrites === "";
+  }
+
   /** The index of the latest command that was not a repetition, or 0. */
   get lastCommandIndex(): LogIndex {
     const indexes = [...this.#sessions.names()].map((name) => this.#sessions.get(name)?.lastIndex ?? 0n);

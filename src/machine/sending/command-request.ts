@@ -26,7 +26,7 @@ export interface CommandRoute {
   ): Promise<ProposeResult>;
 }
 
-type LedgerView = Pick<Ledger, "format" | "nowMs" | "isBlank" | "findKey">;
+type LedgerView = Pick<Ledger, "format" | "nowMs" | "isBlank" | "isNewDatabase" | "findKey">;
 
 /** The running node to which an engine is connected. */
 export interface NodeLink {

@@ -3,6 +3,8 @@
 
 import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import { escapeInvisible } from "../../util/visible-text.js";
+import { tablePrefix } from "./table.js";
+import { decodeKey } from "./table-keys.js";
 
 const PLAIN_STRING = /^[\p{L}\p{N}_/][\p{L}\p{N}_/.:@-]*$/u;
 const STORED_BIGINT = /\{"\$":"bigint","v":"(-?\d+)"\}/g;
@@ -11,6 +13,11 @@ const STRING_OR_BIGINT = /"(?:\\.|[^"\\])*"?|(?<!\d)(-?\d+)n/g;
 export function keyText(key: unknown): string {
   if (typeof key === "string" && PLAIN_STRING.test(key) && parseKey(key) === key) return key;
   return escapeInvisible(encodeValue(key).replace(STORED_BIGINT, "$1n"));
+}
+
+/** Returns the text of a row's key, given the key of its record. */
+export function rowName(table: string, recordKey: string): string {
+  return keyText(decodeKey(recordKey, tablePrefix(table).length));
 }
 
 export function parseKey(text: string): unknown {

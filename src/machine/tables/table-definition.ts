@@ -11,7 +11,7 @@ export interface TableDefinition<Key extends TableKey = TableKey, Value = unknow
   readonly types?: { readonly key: Key; readonly value: Value };
 }
 
-/** What an indexed field can hold. A row with any other value in the field is not in the index. */
+/** What an indexed field can hold. A row with any other value in the field is not in the index, but see `IndexOptions.nulls`. */
 export type IndexValue = KeyPart | boolean | Date;
 
 /** The type of a field, in those shapes of a row that have it. */
@@ -30,10 +30,24 @@ export type IndexableField<Value> = unknown extends Value
 
 type IndexAdvice = "an index needs a top-level field that holds a string, number, bigint, boolean or Date";
 
+/** The options of an index. */
+export interface IndexOptions {
+  /**
+   * Rejects a command with the code `alreadyExists` if it leaves two rows with equal values in the fields. A row with a null or
+   * missing field conflicts with none. Default: false.
+   */
+  readonly unique?: boolean | undefined;
+  /**
+   * With `first`, null and missing fields sort before all values, and `null` is a valid bound. With `omit`, such rows are not in the
+   * index. Default: they are omitted, and the leader warns once if one of them has the first field.
+   */
+  readonly nulls?: "first" | "omit" | undefined;
+}
+
 /** The result of `table()`. */
 export interface TableBuilder<Key extends TableKey, Value, Indexes = unknown>
   extends TableDefinition<Key, Value> {
-  /** The fields of each index, by its name. */
+  /** The fields of each index, by its name. An index with options has an object with them and its `fields`. */
   readonly indexes: Indexes;
   /**
    * Returns the table with a further index, which orders the rows by these top-level fields of their values. Only a database
@@ -41,6 +55,8 @@ export interface TableBuilder<Key extends TableKey, Value, Indexes = unknown>
    *
    * @example
    * tables: { sessions: table<string, Session>().index("byExpiry", ["expiresAt"]) }
+   * @example
+   * tables: { users: table<number, User>().index("byEmail", ["email"], { unique: true }) }
    */
   index<
     const Name extends string,
@@ -48,10 +64,25 @@ export interface TableBuilder<Key extends TableKey, Value, Indexes = unknown>
       IndexableField<Value> | Mistake<IndexAdvice>,
       ...(IndexableField<Value> | Mistake<IndexAdvice>)[],
     ],
-  >(name: Name, fields: Fields): TableBuilder<Key, Value, Indexes & { readonly [_ in Name]: Fields }>;
+    const Options extends IndexOptions | undefined = undefined,
+  >(
+    name: Name,
+    fields: Fields,
+    options?: Options,
+  ): TableBuilder<
+    Key,
+    Value,
+    Indexes & {
+      readonly [_ in Name]: Options extends IndexOptions ? Options & { readonly fields: Fields } : Fields;
+    }
+  >;
 }
 
-export type IndexFields = Readonly<Record<string, readonly string[]>>;
+export interface DeclaredIndex extends IndexOptions {
+  readonly fields: readonly string[];
+}
+
+export type DeclaredIndexes = Readonly<Record<string, DeclaredIndex>>;
 
 /**
  * Declares a table of a database or a durable machine. A key is a string, a number, a bigint or a tuple of those, of at most 1,024
@@ -68,7 +99,7 @@ export function table(): TableDefinition {
 class DeclaredTable implements TableDefinition {
   readonly kind = "table";
 
-  constructor(readonly indexes: IndexFields) {}
+  constructor(readonly indexes: Readonly<Record<string, readonly string[] | DeclaredIndex>>) {}
 
   index(name: unknown, fields: unknown, options?: unknown): DeclaredTable {
     if (typeof name !== "string" || !isFieldList(fields)) {
@@ -76,18 +107,33 @@ class DeclaredTable implements TableDefinition {
         `index takes a name and an array of field names, as in index("byZone", ["zone"]), but got ${shown(name)} and ${shown(fields)}`,
       );
     }
-    if (options !== undefined)
-      throw new TypeError(
-        `the index ${name} takes no options: to keep a value unique, look it up in the handler`,
-      );
     const path = fields.find((field) => field.includes("."));
     if (path !== undefined)
       throw new TypeError(
         `the index ${name} cannot have the nested field ${path}: copy it to the top level of the row`,
       );
     if (Object.hasOwn(this.indexes, name)) throw new TypeError(`the table has two indexes named ${name}`);
-    return new DeclaredTable({ ...this.indexes, [name]: [...fields] });
+    const index =
+      options === undefined ? [...fields] : { ...checkOptions(name, options), fields: [...fields] };
+    return new DeclaredTable({ ...this.indexes, [name]: index });
   }
+}
+
+function checkOptions(index: string, options: unknown): IndexOptions {
+  if (typeof options !== "object" || options === null || Array.isArray(options))
+    throw new TypeError(
+      `the options of index ${index} must be an object, as in { unique: true }, but are ${shown(options)}`,
+    );
+  const { unique, nulls, ...others }: { unique?: unknown; nulls?: unknown } = options;
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined)
+    throw new TypeError(
+      `the index ${index} has no option ${shown(unknown)}: its options are unique and nulls`,
+    );
+  if (unique !== undefined && typeof unique !== "boolean")
+    throw new TypeError(`the option unique of index ${index} must be a boolean, but is ${shown(unique)}`);
+  if (nulls === undefined || nulls === "first" || nulls === "omit") return { unique, nulls };
+  throw new TypeError(`the option nulls of index ${index} must be "first" or "omit", but is ${shown(nulls)}`);
 }
 
 function isFieldList(fields: unknown): fields is readonly string[] {
@@ -95,6 +141,12 @@ function isFieldList(fields: unknown): fields is readonly string[] {
 }
 
 /** Returns undefined if `table()` has not made the definition. */
-export function indexesOf(definition: unknown): IndexFields | undefined {
-  return definition instanceof DeclaredTable ? definition.indexes : undefined;
+export function indexesOf(definition: unknown): DeclaredIndexes | undefined {
+  if (!(definition instanceof DeclaredTable)) return undefined;
+  return Object.fromEntries(
+    Object.entries(definition.indexes).map(([name, index]) => [
+      name,
+      "fields" in index ? index : { fields: index },
+    ]),
+  );
 }

@@ -157,6 +157,21 @@ export const RUNNING_REMEDIES = {
       option`otherwise deploy a release with a corrected backfill of the same name, which continues at that row`,
     ],
   },
+  correctDuplicate: {
+    when: "the build of a unique index is paused",
+    see: "database/indexes.md#make-existing-values-unique",
+    options: () => [
+      option`change or delete one of the two rows, with a command or a backfill: the build then continues by itself`,
+      option`if rows may share these values, deploy a release in which the index is not unique`,
+    ],
+  },
+  enableIndexOptions: {
+    when: "an index waits for a member",
+    see: "database/indexes.md#upgrades-and-rollbacks",
+    options: () => [
+      option`run raft-node 0.7.0 or later on every member, learners too, and start those that are down`,
+    ],
+  },
   declareBackfill: {
     when: "a backfill waits for a member",
     see: "operate/troubleshooting.md#a-database-does-not-finish-a-change",

@@ -1,7 +1,7 @@
 // Reports the indexes and backfills of the databases in a process, and whether they still need their earlier definitions.
 
 import type { Database } from "../../machine/database/database.js";
-import { backfillStatuses } from "../../machine/database/status.js";
+import { backfillStatuses, indexStatuses } from "../../machine/database/status.js";
 import type { Machine } from "../../machine/machine.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import {
@@ -66,7 +66,9 @@ export class DatabaseMonitor {
     if (replicas.length === 0) return;
     const tasks = mergeTasks(replicas.flatMap(tasksOf));
     for (const labels of TASK_STATES) {
-      const count = tasks.reduce((sum, { state, groups }) => sum + (state === labels.state ? groups : 0), 0);
+      const count = tasks
+        .filter(({ kind, state }) => kind === labels.kind && state === labels.state)
+        .reduce((sum, { groups }) => sum + groups, 0);
       text.gauge("database_tasks", "Indexes and backfills, by state.", count, labels);
     }
     for (const { kind, name, state, rows } of shown(tasks)) {
@@ -111,27 +113,20 @@ function slowestHandlers(replicas: readonly MonitoredDatabase[]): SlowHandlerSta
   return [...byName.values()].slice(0, MAX_SLOW_HANDLERS);
 }
 
-function tasksOf({ groupId, node, database: { catalog } }: MonitoredDatabase): DatabaseTaskStatus[] {
-  const indexes = catalog.indexes.map(({ table, fields, state, cursor }) => ({
-    kind: "index",
-    name: `${table}(${fields.join(", ")})`,
+function tasksOf({ groupId, node, database }: MonitoredDatabase): DatabaseTaskStatus[] {
+  const members = memberIds(node.membership).map(String);
+  return [
+    ...indexStatuses(database, members).map((index) => ({ ...index, kind: "index", waitingFor: [] })),
+    ...backfillStatuses(database.catalog, members).map((backfill) => ({ ...backfill, kind: "backfill" })),
+  ].map(({ kind, name, state, rows, waitingFor, failure }) => ({
+    kind,
+    name,
     state,
     groups: 1,
-    rows: BigInt(cursor.rows),
-    waitingFor: [],
+    rows: BigInt(rows),
+    waitingFor: waitingFor.map(BigInt),
+    ...(failure && { failure: { groupId, ...failure } }),
   }));
-  const backfills = backfillStatuses(catalog, memberIds(node.membership).map(String)).map(
-    ({ name, state, rows, waitingFor, failure }) => ({
-      kind: "backfill",
-      name,
-      state,
-      groups: 1,
-      rows: BigInt(rows),
-      waitingFor: waitingFor.map(BigInt),
-      failure: failure && { groupId, ...failure },
-    }),
-  );
-  return [...indexes, ...backfills];
 }
 
 /** Bounds the number of tasks and the length of their texts. Names that are cut may become equal, so it merges again. */

@@ -45,6 +45,8 @@ export function typedDriver(
       const entry = decodeEntry(data);
       if (entry?.kind === "enableVersion") return `(version ${entry.version} is enabled)`;
       if (entry?.kind === "migration") return `(the migration to ${versionName(entry.version)})`;
+      if (entry?.kind === "setup" && hasFeature(entry.format, "indexOptions"))
+        return `(format ${entry.format} is enabled)`;
       if (entry?.kind === "setup" && hasFeature(entry.format, "database"))
         return "(the state becomes a database)";
       if (entry?.kind === "setup") return "(the initial state is recorded)";

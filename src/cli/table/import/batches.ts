@@ -4,6 +4,7 @@ import { countOf } from "../../../admin/diagnosis/finding.js";
 import { PlacementError } from "../../../client/error.js";
 import type { WriteRowsResponse } from "../../../gen/service_pb.js";
 import { MAX_BATCH_LENGTH, MAX_BATCH_ROWS } from "../../../machine/database/operator/limits.js";
+import { describeViolation } from "../../../machine/database/unique-values.js";
 import { shownKey } from "../row-text.js";
 import type { TableClient } from "../table-client.js";
 import { BadInput, excerpt, type Place } from "./bad-input.js";
@@ -66,12 +67,15 @@ export class BatchWriter {
       this.failedAt = batch[0]?.place;
       throw error;
     }
-    const { conflict, created, replaced, unchanged } = response;
+    const { conflict, uniqueIndex, created, replaced, unchanged } = response;
     const refused = conflict === undefined ? undefined : batch[conflict];
     if (refused !== undefined) {
       if (conflict !== 0) await this.write(batch.slice(0, conflict));
+      const key = excerpt(shownKey(refused.key));
       throw new Conflict(
-        `the key ${excerpt(shownKey(refused.key))} already has another value, in the table or earlier in the file: pass --replace to let the last one win`,
+        uniqueIndex === ""
+          ? `the key ${key} already has another value, in the table or earlier in the file: pass --replace to let the last one win`
+          : `the row ${key} is refused, because ${describeViolation(this.table, uniqueIndex)}: correct one of them`,
         refused.place,
       );
     }

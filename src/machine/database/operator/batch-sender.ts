@@ -10,7 +10,7 @@ import { fingerprintOfBytes } from "../../ledger/fingerprint.js";
 import type { CommandRoute, NodeLink } from "../../sending/command-request.js";
 import type { CommandSender } from "../../sending/command-sender.js";
 import { LocalProposal } from "../local-proposal.js";
-import { type Batch, type BatchResult, OPERATOR_COMMAND } from "../operator-command.js";
+import { type Batch, type BatchConflict, type BatchResult, OPERATOR_COMMAND } from "../operator-command.js";
 
 const MAX_KEY_BYTES = 128;
 /** The input of this command is only the batch's key in `#inFlight`. The batch is attached to the entry later. */
@@ -43,7 +43,7 @@ export class BatchSender {
     batch: Batch,
     key: string,
     { deadlineMs, signal }: StateCallOptions,
-  ): Promise<BatchResult | { readonly conflict: number }> {
+  ): Promise<BatchResult | BatchConflict> {
     if (Buffer.byteLength(key) > MAX_KEY_BYTES)
       throw invalid(`idempotency_key may have ${MAX_KEY_BYTES} bytes`);
     this.#sender ??= this.createSender(this.#attempt);
@@ -57,7 +57,10 @@ export class BatchSender {
       const options = { deadlineMs, signal, idempotencyKey };
       return (await this.#sender.send(COMMAND, number, options, fingerprint)) as BatchResult;
     } catch (error) {
-      if (error instanceof CommandRejected) return { conflict: Number(error.details) };
+      if (error instanceof CommandRejected)
+        return error.code === "alreadyExists"
+          ? (error.details as BatchConflict)
+          : { conflict: Number(error.details) };
       // The rows were validated before, so the command can fail only because its entry is too large.
       throw error instanceof CommandFailed ? new RaftNodeError("tooLarge", error.message) : error;
     } finally {

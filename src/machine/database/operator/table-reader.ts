@@ -12,10 +12,11 @@ import { Budget } from "../../handlers/budget.js";
 import { BufferedRecords } from "../../state/buffered-records.js";
 import { DurableBackend } from "../../state/durable-backend.js";
 import type { RecordAccess, RecordTable } from "../../tables/table.js";
-import type { IndexFields } from "../../tables/table-definition.js";
+import type { DeclaredIndexes } from "../../tables/table-definition.js";
 import { findIndex } from "../catalog.js";
 import type { Database } from "../database.js";
 import { openDatabaseTables } from "../database-table.js";
+import { orderedSpec } from "../declared-indexes.js";
 import { MAX_PAGE_ROWS } from "./limits.js";
 import { parseField } from "./parse-batch.js";
 
@@ -52,10 +53,10 @@ export class TableReader {
     return this.#names.map((table) => ({
       name: table,
       declared: schema.tables.has(table),
-      indexes: Object.entries(this.#indexesOf(table)).map(([name, fields]) => ({
+      indexes: Object.entries(this.#indexesOf(table)).map(([name, index]) => ({
         name,
-        fields: [...fields],
-        ready: findIndex(catalog, { table, fields })?.state === "ready",
+        fields: [...index.fields],
+        ready: findIndex(catalog, orderedSpec(table, index))?.state === "ready",
       })),
     }));
   }
@@ -115,13 +116,13 @@ export class TableReader {
     return [...this.database.schema.tables.keys(), ...(this.#backend?.undeclaredNames() ?? [])].sort();
   }
 
-  #indexesOf(table: string): IndexFields {
+  #indexesOf(table: string): DeclaredIndexes {
     return this.database.schema.tables.get(table) ?? {};
   }
 
   #fieldsOf(table: string, index: string): readonly string[] {
     const indexes = new Map(Object.entries(this.#indexesOf(table)));
-    const fields = indexes.get(index);
+    const fields = indexes.get(index)?.fields;
     if (fields !== undefined) return fields;
     throw invalid(
       `table ${table} has no index ${quoted(index)}: its indexes are ${listed([...indexes.keys()])}`,

@@ -5,10 +5,12 @@ import { decodeValue } from "../../../protocol/values/plain-data.js";
 import type { CommandContext } from "../../definition.js";
 import { fingerprintOfInput } from "../../ledger/fingerprint.js";
 import { tablePrefix } from "../../tables/table.js";
+import { nameOfUnique } from "../declared-indexes.js";
 import type { Batch, BatchResult, RowWrite } from "../operator-command.js";
 import type { Transaction } from "../transaction.js";
+import { describeViolation } from "../unique-values.js";
 
-/** The details of a rejection are the position of the row that conflicts. */
+/** The details of a rejection are the position of the row that conflicts, or a `BatchConflict` if it violates a unique index. */
 export function writeBatch(
   { table, replace, rows }: Batch,
   transaction: Transaction,
@@ -23,7 +25,11 @@ export function writeBatch(
     if (effect !== "unchanged") transaction.set(key, row.value, before, decodeValue(row.value ?? ""));
     result[effect] += 1;
   }
-  return result;
+  const violation = transaction.uniqueValues.settle();
+  if (violation === undefined) return result;
+  const uniqueIndex = nameOfUnique(transaction.schema, violation.index);
+  const conflict = rows.findLastIndex(({ key }) => tablePrefix(table) + key === violation.rowKey);
+  return reject("alreadyExists", describeViolation(table, uniqueIndex), { conflict, uniqueIndex });
 }
 
 function effectOf(

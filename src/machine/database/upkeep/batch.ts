@@ -23,7 +23,7 @@ export interface UpkeepContext extends AppendPosition {
   readonly transaction: Transaction;
   /** The first argument of a handler. */
   readonly tables: unknown;
-  readonly database: Pick<Database, "schema" | "slowHandlers">;
+  readonly database: Pick<Database, "schema" | "allowsIndexOptions" | "slowHandlers">;
   readonly clock: WorkClock;
   readonly logger: Logger;
   readonly now: number;

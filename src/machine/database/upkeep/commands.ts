@@ -6,7 +6,7 @@ import type { Declaration } from "../catalog.js";
 export type UpkeepCommand =
   /** Records what a member's release declares, and creates its new indexes. */
   | { readonly name: "(declare)"; readonly input: Declaration }
-  /** Gives up the indexes that no member declares, and builds or removes a part of one index. */
+  /** Creates the missing indexes, gives up those that no member declares, and builds or removes a part of one index. */
   | { readonly name: "(index)"; readonly input: { readonly members: readonly string[] } }
   /** Visits the next rows of a backfill. */
   | { readonly name: "(backfill)"; readonly input: { readonly backfill: string } };

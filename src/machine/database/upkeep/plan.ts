@@ -2,7 +2,17 @@
 
 import { isDeepStrictEqual } from "node:util";
 import type { DatabaseSchema } from "../../machine.js";
-import { type Catalog, type Declaration, findBackfill, isSameIndex, type StoredIndex } from "../catalog.js";
+import {
+  type Catalog,
+  type Declaration,
+  findBackfill,
+  findIndex,
+  type IndexSpec,
+  isSameIndex,
+  isUnique,
+  type StoredIndex,
+} from "../catalog.js";
+import { specsOf } from "../declared-indexes.js";
 import type { UpkeepCommand } from "./commands.js";
 
 export interface Situation {
@@ -12,6 +22,7 @@ export interface Situation {
   readonly member: string;
   readonly members: readonly string[];
   readonly isLeader: boolean;
+  readonly allowsIndexOptions: boolean;
 }
 
 export function nextUpkeep(situation: Situation): UpkeepCommand | undefined {
@@ -21,11 +32,33 @@ export function nextUpkeep(situation: Situation): UpkeepCommand | undefined {
   if (!isDeepStrictEqual(own, declarationIn(catalog, member))) return { name: "(declare)", input: own };
   if (!situation.isLeader) return undefined;
   // Indexes come first, because callers may be waiting for them.
-  if (catalog.indexes.some((index) => index.state !== "ready" || !isDeclared(catalog, members, index)))
+  if (
+    dueIndex(catalog.indexes) !== undefined ||
+    catalog.indexes.some((index) => !isDeclared(catalog, members, index)) ||
+    (situation.allowsIndexOptions && missingIndexes(catalog, members).length > 0)
+  )
     return { name: "(index)", input: { members } };
   const backfill = own.backfills.find((name) => findBackfill(catalog, name)?.isComplete !== true);
   if (backfill === undefined || membersWithout(catalog, members, backfill).length > 0) return undefined;
   return { name: "(backfill)", input: { backfill } };
+}
+
+/** Returns the index that the next batch works on. Readers may be waiting for an ordered index, but never for claims. */
+export function dueIndex(indexes: readonly StoredIndex[]): StoredIndex | undefined {
+  const building = indexes.filter(({ state, conflict }) => state === "building" && conflict === undefined);
+  return (
+    building.find((index) => !isUnique(index)) ??
+    building[0] ??
+    indexes.find(({ state }) => state === "removing")
+  );
+}
+
+/** Returns the indexes that were declared before their format was enabled, and have not been created since. */
+export function missingIndexes(catalog: Catalog, members: readonly string[]): IndexSpec[] {
+  return members
+    .flatMap((member) => declarationIn(catalog, member).indexes)
+    .filter((spec) => findIndex(catalog, spec) === undefined)
+    .filter((spec, at, all) => all.findIndex((other) => isSameIndex(other, spec)) === at);
 }
 
 export function isDeclared(catalog: Catalog, members: readonly string[], index: StoredIndex): boolean {
@@ -49,9 +82,6 @@ function declarationIn({ declarations }: Catalog, member: string): Declaration {
   );
 }
 
-function declarationOf(member: string, { tables, backfills }: DatabaseSchema): Declaration {
-  const indexes = [...tables].flatMap(([table, byName]) =>
-    Object.values(byName).map((fields) => ({ table, fields })),
-  );
-  return { member, indexes, backfills: [...backfills.keys()] };
+function declarationOf(member: string, schema: DatabaseSchema): Declaration {
+  return { member, indexes: specsOf(schema), backfills: [...schema.backfills.keys()] };
 }

@@ -5,22 +5,28 @@ import { summaryOf } from "../../../util/visible-text.js";
 import { describeThrown } from "../../handlers/handler-failure.js";
 import type { StateRecord } from "../../records.js";
 import type { Write } from "../../state/undo-log.js";
-import { keyText } from "../../tables/key-text.js";
+import { rowName } from "../../tables/key-text.js";
 import { tablePrefix } from "../../tables/table.js";
 import { decodeKey } from "../../tables/table-keys.js";
 import {
   type Declaration,
   findBackfill,
   findIndex,
+  hasOptions,
+  type IndexSpec,
   isAhead,
+  isUnique,
+  labelOf,
   type StoredBackfill,
   type StoredIndex,
 } from "../catalog.js";
+import { nameOfUnique } from "../declared-indexes.js";
 import { requireNoPromise } from "../handler-rules.js";
-import { indexPrefix } from "../index-records.js";
+import { encodeFields, indexPrefix } from "../index-records.js";
+import { describeViolation } from "../unique-values.js";
 import { cursorOver, runBatch, type UpkeepContext } from "./batch.js";
 import type { UpkeepCommand } from "./commands.js";
-import { isDeclared } from "./plan.js";
+import { dueIndex, isDeclared, missingIndexes } from "./plan.js";
 
 export function runUpkeep({ name, input }: UpkeepCommand, context: UpkeepContext): void {
   if (name === "(declare)") declare(input, context);
@@ -28,15 +34,26 @@ export function runUpkeep({ name, input }: UpkeepCommand, context: UpkeepContext
   else continueBackfill(input.backfill, context);
 }
 
-function declare(declaration: Declaration, { transaction }: UpkeepContext): void {
-  let { catalog } = transaction;
-  for (const { table, fields } of declaration.indexes) {
-    if (findIndex(catalog, { table, fields }) !== undefined) continue;
-    const cursor = cursorOver(transaction, tablePrefix(table));
+/** Creates those of the indexes that do not exist, and that the format allows. On an empty table, they are ready at once. */
+export function createIndexes(
+  specs: readonly IndexSpec[],
+  { transaction, database }: Pick<UpkeepContext, "transaction" | "database">,
+): void {
+  for (const spec of specs) {
+    const { catalog } = transaction;
+    if (findIndex(catalog, spec) !== undefined || (hasOptions(spec) && !database.allowsIndexOptions))
+      continue;
+    const cursor = cursorOver(transaction, tablePrefix(spec.table));
     const state = cursor.start < cursor.end ? "building" : "ready";
-    const index: StoredIndex = { id: catalog.nextIndexId, table, fields: [...fields], state, cursor };
-    catalog = { ...catalog, indexes: [...catalog.indexes, index], nextIndexId: index.id + 1 };
+    const index: StoredIndex = { id: catalog.nextIndexId, ...spec, fields: [...spec.fields], state, cursor };
+    transaction.catalog = { ...catalog, indexes: [...catalog.indexes, index], nextIndexId: index.id + 1 };
   }
+}
+
+function declare(declaration: Declaration, context: UpkeepContext): void {
+  const { transaction } = context;
+  createIndexes(declaration.indexes, context);
+  const { catalog } = transaction;
   const others = catalog.declarations.filter(({ member }) => member !== declaration.member);
   const isEmpty = declaration.indexes.length + declaration.backfills.length === 0;
   transaction.catalog = { ...catalog, declarations: isEmpty ? others : [...others, declaration] };
@@ -44,15 +61,20 @@ function declare(declaration: Declaration, { transaction }: UpkeepContext): void
 
 function maintainIndexes(members: readonly string[], context: UpkeepContext): void {
   const { transaction } = context;
+  createIndexes(missingIndexes(transaction.catalog, members), context);
   const { catalog } = transaction;
   const indexes = catalog.indexes.map(
     (index): StoredIndex =>
       index.state === "removing" || isDeclared(catalog, members, index)
         ? index
-        : { ...index, state: "removing", cursor: cursorOver(transaction, indexPrefix(index)) },
+        : {
+            ...index,
+            state: "removing",
+            cursor: cursorOver(transaction, indexPrefix(index)),
+            conflict: undefined,
+          },
   );
-  const due =
-    indexes.find(({ state }) => state === "building") ?? indexes.find(({ state }) => state === "removing");
+  const due = dueIndex(indexes);
   transaction.catalog = {
     ...catalog,
     declarations: catalog.declarations.filter(({ member }) => members.includes(member)),
@@ -66,17 +88,39 @@ function continueIndex(index: StoredIndex, context: UpkeepContext): StoredIndex 
   const isBuilding = index.state === "building";
   const { cursor, isLast, failure } = runBatch(context, index.cursor, ([key, text]) => {
     if (!isBuilding) return transaction.write(key, undefined, text);
+    if (isUnique(index)) return claimRow(index, [key, text], context);
     const record = transaction.newIndexRecord(index, key, decodeValue(text));
     if (record !== undefined) transaction.write(record[0], record[1], transaction.get(record[0]));
   });
+  if (failure?.thrown instanceof ValuesTaken) {
+    const conflict = [failure.thrown.owner, failure.key] as const;
+    logger.warn(
+      { index: labelOf(index), rows: conflict.map((key) => rowName(index.table, key)), needsAction: true },
+      "two rows have the same values, so the build of a unique index is paused: change or delete one of them",
+    );
+    return { ...index, cursor, conflict };
+  }
   if (failure !== undefined) throw failure.thrown;
   if (!isLast) return { ...index, cursor };
   const { table, fields } = index;
   logger.info(
-    { table, fields, rows: cursor.rows },
+    { table, fields, index: labelOf(index), rows: cursor.rows },
     isBuilding ? "an index was built" : "an index was removed",
   );
   return isBuilding ? { ...index, state: "ready", cursor } : undefined;
+}
+
+/** Ends a batch in front of a row whose values another row has claimed. */
+class ValuesTaken extends Error {
+  constructor(readonly owner: string) {
+    super("another row has the same values");
+  }
+}
+
+function claimRow(index: StoredIndex, [key, text]: StateRecord, { transaction }: UpkeepContext): void {
+  const values = encodeFields(index, decodeValue(text));
+  const owner = values === undefined ? key : transaction.uniqueValues.claim(index, key, values);
+  if (owner !== key) throw new ValuesTaken(owner);
 }
 
 function continueBackfill(name: string, context: UpkeepContext): void {
@@ -92,30 +136,33 @@ function continueBackfill(name: string, context: UpkeepContext): void {
     const row = [decodeKey(key, prefix.length), decodeValue(text)];
     const { savepoint } = transaction;
     const result = database.slowHandlers.time(
-      { kind: "backfill", name, describeRow: () => keyText(decodeKey(key, prefix.length)) },
+      { kind: "backfill", name, describeRow: () => rowName(table, key) },
       () => transaction.run(() => backfill.apply(tables, row, { now, index })),
     );
     requireNoPromise(result);
     // Booleans and falsy values are accepted, because `=> table.delete(key)` and `=> condition && table.put(key, row)` return them.
     if (result && result !== true)
       throw new TypeError("apply returned a value, which has no effect: put the row instead");
+    const violated = transaction.uniqueValues.settle()?.index;
+    if (violated !== undefined)
+      throw new Error(describeViolation(violated.table, nameOfUnique(database.schema, violated)));
     const writes = transaction.writesSince(savepoint);
     if (hasLostChange(row[1], [key, text], writes))
       transaction.warnOnce(
-        { backfill: name, table, row: keyText(decodeKey(key, prefix.length)) },
+        { backfill: name, table, row: rowName(table, key) },
         `the backfill ${name} has changed its row without put, which has no effect: put the row, and deploy the backfill under a new name`,
       );
     const ahead = writes.filter((write) => write.key > key && isAhead(from, write.key));
     const created = ahead.length > 0 ? createdKeyIn(ahead) : undefined;
     if (created !== undefined)
       throw new RangeError(
-        `apply has created the row ${keyText(decodeKey(created, prefix.length))}, which it would then visit too: put new keys into another table`,
+        `apply has created the row ${rowName(table, created)}, which it would then visit too: put new keys into another table`,
       );
   });
   let progress: StoredBackfill = { name, table, isComplete: isLast, cursor };
   if (isLast) logger.info({ backfill: name, rows: cursor.rows }, "a backfill is complete");
   if (failure !== undefined) {
-    const row = keyText(decodeKey(failure.key, prefix.length));
+    const row = rowName(table, failure.key);
     progress = { ...progress, failure: { row, error: summaryOf(describeThrown(failure.thrown)) } };
     logger.error(
       { backfill: name, table, row, error: failure.thrown },

@@ -18,7 +18,10 @@ const VISITS_PER_INSERT = 2;
 const MAX_BATCHES_IN_FLIGHT = 64;
 
 export interface UpkeepParts {
-  readonly database: Pick<Database, "needsMoveIn" | "catalog" | "insertedAhead" | "schema" | "watch">;
+  readonly database: Pick<
+    Database,
+    "needsMoveIn" | "allowsIndexOptions" | "catalog" | "insertedAhead" | "schema" | "watch"
+  >;
   readonly node: Pick<RaftNode, "id" | "isLeader" | "leaderId" | "term" | "membership" | "on">;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -92,6 +95,7 @@ export class Upkeep {
       member: String(node.id),
       members: memberIds(node.membership).map(String),
       isLeader: node.isLeader,
+      allowsIndexOptions: database.allowsIndexOptions,
     });
     return command?.name === "(backfill)" && this.#pause?.term === node.term ? undefined : command;
   }

@@ -1,0 +1,37 @@
+// Translates between the indexes that a release declares and those that the catalog stores.
+
+import type { DatabaseSchema } from "../machine.js";
+import type { DeclaredIndex } from "../tables/table-definition.js";
+import { hasSameFields, type IndexSpec, isSameIndex } from "./catalog.js";
+
+/** A unique index is stored as two: one orders the rows, and the other has their claims. */
+export function specsOf({ tables }: DatabaseSchema): IndexSpec[] {
+  return [...tables].flatMap(([table, indexes]) =>
+    Object.entries(indexes).flatMap(([name, index]) => [
+      orderedSpec(table, index),
+      ...(index.unique ? [{ table, fields: index.fields, unique: name }] : []),
+    ]),
+  );
+}
+
+/** `nulls: "omit"` only silences a warning, so it is not stored. */
+export function orderedSpec(table: string, { fields, nulls }: DeclaredIndex): IndexSpec {
+  return nulls === "first" ? { table, fields, nulls } : { table, fields };
+}
+
+/** Returns this release's name for a unique index, or else the one under which it was created. */
+export function nameOfUnique({ tables }: DatabaseSchema, spec: IndexSpec): string {
+  const { table, unique: storedName = "" } = spec;
+  const [name = storedName] =
+    Object.entries(tables.get(table) ?? {}).find(
+      ([, { fields, unique }]) => unique && hasSameFields({ table, fields }, spec),
+    ) ?? [];
+  return name;
+}
+
+/** Whether this release declares the index, and does not say that it is meant to omit rows. */
+export function expectsAllRows({ tables }: DatabaseSchema, spec: IndexSpec): boolean {
+  return Object.values(tables.get(spec.table) ?? {}).some(
+    (index) => index.nulls !== "omit" && isSameIndex(orderedSpec(spec.table, index), spec),
+  );
+}
