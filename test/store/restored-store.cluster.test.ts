@@ -3,6 +3,7 @@
 
 import { rmSync } from "node:fs";
 import { join } from "node:path";
+import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
 import { restoreBackup, saveBackup } from "../../src/admin/backup/backups.js";
 import type { PlacementClient } from "../../src/client/client.js";
@@ -54,6 +55,24 @@ test("a client writes nothing to a rehearsal at its only address, but follows th
   await restore("successor", false);
   await client.set("owner", "successor");
   expect((await clientOf(cluster.endpoints).get("owner"))?.text).toBe("successor");
+});
+
+test("a node that was restored from a snapshot of etcd tells clients that it is a rehearsal", async () => {
+  const file = fileURLToPath(new URL("etcd/snapshots/empty.db.gz", import.meta.url));
+  const cluster = await TestCluster.start(onTestFinished, 1);
+  await cluster.stopNode(1n);
+  const dataDir = cluster.dataDir(1n);
+  rmSync(dataDir, { recursive: true });
+  await restoreBackup(file, {
+    dataDir,
+    id: 1n,
+    clusterId: "test",
+    members: cluster.addresses,
+    rehearsal: true,
+  });
+  await cluster.startNode(1n);
+  const { identity } = await clientOf(cluster.endpoints).metrics(cluster.address(1n));
+  expect(identity?.rehearsal).toBe(true);
 });
 
 test("after a restore, old watches fail as compacted and new revisions exceed all old ones", async () => {

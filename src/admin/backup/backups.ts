@@ -207,6 +207,7 @@ export async function restoreGroups(
     members,
     voters,
     restoredBefore,
+    rehearsal,
     dryRun,
     onProgress,
   };
@@ -217,7 +218,7 @@ export async function restoreGroups(
         throw usage(`${file} is a snapshot of etcd: restore it without groups`);
       return new Map([[id, descriptionOf(await restoreEtcdSnapshot(file, { ...request, outdated }))]]);
     }
-    const summaries = await restoreFiles({ ...request, files: paths, reuseClusterId, rehearsal, format });
+    const summaries = await restoreFiles({ ...request, files: paths, reuseClusterId, format });
     return new Map([...summaries].map(([id, summary]) => [id, descriptionOf(summary)]));
   });
 }

@@ -3,7 +3,10 @@
 import { open, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { SILENT } from "../../../raft/runtime/options.js";
 import { StorageFault } from "../../../raft/storage/storage-fault.js";
+import { DurableTextFile } from "../../../server/files/durable-text-file.js";
+import { rehearsalFile } from "../../../server/process/host-folder.js";
 import { writeSnapshot } from "../../../store/kv/disk/kv-snapshot-format.js";
 import { crc32 } from "../../../util/checksum.js";
 import { messageOf } from "../../../util/thrown.js";
@@ -26,6 +29,8 @@ export interface EtcdSummary extends BackupSummary<StoreContents> {
 export interface EtcdRestoreRequest extends RestoredMember {
   readonly dataDir: string;
   readonly dryRun: boolean;
+  /** Marks the folder, so that no client of another cluster switches to it. */
+  readonly rehearsal?: boolean;
   /** True if etcd accepted writes after the snapshot. */
   readonly outdated: boolean;
   readonly onProgress: OnProgress;
@@ -84,6 +89,8 @@ export async function restoreEtcdSnapshot(path: string, request: EtcdRestoreRequ
       await backup.close();
     }
     await rm(converted);
+    if (request.rehearsal === true)
+      await new DurableTextFile(rehearsalFile(folder), SILENT).write(summary.info.clusterId);
     return summary;
   });
 }
