@@ -15,8 +15,8 @@ function search(seed: number, signal: AbortSignal): Promise<string> {
   );
 }
 
-// The even seeds run databases.
-test.for([1, 2, 3, 4, 5, 6, 7])(
+// The even seeds run databases. Seeds 8 and 9 begin with a sole voter.
+test.for([1, 2, 3, 4, 5, 6, 7, 8, 9])(
   "no command loses a write or misses its goal, and the advice leads to a healthy cluster (seed %i)",
   { timeout: 900_000 },
   async (seed, { signal }) => {

@@ -1,7 +1,10 @@
 // Draws what happens next: an operator's command, a program's call, or a fault.
 
+import { truncateSync } from "node:fs";
 import { join } from "node:path";
+import type { Finding } from "../../../src/admin/diagnosis/finding.js";
 import type { GroupId } from "../../../src/raft/core/types.js";
+import { LOG_FILE } from "../../../src/raft/storage/storage-files.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { Backups } from "./backups.js";
 import { type Cluster, Violation } from "./cluster.js";
@@ -15,6 +18,7 @@ type Action = readonly [weight: number, run: () => Promise<unknown>];
 
 const MAX_MACHINES = 6;
 const MAX_GROUPS = 6;
+const DAMAGED_LOG_BYTES = 9_000;
 /** Below and above the deadlines of probes and surveys. */
 const DELAYS_MS = [150, 700, 1_200, 2_500, 6_000];
 
@@ -50,6 +54,7 @@ export class Actions {
       [2, () => this.#kill()],
       [2, async () => this.#slowDown()],
       [2, () => this.#lose()],
+      [this.#cluster.machines.length === 1 ? 8 : 0, () => this.#damageSoleVoter()],
       [3, () => this.#relieve()],
       [1, () => this.check()],
       ...(this.#cluster.isSingleGroup ? [] : this.#ofManyGroups()),
@@ -273,6 +278,26 @@ export class Actions {
     const others = this.#cluster.machines.filter((other) => other !== machine && other.isEndpoint);
     if (this.#cluster.membersOn(others).some((replica) => replica.words().length > 0))
       await this.operator.lose(machine);
+  }
+
+  /** No other node has the data, so the advice must lead to a backup, and name the loss, before it gives up the folder. */
+  async #damageSoleVoter(): Promise<void> {
+    if (!this.#backups.exists) await this.#backups.save(undefined);
+    if (!this.#backups.exists) return;
+    const machine = this.#anyNode();
+    this.operator.note(`damage the log of node ${machine.id}`);
+    await machine.stop(true);
+    truncateSync(join(machine.folder, "log", LOG_FILE), DAMAGED_LOG_BYTES);
+    const { lines } = await this.operator.run(["doctor", machine.folder]);
+    const { findings }: { findings: Finding[] } = JSON.parse(lines.join(""));
+    const { advice = "none" } =
+      findings
+        .flatMap(({ remedy }) => remedy?.options ?? [])
+        .find((option) => /only voter|folder away/.test(option.advice)) ?? {};
+    if (!/keep its data folder.*restore a backup.*loses/.test(advice))
+      throw new Violation(`the advice for a sole voter loses its data without saying so: ${advice}`);
+    this.operator.note(`follow: ${advice}`);
+    await this.#backups.restoreAll();
   }
 
   async #relieve(): Promise<void> {

@@ -31,6 +31,12 @@ export interface RunReport {
 }
 
 const WRITE_INTERVAL_MS = 1_500;
+/** The sizes of clusters that cannot spare a node, by the last digit of the seed. */
+const SMALL_CLUSTERS: ReadonlyMap<number, number> = new Map([
+  [8, 1],
+  [9, 1],
+  [0, 2],
+]);
 
 export async function runOnce({ seed, steps, ports, trace }: RunOptions): Promise<RunReport> {
   // The first draws of small seeds are similar.
@@ -57,7 +63,7 @@ export async function runOnce({ seed, steps, ports, trace }: RunOptions): Promis
   let failure: string | undefined;
   let step = 0;
   try {
-    await form(operator);
+    await form(operator, SMALL_CLUSTERS.get(seed % 10) ?? random.pick([3, 3, 4, 5]));
     for (; step < steps; step += 1) {
       clearInterval(writer);
       // Without writes, groups fall asleep.
@@ -76,9 +82,9 @@ export async function runOnce({ seed, steps, ports, trace }: RunOptions): Promis
   return { failure, story, steps: step, acknowledged: ledger.acknowledged, counts: operator.counts };
 }
 
-/** Starts three to five nodes, with one group or several, and with or without a group 0. */
-async function form({ cluster, ledger, random, note, replicas }: Operator): Promise<void> {
-  const machines = Array.from({ length: random.pick([3, 3, 4, 5]) }, () => cluster.add());
+/** Starts the nodes, with one group or several, and with or without a group 0. */
+async function form({ cluster, ledger, random, note, replicas }: Operator, size: number): Promise<void> {
+  const machines = Array.from({ length: size }, () => cluster.add());
   const members = machines.map(({ id, address }) => ({ id, address }));
   for (const machine of machines) {
     machine.isEndpoint = true;
