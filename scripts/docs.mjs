@@ -21,9 +21,11 @@ const TABLES = {
   commands,
   "examples/database/bulk.ts": listing,
   "examples/database/expiry.ts": listing,
+  "examples/database/names.ts": listing,
   "examples/database/new-shape.ts": listing,
   "examples/database/pages.ts": listing,
   "examples/database/request-ids.ts": listing,
+  "examples/database/search.ts": listing,
 };
 /** The only page that may link to the repository's code. The package leaves it out, so no page may link to it either. */
 const ARCHITECTURE = "docs/internals/architecture.md";
