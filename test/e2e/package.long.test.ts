@@ -141,7 +141,7 @@ test("the documented examples compile with --strict and without skipLibCheck, an
 
 test("raft-node/runtime alone runs a node that keeps its state over a restart", async () => {
   const [port] = await freePorts(1);
-  project.write("counter.js", codeOf("docs/library/ready-loop.md", "js").replace("7101", `${port}`));
+  project.write("counter.js", codeOf("docs/library/runtime.md", "js").replace("7101", `${port}`));
   expect([project.node("counter.js"), project.node("counter.js")]).toEqual(["1\n", "2\n"]);
 });
 

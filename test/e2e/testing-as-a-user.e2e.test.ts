@@ -1,10 +1,12 @@
-// Runs the tests that the docs and the placement center example show, against the built package and with Node's own test runner.
+// Runs the tests and programs that the docs and the placement center example show, against the built package.
+// The tests use Node's own runner.
 
-import { spawnSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { buildSync } from "esbuild";
 import { describe, expect, test } from "vitest";
+import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { saveFiles } from "./script.js";
@@ -13,7 +15,7 @@ function newProject(): string {
   const folder = temporaryFolder();
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
-  for (const name of ["node_modules/zod", "node_modules/@bufbuild"]) {
+  for (const name of ["node_modules/zod", "node_modules/@bufbuild", "node_modules/lmdb"]) {
     symlinkSync(join(PROJECT_ROOT, name), join(folder, name));
   }
   return folder;
@@ -43,11 +45,34 @@ test("the tests in docs/database/testing.md pass, and catch the page's planted b
   const folder = newProject();
   const write = (edit: (code: string) => string): void => saveFiles("docs/database/testing.md", folder, edit);
   write((code) => code.replace("seeds: 10", "seeds: 2"));
-  expect(runTests(folder)).toMatch(/# pass 3\n# fail 0\n/);
+  expect(runTests(folder)).toMatch(/# pass 2\n# fail 0\n/);
   write((code) => code.replace('counters.put("tokens", token);', ""));
   expect(runTests(folder, "simulation.test.mjs")).toMatch(
     /seed 1: the invariant is violated.*command acquire\(/s,
   );
+});
+
+test("the tests in docs/library/ticking.md pass", () => {
+  const folder = newProject();
+  saveFiles("docs/library/ticking.md", folder);
+  expect(runTests(folder)).toMatch(/# pass 2\n# fail 0\n/);
+});
+
+test("the program in docs/library/storage.md reads a node's log with plain lmdb-js", async () => {
+  const folder = newProject();
+  const [port] = await freePorts(1);
+  saveFiles("docs/library/runtime.md", folder, (code) => code.replace("7101", `${port}`));
+  saveFiles("docs/library/storage.md", folder);
+  const run = (...args: string[]): string =>
+    execFileSync(process.execPath, args, { cwd: folder, encoding: "utf8" });
+  run("counter.mjs");
+  expect(run("read-log.mjs", "counter/1/raft.mdb").trimEnd().split("\n")).toEqual([
+    "entries 2 to 3",
+    "term 2, vote 1, commit 3",
+    "voters 1",
+    'entry 2 of term 2: ""',
+    'entry 3 of term 2: "increment"',
+  ]);
 });
 
 describe("the placement center and its earlier releases", () => {
