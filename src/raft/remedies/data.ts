@@ -93,7 +93,7 @@ export const DATA_REMEDIES = {
   },
   rebuildReplicas: {
     when: "replicas are damaged, and their groups have a majority",
-    see: "library/groups.md#failures",
+    see: "reference/groups.md#failures",
     options: (id: Id = "ID") => [
       option`rebuild them from the other nodes with ${run("member", "rebuild", id)}`,
     ],
@@ -165,7 +165,7 @@ export const DATA_REMEDIES = {
   },
   repeatSplit: {
     when: "a split has failed",
-    see: "library/groups.md#split-a-group",
+    see: "reference/groups.md#split-a-group",
     options: () => [
       option`fix the cause and restart the node, which repeats the split`,
       option`if the new group's id is in use, the program must choose another one for this command on every node. Delete neither group: the part that moves may exist only in this one`,
@@ -311,10 +311,10 @@ export const DATA_REMEDIES = {
   },
   bootstrappedDifferently: {
     when: "replicas began with different members or states",
-    see: "library/groups.md#replicas-that-began-differently",
+    see: "reference/groups.md#replicas-that-began-differently",
     options: () => [
       option`a replica that has acknowledged nothing adopts its group's state automatically: ${CHECK_AGAIN}`,
-      option`otherwise stop all writes, and replace the nodes of the side whose writes you give up (docs/library/groups.md, Replicas that began differently)`,
+      option`otherwise stop all writes, and replace the nodes of the side whose writes you give up (docs/reference/groups.md, Replicas that began differently)`,
     ],
   },
   twoLeaders: {

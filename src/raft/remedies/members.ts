@@ -132,7 +132,7 @@ export const MEMBER_REMEDIES = {
   },
   deleteGroup: {
     when: "a group is no longer needed",
-    see: "library/groups.md#delete-a-group",
+    see: "reference/groups.md#delete-a-group",
     options: (group: Id = "GROUP", clusterId = "CLUSTER-ID") => [
       option`to lose all data of the group on every node, run ${run("group", "delete", group, "--confirm", clusterId)}`,
     ],
@@ -148,7 +148,7 @@ export const MEMBER_REMEDIES = {
   },
   balanceLeaders: {
     when: "one node leads too many groups",
-    see: "library/groups.md#leaders",
+    see: "reference/groups.md#leaders",
     options: () => [
       option`run ${run("leader", "balance")}; nodes do this automatically some time after they start, unless it is disabled`,
     ],

@@ -42,7 +42,7 @@ export const OPERATION_REMEDIES = {
   },
   nameScope: {
     when: "a command cannot tell which groups it applies to",
-    see: "library/groups.md#what-a-command-applies-to",
+    see: "reference/groups.md#what-a-command-applies-to",
     options: (ids: readonly Id[] = ["IDS"]) => [
       option`${start(ids)}, and ${RETRY}`,
       option`or name the groups with --all-groups or --group`,

@@ -55,7 +55,7 @@ export class BootstrapMismatch extends Error {
       `node ${id} was bootstrapped with other members or another initial state than nodes ${majority.join(", ")}, ` +
         "so their logs are unrelated. Its data is unchanged. If the data of those nodes is right, replace this node " +
         "with an empty one; if this node's is right, stop the others and recover the group from this one. " +
-        "Either gives up the writes of the other side (docs/library/groups.md, Replicas that began differently)",
+        "Either gives up the writes of the other side (docs/reference/groups.md, Replicas that began differently)",
     );
   }
 }
