@@ -27,7 +27,9 @@ COPY --from=build /build/dist dist
 COPY deploy/docker/healthcheck.mjs ./
 COPY LICENSE ./
 # The compiler does not make its output executable.
-RUN chmod 0755 dist/cli/main.js && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/placement-center
+RUN chmod 0755 dist/cli/main.js \
+    && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/raft-node \
+    && ln -s /opt/placement-center/dist/cli/main.js /usr/local/bin/placement-center
 
 # Fewer arenas and a smaller young generation save about a quarter of a node's memory (docs/reference/performance.md).
 ENV NODE_ENV=production \
