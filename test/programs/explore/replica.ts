@@ -1,0 +1,146 @@
+// One real `RawNode` in the loop that the storage contract describes. The replica does not send, flush or apply by itself. It
+// returns that work as tasks, so that the search decides when each happens.
+
+import {
+  type ConfState,
+  decodeConfChange,
+  type Entry,
+  EntryType,
+  type HardState,
+  MemoryStorage,
+  type Message,
+  newConfState,
+  newHardState,
+  RawNode,
+  type ReadState,
+  type Ready,
+} from "../../../src/raft/core/index.js";
+import type { Scenario } from "./scenarios.js";
+
+/** Index 1 is the bootstrap's. */
+export const FIRST_INDEX = 2;
+
+/** What survives a crash. */
+export interface Disk {
+  readonly hardState: HardState;
+  readonly entries: readonly Entry[];
+  readonly applied: bigint;
+  readonly confState: ConfState;
+}
+
+/** A message to send, a write to flush, or committed entries to apply. */
+export type Work = Message | "flush" | "apply";
+
+export type Input = (replica: Replica) => void;
+
+export interface Output {
+  readonly work: Work[];
+  readonly reads: ReadState[];
+}
+
+interface Write extends Pick<Ready, "number" | "entries" | "hardState"> {
+  readonly persistedMessages: Message[];
+}
+
+export function bootstrappedDisk({ voters, learners = [] }: Scenario): Disk {
+  const confState = newConfState({ voters: voters.map(BigInt), learners: learners.map(BigInt) });
+  return { hardState: newHardState(1n, 0n, 1n), entries: [], applied: 1n, confState };
+}
+
+export class Replica {
+  readonly node: RawNode;
+  /** The writes that the storage serves but the disk lacks, oldest first. */
+  readonly writes: Write[] = [];
+  /** The search never ticks, so random timeouts would only multiply its states. */
+  randomInt = (min: number, _max: number): number => min;
+  private readonly storage: MemoryStorage;
+  private readonly unapplied: Entry[] = [];
+  /** A hard state that changes only the commit index waits for the next write. */
+  private deferred: HardState | undefined = undefined;
+  private output: Output = { work: [], reads: [] };
+
+  constructor(
+    readonly scenario: Scenario,
+    readonly id: number,
+    public disk: Disk,
+  ) {
+    this.storage = MemoryStorage.withConfState(disk.confState);
+    this.storage.append(disk.entries);
+    this.storage.setHardState(disk.hardState);
+    this.node = new RawNode(
+      {
+        id: BigInt(id),
+        applied: disk.applied,
+        randomInt: (min, max) => this.randomInt(min, max),
+        // Without these two, a campaign can succeed at any point, and not only after a timeout.
+        preVote: false,
+        checkQuorum: false,
+        fastFollowerReads: true,
+        ...scenario.config,
+      },
+      this.storage,
+    );
+  }
+
+  handle(input: Input): Output {
+    input(this);
+    while (this.node.hasReady()) this.take(this.node.ready());
+    const { output } = this;
+    this.output = { work: [], reads: [] };
+    return output;
+  }
+
+  /** Receives a message, flushes the oldest write, or applies the oldest entry. */
+  perform(work: Work): void {
+    if (work === "flush") this.flush();
+    else if (work === "apply") this.apply();
+    else this.node.step(work);
+  }
+
+  private take(ready: Ready): void {
+    const { number, entries, hardState = this.deferred, mustSync } = ready;
+    const { work, reads } = this.output;
+    work.push(...ready.messages);
+    reads.push(...ready.readStates);
+    this.storage.append(entries);
+    this.node.advanceAppendAsync(ready);
+    this.deferred = mustSync ? undefined : hardState;
+    if (mustSync) {
+      this.writes.push({ number, entries, hardState, persistedMessages: [] });
+      work.push("flush");
+    }
+    (this.writes.at(-1)?.persistedMessages ?? work).push(...ready.persistedMessages);
+    for (const entry of ready.committedEntries) {
+      this.unapplied.push(entry);
+      work.push("apply");
+    }
+  }
+
+  private flush(): void {
+    const write = this.writes.shift();
+    if (write === undefined) throw new Error("there is nothing to flush");
+    this.disk = {
+      ...withEntries(this.disk, write.entries),
+      hardState: write.hardState ?? this.disk.hardState,
+    };
+    this.node.onPersistReady(write.number);
+    this.output.work.push(...write.persistedMessages);
+  }
+
+  private apply(): void {
+    const entry = this.unapplied.shift();
+    if (entry === undefined) throw new Error("there is nothing to apply");
+    const confState =
+      entry.entryType === EntryType.EntryNormal
+        ? this.disk.confState
+        : this.node.applyConfChange(decodeConfChange(entry.entryType, entry.data));
+    if (!this.scenario.replaysLog) this.disk = { ...this.disk, applied: entry.index, confState };
+    this.node.advanceApplyTo(entry.index);
+  }
+}
+
+export function withEntries(disk: Disk, entries: readonly Entry[]): Disk {
+  const [first] = entries;
+  if (first === undefined) return disk;
+  return { ...disk, entries: [...disk.entries.filter(({ index }) => index < first.index), ...entries] };
+}
