@@ -7,6 +7,7 @@ import { fileURLToPath } from "node:url";
 import { defineConfig } from "vitepress";
 import { anchorOf, pagePaths } from "../../scripts/links.mjs";
 import { buildPage } from "../../scripts/pages.mjs";
+import { writeRedirects } from "./redirects.mjs";
 import { dropNameSections, linkNames, referenceSidebar, searchable } from "./reference.mjs";
 import { sourceLinks } from "./source-links.mjs";
 
@@ -41,7 +42,7 @@ export default defineConfig({
   },
   themeConfig: {
     nav: [
-      { text: "Getting started", link: "/docs/store/getting-started" },
+      { text: "Manual", link: "/docs/README" },
       { text: "API", link: "/reference/", activeMatch: "^/reference/" },
       { text: "Command", link: "/docs/reference/command-reference" },
       { text: "Playground", link: "/playground/", target: "_self" },
@@ -54,8 +55,10 @@ export default defineConfig({
       options: {
         detailedView: true,
         _render: renderForSearch,
-        // The reference has ten times as many sections as the guides, and would hide them.
-        miniSearch: { searchOptions: { boostDocument: (id) => (id.includes("/reference/") ? 0.5 : 1) } },
+        // The API reference has ten times as many sections as the guides, and would hide them.
+        miniSearch: {
+          searchOptions: { boostDocument: (id) => (/(?<!\/docs)\/reference\//.test(id) ? 0.5 : 1) },
+        },
       },
     },
   },
@@ -65,6 +68,7 @@ export default defineConfig({
   },
   async buildEnd({ outDir }) {
     sources.write(outDir);
+    writeRedirects(outDir);
     await buildPage(root, "playground", join(outDir, "playground"));
   },
 });
@@ -85,14 +89,14 @@ function findVue(id, _importer, { ssr }) {
   return id === "vue" ? join(root, "site/node_modules/vue/dist/vue.runtime.esm-bundler.js") : undefined;
 }
 
-/** Builds the sidebar from the tables of docs/README.md, so that the manual has one table of contents. */
+/** Builds the sidebar from the table of docs/README.md, so that the manual has one table of contents. */
 function sidebar() {
-  const tables = readFileSync(join(root, "docs", "README.md"), "utf8").matchAll(
-    /^\| (\w.*) \| \|\n((?:\|.*\n)+)/gm,
-  );
-  const sections = [...tables].map(([, title, rows]) => ({
+  const rows = readFileSync(join(root, "docs", "README.md"), "utf8").matchAll(/^\| \*\*(.+?)\*\*(.*)$/gm);
+  const sections = [...rows].map(([, title, links], at) => ({
     text: title,
-    items: [...rows.matchAll(/^\| \[(.+?)\]\((.+?)\.md\)/gm)].map(([, text, path]) => ({
+    // VitePress opens the section of the current page.
+    collapsed: at > 0,
+    items: [...links.matchAll(/\[([^\]]+)\]\(([^)]+)\.md\)/g)].map(([, text, path]) => ({
       text,
       link: posix.join("/docs", path),
     })),

@@ -1,0 +1,101 @@
+// Keeps bookmarks, and the pages that older versions name in their messages, working after pages have moved. A static site cannot
+// redirect, so each former address gets a small page that forwards the browser.
+
+import { mkdirSync, writeFileSync } from "node:fs";
+import { dirname, join, posix } from "node:path";
+import { anchorsOf, pagePaths } from "../../scripts/links.mjs";
+
+/** For each former page of docs/: its successor, and then the other pages that have taken sections of it. */
+const MOVED = {
+  addresses: ["operate/members", "reference/special-cases", "operate/nodes-with-ids"],
+  api: ["reference/api"],
+  architecture: ["internals/architecture"],
+  backups: ["operate/backups", "reference/backups-and-recovery", "reference/store"],
+  command: ["reference/command"],
+  "command-machines": ["reference/command-machines"],
+  "command-reference": ["reference/command-reference"],
+  configuration: ["store/configuration"],
+  console: ["operate/console"],
+  core: ["library/core", "reference/core"],
+  "database-client": ["database/clients", "reference/clients"],
+  "database-recipes": ["database/recipes", "database/backfills"],
+  dependencies: ["internals/dependencies"],
+  "diverged-replicas": ["operate/diverged-replicas", "reference/special-cases"],
+  "durable-machines": ["reference/durable-machines"],
+  embedding: ["guide", "database/backfills"],
+  "embedding-reference": ["reference/database"],
+  errors: ["reference/errors"],
+  etcd: ["store/etcd", "reference/store"],
+  "file-formats": ["reference/file-formats"],
+  "foreign-members": ["library/foreign-members", "reference/core"],
+  "getting-started": ["store/getting-started"],
+  glossary: ["how-it-works"],
+  groups: ["library/groups", "reference/groups"],
+  kv: ["store/kv", "reference/special-cases", "reference/store", "reference/limits"],
+  leases: ["store/leases"],
+  metrics: ["reference/metrics"],
+  "migrating-from-etcd": ["store/migrating-from-etcd"],
+  operations: [
+    "operate/restarts",
+    "operate/nodes-with-ids",
+    "operate/members",
+    "operate/overload",
+    "operate/disks",
+    "operate/troubleshooting",
+    "reference/special-cases",
+  ],
+  "own-services": ["database/own-services", "reference/own-services"],
+  performance: ["reference/performance"],
+  playground: ["library/playground"],
+  "raft-rs-differences": ["library/raft-rs-differences"],
+  "ready-loop": ["library/ready-loop", "reference/core", "library/storage"],
+  recovery: ["operate/recovery", "reference/backups-and-recovery"],
+  remedies: ["reference/remedies"],
+  running: ["database/running"],
+  security: ["operate/security", "reference/access", "store/users"],
+  services: ["reference/services"],
+  storage: ["operate/disks", "reference/data-folder"],
+  "storage-contract": ["library/storage-contract", "library/ready-loop"],
+  tables: ["database/tables", "reference/rows"],
+  testing: ["internals/testing"],
+  "testing-your-machine": ["database/testing", "reference/test-tools"],
+  troubleshooting: ["operate/troubleshooting", "reference/command", "reference/messages"],
+  upgrading: ["operate/upgrading", "reference/older-versions"],
+  "upgrading-your-machine": ["reference/upgrading-your-machine"],
+};
+
+/** Writes the forwarding pages. A successor that does not exist throws, which fails the build. */
+export function writeRedirects(outDir) {
+  const decisions = pagePaths()
+    .filter((path) => path.startsWith("docs/internals/decisions/"))
+    .map((path) => `decisions/${posix.basename(path, ".md")}`)
+    .map((former) => [former, [`internals/${former}`]]);
+  for (const [former, successors] of [...Object.entries(MOVED), ...decisions]) {
+    const targets = successors.map((page) => ({
+      url: `${posix.relative(posix.dirname(former), page)}.html`,
+      anchors: anchorsOf(`docs/${page}.md`),
+    }));
+    const file = join(outDir, "docs", `${former}.html`);
+    mkdirSync(dirname(file), { recursive: true });
+    writeFileSync(file, forwardingPage(targets));
+  }
+}
+
+/** The page forwards to the first target that has the requested heading, or else to the first of all. */
+function forwardingPage(targets) {
+  const [{ url }] = targets;
+  return `<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<link rel="icon" href="data:,">
+<link rel="canonical" href="${url}">
+<title>This page has moved</title>
+<script>
+const targets = ${JSON.stringify(targets)};
+const { url } = targets.find(({ anchors }) => anchors.includes(location.hash.slice(1))) ?? targets[0];
+location.replace(url + location.hash);
+</script>
+<noscript><meta http-equiv="refresh" content="0; url=${url}"></noscript>
+<a href="${url}">This page has moved.</a>
+`;
+}
