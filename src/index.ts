@@ -31,6 +31,7 @@ export {
   type ReadonlyState,
   type ReadTransaction,
   type Replica,
+  reject,
   type Table,
   type TableBuilder,
   type Transaction,

@@ -9,7 +9,7 @@ import {
   RaftMetricsService,
   ReadConsistency,
 } from "../../gen/service_pb.js";
-import { CommandRejected } from "../../protocol/command-rejected.js";
+import { CommandRejected, type RejectionParts } from "../../protocol/command-rejected.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { type CommandOptions, requireCommandOptions } from "../../protocol/typed/calls.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
@@ -24,6 +24,11 @@ import { CallLimits } from "./call-limits.js";
 import { callerError, type FailedCall, mayRenumber, withKeyInDoubt } from "./remote-errors.js";
 
 export type Argument = DatabaseCommandRequest["argument"];
+
+interface TextResponse {
+  readonly resultText: string;
+  readonly rejectionText: string;
+}
 
 /**
  * Each command names a log index from before its first attempt. The nodes keep 1,000 sessions, and may refuse a command if they
@@ -74,10 +79,7 @@ export class DatabaseCalls {
         if (systemClock.nowMs() - this.#learnedMs > MAX_INDEX_AGE_MS)
           await this.#describe(limits, ReadConsistency.LINEARIZABLE);
         const response = await this.#numbered(request, limits);
-        if (response === undefined) continue;
-        if (response.rejectionText === "") return decodeValue(response.resultText);
-        const [code, message, details] = decodeValue(response.rejectionText) as [string, string, unknown];
-        throw new CommandRejected(name, code, message, details);
+        if (response !== undefined) return resultOf(name, response);
       }
     } catch (error) {
       throw idempotencyKey === undefined ? error : withKeyInDoubt(error);
@@ -85,10 +87,10 @@ export class DatabaseCalls {
   }
 
   async query(name: string, argument: Argument, options: StateReadOptions = {}): Promise<unknown> {
-    const request = { name, argument, asText: true, ...levelOf(options) };
+    const request = { name, argument, asText: true, rejectionAsText: true, ...levelOf(options) };
     const limits = new CallLimits(options, this.deadlineMs);
     if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions), POSITION);
-    return decodeValue((await this.#read(DatabaseService.method.query, request, limits)).resultText);
+    return resultOf(name, await this.#read(DatabaseService.method.query, request, limits));
   }
 
   /** Returns the names that a node exposes, and its applied index. It needs no leader. */
@@ -123,7 +125,7 @@ export class DatabaseCalls {
   async #numbered(
     request: Pick<DatabaseCommandRequest, "name" | "argument" | "asText" | "idempotencyKey">,
     limits: CallLimits,
-  ): Promise<{ readonly resultText: string; readonly rejectionText: string } | undefined> {
+  ): Promise<TextResponse | undefined> {
     const call = this.#next(limits);
     const id = this.#ids.begin();
     try {
@@ -172,6 +174,12 @@ export class DatabaseCalls {
   #stateOf({ signal }: CallLimits, command?: string): FailedCall {
     return { command, signal, isClosed: this.#isClosed };
   }
+}
+
+/** @throws CommandRejected */
+function resultOf(name: string, { resultText, rejectionText }: TextResponse): unknown {
+  if (rejectionText === "") return decodeValue(resultText);
+  throw new CommandRejected(name, ...(decodeValue(rejectionText) as RejectionParts));
 }
 
 function levelOf({ consistency = "linearizable", maxStalenessMs }: StateReadOptions): {

@@ -1,6 +1,6 @@
 // The typed API of a database for a program that is no member. The client has only the definition's type, so a `Proxy` accepts any name.
 
-import { CommandRejected } from "../../protocol/command-rejected.js";
+import { withIsRejection } from "../../protocol/command-rejected.js";
 import type { CommandFunction, CommandOptions, QueryFunction } from "../../protocol/typed/calls.js";
 import type { Change, ChangesOptions } from "../../protocol/typed/changes.js";
 import type { TypedMachine } from "../../protocol/typed/machine-types.js";
@@ -70,15 +70,14 @@ export function remoteDatabase(transport: ClusterTransport, options: ClusterTran
   const calls = new DatabaseCalls(transport, options.deadlineMs);
   return {
     commands: byName((name) =>
-      Object.assign(
-        async (input: unknown, limits?: CommandOptions) =>
-          calls.command(name, argumentOf(`command ${name}`, input), limits),
-        { isRejection: (error: unknown) => error instanceof CommandRejected && error.command === name },
+      withIsRejection(name, async (input: unknown, limits?: CommandOptions) =>
+        calls.command(name, argumentOf(`command ${name}`, input), limits),
       ),
     ),
-    queries: byName(
-      (name) => async (input: unknown, limits?: StateReadOptions) =>
+    queries: byName((name) =>
+      withIsRejection(name, async (input: unknown, limits?: StateReadOptions) =>
         calls.query(name, argumentOf(`query ${name}`, input), limits),
+      ),
     ),
     changes: (limits: ChangesOptions = {}) => remoteFeed(calls, limits),
     close: () => calls.close(),

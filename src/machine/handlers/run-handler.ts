@@ -4,6 +4,7 @@ import { locate } from "../../protocol/values/value-path.js";
 import type { CommandContext } from "../definition.js";
 import { Rejection } from "../errors.js";
 import { Outcome } from "../ledger/entry-format.js";
+import { reject, resultOrRejection } from "./reject.js";
 
 /** What an engine decides about the end of a handler. */
 export interface HandlerRules {
@@ -20,25 +21,8 @@ export function runHandler(
   { now, index, version }: Omit<CommandContext, "reject">,
   rules: HandlerRules,
 ): string {
-  let created: Rejection | undefined;
-  const reject = <Code extends string, Details>(
-    code: Code,
-    message: string = code,
-    details?: Details,
-  ): Rejection<Code, Details> => {
-    const rejection = new Rejection(code, message, details as Details);
-    created = rejection;
-    return rejection;
-  };
-  try {
-    const result = handler({ now, index, version, reject });
-    if (result instanceof Rejection) return rejected(result, rules);
-    rules.checkResult?.(result, created);
-    return Outcome.applied + rules.encode(result);
-  } catch (thrown) {
-    if (thrown instanceof Rejection) return rejected(thrown, rules);
-    throw thrown;
-  }
+  const result = resultOrRejection(() => handler({ now, index, version, reject }), rules.checkResult);
+  return result instanceof Rejection ? rejected(result, rules) : Outcome.applied + rules.encode(result);
 }
 
 /** @throws what `encode` throws, with a path that names the argument of `reject`, as in `details.cause` */

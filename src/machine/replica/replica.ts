@@ -1,6 +1,6 @@
 // The typed API of a machine on one node: commands, queries, the change feed and leader-only work.
 
-import { CommandRejected } from "../../protocol/command-rejected.js";
+import { withIsRejection } from "../../protocol/command-rejected.js";
 import type { CommandFunction, QueryFunction } from "../../protocol/typed/calls.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type BackfillWaitOptions, waitForBackfill } from "../database/database-binding.js";
@@ -93,9 +93,7 @@ export function routedReplica(
   const commandFunction = (command: CompiledCommand): unknown => {
     const send = (input: unknown, options?: CommandOptions): Promise<unknown> =>
       binding.send(command, input, options);
-    return Object.assign(send, {
-      isRejection: (error: unknown) => error instanceof CommandRejected && error.command === command.name,
-    });
+    return withIsRejection(command.name, send);
   };
   const commands = [...machine.commands].map(([name, command]) => [name, commandFunction(command)]);
   const queries = [...machine.queries.keys()].map((name) => [

@@ -1,10 +1,13 @@
 // Runs a typed query on this node, and waits while the state does not allow it yet, as during the build of an index.
 
+import { CommandRejected, type RejectionParts, withIsRejection } from "../../protocol/command-rejected.js";
+import { decodeValue } from "../../protocol/values/plain-data.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { delay } from "../../util/delay.js";
-import { NotYetReadable } from "../errors.js";
+import { NotYetReadable, Rejection } from "../errors.js";
 import { notEnabled } from "../formats.js";
+import { resultOrRejection } from "../handlers/reject.js";
 import type { Query } from "../machine.js";
 import type { EngineBinding } from "../sending/engine-binding.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
@@ -17,6 +20,9 @@ export type QueryCall<Result = unknown> = (input: unknown, options?: StateReadOp
 /** Maps each query function to a variant that returns the stored form of the result. An application's wrapper has none. */
 export const textVariants = new WeakMap<QueryCall, QueryCall<string>>();
 
+/** The errors that come from `reject`. Remote callers may see these, but not a `CommandRejected` that a query has thrown itself. */
+export const queryRejections = new WeakSet<CommandRejected>();
+
 export function queryFunction(
   stateMachine: TypedStateMachine,
   binding: EngineBinding,
@@ -24,18 +30,40 @@ export function queryFunction(
   name: string,
 ): QueryCall {
   const variant =
-    <Result>(run: (query: (state: unknown) => unknown) => Result): QueryCall<Result> =>
+    <Result>(
+      run: (query: (state: unknown) => unknown) => Result,
+      decode: (result: Result) => unknown,
+    ): QueryCall<Result> =>
     (input, options = {}) => {
       const reader = (): Result => {
         const query = enabledQuery(stateMachine, name);
-        return binding.runQuery(name, () => run((state) => query(state, input)));
+        let isRejected = false;
+        // The details of a rejection may be parts of the state, so they are copied in the same way as a result.
+        const evaluate = (state: unknown): unknown => {
+          const result = resultOrRejection(() => query(state, input), requireNoRejection);
+          isRejected = result instanceof Rejection;
+          return result instanceof Rejection ? [result.code, result.message, result.details] : result;
+        };
+        const copy = binding.runQuery(name, () => run(evaluate));
+        if (!isRejected) return copy;
+        const rejection = new CommandRejected(name, ...(decode(copy) as RejectionParts));
+        queryRejections.add(rejection);
+        throw rejection;
       };
       return whenReadable(port, options, (limits) => port.read(reader, limits));
     };
-  const call = variant((query) => stateMachine.runQuery(query));
-  const callAsText = variant((query) => stateMachine.runQueryAsText(query));
+  const call = variant(
+    (query) => stateMachine.runQuery(query),
+    (copy) => copy,
+  );
+  const callAsText = variant((query) => stateMachine.runQueryAsText(query), decodeValue);
   textVariants.set(call, callAsText);
-  return call;
+  return withIsRejection(name, call);
+}
+
+function requireNoRejection(_result: unknown, unused: Rejection | undefined): void {
+  if (unused !== undefined)
+    throw new TypeError(`the query called reject("${unused.code}"), but neither returned nor threw it`);
 }
 
 /** @throws NotYetReadable if the state still has to be migrated to a definition that has the query */

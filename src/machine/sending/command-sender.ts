@@ -1,6 +1,6 @@
 // Sends typed commands from one node. All attempts of a command carry the same ID, so it can be retried when its outcome is unknown.
 
-import { CommandRejected } from "../../protocol/command-rejected.js";
+import { CommandRejected, type RejectionParts } from "../../protocol/command-rejected.js";
 import type { CommandOptions } from "../../protocol/typed/calls.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import { WriteSequence } from "../../protocol/write-sequence.js";
@@ -194,10 +194,8 @@ export function resultOf(name: string, outcome: string, earlier: WriteOutcome = 
   switch (outcome[0]) {
     case Outcome.applied:
       return decodeValue(text);
-    case Outcome.rejected: {
-      const [code, message, details] = decodeValue(text) as [string, string, unknown];
-      throw new CommandRejected(name, code, message, details);
-    }
+    case Outcome.rejected:
+      throw new CommandRejected(name, ...(decodeValue(text) as RejectionParts));
     case Outcome.failed:
       // A skip leaves no trace in the session, so it does not decide the fate of a delayed copy.
       if (outcome === SKIPPED_OUTCOME && earlier !== "notApplied")

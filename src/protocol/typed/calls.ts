@@ -54,8 +54,17 @@ export interface CommandFunction<Types extends CommandTypes> {
 
 /** A member of `replica.queries`. */
 export type QueryFunction<Query> = Query extends (state: never, ...input: infer Input) => infer Result
-  ? (...args: Arguments<QueryInput<Input>, StateReadOptions>) => Promise<Copied<Result>>
+  ? ((...args: Arguments<QueryInput<Input>, StateReadOptions>) => Promise<Copied<Result>>) &
+      RejectionCheck<unknown extends Result ? never : ErrorOf<Result>>
   : never;
+
+/** Only the type of a query that can reject has the method, so a plain function can stand in for any other query. */
+type RejectionCheck<Rejected> = [Rejected] extends [never]
+  ? unknown
+  : {
+      /** Checks whether an error is a rejection of this query, and narrows its `code` and `details`. */
+      isRejection(error: unknown): error is Rejected & Error;
+    };
 
 /** A parameter without a type is inferred as `never`. */
 type QueryInput<Parameters extends unknown[]> = Parameters extends []

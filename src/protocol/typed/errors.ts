@@ -2,7 +2,7 @@
 
 import type { LogIndex } from "../../raft/core/types.js";
 
-/** The value that `context.reject` creates. It is not an Error, because every node would pay for a stack trace. */
+/** The value that `reject` creates. It is not an Error, because every node would pay for a stack trace. */
 export class Rejection<Code extends string = string, Details = unknown> {
   /** Makes the type nominal, so that a result with the same fields is not inferred as a rejection. */
   declare private readonly brand: never;

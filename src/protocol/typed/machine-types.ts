@@ -1,5 +1,7 @@
 // The types that callers infer from the definition of a machine.
 
+import type { Rejection } from "./errors.js";
+
 export type Atom =
   | string
   | number
@@ -11,7 +13,7 @@ export type Atom =
   | Date
   | ((...args: never) => unknown);
 
-/** A copy of a value, which its owner may change. */
+/** A copy of a value, which its owner may change. A query's rejection is thrown, so it is no part of the result. */
 export type Copied<T> = T extends Atom
   ? T
   : T extends ReadonlyMap<infer Key, infer Value>
@@ -22,9 +24,11 @@ export type Copied<T> = T extends Atom
         ? Item[] extends T
           ? Copied<Item>[]
           : { -readonly [Key in keyof T]: Copied<T[Key]> }
-        : T extends object
-          ? { -readonly [Key in keyof T]: Copied<T[Key]> }
-          : T;
+        : T extends Rejection
+          ? never
+          : T extends object
+            ? { -readonly [Key in keyof T]: Copied<T[Key]> }
+            : T;
 
 /** The types of one command. */
 export interface CommandTypes {

@@ -15,7 +15,7 @@ import {
 } from "../../../gen/service_pb.js";
 import { MAX_RESULT_LENGTH } from "../../../machine/handlers/budget.js";
 import { SESSION_ID_BYTES } from "../../../machine/ledger/entry-format.js";
-import { textVariants } from "../../../machine/replica/run-query.js";
+import { queryRejections, textVariants } from "../../../machine/replica/run-query.js";
 import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/sending/client-id.js";
 import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/sending/decoded-input.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
@@ -37,7 +37,15 @@ import { exposedChanges, type FeedSource, isReadyFor } from "./exposed-feed.js";
 import type { Exposure } from "./exposure.js";
 import { historyIdOf } from "./history-id.js";
 import { queryArgument, remoteInput } from "./remote-input.js";
-import { handlerFailed, notExposed, sessionExpired, toValue, withIssues } from "./remote-output.js";
+import {
+  handlerFailed,
+  notExposed,
+  rejectionForOlderClient,
+  rejectionText,
+  sessionExpired,
+  toValue,
+  withIssues,
+} from "./remote-output.js";
 import { SharedResponses } from "./shared-responses.js";
 
 /** The part of a group that this service uses. */
@@ -124,10 +132,8 @@ async function runCommand(
     const value = toValue(resultText, (problem) => new ServiceError("answerLost", problem));
     return { ...(value && { result: value }), knownIndex };
   } catch (error) {
-    if (error instanceof CommandRejected && asText) {
-      const rejectionText = encodeValue([error.code, error.message, error.details]);
-      return { rejectionText, knownIndex: replica.node.commit };
-    }
+    if (error instanceof CommandRejected && asText)
+      return { rejectionText: rejectionText(error), knownIndex: replica.node.commit };
     if (error instanceof CommandFailed) throw handlerFailed(subject, problemOf(error));
     if (error instanceof SessionExpired) throw sessionExpired(error);
     throw error instanceof RaftNodeError ? withIssues(explainAbort(error, context), "write") : error;
@@ -159,6 +165,10 @@ async function runQuery(
     const value = toValue(resultText, refuse);
     return { ...(value && { result: value }) };
   } catch (error) {
+    if (error instanceof CommandRejected && queryRejections.has(error)) {
+      if (request.rejectionAsText) return { rejectionText: rejectionText(error) };
+      throw asText ? rejectionForOlderClient(error) : error;
+    }
     if (error instanceof RaftNodeError) throw withIssues(explainAbort(error, context), "read");
     replica.logger.error({ query: name, error }, "a query of a remote caller threw");
     throw handlerFailed(subject);

@@ -1,0 +1,118 @@
+// How the rejection of a query reaches local and remote callers, for a database and for a machine in memory.
+
+import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { assert, expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
+import { z } from "zod";
+import { connectDatabase, errorDetail, rejectionOf } from "../../../src/client.js";
+import { DatabaseService } from "../../../src/gen/service_pb.js";
+import {
+  CommandRejected,
+  defineDatabase,
+  defineMachine,
+  embedRaftNode,
+  reject,
+  table,
+} from "../../../src/index.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
+import { testCluster } from "../../../src/testing.js";
+import { addressesFor, transportTo } from "../../server/services/nodes.js";
+import { failureOf } from "../../support/failure.js";
+import { closeAfterTest } from "../../support/teardown.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { PATIENT } from "./shop.js";
+
+const machine = defineDatabase({
+  tables: { stock: table<string, number>() },
+  commands: {},
+  queries: {
+    count: ({ stock }, item: string) =>
+      stock.get(item) ?? reject("notFound", "no such item", { item, max: 7n }),
+    thrown() {
+      throw reject("unavailable");
+    },
+    forgotten() {
+      reject("permissionDenied");
+      return "secret";
+    },
+    own() {
+      throw new CommandRejected("own", "secret", "secret", undefined);
+    },
+    parameters: (_, input: number, third?: number, ...rest: number[]) => [input, third ?? 3, ...rest],
+  },
+});
+
+async function start() {
+  const members = await addressesFor(1);
+  const address = members[0]?.address ?? "";
+  const logError = vi.fn();
+  const replica = await embedRaftNode({
+    id: 1n,
+    clusterId: "stock",
+    dataDir: temporaryFolder(),
+    members,
+    machine,
+    expose: { queries: { count: { input: z.string() }, thrown: {}, forgotten: {}, own: {} } },
+    logger: { ...SILENT, error: logError },
+    tickIntervalMs: 10,
+    callBudget: { defaultDeadlineMs: PATIENT.deadlineMs },
+  });
+  closeAfterTest(replica);
+  const db = connectDatabase<typeof machine>({ endpoints: [address], ...PATIENT });
+  onTestFinished(() => db.close());
+  return { replica, db, address, logError };
+}
+
+test("every caller of a query gets the code, message and details of its rejection", async () => {
+  const { replica, db, address, logError } = await start();
+  const item = "x".repeat(10_000);
+  for (const { queries } of [replica, db]) {
+    expectTypeOf(queries.count).returns.resolves.toEqualTypeOf<number>();
+    const error: unknown = await failureOf(queries.count(item));
+    assert(queries.count.isRejection(error));
+    expectTypeOf(error.code).toEqualTypeOf<"notFound">();
+    expect(error).toStrictEqual(new CommandRejected("count", "notFound", "no such item", { item, max: 7n }));
+    const thrown = await failureOf(queries.thrown(), CommandRejected);
+    expect([thrown.code, queries.count.isRejection(thrown)]).toEqual(["unavailable", false]);
+  }
+  const client = createClient(DatabaseService, transportTo(address, "gRPC"));
+  // A client of 0.6.0 sets `asText` alone.
+  for (const asText of [false, true]) {
+    const argument = { case: "inputText", value: '"tea"' } as const;
+    const error = await failureOf(client.query({ name: "count", argument, asText }), ConnectError);
+    expect([error.code, errorDetail(error)?.reason]).toEqual([
+      Code.NotFound,
+      asText ? "handlerFailed" : undefined,
+    ]);
+    expect(rejectionOf(error)).toMatchObject({ code: "notFound", details: { item: "tea", max: "7" } });
+  }
+  expect(logError).not.toHaveBeenCalled();
+});
+
+test("a rejection that is not returned, and a query's own error, stay hidden from remote callers", async () => {
+  const { replica, db, logError } = await start();
+  await expect(replica.queries.forgotten()).rejects.toThrow("neither returned nor threw");
+  for (const query of [db.queries.forgotten, db.queries.own]) {
+    const { code, message } = await failureOf(query(), ConnectError);
+    expect([code, message]).toEqual([Code.Internal, expect.not.stringContaining("secret")]);
+  }
+  expect(logError).toHaveBeenCalledTimes(2);
+});
+
+test("a query receives only the state and its input", async () => {
+  const { replica } = await start();
+  expect(await replica.queries.parameters(1)).toEqual([1, 3]);
+});
+
+test("the details of a rejection are a copy of a state in memory", async () => {
+  const cluster = await testCluster(
+    defineMachine({
+      state: () => ({ names: ["a"] }),
+      commands: {},
+      queries: { find: ({ names }) => reject("notFound", "no such name", names) },
+    }),
+  );
+  closeAfterTest(cluster);
+  const { queries } = await cluster.leader();
+  Object((await failureOf(queries.find(), CommandRejected)).details).push("b");
+  await expect(queries.find()).rejects.toMatchObject({ details: ["a"] });
+});
