@@ -64,7 +64,11 @@ const replica = await embedRaftNode({
   access: { tokensFile: TOKENS_FILE || undefined, peerTokenFile: PEER_TOKEN_FILE || undefined },
   machine,
   // Programs that are no members, such as seats-client.mjs, can call this list. A token of the role `client` allows nothing else.
-  expose: { commands: ["book"], queries: { holders: { input: Seat.optional() } }, changes: ["holders"] },
+  expose: {
+    commands: ["book"],
+    queries: { holders: { input: Seat.optional() } },
+    changes: { tables: ["holders"], rowsOnly: true },
+  },
   logger: app.log,
 });
 

@@ -26,6 +26,7 @@ const TABLES = {
   "examples/database/pages.ts": listing,
   "examples/database/request-ids.ts": listing,
   "examples/database/search.ts": listing,
+  "examples/database/tenants.ts": listing,
 };
 /** The only page that may link to the repository's code. The package leaves it out, so no page may link to it either. */
 const ARCHITECTURE = "docs/internals/architecture.md";

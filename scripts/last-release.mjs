@@ -19,7 +19,7 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { ensureBuilt } from "./ensure-built.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "75b1e7ea3bd9ae247bcfb97ed742ac1fdc0dfd68";
+const LAST_RELEASE = "7756610d8d0ee21c89e224b274f207ce0415507a";
 
 /** The tests of that commit that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
@@ -108,7 +108,9 @@ function linkDependencies(release) {
 }
 
 function upgradesWork(release) {
-  return run(process.execPath, [VITEST, "run", "test/e2e/upgrade"], root, { OLDER_CHECKOUT: release });
+  return run(process.execPath, [VITEST, "run", "test/e2e/upgrade", "database/tenants"], root, {
+    OLDER_CHECKOUT: release,
+  });
 }
 
 /** Afterwards, the folder is the current package with the release's examples, manual and tests. */

@@ -247,7 +247,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
 
   /** The part of the replicated state that belongs to the library. */
   get ledger(): Readonly<
-    Pick<Ledger, "format" | "nowMs" | "isBlank" | "isDatabase" | "isNewDatabase" | "findKey">
+    Pick<Ledger, "format" | "nowMs" | "isBlank" | "isDatabase" | "isNewDatabase" | "findKey" | "knows">
   > {
     return this.#backend.ledger;
   }

@@ -7,7 +7,7 @@ import { Command, Option } from "commander";
 import { CallLimits } from "../../client/database/call-limits.js";
 import type { Argument, DatabaseCalls } from "../../client/database/database-calls.js";
 import { PlacementError } from "../../client/error.js";
-import type { DescribeDatabaseResponse } from "../../gen/service_pb.js";
+import { type DescribeDatabaseResponse, ErrorDetail_Outcome } from "../../gen/service_pb.js";
 import { CommandRejected } from "../../protocol/command-rejected.js";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { CommandFailed, HANDLER_FAILED } from "../../protocol/typed/errors.js";
@@ -49,7 +49,9 @@ export function callCommand(output: Output, end: (status: ExitStatus) => void): 
     const argument = parseInput(input);
     try {
       const result = await withDatabase(options, (calls) =>
-        run(calls, name, argument, options).catch((error: unknown) => Promise.reject(asClientError(error))),
+        run(calls, name, argument, options).catch((error: unknown) =>
+          Promise.reject(asClientError(error, options)),
+        ),
       );
       if (options.json) output.line(toJsonText(result === undefined ? {} : { result }));
       else if (result !== undefined) output.line(toJsonText(result));
@@ -106,12 +108,20 @@ function parseInput(text: string | undefined): Argument {
 }
 
 /** Returns the error that the other commands get for the same cause, which decides the exit status and the advice. */
-function asClientError(error: unknown): unknown {
+function asClientError(error: unknown, { idempotencyKey }: CallOptions): unknown {
   if (error instanceof CommandFailed)
     return new CommandError(ExitStatus.failed, error.message, HANDLER_FAILED);
   if (error instanceof ConnectError) {
-    const reason = errorDetail(error)?.reason ?? "unimplemented";
-    return new PlacementError(error.rawMessage, reason, "notApplied", undefined, error);
+    const detail = errorDetail(error);
+    // `expose.authorize` states no outcome, because it may have allowed an earlier call with this key.
+    const isInDoubt = idempotencyKey !== undefined && detail?.outcome === ErrorDetail_Outcome.UNSPECIFIED;
+    return new PlacementError(
+      error.rawMessage,
+      detail?.reason ?? "unimplemented",
+      isInDoubt ? "unknown" : "notApplied",
+      undefined,
+      error,
+    );
   }
   if (!(error instanceof RaftNodeError)) return error;
   const reason = errorDetail(error.cause)?.reason === "unreachable" ? "unreachable" : error.code;

@@ -4,7 +4,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { systemClock } from "../../util/system-clock.js";
 import { isResponse } from "../cluster/failures.js";
-import { endsFeed } from "../failure-table.js";
+import { endsFeed, rowOf } from "../failure-table.js";
 import type { DatabaseCalls } from "./database-calls.js";
 
 /** A node fails with these reasons briefly while it starts, but for good if it was removed or its group was deleted. */
@@ -39,7 +39,8 @@ export class FeedFailures {
     this.#stuckSinceMs = undefined;
     if (error.code === Code.Unavailable) return true;
     if (this.calls.isClosed || !this.wasServed || endsFeed(error)) return false;
-    if (error.code === Code.Unauthenticated || error.code === Code.PermissionDenied) {
+    const { reason } = rowOf(error);
+    if (reason === "unauthenticated" || reason === "permissionDenied") {
       // A stream keeps the token with which it was opened. The client may have a newer one by now, so it tries once more.
       const isFirstRefusal = wasOpen && !this.#wasRefused;
       this.#wasRefused = true;

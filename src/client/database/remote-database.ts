@@ -18,7 +18,7 @@ import { remoteFeed } from "./remote-feed.js";
 
 /**
  * A client of a database. Write its type as `RemoteDatabase<typeof machine>`. With `typeof expose` as the second argument, its
- * queries take what their schemas accept.
+ * queries take what their schemas accept, and its changes respect `rowsOnly`.
  */
 export interface RemoteDatabase<M extends TypedMachine = TypedMachine, Expose = unknown> {
   /** One function for each command, as on a replica. The nodes must list it in `expose.commands`. */
@@ -37,7 +37,7 @@ export interface RemoteDatabase<M extends TypedMachine = TypedMachine, Expose = 
    * @throws ChangesCompacted during iteration, if the next changes are no longer retained
    * @throws RaftNodeError `nodeStopped` during iteration, when the client is closed
    */
-  changes(options?: ChangesOptions): AsyncIterableIterator<RemoteChange<M>>;
+  changes(options?: ChangesOptions): AsyncIterableIterator<ExposedChange<RemoteChange<M>, Expose>>;
   /** Cancels the calls in flight and closes the connections. An idle client does not keep the process alive. */
   close(): void;
 }
@@ -50,6 +50,10 @@ type ExposedQuery<Query, Expose, Name extends PropertyKey> = Expose extends {
     ? (state: never, input: Input) => Result
     : never
   : Query;
+
+type ExposedChange<Whole, Expose> = Expose extends { readonly changes: { readonly rowsOnly: true } }
+  ? Omit<Whole, "input" | "result">
+  : Whole;
 
 /** The part of a Standard Schema that has the type of its input. */
 interface Accepting<Input> {

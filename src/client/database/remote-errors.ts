@@ -43,8 +43,10 @@ export function callerError(thrown: unknown, { command, signal, isClosed }: Fail
     return new RaftNodeError("aborted", "the call was cancelled", { cause: signal.reason, outcome });
   if (isClosed) return new RaftNodeError("nodeStopped", "the client was closed", { cause: error, outcome });
   const message = reason === "unimplemented" ? `${NOT_EXPOSED} (${error.rawMessage})` : error.rawMessage;
+  // `expose.authorize` may refuse with a code of its own.
+  const code = reason === "permissionDenied" ? error.code : row.code;
   if (isRemoteOnly && outcome === "notApplied")
-    return Object.assign(new ConnectError(message, row.code, error.metadata), { details: error.details });
+    return Object.assign(new ConnectError(message, code, error.metadata), { details: error.details });
   const issuesJson = databaseDetail(error)?.issuesJson;
   return new RaftNodeError(replicaCode(row, outcome === "notApplied"), message, {
     cause: issuesJson ? parseJson(issuesJson) : error,

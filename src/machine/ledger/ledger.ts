@@ -114,7 +114,7 @@ export class Ledger {
   }
 
   /** Whether `once` would decide the outcome of a command without applying it. */
-  knows({ id, idempotencyKey }: CommandEntry): boolean {
+  knows({ id, idempotencyKey }: Pick<CommandEntry, "id" | "idempotencyKey">): boolean {
     return this.#sessions.admit(id).kind !== "new" || this.#keys.get(idempotencyKey) !== undefined;
   }
 

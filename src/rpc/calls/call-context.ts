@@ -21,6 +21,8 @@ export interface LazyCallContext {
   /** Whether the caller no longer waits for a response. */
   readonly isAbandoned?: boolean;
   hasRequestHeader(name: string): boolean;
+  /** Keeps the request's memory charged for work that outlasts the handler. The promise must not reject. */
+  keepChargedUntil?(work: Promise<unknown>): void;
 }
 
 /** Shared by all calls, because an error with its stack trace costs more than the rest of ending a call. */
@@ -52,6 +54,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   readonly service: DescService;
   readonly protocolName: string;
   readonly #init: CallContextInit;
+  #remainingWork: Promise<unknown> | undefined;
   readonly #startedAtMs = performance.now();
   #requestHeader: Headers | undefined;
   #responseHeader: Headers | undefined;
@@ -157,6 +160,15 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
 
   hasRequestHeader(name: string): boolean {
     return this.#init.headers[name] !== undefined;
+  }
+
+  keepChargedUntil(work: Promise<unknown>): void {
+    this.#remainingWork = work;
+  }
+
+  /** The argument of `keepChargedUntil`. */
+  get remainingWork(): Promise<unknown> | undefined {
+    return this.#remainingWork;
   }
 
   get ending(): CallEnding {

@@ -204,6 +204,12 @@ export class CallSteps {
 
   /** Must be called when the handler has returned. */
   release(): void {
+    const { remainingWork } = this.context;
+    if (remainingWork === undefined) this.#unpinAll();
+    else void remainingWork.then(() => this.#unpinAll());
+  }
+
+  #unpinAll(): void {
     this.releaseMessage();
     this.memory.unpin(this.#handlerBytes);
     this.#handlerBytes = 0;

@@ -341,7 +341,7 @@ test.each(["own", "mounted"])(
       ...(kind === "own" ? { listen: address } : { listen: false, advertise: address }),
       logger: SILENT,
       machine: shop,
-      expose,
+      expose: { ...expose, authorize: ({ group, kind }) => group === 1n || kind === "command" },
       group: (id) => ({ tickIntervalMs: 10, ...(id === 3n && { expose: { commands: ["drop"] } }) }),
     });
     if (kind === "mounted") {
@@ -356,6 +356,7 @@ test.each(["own", "mounted"])(
       5, 1,
     ]);
     expect((await feed?.next())?.value).toMatchObject({ result: 1 });
+    await expect(two?.queries.note()).rejects.toMatchObject({ code: Code.PermissionDenied });
     await expect(three?.commands.add(TEA)).rejects.toThrow('does not expose the command "add"');
   },
 );

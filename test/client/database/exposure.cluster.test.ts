@@ -278,6 +278,10 @@ test.each([
   [{ queries: { count: z.string() } }, "write { input: SCHEMA }"],
   [{ queries: { count: { input: String } } }, "expose.queries.count.input must be"],
   [{ changes: ["Stock"] }, '"Stock", which is no table'],
+  [{ changes: { rowsOnly: true } }, "expose.changes.tables must be a list"],
+  [{ changes: { tables: ["stock"], rowOnly: true } }, "expose.changes.rowOnly is not an option"],
+  [{ changes: { tables: ["stock"], rowsOnly: "yes" } }, "rowsOnly must be true or false"],
+  [{ authorize: true }, "expose.authorize must be a function"],
 ])("a node does not start with a wrong list (%#)", async (expose, message) => {
   await expect(startShop(Object({ expose }))).rejects.toThrow(message);
 });

@@ -74,7 +74,7 @@ test("every caller of a query gets the code, message and details of its rejectio
     const thrown = await failureOf(queries.thrown(), CommandRejected);
     expect([thrown.code, queries.count.isRejection(thrown)]).toEqual(["unavailable", false]);
   }
-  const client = createClient(DatabaseService, transportTo(address, "gRPC"));
+  const client = createClient(DatabaseService, transportTo({ address }, "gRPC"));
   // A client of 0.6.0 sets `asText` alone.
   for (const asText of [false, true]) {
     const argument = { case: "inputText", value: '"tea"' } as const;
@@ -104,14 +104,15 @@ test("a query receives only the state and its input", async () => {
 });
 
 test("the details of a rejection are a copy of a state in memory", async () => {
-  const cluster = await testCluster(
-    defineMachine({
-      state: () => ({ names: ["a"] }),
+  const cluster = await testCluster({
+    size: 1,
+    seed: 1,
+    machine: defineMachine({
+      initial: () => ({ names: ["a"] }),
       commands: {},
       queries: { find: ({ names }) => reject("notFound", "no such name", names) },
     }),
-  );
-  closeAfterTest(cluster);
+  });
   const { queries } = await cluster.leader();
   Object((await failureOf(queries.find(), CommandRejected)).details).push("b");
   await expect(queries.find()).rejects.toMatchObject({ details: ["a"] });

@@ -51,13 +51,16 @@ async function callEverything(page: Page, baseUrl: string, token: string | undef
 }
 
 test.runIf(hasBrowser)(
-  "a page that is set up by the manual calls its command, and can reach no unlisted row, also through the console",
+  "a page that is set up by the manual runs its query but no command, and can reach no unlisted row, also through the console",
   async () => {
     const origin = await serveEmptyPage();
     const { folder, server, http, run } = await startManualServer(origin);
     const nodeUrl = `https://${http}`;
     const tokenOf = (name: string): string => readFileSync(join(folder, `${name}.token`), "utf8").trim();
     const token = tokenOf("page");
+    const book = (caller: string) => run(caller, "call", "book", '{"seat":12,"name":"Ada"}');
+    expect((await book("page")).notes).toContain("may not run the command book");
+    expect((await book("worker")).status).toBe(0);
     // The test's CA is not installed in the browser.
     const page = await open(origin, { ignoreHTTPSErrors: true });
     const contents = readFileSync(join(folder, "page.mjs"), "utf8").replace("PAGE_TOKEN", token);
@@ -72,7 +75,6 @@ test.runIf(hasBrowser)(
     const printed = page.waitForEvent("console", (message) => message.type() === "log");
     await page.addScriptTag({ type: "module", content: outputFiles[0]?.text ?? "" });
     expect((await printed).text()).toContain("Ada");
-    expect((await run("me", "table", "get", "seats", "12")).lines.join()).toContain("Ada");
 
     // The browser reports each refusal on its console.
     page.removeAllListeners("console");

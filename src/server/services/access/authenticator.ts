@@ -80,7 +80,7 @@ export const ANONYMOUS_WITH_USERS: Identity = { ...ANONYMOUS, roles: ["metrics",
 /** The same for a token that belongs to no user. It may be a peer token while tokens are rolled out node by node. */
 export const UNKNOWN_WITH_USERS: Identity = { ...ANONYMOUS_WITH_USERS };
 
-export function tokenOf({ authorization }: Caller): string | undefined {
+export function tokenOf({ authorization }: Pick<Caller, "authorization">): string | undefined {
   return authorization === undefined ? undefined : BEARER.exec(authorization)?.[1];
 }
 

@@ -3,7 +3,7 @@
 
 import { hash } from "node:crypto";
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
+import { ConnectError, type ConnectRouter, type HandlerContext } from "@connectrpc/connect";
 import {
   type DatabaseCommandRequest,
   type DatabaseCommandResponseSchema,
@@ -15,6 +15,7 @@ import {
 } from "../../../gen/service_pb.js";
 import { MAX_RESULT_LENGTH } from "../../../machine/handlers/budget.js";
 import { SESSION_ID_BYTES } from "../../../machine/ledger/entry-format.js";
+import type { Ledger } from "../../../machine/ledger/ledger.js";
 import { queryRejections, textVariants } from "../../../machine/replica/run-query.js";
 import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/sending/client-id.js";
 import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/sending/decoded-input.js";
@@ -28,16 +29,18 @@ import { ServiceError } from "../../../raft/routing/errors.js";
 import type { StateReadOptions } from "../../../raft/routing/local-client.js";
 import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
-import type { Clock, Logger } from "../../../raft/runtime/ports.js";
+import type { Clock } from "../../../raft/runtime/ports.js";
 import { lazyContextOf } from "../leader/lazy-call-context.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { explainAbort } from "../leader/rpc-request.js";
 import { StreamLimit } from "../stream-limit.js";
-import { exposedChanges, type FeedSource, isReadyFor } from "./exposed-feed.js";
+import { Authorizer, type AuthorizingReplica } from "./authorizer.js";
+import { exposedChanges, type FeedSource, isReadyFor, selectedTables } from "./exposed-feed.js";
 import type { Exposure } from "./exposure.js";
 import { historyIdOf } from "./history-id.js";
 import { queryArgument, remoteInput } from "./remote-input.js";
 import {
+  afterEarlierAttempt,
   handlerFailed,
   notExposed,
   rejectionForOlderClient,
@@ -49,12 +52,12 @@ import {
 import { SharedResponses } from "./shared-responses.js";
 
 /** The part of a group that this service uses. */
-export interface ExposedReplica extends FeedSource {
+export interface ExposedReplica extends FeedSource, AuthorizingReplica {
   readonly commands: object;
   readonly queries: object;
   readonly node: FeedSource["node"] & { readonly commit: LogIndex };
-  readonly calls: Pick<LeaderCalls, "read" | "stream" | "requireMember">;
-  readonly logger: Logger;
+  readonly calls: Pick<LeaderCalls, "read" | "stream" | "requireMember" | "own">;
+  readonly stateMachine: FeedSource["stateMachine"] & { readonly ledger: Pick<Ledger, "knows"> };
 }
 
 export interface DatabaseRoutesOptions {
@@ -65,6 +68,10 @@ export interface DatabaseRoutesOptions {
   readonly clock: Clock;
   /** Returns the current records of the cluster's data folders. */
   readonly folders: () => FolderRecords;
+}
+
+interface ServiceParts extends DatabaseRoutesOptions {
+  readonly authorizer: Authorizer | undefined;
 }
 
 /** Feeds share the encoding of a change, but each has to decode and send it. */
@@ -85,15 +92,21 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
     () => new RaftNodeError("inboxFull", `this replica already serves ${MAX_FEEDS} feeds: use another node`),
   );
   const shared = new SharedResponses();
+  const authorizer = exposure.authorize && new Authorizer(exposure.authorize, replica);
+  const parts: ServiceParts = { ...options, authorizer };
   return (router) =>
     router.service(DatabaseService, {
-      command: (request, context) => runCommand(options, request, context),
-      query: (request, context) => runQuery(options, request, context),
+      command: (request, context) => runCommand(parts, request, context),
+      query: (request, context) => runQuery(parts, request, context),
       changes: (request, context) =>
         calls.stream(context, async function* (signal) {
           if (!isReadyFor(replica, request, folders())) await calls.read(context, {}, () => {});
           calls.requireMember();
-          yield* feeds.run(exposedChanges(replica, exposure, request, { clock, signal, shared, folders }));
+          const selected = selectedTables(exposure, request.tables);
+          const tables = (await authorizer?.allowedTables(selected, context)) ?? selected;
+          yield* feeds.run(
+            exposedChanges(replica, { ...exposure, tables }, request, { clock, signal, shared, folders }),
+          );
         }),
       describe: (request, context) =>
         calls.read(context, request, () => ({
@@ -107,26 +120,42 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
 }
 
 async function runCommand(
-  { replica, exposure, maxInputBytes }: DatabaseRoutesOptions,
+  { replica, exposure, maxInputBytes, authorizer }: ServiceParts,
   { name, argument, asText, id, idempotencyKey: ownKey }: DatabaseCommandRequest,
   context: HandlerContext,
 ): Promise<MessageInitShape<typeof DatabaseCommandResponseSchema>> {
   const command = exposure.commands.get(name);
   if (command === undefined) throw notExposed("command", name);
   const subject = `command ${name}`;
-  const input = remoteInput(argument, { subject, message: command.message, maxLength: maxInputBytes });
+  const input = remoteInput(argument, {
+    subject,
+    message: command.message,
+    maxLength: maxInputBytes,
+    isForHook: authorizer !== undefined,
+  });
   // `clusterTransport` adds a random header to every call. Storing those would displace the application's own keys.
   const headerKey = id === undefined ? context.requestHeader.get(IDEMPOTENCY_KEY_HEADER) : undefined;
+  const idempotencyKey = ownKey ?? headerKey ?? undefined;
+  const clientId = id && clientIdOf(id);
+  const allowed =
+    authorizer &&
+    (await authorizer
+      .allow({ kind: "command", name, input: input.value }, context)
+      .catch((error: unknown) => {
+        throw mindingRetries(ConnectError.from(error), replica, clientId, idempotencyKey);
+      }));
   const options: OptionsWithId & OptionsWithInput = {
     signal: context.signal,
-    deadlineMs: deadlineOf(context),
-    idempotencyKey: ownKey ?? headerKey ?? undefined,
-    [CLIENT_ID]: id && clientIdOf(id),
-    // A protobuf message travels to the leader in a form of its own.
-    [DECODED_INPUT]: command.message === undefined ? input : undefined,
+    deadlineMs: allowed?.deadlineMs ?? deadlineOf(context),
+    idempotencyKey,
+    [CLIENT_ID]: clientId,
+    // A protobuf message travels to the leader in a form of its own, and the hook may have changed what was decoded.
+    [DECODED_INPUT]: command.message === undefined && allowed === undefined ? input : undefined,
   };
   try {
-    const resultText = encodeValue(await call(replica.commands, name, input.value, options));
+    const resultText = encodeValue(
+      await call(replica.commands, name, allowed ? allowed.input : input.value, options),
+    );
     const knownIndex = replica.node.commit;
     if (asText) return { resultText, knownIndex };
     const value = toValue(resultText, (problem) => new ServiceError("answerLost", problem));
@@ -140,8 +169,20 @@ async function runCommand(
   }
 }
 
+/** A command that does not pass the hook may be a retry of one that did, so its error must not deny that one's effect. */
+function mindingRetries(
+  error: ConnectError,
+  { stateMachine }: ExposedReplica,
+  id: OptionsWithId[typeof CLIENT_ID],
+  idempotencyKey: string | undefined,
+): ConnectError {
+  if (id === undefined) return idempotencyKey === undefined ? error : afterEarlierAttempt(error);
+  // A client that numbers its commands knows its attempts, but not the copies that a browser or a proxy has resent.
+  return stateMachine.ledger.knows({ id, idempotencyKey: "" }) ? afterEarlierAttempt(error) : error;
+}
+
 async function runQuery(
-  { replica, exposure, maxInputBytes }: DatabaseRoutesOptions,
+  { replica, exposure, maxInputBytes, authorizer }: ServiceParts,
   request: DatabaseQueryRequest,
   context: HandlerContext,
 ): Promise<MessageInitShape<typeof DatabaseQueryResponseSchema>> {
@@ -149,10 +190,17 @@ async function runQuery(
   if (!exposure.queries.has(name)) throw notExposed("query", name);
   const query = exposure.queries.get(name);
   const subject = `query ${name}`;
-  const input = remoteInput(argument, { subject, message: query?.message, maxLength: maxInputBytes });
+  const input = remoteInput(argument, {
+    subject,
+    message: query?.message,
+    maxLength: maxInputBytes,
+    isForHook: authorizer !== undefined,
+  });
+  const allowed =
+    authorizer && (await authorizer.allow({ kind: "query", name, input: input.value }, context));
   try {
-    const parsed = await queryArgument(name, query, input.value);
-    const options = queryOptions(request, context);
+    const parsed = await queryArgument(name, query, allowed ? allowed.input : input.value);
+    const options = queryOptions(request, context, allowed?.deadlineMs ?? deadlineOf(context));
     const resultText =
       (await textVariants.get(Reflect.get(replica.queries, name))?.(parsed, options)) ??
       encodeValue(await call(replica.queries, name, parsed, options));
@@ -213,13 +261,14 @@ function deadlineOf(context: HandlerContext): number | undefined {
 function queryOptions(
   request: DatabaseQueryRequest,
   context: HandlerContext,
+  deadlineMs: number | undefined,
 ): StateReadOptions & CallOptions {
   // The context's signal and its timer would cost more than a small query. But only the signal shows that the deadline has passed.
   const ending = (context.timeoutMs() ?? 1) > 0 ? lazyContextOf(context)?.ending : undefined;
   return {
     ending,
     signal: ending === undefined ? context.signal : undefined,
-    deadlineMs: deadlineOf(context),
+    deadlineMs,
     consistency: CONSISTENCIES.get(request.consistency),
     maxStalenessMs: request.maxStalenessMs || undefined,
   };

@@ -62,14 +62,17 @@ function hasHistoryOf({ after, historyId }: DatabaseChangesRequest, folders: Fol
   return after === undefined || historyId.length === 0 || isSameHistory(historyId, folders);
 }
 
-/** It takes the next change only when the last one has been sent, so a slow reader holds one change, and delays no command. */
+/**
+ * It takes the next change only when the last one has been sent, so a slow reader holds one change, and delays no command.
+ * @param exposure has only the tables of this feed
+ */
 export async function* exposedChanges(
   source: FeedSource,
   exposure: Exposure,
   request: DatabaseChangesRequest,
   { clock, signal, shared, folders }: FeedContext,
 ): AsyncGenerator<FeedResponse> {
-  const tables = selectedTables(exposure, request.tables);
+  const { tables } = exposure;
   const { after: index = source.stateMachine.appliedIndex, until, asText } = request;
   const now = request.after === undefined ? undefined : request.afterNow;
   const feed = source.changes({ after: now === undefined ? index : { index, now }, until, signal });
@@ -79,7 +82,7 @@ export async function* exposedChanges(
     const { done, value: change } = await feed.next();
     if (done === true) return undefined;
     const position = { index: change.index, now: change.now };
-    const visible = visiblePart(change, exposure.commands, tables);
+    const visible = visiblePart(change, exposure);
     if (visible === undefined) return { position };
     const encode = (): FeedResponse => ({ ...position, ...encoded(visible, asText) });
     return { position, response: shared.get(`${change.index} ${form}`, encode) };
@@ -121,7 +124,7 @@ export async function* exposedChanges(
   }
 }
 
-function selectedTables({ tables }: Exposure, requested: readonly string[]): ReadonlySet<string> {
+export function selectedTables({ tables }: Exposure, requested: readonly string[]): ReadonlySet<string> {
   const unlisted = requested.find((table) => !tables.has(table));
   if (unlisted !== undefined) throw notExposed("table", unlisted);
   if (tables.size === 0)
@@ -132,15 +135,14 @@ function selectedTables({ tables }: Exposure, requested: readonly string[]): Rea
 /** It copies the fields one by one, so that any other field of a change stays private. @throws ChangesCompacted */
 function visiblePart(
   { index, command, input, result, rows: written }: AnyChange,
-  commands: Exposure["commands"],
-  tables: ReadonlySet<string>,
+  { commands, tables, rowsOnly }: Exposure,
 ): VisibleChange | undefined {
   // A handler of `previous` may have written the listed tables, so skipping its change would leave a gap.
   if (written === undefined) throw predatesDatabase(index);
   const rows = written.filter(({ table }) => tables.has(table));
   if (rows.length === 0) return undefined;
-  const isListed = typeof command === "string" && commands.has(command);
-  return isListed ? { command, input, result, rows } : { command: undefined, rows };
+  if (typeof command !== "string" || !commands.has(command)) return { command: undefined, rows };
+  return rowsOnly ? { command, rows } : { command, input, result, rows };
 }
 
 function encoded(change: VisibleChange, asText: boolean): FeedResponse {

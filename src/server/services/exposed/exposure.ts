@@ -13,6 +13,8 @@ import { isObject } from "../../../protocol/values/object-kinds.js";
 import { plainOptions } from "../../../raft/core/plain-options.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import { shown } from "../../../util/shown.js";
+import type { AuthorizeHook } from "./authorizer.js";
+import type { Authorization, RemoteCall, TableName } from "./remote-call.js";
 
 /**
  * What a node serves to `connectDatabase`, `raft-node call` and other clients of `DatabaseService`. Without tokens, those callers can
@@ -25,13 +27,21 @@ export interface ExposeOptions<M extends Machine = Machine> {
   readonly queries?:
     | { readonly [Name in keyof M["types"]["queries"]]?: ExposedQuery<M["types"]["queries"][Name]> }
     | undefined;
-  /** The tables of a database whose rows the change feed shows. Default: none. */
-  readonly changes?: readonly TableName<M["types"]>[] | undefined;
+  /**
+   * The tables of a database whose rows the change feed shows, as in `{ tables: ["seats"], rowsOnly: true }`. Without `rowsOnly`, as
+   * with a plain list of tables, every reader also sees the inputs and results of the listed commands. Default: none.
+   */
+  readonly changes?:
+    | readonly TableName<M["types"]>[]
+    | { readonly tables: readonly TableName<M["types"]>[]; readonly rowsOnly?: boolean | undefined }
+    | undefined;
+  /**
+   * Decides each remote call of a listed name, after the token's role has been checked and before the schema runs. Return `true` to
+   * allow the call, or `{ input }` to allow it with that input. Anything else refuses it with `PermissionDenied`. The hook may be
+   * asynchronous, and may throw a `ConnectError`. A feed asks it once for each table, and needs `true`. Default: all calls are allowed.
+   */
+  authorize?(call: RemoteCall<M>): Authorization | PromiseLike<Authorization>;
 }
-
-type TableName<Types> = Types extends { readonly rows: readonly { readonly table: infer Name }[] | undefined }
-  ? Name
-  : string;
 
 type ExposedQuery<Query> = Query extends (state: never, ...input: infer Input) => unknown
   ? undefined extends Input[0]
@@ -54,9 +64,12 @@ export interface Exposure {
   /** A query without a schema takes no argument. */
   readonly queries: ReadonlyMap<string, QuerySchema | undefined>;
   readonly tables: ReadonlySet<string>;
+  readonly rowsOnly: boolean;
+  readonly authorize: AuthorizeHook | undefined;
 }
 
-const EXAMPLE = '{ commands: ["book"], queries: { seats: {} }, changes: ["seats"] }';
+const CHANGES_EXAMPLE = '{ tables: ["seats"], rowsOnly: true }';
+const EXAMPLE = `{ commands: ["book"], queries: { seats: {} }, changes: ${CHANGES_EXAMPLE} }`;
 
 export const EXPOSE_IS_IGNORED = `the option expose is ignored, and nothing is served: it must be an object such as ${EXAMPLE}`;
 
@@ -67,8 +80,10 @@ export function isExposeOption(expose: unknown): expose is object {
 
 /** @throws RaftNodeError `invalidArgument` */
 export function checkExposure(expose: unknown, machine: Machine): Exposure {
-  const options = optionsOf(expose, "expose", ["commands", "queries", "changes"], EXAMPLE);
-  const { commands = [], queries = {}, changes = [] } = options;
+  const options = optionsOf(expose, "expose", ["commands", "queries", "changes", "authorize"], EXAMPLE);
+  const { commands = [], queries = {}, changes = [], authorize } = options;
+  if (authorize !== undefined && typeof authorize !== "function")
+    throw invalid(`expose.authorize must be a function, but is ${shown(authorize)}`);
   const tables = machine.isDatabase ? (machine.storage.tables ?? []) : [];
   const commandNames = namesOf(
     commands,
@@ -84,8 +99,19 @@ export function checkExposure(expose: unknown, machine: Machine): Exposure {
   return {
     commands: new Map([...machine.commands].filter(([name]) => commandNames.has(name))),
     queries: new Map(Object.entries(queries).map(([name, query]) => [name, querySchema(name, query)])),
-    tables: namesOf(changes, "expose.changes", "table of a database", tables),
+    ...checkChanges(changes, tables),
+    authorize: authorize?.bind(expose),
   };
+}
+
+function checkChanges(changes: unknown, declared: Iterable<string>): Pick<Exposure, "tables" | "rowsOnly"> {
+  const path = "expose.changes";
+  const kind = "table of a database";
+  if (Array.isArray(changes)) return { tables: namesOf(changes, path, kind, declared), rowsOnly: false };
+  const { tables, rowsOnly = false } = optionsOf(changes, path, ["tables", "rowsOnly"], CHANGES_EXAMPLE);
+  if (typeof rowsOnly !== "boolean")
+    throw invalid(`${path}.rowsOnly must be true or false, but is ${shown(rowsOnly)}`);
+  return { tables: namesOf(tables, `${path}.tables`, kind, declared), rowsOnly };
 }
 
 function querySchema(name: string, query: unknown): QuerySchema | undefined {

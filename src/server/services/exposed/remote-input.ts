@@ -30,10 +30,15 @@ export interface InputRules {
   /** It is set if the schema is that of a protobuf message. */
   readonly message: DescMessage | undefined;
   readonly maxLength: number;
+  /** Whether `expose.authorize` is going to see the input. */
+  readonly isForHook: boolean;
 }
 
 /** @throws RaftNodeError `invalidArgument` or `tooLarge` */
-export function remoteInput(argument: Argument, { subject, message, maxLength }: InputRules): DecodedInput {
+export function remoteInput(
+  argument: Argument,
+  { subject, message, maxLength, isForHook }: InputRules,
+): DecodedInput {
   if (argument.case === undefined) return new DecodedInput(undefined);
   try {
     const json = argument.case === "input" ? toJson(ValueSchema, argument.value) : null;
@@ -41,9 +46,9 @@ export function remoteInput(argument: Argument, { subject, message, maxLength }:
     if (text.length <= maxLength) {
       if (message !== undefined && argument.case === "input")
         return new DecodedInput(fromJson(message, json));
-      if (isOrdinaryJson(text)) return ordinaryInput(text);
-      const input = parseJsonText(text, { maxBigintLength: MAX_BIGINT_LENGTH });
-      if (expandedSize(input, new Map(), 0) <= maxLength) return new DecodedInput(input);
+      const input = isOrdinaryJson(text) ? ordinaryInput(text) : taggedInput(text, maxLength);
+      if (isForHook && message !== undefined) requireNoUnknownFields(input?.value);
+      if (input !== undefined) return input;
     }
   } catch (error) {
     throw invalid(`invalid input for ${subject}: ${abridged(messageOf(error), MAX_PROBLEM_LENGTH)}`);
@@ -62,6 +67,12 @@ function ordinaryInput(text: string): DecodedInput {
   requireExactNumbers(text);
   if (isObject(value)) requireShallow(value, 0);
   return new DecodedInput(value, text);
+}
+
+/** Returns undefined if the value is too large. */
+function taggedInput(text: string, maxLength: number): DecodedInput | undefined {
+  const value = parseJsonText(text, { maxBigintLength: MAX_BIGINT_LENGTH });
+  return expandedSize(value, new Map(), 0) <= maxLength ? new DecodedInput(value) : undefined;
 }
 
 function requireShallow(json: object, depth: number): void {
@@ -99,6 +110,17 @@ function refuseUnsafeInteger(_: string, value: unknown): unknown {
   throw new RangeError(
     `a number of about ${value} may have been rounded: write it as a string, or as a bigint such as {"$":"bigint","v":"7"}`,
   );
+}
+
+/**
+ * protobuf-es writes a message's `$unknown` after its other fields, and the last value of a field wins. So those bytes could replace
+ * a field that `expose.authorize` has checked or set.
+ */
+function requireNoUnknownFields(value: unknown): void {
+  if (!isObject(value)) return;
+  if ("$unknown" in value && isObject(value.$unknown))
+    throw new TypeError("unknown fields cannot be authorized: remove $unknown from the message");
+  for (const item of contentsOf(value, kindOf(value))) requireNoUnknownFields(item);
 }
 
 /** Validates the argument of a query as the leader does the input of a command. @throws RaftNodeError `invalidArgument` */

@@ -1,6 +1,6 @@
 // The values and errors that remote callers of a database receive.
 
-import { fromJson, type JsonValue, type MessageInitShape } from "@bufbuild/protobuf";
+import { create, fromJson, type JsonValue, type MessageInitShape } from "@bufbuild/protobuf";
 import { type Value, ValueSchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import {
@@ -10,7 +10,7 @@ import {
 } from "../../../gen/service_pb.js";
 import type { Issue } from "../../../machine/input/standard-schema.js";
 import type { CommandRejected } from "../../../protocol/command-rejected.js";
-import { NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
+import { errorDetail, NO_LEADER, toConnectError } from "../../../protocol/connect-errors.js";
 import { rejectionError } from "../../../protocol/rejections.js";
 import { type ChangesCompacted, HANDLER_FAILED } from "../../../protocol/typed/errors.js";
 import { storedToJsonText } from "../../../protocol/values/json-text.js";
@@ -58,6 +58,24 @@ export function handlerFailed(subject: string, problem = ""): ConnectError {
   );
 }
 
+/**
+ * Marks an error of `expose.authorize` as a refusal, whatever its code, so that clients do not retry it. It states no outcome, because
+ * the hook may have allowed an earlier attempt.
+ */
+export function refusal(error: ConnectError): ConnectError {
+  const copy = toConnectError(error, "read", NO_LEADER);
+  const reason = error.code === Code.Unauthenticated ? "unauthenticated" : "permissionDenied";
+  return withErrorDetail(copy, { reason });
+}
+
+/** Corrects the error of a command of which an earlier attempt may have been applied. */
+export function afterEarlierAttempt(error: ConnectError): ConnectError {
+  return withErrorDetail(error, {
+    ...create(ErrorDetailSchema, errorDetail(error)),
+    outcome: ErrorDetail_Outcome.UNKNOWN,
+  });
+}
+
 export function rejectionText({ code, message, details }: CommandRejected): string {
   return encodeValue([code, message, details]);
 }
@@ -97,6 +115,15 @@ export function withIssues(error: RaftNodeError, purpose: "read" | "write"): Err
 function withoutEffect(reason: string, message: string, code: Code): ConnectError {
   const value = { reason, outcome: ErrorDetail_Outcome.NOT_APPLIED };
   return new ConnectError(message, code, undefined, [{ desc: ErrorDetailSchema, value }]);
+}
+
+function withErrorDetail(
+  error: ConnectError,
+  value: MessageInitShape<typeof ErrorDetailSchema>,
+): ConnectError {
+  const others = error.details.filter((detail) => !("desc" in detail) || detail.desc !== ErrorDetailSchema);
+  error.details = [{ desc: ErrorDetailSchema, value }, ...others];
+  return error;
 }
 
 function withDetail(

@@ -1,0 +1,125 @@
+// Asks the hook `expose.authorize` whether a remote call may run. The hook is the application's code: it can be slow, throw, or
+// forget a case. None of that may let a caller in, outlast the call's deadline, or make a client misjudge its earlier attempts.
+
+import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
+import { isObject } from "../../../protocol/values/object-kinds.js";
+import type { GroupId } from "../../../raft/core/types.js";
+import { DEFAULT_CALL_BUDGET } from "../../../raft/routing/request.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { REASONS } from "../../../raft/runtime/outcomes.js";
+import type { Logger } from "../../../raft/runtime/ports.js";
+import { credentialsOf } from "../../../rpc/calls/call-guard.js";
+import { endsWithin } from "../../../util/delay.js";
+import { backgroundClock as clock } from "../../../util/system-clock.js";
+import { tryAsync } from "../../../util/try-async.js";
+import type { TokenTable } from "../access/access-tokens.js";
+import { tokenOf } from "../access/authenticator.js";
+import { lazyContextOf } from "../leader/lazy-call-context.js";
+import type { LeaderCalls } from "../leader/leader-calls.js";
+import type { CallOrigin, RemoteCall } from "./remote-call.js";
+import { refusal } from "./remote-output.js";
+
+/** What a caller wants to do. */
+interface Action {
+  readonly kind: RemoteCall["kind"];
+  readonly name: string;
+  readonly input: unknown;
+}
+
+export type AuthorizeHook = (call: Action & CallOrigin) => unknown;
+
+/** The part of a group that the authorizer uses. */
+export interface AuthorizingReplica {
+  readonly groupId: GroupId;
+  readonly calls: Pick<LeaderCalls, "own">;
+  readonly logger: Logger;
+  readonly tokens: () => Pick<TokenTable, "find"> | undefined;
+}
+
+export interface AllowedCall {
+  readonly input: unknown;
+  /** The time that the hook has left of the call's deadline. */
+  readonly deadlineMs: number;
+}
+
+export class Authorizer {
+  constructor(
+    private readonly hook: AuthorizeHook,
+    private readonly replica: AuthorizingReplica,
+  ) {}
+
+  /** Authorizes a command or a query. @throws ConnectError */
+  async allow(action: Action, context: HandlerContext): Promise<AllowedCall> {
+    const { verdicts, deadlineMs } = await this.#ask([action], context);
+    const [verdict] = verdicts;
+    if (verdict === true) return { input: action.input, deadlineMs };
+    // A further field, as in `{ allow: false, input }`, suggests that the hook means something else.
+    if (isObject(verdict) && "input" in verdict && Object.keys(verdict).length === 1)
+      return { input: verdict.input, deadlineMs };
+    throw denied(`this caller may not run the ${action.kind} ${action.name}`);
+  }
+
+  /** Returns those tables whose changes the caller may follow. @throws ConnectError if there are none */
+  async allowedTables(tables: ReadonlySet<string>, context: HandlerContext): Promise<ReadonlySet<string>> {
+    const actions = [...tables].map((name): Action => ({ kind: "changes", name, input: undefined }));
+    const { verdicts } = await this.#ask(actions, context);
+    // A hook that returns `{ input }` wants to restrict its caller, but a feed would show every row.
+    const allowed = [...tables].filter((_, at) => verdicts[at] === true);
+    if (allowed.length === 0) throw denied("this caller may not follow the changes of any table");
+    return new Set(allowed);
+  }
+
+  #ask(
+    actions: readonly Action[],
+    context: HandlerContext,
+  ): Promise<{ readonly verdicts: readonly unknown[]; readonly deadlineMs: number }> {
+    const { replica } = this;
+    return replica.calls.own(context, async ({ deadlineMs: limitMs = 0 }) => {
+      const startedMs = clock.nowMs();
+      const headers = context.requestHeader;
+      const origin: CallOrigin = { caller: this.#callerOf(headers), headers, group: replica.groupId };
+      const asked = actions.map((action) => this.#verdictOf({ ...origin, ...action }));
+      const settled = Promise.allSettled(asked);
+      const hasDecided = await endsWithin(clock, limitMs, settled);
+      const deadlineMs = startedMs + limitMs - clock.nowMs();
+      if (hasDecided && deadlineMs > 0) return { verdicts: await Promise.all(asked), deadlineMs };
+      // The hook still holds the request. If that did not count, callers with short deadlines could fill the node's memory.
+      lazyContextOf(context)?.keepChargedUntil?.(
+        endsWithin(clock, DEFAULT_CALL_BUDGET.maxDeadlineMs, settled),
+      );
+      const problem = `expose.authorize did not decide within ${Math.round(limitMs)} ms`;
+      throw new RaftNodeError("deadlineExceeded", problem, { outcome: "notApplied" });
+    });
+  }
+
+  #verdictOf(call: Action & CallOrigin): Promise<unknown> {
+    const { hook, replica } = this;
+    return tryAsync(() => hook(call)).catch((error: unknown) => {
+      if (error instanceof ConnectError) throw refusal(error);
+      // The hook's own query has failed, as on a node that stops. That says nothing about the caller, who may try another node.
+      if (error instanceof RaftNodeError && REASONS[error.code].retry !== "never")
+        throw new RaftNodeError(error.code, error.message, { cause: error, outcome: "notApplied" });
+      replica.logger.error(
+        { call: `${call.kind} ${call.name}`, error },
+        "expose.authorize threw, so the call was refused",
+      );
+      throw denied("expose.authorize failed, and the log of a node has the reason");
+    });
+  }
+
+  #callerOf(headers: Headers): CallOrigin["caller"] {
+    const tokens = this.replica.tokens();
+    const token = tokenOf({
+      authorization: credentialsOf(headers.get("authorization"), headers.get("token")),
+    });
+    if (tokens === undefined || token === undefined) return undefined;
+    const entry = tokens.find(token);
+    if (entry === undefined)
+      throw refusal(new ConnectError("the token has been revoked", Code.Unauthenticated));
+    return { name: entry.name, roles: [...entry.roles] };
+  }
+}
+
+function denied(problem: string): ConnectError {
+  return refusal(new ConnectError(problem, Code.PermissionDenied));
+}
