@@ -37,6 +37,9 @@ export class ForkGuard {
       return !this.#conflicts(message.index, message.term);
     const index = this.#firstConflict(message);
     if (index === undefined) return true;
+    // Only two committed entries prove a fork. The sender may be deposed although its term is this replica's, because a pre-vote
+    // can bring a later leader's commit index without its term.
+    if (message.msgType === MessageType.MsgAppend && message.commit < index) return false;
     if (isMember(peers.membership, message.from)) {
       this.#stuckAt = node.raft.log.committed;
       standing.forked(index, message.from);

@@ -102,7 +102,13 @@ describe.each<[string, TestOptions]>([
     await write(group, "shared", 2);
     const { id: from, node: leader } = await group.elect();
     const { id, node } = group.at(from === 3n ? 2n : 3n);
-    const fields = { from, term: leader.term, index: node.commit, logTerm: leader.term - 1n };
+    const fields = {
+      from,
+      term: leader.term,
+      index: node.commit,
+      logTerm: leader.term - 1n,
+      commit: node.commit,
+    };
     group.network.inboxOf(id).step([newMessage(MessageType.MsgAppend, id, fields)]);
     await group.clock.settle();
     expect(node.isQuarantined).toBe(true);
@@ -123,15 +129,24 @@ test("a read that is confirmed before the leader's first append arrives is not s
 });
 
 test.each([
-  { sender: "a node that is not a member", from: 9n, termsAgo: 0n },
-  { sender: "a deposed leader", from: 2n, termsAgo: 1n },
-])("other entries from $sender do not quarantine a follower", async ({ from, termsAgo }) => {
+  { sender: "a node that is not a member", from: 9n, termsAgo: 0n, uncommitted: 0n },
+  { sender: "a deposed leader", from: 2n, termsAgo: 1n, uncommitted: 0n },
+  { sender: "a leader that has not committed them", from: 2n, termsAgo: 0n, uncommitted: 1n },
+])("other entries from $sender do not quarantine a follower", async ({ from, termsAgo, uncommitted }) => {
   const group = await Group.led(IDS, COMPARED);
   await write(group, "shared", 2);
   const node = group.node(3n);
-  const fields = { from, term: node.term - termsAgo, index: node.commit, logTerm: node.term - 1n };
+  const commit = node.commit - uncommitted;
+  const fields = { from, term: node.term - termsAgo, index: node.commit, logTerm: node.term - 1n, commit };
+  const sent: MessageType[] = [];
+  group.network.filter = ({ msgType }) => {
+    sent.push(msgType);
+    return true;
+  };
   group.network.inboxOf(3n).step([newMessage(MessageType.MsgAppend, 3n, fields)]);
   await group.clock.settle();
   expect([node.status().state, node.isQuarantined]).toEqual(["running", false]);
+  // Only a leader of an earlier term gets a response, which tells it the current term.
+  expect(sent.includes(MessageType.MsgAppendResponse)).toBe(termsAgo > 0n);
   await group.stop();
 });
