@@ -24,6 +24,8 @@ export class SpareHeartbeats {
   #isMajority = false;
   #held: Message[] = [];
   #cancelTimer: Cancel | undefined;
+  /** Those of the fastest voters that have not responded since the timer was set. */
+  readonly #silent = new Set<NodeId>();
 
   constructor(
     private readonly node: RawNode,
@@ -39,25 +41,29 @@ export class SpareHeartbeats {
     const heartbeat = messages.find(isHeartbeat);
     if (heartbeat === undefined) return messages;
     // The new heartbeats supersede those that are held.
-    this.drop();
+    this.#held = [];
     const nowMs = this.clock.nowMs();
     if (nowMs >= this.#periodEndMs) this.#beginPeriod(nowMs, heartbeat);
     this.#broadcasts += 1;
     // A heartbeat without a context confirms no read.
-    if (this.#broadcasts <= FULL_BROADCASTS || !this.#isMajority || heartbeat.context.length === 0)
+    if (this.#broadcasts <= FULL_BROADCASTS || !this.#isMajority || heartbeat.context.length === 0) {
+      this.drop();
       return messages;
+    }
     const urgent: Message[] = [];
     for (const message of messages) {
       const isSpare = isHeartbeat(message) && !this.#fastest.has(message.to);
       (isSpare ? this.#held : urgent).push(message);
     }
-    if (this.#held.length > 0)
-      this.#cancelTimer = this.clock.after(Math.min(HOLD_MS, this.#periodMs), this.#release);
+    // Rounds overlap, so a new one does not show that the last one was confirmed.
+    if (this.#held.length > 0 && this.#silent.size === 0) this.#restartTimer();
     return urgent;
   }
 
   onReceived({ msgType, from, context }: Message): void {
-    if (this.#isMajority || msgType !== MessageType.MsgHeartbeatResponse) return;
+    if (msgType !== MessageType.MsgHeartbeatResponse) return;
+    this.#silent.delete(from);
+    if (this.#isMajority) return;
     const { id, tracker } = this.node.raft;
     const { voters } = tracker.conf;
     const isInRace = this.#raceContext !== undefined && sameBytes(context, this.#raceContext);
@@ -70,6 +76,13 @@ export class SpareHeartbeats {
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
     this.#held = [];
+    this.#silent.clear();
+  }
+
+  #restartTimer(): void {
+    this.#cancelTimer?.();
+    this.#cancelTimer = this.clock.after(Math.min(HOLD_MS, this.#periodMs), this.#release);
+    for (const id of this.#fastest) this.#silent.add(id);
   }
 
   #beginPeriod(nowMs: number, { context }: Message): void {

@@ -1,6 +1,6 @@
-// Linearizable reads. All waiting reads share one ReadIndex round. Reads that arrive while a round is in flight share the next
-// one, because a round can only confirm reads that began before it. If the response is lost with the leader or on the network,
-// the round is retried with a new context (its id). Otherwise a late response to the first attempt would confirm later reads.
+// Linearizable reads. All waiting reads share one ReadIndex round. A round can only confirm reads that began before it, so later
+// reads share the next one, and a few rounds may be in flight (decision 0056). If a response is lost with the leader or on the
+// network, the round is retried with a new context (its id). Otherwise a late response to the first attempt would confirm later reads.
 
 import { sameBytes } from "../../../util/bytes.js";
 import type { RawNode } from "../../core/raw-node.js";
@@ -9,7 +9,15 @@ import type { LogIndex, NodeId, Term } from "../../core/types.js";
 import type { Call, CallOptions } from "../calls/calls.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
+import type { Cancel } from "../ports.js";
 import { tooManyWaiting } from "./request-errors.js";
+
+const MAX_ROUNDS_IN_FLIGHT = 8;
+/**
+ * The time between two rounds, for each round in flight. It keeps the batches large on a fast network, and spreads the rounds over
+ * the round trip of a slow one.
+ */
+const ROUND_GAP_MS = 1;
 
 /** Options for `RaftNode.readIndex`. By default, a read sees every write that was acknowledged before it began. */
 export interface ReadIndexOptions extends CallOptions {
@@ -63,12 +71,14 @@ interface Round {
 
 export class Reads {
   #queued: Read[] = [];
-  #round: Round | undefined;
+  /** The rounds in flight, oldest first. */
+  readonly #rounds: Round[] = [];
+  #cancelGapTimer: Cancel | undefined;
   #confirmed: Read[] = [];
   #count = 0;
   #counter = 0;
   #incarnation: number;
-  /** After the core rejects a round, the next attempt waits until this time or until the leader changes. */
+  /** After the core rejects a round, the next attempt waits until this time, the end of another round, or a new leader. */
   #notBeforeMs = 0;
   #pendingProof: LeaseProof | undefined;
   #leaseProof: LeaseProof | undefined;
@@ -122,6 +132,7 @@ export class Reads {
       outcome: () => "the read was not served",
       ended: () => {
         this.#count -= 1;
+        if (this.#count === 0) this.#stopGapTimer();
         // While the disk hangs the queue is not drained, so ended reads would pile up in it.
         if (this.#queued.length > 2 * this.#count) {
           this.#queued = this.#queued.filter((other) => !other.call.settled);
@@ -141,13 +152,34 @@ export class Reads {
 
   /** Starts or retries a round if needed. Called in every cycle, and therefore at every tick. */
   flush(node: RawNode): void {
-    if (this.#round === undefined && this.#queued.length === 0) return;
+    const oldest = this.#rounds[0];
+    if (oldest === undefined && this.#queued.length === 0) return;
     const nowMs = this.context.clock.nowMs();
-    if (this.#round !== undefined && nowMs - this.#round.askedMs >= this.options.retryMs) {
+    if (oldest !== undefined && nowMs - oldest.askedMs >= this.options.retryMs) {
       this.context.metrics.count("slowReadRounds");
-      this.#abandonRound();
+      this.#abandonRounds();
     }
-    if (this.#round !== undefined || nowMs < this.#notBeforeMs) return;
+    const inFlight = this.#rounds.length;
+    if (this.#queued.length === 0 || inFlight >= MAX_ROUNDS_IN_FLIGHT || nowMs < this.#notBeforeMs) return;
+    const dueMs = (this.#rounds.at(-1)?.askedMs ?? nowMs) + inFlight * ROUND_GAP_MS;
+    if (nowMs >= dueMs) this.#beginRound(node, nowMs);
+    else this.#wakeAfterGap(dueMs - nowMs);
+  }
+
+  #wakeAfterGap(delayMs: number): void {
+    this.#cancelGapTimer ??= this.context.clock.after(Math.ceil(delayMs), () => {
+      this.#cancelGapTimer = undefined;
+      this.context.wake();
+    });
+  }
+
+  #stopGapTimer(): void {
+    this.#cancelGapTimer?.();
+    this.#cancelGapTimer = undefined;
+  }
+
+  #beginRound(node: RawNode, nowMs: number): void {
+    this.#stopGapTimer();
     const reads = this.#queued.filter(({ call }) => !call.settled);
     this.#queued = [];
     if (reads.length === 0) return;
@@ -159,15 +191,15 @@ export class Reads {
       return;
     }
     this.context.metrics.count("readRounds");
-    this.#round = { context, reads, askedMs: nowMs, term: this.context.term, epoch: this.#epoch };
+    this.#rounds.push({ context, reads, askedMs: nowMs, term: this.context.term, epoch: this.#epoch });
   }
 
-  /** Restarts the round in flight, which may have been lost with the old leader. */
+  /** Restarts the rounds in flight, which may have been lost with the old leader. */
   leaderChanged(): void {
     this.#notBeforeMs = 0;
     this.#epoch += 1;
     this.#forfeited = false;
-    this.#abandonRound();
+    this.#abandonRounds();
   }
 
   /**
@@ -175,10 +207,7 @@ export class Reads {
    * until that ends (decision 0014).
    */
   failUnconfirmed(): void {
-    const waiting = [...(this.#round?.reads ?? []), ...this.#queued];
-    this.#round = undefined;
-    this.#queued = [];
-    for (const { call } of waiting) {
+    for (const { call } of this.#takeUnconfirmed()) {
       call.reject(
         new RaftNodeError(
           "noLeader",
@@ -190,20 +219,26 @@ export class Reads {
 
   confirmed(states: readonly ReadState[]): void {
     for (const { index, requestCtx } of states) {
-      const round = this.#round;
-      if (round === undefined || !sameBytes(round.context, requestCtx)) continue;
-      this.#round = undefined;
+      const position = this.#rounds.findIndex(({ context }) => sameBytes(context, requestCtx));
+      const round = this.#rounds[position];
+      if (round === undefined) continue;
+      this.#notBeforeMs = 0;
       const { askedMs, term, epoch } = round;
       // A proof takes effect once its index is applied. If newer proofs replaced a waiting one, none might take effect under load.
       this.#pendingProof ??= { askedMs, index, term, epoch };
-      for (const read of round.reads) {
-        read.index = index;
-        if (read.needsState) this.#confirmed.push(read);
-        else read.call.resolve(index);
-      }
+      // The reads of earlier rounds also began before this one.
+      for (const { reads } of this.#rounds.splice(0, position + 1)) this.#confirm(reads, index);
       if (this.#queued.length > 0) this.context.wake();
     }
     if (states.length > 0) this.applied();
+  }
+
+  #confirm(reads: readonly Read[], index: LogIndex): void {
+    for (const read of reads) {
+      read.index = index;
+      if (read.needsState) this.#confirmed.push(read);
+      else read.call.resolve(index);
+    }
   }
 
   /** Ends the lease, because the quorum may have changed. */
@@ -265,11 +300,14 @@ export class Reads {
     this.#confirmed = waiting;
   }
 
-  #abandonRound(): void {
-    if (this.#round === undefined) return;
-    this.#queued = [...this.#round.reads, ...this.#queued];
-    this.#round = undefined;
+  #abandonRounds(): void {
+    if (this.#rounds.length === 0) return;
+    this.#queued = this.#takeUnconfirmed();
     this.context.wake();
+  }
+
+  #takeUnconfirmed(): Read[] {
+    return [...this.#rounds.splice(0).flatMap(({ reads }) => reads), ...this.#queued.splice(0)];
   }
 
   #expired(read: Read): RaftNodeError {

@@ -10,8 +10,8 @@ import { TestNode } from "../../../support/test-node.js";
 
 const RETRY_MS = 1_000;
 
-/** Creates the reads of a leader that has committed and applied index 5, with a limit of two pending reads. */
-function readsOf(id = 1n) {
+/** Creates the reads of a leader that has committed and applied index 5. */
+function readsOf(id = 1n, maxPending = 2) {
   const clock = new ManualClock();
   const metrics = new NodeMetrics();
   const context = {
@@ -30,7 +30,7 @@ function readsOf(id = 1n) {
   const state = { applied: 5n };
   const reads = new Reads(context, {
     id,
-    maxPending: 2,
+    maxPending,
     retryMs: RETRY_MS,
     leaseMs: 500,
     randomInt: (min) => min,
@@ -95,6 +95,70 @@ test.each(["gets no response", "is rejected by the core"])(
     expect(outcomes, "only the second round's response counts").toEqual([5n]);
   },
 );
+
+/** Starts reads at intervals, none of which gets a response. */
+function overlapping(count: number, intervalMs = 10): Scene {
+  const scene = readsOf(1n, 1_000);
+  for (let started = 0; started < count; started += 1) {
+    scene.read();
+    scene.turn();
+    scene.clock.jump(intervalMs);
+  }
+  return scene;
+}
+
+test("a response confirms its round and all earlier ones, but no later one", async () => {
+  const { clock, confirm, outcomes } = overlapping(3);
+  confirm(4n, 1);
+  confirm(3n, 0);
+  confirm(4n, 1);
+  await clock.settle();
+  expect(outcomes).toEqual([4n, 4n]);
+  confirm(5n, 2);
+  await clock.settle();
+  expect(outcomes).toEqual([4n, 4n, 5n]);
+});
+
+test("a stream of reads does not use up its rounds at once, and has at most eight in flight", () => {
+  expect(overlapping(10, 1).rounds().length).toBeLessThan(5);
+  expect(overlapping(500, 1).rounds()).toHaveLength(8);
+});
+
+test("after a change of leader, one round repeats all that were in flight", async () => {
+  const { clock, reads, turn, confirm, outcomes } = overlapping(3);
+  reads.leaderChanged();
+  turn();
+  confirm(4n, 2);
+  confirm(5n, 3);
+  await clock.settle();
+  expect(outcomes).toEqual([5n, 5n, 5n]);
+});
+
+test("a leader that loses its majority rejects the reads of all rounds", async () => {
+  const { clock, reads, outcomes } = overlapping(2);
+  reads.failUnconfirmed();
+  await clock.settle();
+  expect(outcomes).toEqual(["noLeader", "noLeader"]);
+});
+
+test("a round beyond the core's limit begins as soon as an earlier one ends", async () => {
+  const { clock, read, readIndex, turn, confirm, outcomes } = overlapping(1);
+  readIndex.mockReturnValueOnce({ accepted: false, reason: "readLimit" });
+  read();
+  turn();
+  confirm(4n, 0);
+  turn();
+  confirm(5n);
+  await clock.settle();
+  expect(outcomes).toEqual([4n, 5n]);
+});
+
+test("a lease counts from the confirmed round, not from a later one in flight", () => {
+  const { reads, read, confirm } = overlapping(2, 300);
+  confirm(5n, 0);
+  read({ lease: true });
+  expect(reads.count).toBe(2);
+});
 
 test("a cancelled read starts no round", () => {
   const { read, turn, confirm, rounds, state } = readsOf();

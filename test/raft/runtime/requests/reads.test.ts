@@ -91,6 +91,55 @@ test("queued reads start their round as soon as the previous one ends", async ()
   await group.stop();
 });
 
+test.each(["leader", "follower"] as const)(
+  "reads on a %s take one round trip, also while others are in flight",
+  async (role) => {
+    const { group, [role]: station } = await settledGroup();
+    const { clock, network } = group;
+    const tripMs = 40;
+    network.filter = (message) => {
+      clock.after(tripMs / 2, () => network.inboxOf(message.to).step([message]));
+      return false;
+    };
+    const trips: Promise<number>[] = [];
+    for (const pauseMs of [0.5, 15, 5, 3 * tripMs]) {
+      const startedMs = clock.nowMs();
+      trips.push(station.node.readIndex().then(() => (clock.nowMs() - startedMs) / tripMs));
+      await clock.advance(pauseMs);
+    }
+    expect(Math.max(...(await resultOf(group, Promise.all(trips))))).toBeLessThan(1.2);
+    network.heal();
+    await group.stop();
+  },
+);
+
+test("a follower serves the latest write while its leader's disk hangs", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const open = holdDisk(leader);
+  const written = leader.node.propose(bytesOf("x"));
+  await group.clock.settle();
+  const index = await read(group, follower);
+  expect([leader.node.isLeader, leader.machine.commands, follower.machine.commands]).toEqual([
+    true,
+    [],
+    ["x"],
+  ]);
+  open();
+  expect(await resultOf(group, written)).toMatchObject({ index });
+  await group.stop();
+});
+
+test("a follower's reads do not confirm a majority for its leader", async () => {
+  const { group, leader, follower } = await settledGroup();
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgHeartbeatResponse;
+  const failure = errorOf(leader.node.confirmMajority({ deadlineMs: 3 * TICK_MS }));
+  await group.clock.settle();
+  await read(group, follower);
+  expect((await resultOf(group, failure)).code).toBe("noLeader");
+  group.network.heal();
+  await group.stop();
+});
+
 test("rapid reads are confirmed by one follower, and by the other if it goes silent", async () => {
   const { group, leader } = await settledGroup();
   let receivers: bigint[] = [];
@@ -111,10 +160,13 @@ test("rapid reads are confirmed by one follower, and by the other if it goes sil
   void leader.node.readIndex().then(() => {
     isServed = true;
   });
-  await group.clock.advance(5);
+  await group.clock.advance(8);
   expect(isServed).toBe(false);
-  await group.clock.advance(10);
+  // A further round must not prolong the wait.
+  const next = leader.node.readIndex();
+  await group.clock.advance(7);
   expect(isServed).toBe(true);
+  await resultOf(group, next);
   await group.stop();
 });
 
