@@ -19,7 +19,9 @@ const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const TABLES = {
   remedies: remediesTable,
   commands,
+  "examples/database/backfill-sum.ts": listing,
   "examples/database/bulk.ts": listing,
+  "examples/database/delete-tenant.ts": listing,
   "examples/database/expiry.ts": listing,
   "examples/database/names.ts": listing,
   "examples/database/new-shape.ts": listing,

@@ -103,6 +103,7 @@ export {
   type TableDefinition,
   type TableIndex,
   type TableRangeOptions,
+  type TableScanOptions,
   type TypedStateMachine,
   type WritableIndex,
   type WritableTable,

@@ -34,6 +34,8 @@ export {
   reject,
   type Table,
   type TableBuilder,
+  type TableScan,
+  type TableScanner,
   type Transaction,
   table,
   trackHeartbeats,

@@ -47,6 +47,7 @@ export {
   trackHeartbeats,
 } from "./replica/heartbeats.js";
 export { type CommandFunction, createReplica, type Replica } from "./replica/replica.js";
+export type { TableScan, TableScanner, TableScanOptions } from "./replica/table-scan.js";
 export type { LeaderContext, LeaderTask, LeaderWork } from "./replica/while-leader.js";
 export type { CommandOptions } from "./sending/command-sender.js";
 export type { MemberReport, ReplicaPort } from "./sending/replica-port.js";

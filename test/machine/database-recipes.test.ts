@@ -2,7 +2,9 @@
 
 import { expect, test } from "vitest";
 import { z } from "zod";
+import * as sum from "../../examples/database/backfill-sum.js";
 import * as bulk from "../../examples/database/bulk.js";
+import * as tenants from "../../examples/database/delete-tenant.js";
 import * as expiry from "../../examples/database/expiry.js";
 import { first, second } from "../../examples/database/new-shape.js";
 import * as pages from "../../examples/database/pages.js";
@@ -36,6 +38,53 @@ test("the leader expires the sessions that were not renewed", async () => {
   await node.commands.renew("bob");
   await cluster.tick(320);
   expect(Array.from(node.state.sessions.range(), ([id]) => id)).toEqual(["bob"]);
+});
+
+test("a closed tenant accepts no write, and is deleted although the leader restarts", async () => {
+  await using cluster = await testCluster({
+    machine: tenants.machine,
+    size: 1,
+    onOpen: tenants.purgeTenants,
+    limits: { maxProposalBytes: 2_000 },
+  });
+  const save = (tenant: string, name: string) =>
+    cluster.node(1).commands.save({ tenant, name: name.repeat(400), text: "" });
+  for (const name of "abcde") await Promise.all([save("acme", name), save("acme2", name)]);
+  await cluster.node(1).commands.close("acme");
+  await expect(save("acme", "f")).rejects.toMatchObject({ code: "failedPrecondition" });
+  await cluster.restart(1);
+  await cluster.tick(30);
+  const { state } = cluster.node(1);
+  expect([state.tenants.count(), state.files.count(), state.files.count({ prefix: ["acme2"] })]).toEqual([
+    1, 5, 5,
+  ]);
+});
+
+test("a backfilled sum counts each order once, whichever release has written it", async () => {
+  const deployed = defineDatabase({
+    tables: { orders: table<number, object>() },
+    commands: {
+      save: {
+        input: z.looseObject({ id: z.int() }),
+        apply: ({ orders }, { id, ...order }) => orders.put(id, order),
+      },
+      cancel: { input: z.int(), apply: ({ orders }, id) => void orders.delete(id) },
+    },
+  });
+  await using cluster = await testCluster({ machine: sum.machine, upgradeFrom: deployed, size: 2 });
+  const { commands, queries, waitForBackfill } = await cluster.upgrade(1);
+  const save = (id: number, cents: number) => commands.save({ id, customer: "ada", cents });
+  const lead = async (id: bigint): Promise<void> => {
+    const leader = await cluster.leader();
+    if (leader.id !== id) await cluster.run(leader.raft.transferLeadership(id));
+  };
+  await lead(1n);
+  await Promise.all([save(1, 1), save(2, 2), save(3, 3)]);
+  await lead(2n);
+  await Promise.all([save(2, 20), commands.cancel(3), save(4, 400), save(5, 5), save(6, 6)]);
+  await cluster.upgrade(2);
+  await Promise.all([save(5, 5_000), commands.cancel(6), waitForBackfill("sumOrders")]);
+  expect(await queries.total("ada")).toBe(5_421);
 });
 
 test("a deposit with a known id is not applied again", async () => {

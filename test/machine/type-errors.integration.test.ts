@@ -4,7 +4,17 @@ import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, expectTypeOf, test } from "vitest";
-import { defineDatabase, defineMachine, type Machine, type Replica, table } from "../../src/machine/index.js";
+import type { EmbeddedReplica } from "../../src/index.js";
+import {
+  type Backfill,
+  type DatabaseTransaction,
+  defineDatabase,
+  defineMachine,
+  type Machine,
+  type Replica,
+  table,
+  type WritableTables,
+} from "../../src/machine/index.js";
 import type { Mistake } from "../../src/protocol/typed/mistake.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -85,4 +95,32 @@ test("only the replica of a database needs waitForBackfill", () => {
   expectTypeOf(wrap).toBeFunction();
   expectTypeOf<Omit<Replica<typeof counter>, "waitForBackfill">>().toExtend<Replica<typeof counter>>();
   expectTypeOf<Parameters<Replica<typeof database>["waitForBackfill"]>[0]>().toEqualTypeOf<"fill">();
+});
+
+test("a program's own tables and replicas need no count, deleteBatch or scan", () => {
+  const indexed = { rows: table<string, { zone: string }>().index("byZone", ["zone"]) };
+  const rows = new Map<string, { zone: string }>();
+  const range = () => rows.entries();
+  const own = { rows: Object.assign(rows, { put() {}, range, index: () => ({ range }) }) };
+  const fill: Backfill<typeof indexed> = { table: "rows", apply() {} };
+  fill.apply(own satisfies DatabaseTransaction<typeof indexed>, ["a", { zone: "eu" }], { now: 0, index: 1n });
+  expectTypeOf<WritableTables<typeof indexed>>().toExtend<DatabaseTransaction<typeof indexed>>();
+  const database = defineDatabase({ tables: indexed, commands: {}, backfills: { fill } });
+  expectTypeOf<Omit<EmbeddedReplica<typeof database>, "scan">>().toExtend<Replica<typeof database>>();
+});
+
+test("scan knows the names, keys and values of the tables", () => {
+  const database = defineDatabase({
+    tables: { ...tables, pairs: table<[string, number], Date>() },
+    commands: {},
+  });
+  const scanPairs = ({ scan }: EmbeddedReplica<typeof database>) => {
+    // @ts-expect-error: there is no such table
+    void scan("pair");
+    // @ts-expect-error: the key begins with a string
+    void scan("pairs", { prefix: [1] });
+    return scan("pairs", { prefix: ["a"] });
+  };
+  expectTypeOf<EmbeddedReplica<typeof database>>().toExtend<EmbeddedReplica>();
+  expectTypeOf(scanPairs).returns.resolves.toExtend<AsyncIterable<[[string, number], Date]>>();
 });

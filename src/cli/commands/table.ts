@@ -6,7 +6,7 @@ import type { ExitStatus } from "../exit-status.js";
 import { keyOption } from "../kv/key-selection.js";
 import type { Output } from "../output.js";
 import { exportCommand, importCommand } from "../table/file-commands.js";
-import { getRow, listTables, type ScanOptions, scanRows } from "../table/read-rows.js";
+import { getRow, type ListOptions, listTables, type ScanOptions, scanRows } from "../table/read-rows.js";
 import { KEY_HELP } from "../table/row-text.js";
 import { type DeleteOptions, deleteRow, type PutOptions, putRow } from "../table/write-row.js";
 
@@ -39,7 +39,8 @@ function list(output: Output): Command {
     .description(
       "List the tables that the node's release declares, with their indexes, and all others that have rows.",
     )
-    .action((options: ClientOptions) => listTables(options, output));
+    .option("--count", "also count the rows of each table")
+    .action((options: ListOptions) => listTables(options, output));
 }
 
 function get(output: Output, end: End): Command {

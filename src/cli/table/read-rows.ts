@@ -4,12 +4,16 @@ import type { TableInfo } from "../../gen/service_pb.js";
 import { keyText } from "../../machine/tables/key-text.js";
 import { toJsonText } from "../../protocol/values/json-text.js";
 import type { ClientOptions } from "../arguments.js";
-import { ExitStatus } from "../exit-status.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
 import type { SelectionOptions } from "../kv/key-selection.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 import { indexAdvice, keyAdvice } from "./key-advice.js";
 import { parseKeyArgument, parseKeyNotation, rowLine, shownKey } from "./row-text.js";
 import { withTables } from "./table-client.js";
+
+export interface ListOptions extends ClientOptions {
+  readonly count?: boolean;
+}
 
 export interface ScanOptions extends ClientOptions, SelectionOptions {
   readonly index?: string;
@@ -17,27 +21,37 @@ export interface ScanOptions extends ClientOptions, SelectionOptions {
   readonly limit?: number;
 }
 
-export async function listTables(options: ClientOptions, output: Output): Promise<void> {
-  const tables = await withTables(options, (client) => client.list());
+export async function listTables(options: ListOptions, output: Output): Promise<void> {
+  const tables = await withTables(options, (client) => client.list(options));
+  if (options.count && tables.some(({ rows }) => rows === undefined))
+    throw new CommandError(
+      ExitStatus.failed,
+      "the node cannot count rows, because it runs raft-node 0.6.0 or earlier: upgrade it, or name an upgraded node with --endpoints",
+      "unsupported",
+    );
   const lines = options.json
     ? tables.map(tableJson)
-    : formatTable(["TABLE", "DECLARED", "INDEXES"], tables.map(tableCells));
+    : formatTable(
+        ["TABLE", "DECLARED", ...(options.count ? ["ROWS"] : []), "INDEXES"],
+        tables.map(tableCells),
+      );
   for (const line of lines) output.line(line);
 }
 
-function tableJson({ name, declared, indexes }: TableInfo): string {
+function tableJson({ name, declared, rows, indexes }: TableInfo): string {
   return toJsonLine({
     name,
     declared,
+    ...(rows !== undefined && { rows: Number(rows) }),
     indexes: indexes.map(({ name, fields, ready }) => ({ name, fields, ready })),
   });
 }
 
-function tableCells({ name, declared, indexes }: TableInfo): string[] {
+function tableCells({ name, declared, rows, indexes }: TableInfo): string[] {
   const shown = indexes.map(
     ({ name, fields, ready }) => `${name}(${fields.join(", ")})${ready ? "" : " building"}`,
   );
-  return [name, declared ? "yes" : "no", shown.join(", ")];
+  return [name, declared ? "yes" : "no", ...(rows === undefined ? [] : [String(rows)]), shown.join(", ")];
 }
 
 export function getRow(

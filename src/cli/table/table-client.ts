@@ -37,8 +37,8 @@ export function withTables<Result>(
 export class TableClient {
   constructor(private readonly channel: ClientChannel) {}
 
-  async list(): Promise<readonly TableInfo[]> {
-    return (await this.channel.read(listTables, {}, undefined)).tables;
+  async list({ count = false }: { readonly count?: boolean } = {}): Promise<readonly TableInfo[]> {
+    return (await this.channel.read(listTables, { count }, undefined)).tables;
   }
 
   async get(table: string, key: string): Promise<string | undefined> {

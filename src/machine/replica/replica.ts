@@ -12,6 +12,7 @@ import type { ReplicaPort, ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
 import { queryFunction } from "./run-query.js";
+import { scanTable, type TableScanner } from "./table-scan.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
 
 export type { CommandFunction };
@@ -70,7 +71,7 @@ export interface Replica<M extends Machine = Machine> extends RequiredOfDatabase
 export function createReplica<Types extends MachineTypes>(
   stateMachine: TypedStateMachine<Types>,
   port: ReplicaPort,
-): Replica<Machine<Types>>;
+): Replica<Machine<Types>> & TableScanner<Machine<Types>>;
 export function createReplica(stateMachine: TypedStateMachine, port: ReplicaPort): Replica {
   return routedReplica(stateMachine, port, routeOf(port));
 }
@@ -80,12 +81,12 @@ export function routedReplica<Types extends MachineTypes>(
   stateMachine: TypedStateMachine<Types>,
   port: ReplicaServices,
   route: CommandRoute,
-): Replica<Machine<Types>> & DatabaseMethods<Machine<Types>>;
+): Replica<Machine<Types>> & DatabaseMethods<Machine<Types>> & TableScanner<Machine<Types>>;
 export function routedReplica(
   stateMachine: TypedStateMachine,
   port: ReplicaServices,
   route: CommandRoute,
-): Replica & DatabaseMethods<Machine> {
+): Replica & DatabaseMethods<Machine> & TableScanner {
   const { machine, database, engine } = stateMachine;
   stateMachine.feeds.isUrgent = () => port.node.hasUrgentCalls === true;
   const stopped = stopSignal(port.node);
@@ -106,6 +107,7 @@ export function routedReplica(
     changes: (options = {}) => new ChangeFeed(stateMachine, binding, port, stopped, options),
     whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, binding.sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
+    scan: (table, options = {}) => scanTable({ stateMachine, port, stopped }, table, options),
     ...binding.internals,
   };
 }

@@ -2,6 +2,7 @@
 // together with the ledger and the applied index. After a crash, the log supplies the commands that the store lacks.
 
 import type { LogIndex } from "../../raft/core/types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Cancel, Logger, StateContents, StateOwner } from "../../raft/runtime/ports.js";
 import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/rows.js";
@@ -20,6 +21,7 @@ import type { PinnedRecords, StateBackend } from "./backend.js";
 import { BufferedRecords, type CountedSource } from "./buffered-records.js";
 import { storedContents, tableContents } from "./contents.js";
 import type { RecordBatches, RecordStore } from "./record-store.js";
+import { ScanViews } from "./scan-views.js";
 import { UndoLog } from "./undo-log.js";
 
 const MIB = 1024 * 1024;
@@ -29,6 +31,7 @@ const FLUSH_BYTES = 2 * MIB;
 const MAX_PENDING_BYTES = 8 * MIB;
 /** A page of large records ends early, because its reader may need only the first. */
 const MAX_PAGE_LENGTH = 256 * 1024;
+const COUNT_STEP_RECORDS = 2_048;
 const HISTORY_BOUNDS: Bounds = { start: RecordKind.changes, end: RecordKind.header };
 const LEDGER_BOUNDS: Bounds = { start: RecordKind.header, end: RecordKind.state };
 
@@ -52,6 +55,7 @@ export class DurableBackend implements StateBackend<unknown> {
       return page;
     },
   };
+  readonly views = new ScanViews(this.records);
   readonly #records: BufferedRecords;
   readonly #storedHistory: StoredHistory;
   /** Undefined between commands. */
@@ -129,6 +133,7 @@ export class DurableBackend implements StateBackend<unknown> {
 
   /** Applies the writes that the leader of a database has recorded. */
   write(changes: readonly RecordChange[]): void {
+    this.views.willChange(changes);
     for (const [key, value] of changes) {
       this.#addToChecksum(key, value);
       this.#records.set(key, value);
@@ -170,6 +175,16 @@ export class DurableBackend implements StateBackend<unknown> {
     }
   }
 
+  /** Counts one part of the bounds in each step. Every record that exists throughout is counted once. */
+  *countInSteps({ start, end }: Bounds): Work<number> {
+    for (let from = start, count = 0; ; yield) {
+      const next = this.#read(() => this.#records.store.keyAt({ start: from, end }, COUNT_STEP_RECORDS));
+      count += this.records.count({ start: from, end: next ?? end }, Number.POSITIVE_INFINITY);
+      if (next === undefined) return count;
+      from = next;
+    }
+  }
+
   pin(start?: string): Promise<PinnedRecords> {
     return this.#tasks.add(async () => {
       await this.#writePending();
@@ -193,6 +208,12 @@ export class DurableBackend implements StateBackend<unknown> {
       } finally {
         // The new store has replaced the old one on disk, whatever it contains.
         this.#replaceStore(store, "discard");
+        this.views.endAll(
+          new RaftNodeError(
+            "readDropped",
+            "a snapshot has replaced this node's state during the scan: scan again",
+          ),
+        );
       }
       load();
     });

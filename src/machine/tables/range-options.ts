@@ -28,8 +28,12 @@ export function readRangeOptions(options: unknown, onIgnored: (problem: string) 
 }
 
 /** Reads the options of a range in a database. @throws TypeError if one is unknown or invalid */
-export function readStrictRangeOptions(options: unknown, method: string): CheckedPage {
-  const problem = ignoredIn(options, DATABASE_OPTIONS, method);
+export function readStrictRangeOptions(
+  options: unknown,
+  method: string,
+  names: readonly string[] = DATABASE_OPTIONS,
+): CheckedPage {
+  const problem = ignoredIn(options, names, method);
   if (problem !== undefined) throw new TypeError(problem);
   const { prefix, start, end, reverse, limit } = readKnown(options);
   return { prefix, start, end, reverse, limit, after: Object(options).after };
@@ -46,7 +50,8 @@ function ignoredIn(options: unknown, names: readonly string[], method: string): 
   if (options === null) throw new TypeError(`the options of ${method} must be an object, but are null`);
   if (typeof options !== "object" || Array.isArray(options)) {
     const kind = Array.isArray(options) ? "an array" : `a ${typeof options}`;
-    return `${method} takes an object, as in ${method}({ prefix }), but got ${kind}`;
+    const example = method === "scan" ? "scan(table, { prefix })" : `${method}({ prefix })`;
+    return `${method} takes an object, as in ${example}, but got ${kind}`;
   }
   for (const name in options) {
     if (!names.includes(name))

@@ -8,6 +8,7 @@ import { Machine } from "../../machine/machine.js";
 import { openMachine } from "../../machine/open-machine.js";
 import { type DatabaseMethods, type Replica, routedReplica } from "../../machine/replica/replica.js";
 import { whenReadable } from "../../machine/replica/run-query.js";
+import type { TableScanner } from "../../machine/replica/table-scan.js";
 import type { MemberReport, ReplicaServices } from "../../machine/sending/replica-port.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { FolderRecords } from "../../protocol/folder-records.js";
@@ -45,7 +46,8 @@ import { surveyBeginning } from "./new-database.js";
 /** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */
 export interface MachineGroup<M extends Machine = Machine>
   extends RaftGroup<TypedStateMachine<M["types"]>>,
-    Replica<M> {
+    Replica<M>,
+    TableScanner<M> {
   /** Resolves when a backfill of a database has visited every row, and this node has applied that. */
   readonly waitForBackfill: DatabaseMethods<M>["waitForBackfill"];
 }

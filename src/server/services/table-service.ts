@@ -22,7 +22,10 @@ export interface TableRoutesOptions {
 export function tableRoutes({ calls, reader, sender }: TableRoutesOptions): (router: ConnectRouter) => void {
   return (router) =>
     router.service(TableService, {
-      listTables: (_, context) => calls.read(context, {}, () => ({ tables: reader.list() })),
+      listTables: ({ count }, context) =>
+        calls.read(context, {}, async () => ({
+          tables: count ? await reader.listWithCounts(context) : reader.list(),
+        })),
       getRow: ({ table, key }, context) =>
         calls.read(context, {}, () => {
           const value = reader.get(table, key);

@@ -7,6 +7,7 @@ import { NEWEST_FORMAT } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";
 import { type DatabaseMethods, type Replica, routedReplica } from "../../machine/replica/replica.js";
 import { whenReadable } from "../../machine/replica/run-query.js";
+import type { TableScanner } from "../../machine/replica/table-scan.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { CommandOptions } from "../../machine/sending/command-sender.js";
 import type { MemberReport, ReplicaServices } from "../../machine/sending/replica-port.js";
@@ -33,6 +34,7 @@ export class TestReplica<M extends Machine = Machine>
   readonly changes: Replica<M>["changes"];
   readonly whileLeader: Replica<M>["whileLeader"];
   readonly waitForBackfill: DatabaseMethods<M>["waitForBackfill"];
+  readonly scan: TableScanner<M>["scan"];
   readonly #process: NodeProcess;
 
   /** @param next the release whose commands and queries the test may call, even on a node that lacks them */
@@ -50,6 +52,7 @@ export class TestReplica<M extends Machine = Machine>
     };
     this.changes = replica.changes;
     this.waitForBackfill = (name, options) => process.call(() => replica.waitForBackfill(name, options));
+    this.scan = (table, options) => process.call(() => replica.scan(table, options));
     this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));
   }
 

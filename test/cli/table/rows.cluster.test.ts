@@ -364,6 +364,19 @@ test("the rows of a table that the release has dropped can be read and deleted, 
   expect(await lines("list")).toHaveLength(2);
 });
 
+test("list --count counts stored and recent rows, also of a table that the release has dropped", async () => {
+  const { node, restart, lines } = await single(machine);
+  await node.commands.note(Array.from({ length: 5_000 }, (_, at) => [at, 1]));
+  await restart(withoutIndexes);
+  await lines("delete", "notes", "2048");
+  expect(await lines("list", "--count")).toEqual([
+    "TABLE  DECLARED  ROWS  INDEXES",
+    "jobs   yes       0",
+    "notes  no        4999",
+  ]);
+  expect((await lines("list", "--count", "--json")).map((line) => JSON.parse(line).rows)).toEqual([0, 4_999]);
+});
+
 test("a full disk refuses a put, and accepts a delete", async () => {
   let freeBytes = 2 ** 40;
   const log = { freeBytes: async () => freeBytes, space: { reserveBytes: 100_000, minFreeBytes: 300_000 } };

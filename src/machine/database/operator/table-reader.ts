@@ -7,11 +7,12 @@ import { invalid } from "../../../raft/runtime/errors.js";
 import { SILENT } from "../../../raft/runtime/options.js";
 import { Lane } from "../../../util/lane.js";
 import { abridged, shown } from "../../../util/shown.js";
+import { type Cancellable, runInTurns, type Work } from "../../../util/work.js";
 import type { Engine, SliceClock } from "../../engine.js";
 import { Budget } from "../../handlers/budget.js";
 import { BufferedRecords } from "../../state/buffered-records.js";
 import { DurableBackend } from "../../state/durable-backend.js";
-import type { RecordAccess, RecordTable } from "../../tables/table.js";
+import { AFTER_PREFIX, type RecordAccess, type RecordTable, tablePrefix } from "../../tables/table.js";
 import type { DeclaredIndexes } from "../../tables/table-definition.js";
 import { findIndex } from "../catalog.js";
 import type { Database } from "../database.js";
@@ -28,6 +29,7 @@ const MAX_NAMES_LENGTH = 500;
 interface TableInfo {
   readonly name: string;
   readonly declared: boolean;
+  readonly rows?: bigint;
   readonly indexes: { readonly name: string; readonly fields: string[]; readonly ready: boolean }[];
 }
 
@@ -59,6 +61,23 @@ export class TableReader {
         ready: findIndex(catalog, orderedSpec(table, index))?.state === "ready",
       })),
     }));
+  }
+
+  async listWithCounts(call: Cancellable): Promise<TableInfo[]> {
+    return runInTurns(this.#countAll(), this.stateMachine.clock, call);
+  }
+
+  *#countAll(): Work<TableInfo[]> {
+    const backend = this.#backend;
+    const tables: TableInfo[] = [];
+    for (const table of this.list()) {
+      const start = tablePrefix(table.name);
+      const rows =
+        backend === undefined ? 0 : yield* backend.countInSteps({ start, end: start + AFTER_PREFIX });
+      tables.push({ ...table, rows: BigInt(rows) });
+      yield;
+    }
+    return tables;
   }
 
   /** @throws RaftNodeError `invalidArgument` unless this release declares the table, or it has rows */
