@@ -11,7 +11,12 @@ import { SILENT } from "../../raft/runtime/options.js";
 import { FolderLock, findHolder } from "../../raft/storage/folder-lock.js";
 import { findForeignData } from "../../raft/storage/foreign-data.js";
 import type { LogIdentity } from "../../raft/storage/log/records/record-values.js";
-import { checksumOfFile, descriptorOf, readTrailer } from "../../raft/storage/snapshots/snapshot-file.js";
+import {
+  checksumOfFile,
+  damaged,
+  descriptorOf,
+  readTrailer,
+} from "../../raft/storage/snapshots/snapshot-file.js";
 import { diskSpaceOf } from "../../raft/storage/space-guard.js";
 import { StorageFault } from "../../raft/storage/storage-fault.js";
 import { LOG_FILE } from "../../raft/storage/storage-files.js";
@@ -281,11 +286,7 @@ async function checkSnapshot(file: string): Promise<{ readonly index: bigint; re
     const snapshot = await readTrailer(handle, file);
     const { sizeBytes, crc32 } = descriptorOf(snapshot);
     if ((await checksumOfFile(handle, Number(sizeBytes))) !== crc32) {
-      throw new StorageFault("checksum", {
-        file,
-        problem: "the body's checksum does not match",
-        remedy: "delete this file: the node creates or receives a new snapshot when it needs one",
-      });
+      throw damaged("checksum", file, "the body's checksum does not match");
     }
     return { index: snapshot.metadata?.index ?? 0n, bytes: sizeBytes };
   } finally {

@@ -376,7 +376,7 @@ test("an unreadable log does not hide the other findings and their advice", asyn
       severity: "problem",
       check: "snapshot",
       says: `${snapshot}: the body's checksum does not match`,
-      advice: "delete this file: the node creates or receives a new snapshot when it needs one",
+      advice: expect.stringMatching(/^move this file away.*only voter.*loses the writes/),
     },
     { severity: "ok", check: "state", says: expect.stringMatching(/^5 keys/) },
   ]);

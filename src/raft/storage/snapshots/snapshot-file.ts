@@ -7,6 +7,7 @@ import { type Snapshot, SnapshotSchema } from "../../../gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../gen/records/raft_pb.js";
 import { crc32 } from "../../../util/checksum.js";
 import { flushHandle } from "../../../util/flush-handle.js";
+import { FROM_BACKUP } from "../../remedies/last-copy.js";
 import { StorageFault } from "../storage-fault.js";
 
 const FOOTER_MAGIC = Buffer.from("RAFTSNP1");
@@ -82,7 +83,7 @@ export function damaged(code: "incomplete" | "checksum", file: string, problem: 
   return new StorageFault(code, {
     file,
     problem,
-    remedy: "delete this file: the node creates or receives a new snapshot when it needs one",
+    remedy: `move this file away: the node creates or receives a new snapshot when it needs one; if it is the only voter and then does not start, ${FROM_BACKUP}`,
   });
 }
 

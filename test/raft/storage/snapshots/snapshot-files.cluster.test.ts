@@ -472,7 +472,7 @@ describe("crashes and disk faults", () => {
       });
     }
     await truncate(file, 0);
-    await expect(SnapshotFiles.open(dir)).rejects.toThrow("delete this file");
+    await expect(SnapshotFiles.open(dir)).rejects.toThrow("move this file away");
   });
 });
 
