@@ -5,7 +5,7 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { Cluster } from "../../src/gen/etcd/rpc_pb.js";
-import { KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
+import { KvService, RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { errorDetail } from "../../src/protocol/connect-errors.js";
 import { startPlacementCenter } from "../../src/store/server.js";
 import { runInProcess } from "../cli/recorded-output.js";
@@ -95,12 +95,38 @@ test("a sole voter that has moved gives clients its new address, although its op
   expect((await client.members()).members).toMatchObject([{ address: after }]);
 });
 
+test.each([
+  { lists: "only itself", count: 1, status: 200 },
+  { lists: "other nodes", count: 3, status: 503 },
+])(
+  "a sole voter at a new address that lists $lists has the readiness $status until its address is updated",
+  async ({ count, status }) => {
+    const [before = "", ...addresses] = (await freePorts(count + 1)).map((port) => `127.0.0.1:${port}`);
+    const [advertise = ""] = addresses;
+    const options = { clusterId: "test", dataDir: temporaryFolder(), probes: "127.0.0.1:0" };
+    await (
+      await startPlacementCenter({ ...options, id: 1n, listen: before, members: new Map([[1n, before]]) })
+    ).stop();
+    const moved = await startPlacementCenter({ ...options, addresses, advertise, listen: advertise });
+    onTestFinished(() => moved.stop());
+    await clientOf([advertise], PATIENT).set("key", "value");
+    const url = `http://127.0.0.1:${moved.probesAddress?.port}/readyz?exclude=applied&exclude=disk`;
+    expect((await fetch(url)).status).toBe(status);
+    await moved.node.updateAddress(1n, advertise, PATIENT);
+    expect((await fetch(url)).status).toBe(200);
+  },
+);
+
 test("a node that has moved gives clients all addresses again once its cluster knows of the move", async () => {
   const cluster = await TestCluster.start(onTestFinished, 3, { spare: 1 });
   await cluster.leader();
   await cluster.stopNode(3n);
   const moved = cluster.address(4n);
   const { node } = await cluster.startNode(3n, { join: true, at: moved });
+  const admin = createClient(RaftAdminService, createGrpcTransport({ baseUrl: `http://${moved}` }));
+  await expect(
+    admin.updateAddress({ nodeId: 3n, address: moved }, { headers: { "grpc-timeout": "1S" } }),
+  ).rejects.toThrow("the endpoint of another voter");
   await clientOf([cluster.address(1n)], PATIENT).updateAddress(3n, moved);
   await node.readIndex(PATIENT);
   const { members } = await clientOf([moved], PATIENT).members();

@@ -1,6 +1,6 @@
 // Notices that this node may run on a copy of another cluster's folder, as in a staging cluster made from volumes. The recorded
-// addresses then lead to the original, which accepts the copy's clients as its own. A node that has moved looks the same, so the
-// only consequence is that clients are not given those addresses.
+// addresses then lead to the original, which accepts the copy's clients as its own. A node that has moved looks the same, so it
+// keeps running. Its clients are not given those addresses, and `Readiness` may report it.
 
 import { isSameAddress } from "../../../util/same-address.js";
 import type { NodeId } from "../../core/types.js";
@@ -33,8 +33,9 @@ export function isDisplaced(
 export function copyWarning(advertised: string, recorded: string | undefined): string {
   return (
     `this node advertises ${advertised}, but its folder records ${recorded}. If it runs on a copy of another cluster's folder, stop ` +
-    "it, and make the copy with `snapshot restore --rehearsal`. If the recorded address leads to this very node, set advertise to " +
-    "it. If the node has moved, see docs/operate/operations.md, Move a node"
+    "it, and keep the folder, which may have writes of its own. Deploy no data folder with a program, and make copies with " +
+    "`snapshot restore --rehearsal`. If the recorded address leads to this very node, set advertise to it. If the node has moved, " +
+    "run `member update`, with the endpoint of another voter if there is one (--endpoints; docs/operate/members.md, Move a node)"
   );
 }
 

@@ -13,6 +13,7 @@ export interface ReadinessCheck {
    * The condition that was checked.
    * - `running`: the node has not failed, is not stopping, and is not impaired.
    * - `member`: it belongs to the group, and has a vote if it has joined with `addresses`. A removed node may still know a leader for a long time.
+   *   A sole voter fails it if its folder records another address, and its `addresses` list other nodes.
    * - `leader`: it knows a leader.
    * - `applied`: it has caught up with all acknowledged writes since startup, and committed entries neither pile up nor wait long.
    * - `space`: its log has enough free space for at least deletions.
@@ -41,13 +42,15 @@ export interface ReadinessOptions {
   /** Without `readIndex`, catching up is not checked. */
   readonly node: {
     status(): NodeStatus;
-    /** @internal A likely reason why there is no leader. */
+    /** @internal Set if the node may run on a copy of another cluster's folder. */
     readonly copyWarning?: string | undefined;
   } & Partial<Pick<RaftNode, "readIndex">>;
   /** Rejects within a bounded time if the disk is not writable. */
   readonly probeDisk: () => Promise<void>;
   /** The maximum number of committed but unapplied entries on a ready node. Default 5,000. */
   readonly maxApplyLag?: number | undefined;
+  /** @internal True if the node's `addresses` name other nodes too. */
+  readonly listsOtherNodes?: boolean | undefined;
 }
 
 const DEFAULT_MAX_APPLY_LAG = 5_000;
@@ -119,6 +122,13 @@ export class Readiness implements ReadinessReports {
     return cause === undefined ? "no leader is known" : `no leader is known; ${cause}`;
   }
 
+  /** A copy of a sole voter leads wherever it runs. If it were ready, a rollout would go on to replace every folder of a cluster. */
+  #suspectedCopy({ id, leaderId }: NodeStatus): string | undefined {
+    const { node, listsOtherNodes } = this.options;
+    const cause = listsOtherNodes === true && leaderId === id ? node.copyWarning : undefined;
+    return cause && `it leads alone, although its addresses list other nodes; ${cause}`;
+  }
+
   #checkStatus(status: NodeStatus, hasCaughtUp: boolean): ReadinessCheck[] {
     const {
       state,
@@ -132,6 +142,7 @@ export class Readiness implements ReadinessReports {
       space,
     } = status;
     const { maxApplyLag = DEFAULT_MAX_APPLY_LAG } = this.options;
+    const obstacle = waitingFor ?? this.#suspectedCopy(status);
     const lag = commit - applied;
     const isLate = applyLagMs >= MAX_APPLY_LAG_MS;
     const limit = isLate
@@ -145,8 +156,8 @@ export class Readiness implements ReadinessReports {
       },
       {
         name: "member",
-        ok: member && waitingFor === undefined,
-        detail: waitingFor ?? describeMembership(status),
+        ok: member && obstacle === undefined,
+        detail: obstacle ?? describeMembership(status),
       },
       {
         name: "leader",
