@@ -1,6 +1,6 @@
 // Runs a command with a client, and turns each failure into a message and an exit status.
 
-import { remedyForEndpoint } from "../admin/diagnosis/endpoint-remedy.js";
+import { remedyForEndpoints } from "../admin/diagnosis/endpoint-remedy.js";
 import { ClientChannel } from "../client/channel.js";
 import { PlacementClient, type PlacementClientOptions } from "../client/client.js";
 import { SLOW_LINK_MS } from "../client/client-dialer.js";
@@ -110,7 +110,7 @@ function open<Client>(create: (settings: PlacementClientOptions) => Client, opti
 }
 
 function usualRemedy({ reason, message }: CommandError): Remedy | undefined {
-  if (reason === "unreachable") return remedyForEndpoint(message);
+  if (reason === "unreachable") return remedyForEndpoints({ why: message });
   return reason === "noLeader" ? remedy("diagnose") : undefined;
 }
 
@@ -128,9 +128,6 @@ function withAdvice(error: unknown, known: string | undefined): unknown {
     ? error
     : new CommandError(exitStatus, `${message}; ${adviceOf(usual)}`, reason, usual);
 }
-
-/** Reasons that mean that the cluster is reachable but denies access. */
-export const REFUSALS: ReadonlySet<string> = new Set(["unauthenticated", "permissionDenied"]);
 
 /** Reasons that mean that no node responds, or that none can serve the call at the moment. */
 const UNAVAILABLE: ReadonlySet<string> = new Set([

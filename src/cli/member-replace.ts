@@ -1,5 +1,6 @@
 // Runs a member replacement with the command's client.
 
+import { REFUSALS } from "../admin/diagnosis/endpoint-remedy.js";
 import { findLeader, newestLeader } from "../admin/find-leader.js";
 import {
   type MemberAdmin,
@@ -11,7 +12,7 @@ import {
 import type { ClusterMembers, PlacementClient } from "../client/client.js";
 import { PlacementError } from "../client/error.js";
 import type { MetricsResponse } from "../gen/service_pb.js";
-import { partlyDone, REFUSALS } from "./client-session.js";
+import { partlyDone } from "./client-session.js";
 import { CommandError, ExitStatus, usage } from "./exit-status.js";
 
 /** The client methods that a replacement uses. */

@@ -185,6 +185,14 @@ export function isTlsMismatch(error: unknown): boolean {
   );
 }
 
+/** How Node.js describes ERR_TLS_CERT_ALTNAME_INVALID. */
+const OTHER_NAME = "does not match certificate's altnames";
+
+/** Like `isTlsMismatch`, for a failure of which only the text is left, as in a node's report on its peers. */
+export function reportsTlsMismatch(message: string): boolean {
+  return [...TLS_MESSAGES.values(), OTHER_NAME].some((text) => message.includes(text));
+}
+
 const CLOSED_AT_ONCE = "closed the connection before the HTTP/2 handshake";
 
 /** Describes a server that has accepted a connection and closed it without a word. */

@@ -7,6 +7,7 @@ import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { checkOpenAccess } from "./check-access.js";
 import { checkAgreement } from "./check-agreement.js";
+import { checkCredentials } from "./check-credentials.js";
 import { checkPreviousOfGroup, checkSlowHandlers, checkTasks } from "./check-database.js";
 import {
   checkAddresses,
@@ -29,13 +30,21 @@ import { checkUnlistedVoters } from "./check-list.js";
 import { checkQuorum } from "./check-quorum.js";
 import { fullNodeFinding } from "./check-space.js";
 import { tasksOfGroup } from "./database-tasks.js";
-import { remedyForEndpoint } from "./endpoint-remedy.js";
+import { remedyForEndpoints, remedyForRefusal } from "./endpoint-remedy.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { cannotServe } from "./impairment.js";
 import { highestCommit, lags } from "./lag.js";
-import { isMajorityInPlace } from "./lost-majority.js";
+import { isMajorityInPlace, type Presence } from "./lost-majority.js";
 import { votersOf } from "./majority.js";
-import { hasResponded, leadersAmong, type NodeResponse, type NodeResult, newestTerm } from "./node-result.js";
+import {
+  hasFailed,
+  hasResponded,
+  leadersAmong,
+  type NodeFailure,
+  type NodeResponse,
+  type NodeResult,
+  newestTerm,
+} from "./node-result.js";
 
 /** Maximum clock skew. Raft does not need synchronized clocks, but certificates and comparing logs do. */
 const MAX_SKEW_MS = 2_500;
@@ -47,18 +56,14 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
   const allResponses = results.filter(hasResponded);
   const responses = firstOfEachNode(allResponses);
   const [first] = responses;
-  if (first === undefined) {
-    return results.map(({ endpoint, ...rest }) => {
-      const why = "why" in rest ? rest.why : "no response";
-      return problem("reachable", endpoint, why, remedyForEndpoint(why));
-    });
-  }
+  const failures = results.filter(hasFailed);
+  if (first === undefined)
+    return failures.map((each) => problem("reachable", each.endpoint, each.why, remedyForEndpoints(each)));
   const mixed = checkClusterIds(allResponses);
   if (mixed !== undefined) return [mixed];
   const membership = newestMembership(responses);
   const { members } = membership;
-  if (members.length === 0 && usesAddresses(responses))
-    return checkForming([...responses, ...results.filter((each) => !hasResponded(each))]);
+  if (members.length === 0 && usesAddresses(responses)) return checkForming([...responses, ...failures]);
   // Writes depend only on voters, so `doctor --wait-ms` does not wait for other members.
   const voters = new Set(members.filter(({ learner }) => !learner).map(({ id }) => id));
   const presence = presenceOfMembers(results, members);
@@ -75,7 +80,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkMembership(responses, members),
     ...checkUnlistedVoters(responses, members, hasMajority),
     ...checkWaiting(responses, hasMajority),
-    ...checkQuorum(votersOf(membership), presence),
+    ...checkQuorum(votersOf(membership), presence, refusalOfVoter(failures, members, presence)),
     ...checkLeader(responses, voters),
     ...checkImpairments(responses),
     ...checkAgreement(
@@ -93,6 +98,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkLeaderTasks(responses),
     ...checkClocks(responses),
     ...checkOpenAccess(responses),
+    ...checkCredentials(responses),
   ];
 }
 
@@ -115,6 +121,18 @@ function newestMembership(responses: readonly NodeResponse[]): Membership {
   return newest ?? create(MembershipSchema);
 }
 
+/** Returns the advice for a voter that counts as silent only because it refuses this client. */
+function refusalOfVoter(
+  failures: readonly NodeFailure[],
+  members: readonly Member[],
+  { silent }: Presence,
+): Remedy | undefined {
+  const voters = members.filter(({ id, learner }) => !learner && silent.includes(id));
+  return failures
+    .filter(({ endpoint }) => voters.some(({ address }) => address === endpoint))
+    .flatMap((failure) => remedyForRefusal(failure) ?? [])[0];
+}
+
 function checkReachability(
   results: readonly NodeResult[],
   responses: readonly NodeResponse[],
@@ -122,31 +140,31 @@ function checkReachability(
   hasMajority: boolean,
 ): Finding[] {
   const responded = new Set(responses.map(({ metrics }) => metrics.id));
-  const silent = results.filter((each) => !hasResponded(each));
+  const silent = results.filter(hasFailed);
   const isReplaceable = hasMajority && usesAddresses(responses);
   const missing = members
     .filter(({ id }) => !responded.has(id))
     .map((member) => {
       const { id, address } = member;
-      const why = silent.find(({ endpoint }) => endpoint === address);
-      const says =
-        why !== undefined && "why" in why ? `no response: ${why.why}` : `no response at ${address}`;
+      const failure = silent.find(({ endpoint }) => endpoint === address);
+      const says = failure === undefined ? `no response at ${address}` : `no response: ${failure.why}`;
       const advice = isReplaceable ? remedy("startListed", id) : remedy("startNode", id, hasMajority);
       return (
         checkSuccessor(member, responses, hasMajority) ??
         checkOccupant(member, results.filter(hasResponded), members, hasMajority) ??
-        problem("reachable", `node ${id}`, says, advice)
+        problem("reachable", `node ${id}`, says, (failure && remedyForRefusal(failure)) ?? advice)
       );
     });
   const addresses = new Set(members.map(({ address }) => address));
   const others = silent
     .filter(({ endpoint }) => !addresses.has(endpoint))
-    .map(({ endpoint }) => {
+    .map((failure) => {
+      const { endpoint } = failure;
       const says = "no response, and no member has this address";
       // A listed node may still be starting.
       return isListed(endpoint, responses)
-        ? passing("reachable", endpoint, says, remedy("startUnjoined"))
-        : warning("reachable", endpoint, says, remedy("nameEndpoints"));
+        ? passing("reachable", endpoint, says, remedyForRefusal(failure) ?? remedy("startUnjoined"))
+        : warning("reachable", endpoint, says, remedyForEndpoints(failure));
     });
   const all =
     missing.length === 0 ? [ok("reachable", CLUSTER, allRespond(members.length, "member"))] : missing;
@@ -249,7 +267,7 @@ function checkProgress(
     }
     if (pendingProposals > MAX_PENDING_PROPOSALS) {
       const says = `${pendingProposals} writes are waiting for a response`;
-      findings.push(warning("load", name, says, remedy("fasterDisk")));
+      findings.push(warning("load", name, says, remedy("reduceLoad")));
     }
   }
   for (const peer of leader?.peers ?? []) {

@@ -13,6 +13,7 @@ import {
   checkSnapshotFailures,
   checkVersions,
 } from "./check-cluster.js";
+import { checkCredentials } from "./check-credentials.js";
 import { checkPreviousOfProcesses, checkSlowHandlers, checkTasks } from "./check-database.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions } from "./check-identity.js";
 import { checkProcesses } from "./check-processes.js";
@@ -76,6 +77,7 @@ export function checkGroups(
     ...checkLeaderTasks(responses),
     ...checkClocks(responses),
     ...checkOpenAccess(responses),
+    ...checkCredentials(responses),
   ];
 }
 

@@ -3,6 +3,7 @@
 import type { Member, MetricsResponse } from "../../gen/service_pb.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { remedyForRefusal } from "./endpoint-remedy.js";
 import { type Finding, passing, problem } from "./finding.js";
 import { hasResponded, type NodeResponse, type NodeResult } from "./node-result.js";
 
@@ -27,7 +28,12 @@ export function checkForming(results: readonly NodeResult[]): Finding[] {
           result.metrics.waitingFor ?? "it belongs to no cluster yet",
           advice,
         )
-      : problem("reachable", result.endpoint, `no response: ${result.why}`, advice),
+      : problem(
+          "reachable",
+          result.endpoint,
+          `no response: ${result.why}`,
+          remedyForRefusal(result) ?? advice,
+        ),
   );
 }
 

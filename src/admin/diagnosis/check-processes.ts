@@ -3,6 +3,7 @@
 import type { ProcessReport } from "../../gen/service_pb.js";
 import { type Remedy, remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
+import { remedyForEndpoints, remedyForRefusal } from "./endpoint-remedy.js";
 import { allRespond, countOf, type Finding, ok, problem, warning } from "./finding.js";
 import { type GroupView, hasMajority, named } from "./group-view.js";
 import { isMajorityInPlace, type Presence, remedyForMajority } from "./lost-majority.js";
@@ -40,7 +41,7 @@ export function checkProcesses(processes: readonly ProcessReport[], views: reado
           "reachable",
           address,
           "no response, and no group has a member there",
-          remedy("nameEndpoints"),
+          remedyForEndpoints({ why }),
         );
       if (advertisedAddress !== "") {
         const says = `it calls from ${advertisedAddress}, but its groups name ${address}, where it does not respond`;
@@ -53,7 +54,7 @@ export function checkProcesses(processes: readonly ProcessReport[], views: reado
         "reachable",
         `node ${id}`,
         says,
-        remedy("startNode", id, !isStuck && views.every(hasMajority)),
+        remedyForRefusal({ why }) ?? remedy("startNode", id, !isStuck && views.every(hasMajority)),
       );
     });
   const moved = processes.flatMap((process) => {

@@ -8,7 +8,8 @@ import { allVoters, countVoters, type Voters } from "./majority.js";
 const MANY_VOTERS = 7;
 const CLUSTER = "cluster";
 
-export function checkQuorum(voters: Voters, presence: Presence): Finding[] {
+/** @param refusal the advice for a voter that runs, but could not be asked. It must be neither started nor given up. */
+export function checkQuorum(voters: Voters, presence: Presence, refusal?: Remedy): Finding[] {
   const { total, available, needed, spare, note } = countVoters(voters, presence.running);
   if (total === 0)
     return [problem("quorum", CLUSTER, "these nodes belong to no cluster yet", remedy("join"))];
@@ -16,7 +17,7 @@ export function checkQuorum(voters: Voters, presence: Presence): Finding[] {
     total === 1
       ? `the only voter ${available === 1 ? "responds" : "does not respond"}${note}`
       : `${available} of ${total} voters respond, ${needed} are needed${note}`;
-  if (spare < 0) return [problem("quorum", CLUSTER, says, remedyForMajority(presence))];
+  if (spare < 0) return [problem("quorum", CLUSTER, says, refusal ?? remedyForMajority(presence))];
   const isJoint = voters.votersOutgoing.length > 0;
   const addVoter = remedy(presence.usesAddresses ? "listMoreNodes" : "addVoter");
   const findings = [
@@ -26,7 +27,7 @@ export function checkQuorum(voters: Voters, presence: Presence): Finding[] {
           "quorum",
           CLUSTER,
           `${total === 1 ? `there is only one voter${note}` : says}: the next failure stops all writes`,
-          remedyForSilent(voters, presence) ?? (isJoint ? remedy("awaitMembership") : addVoter),
+          refusal ?? remedyForSilent(voters, presence) ?? (isJoint ? remedy("awaitMembership") : addVoter),
         ),
   ];
   // The number of voters is about to change.

@@ -37,6 +37,10 @@ export function hasResponded(asked: NodeResult): asked is NodeResponse {
   return "metrics" in asked;
 }
 
+export function hasFailed(asked: NodeResult): asked is NodeFailure {
+  return !hasResponded(asked);
+}
+
 /** Returns the leaders of the newest term; there must never be two. An isolated former leader may not know that it was deposed. */
 export function leadersAmong(responses: readonly NodeResponse[]): readonly NodeResponse[] {
   const newest = newestTerm(responses);

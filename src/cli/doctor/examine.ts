@@ -31,7 +31,7 @@ export async function examine(
       // A node may disappear between two calls, for example during a restart.
       const isUnavailable = error instanceof CommandError && error.exitStatus === ExitStatus.unavailable;
       if (!isUnavailable || clock.nowMs() >= untilMs) throw error;
-      return [problem("reachable", "cluster", error.message, remedy("nameEndpoints"))];
+      return [problem("reachable", "cluster", error.message, error.remedy ?? remedy("nameEndpoints"))];
     });
     // Wait for problems, which an operator may be fixing, and for transient findings. Ignore other warnings.
     const left = findings.filter(

@@ -1,9 +1,8 @@
 // Builds the error for a command that no node has served, because the nodes deny access or are down.
 
-import { remedyForEndpoint } from "../../admin/diagnosis/endpoint-remedy.js";
+import { REFUSALS, remedyForEndpoints } from "../../admin/diagnosis/endpoint-remedy.js";
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
 import type { ClientOptions } from "../arguments.js";
-import { REFUSALS } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 /** @param failures one for each node that was queried */
@@ -21,6 +20,6 @@ export function noResponse(
     ExitStatus.unavailable,
     `${wanted}: is one running at ${endpoints.join(", ")}?\n${problems}`,
     undefined,
-    remedyForEndpoint(problems),
+    remedyForEndpoints(...failures),
   );
 }

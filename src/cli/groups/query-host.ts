@@ -1,13 +1,14 @@
 // Queries multi-group processes with the command's options.
 
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
+import { REFUSALS } from "../../admin/diagnosis/endpoint-remedy.js";
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
 import { HostOperationError } from "../../admin/hosts/operation.js";
 import { type GroupSelection, type NoHost, surveyHosts } from "../../admin/hosts/survey.js";
 import { failureOf } from "../../client/error.js";
 import type { GroupId } from "../../raft/core/types.js";
 import type { ClientOptions } from "../arguments.js";
-import { REFUSALS, withDialer } from "../client-session.js";
+import { withDialer } from "../client-session.js";
 import { noResponse } from "../doctor/no-response.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 

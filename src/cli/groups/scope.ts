@@ -3,6 +3,7 @@
 import { Option } from "commander";
 import type { HostSurvey } from "../../admin/diagnosis/check-placement.js";
 import { remedyForClusters, spanClusters } from "../../admin/diagnosis/clusters.js";
+import { REFUSALS } from "../../admin/diagnosis/endpoint-remedy.js";
 import { isRunning } from "../../admin/diagnosis/group-view.js";
 import type { NodeFailure } from "../../admin/diagnosis/node-result.js";
 import { type NoHost, replicaCount } from "../../admin/hosts/survey.js";
@@ -13,7 +14,7 @@ import { adviceOf, remedy } from "../../raft/remedies/remedy.js";
 import { delay } from "../../util/delay.js";
 import { systemClock } from "../../util/system-clock.js";
 import type { ClientOptions } from "../arguments.js";
-import { describeFailure, REFUSALS } from "../client-session.js";
+import { describeFailure } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import type { Output } from "../output.js";
 import { isSingleGroupNode, survey } from "./query-host.js";

@@ -14,6 +14,7 @@ import { versionsOf } from "../monitoring/machine-monitor.js";
 import { loadMessages, usageOf } from "../monitoring/node-usage.js";
 import { RecentLoad } from "../monitoring/recent-load.js";
 import { clientsAddressAt } from "../process/addresses.js";
+import { securityReport } from "../security/security-report.js";
 import { accessRoutes } from "../services/access/access-service.js";
 import { adminRoutes } from "../services/admin-service.js";
 import { healthRoutes } from "../services/monitoring/health-service.js";
@@ -78,7 +79,7 @@ export function mountServices<M extends StateMachine>(
       clientsAddressAt: (address) => clientsAddressAt(address, host.options),
       identity: () => host.identity.describe(),
       addressList: host.options.addressList,
-      openAccess: () => access.openAccess.cause,
+      security: () => securityReport(access, host.certificates),
       duplicateNodes: () => network.duplicates.members,
       usage: () => usageOf(metrics()),
       load: () => {

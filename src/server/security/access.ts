@@ -241,6 +241,15 @@ export class NodeAccess {
     return token === undefined ? undefined : bearer(token);
   };
 
+  /** Set while a token file is invalid. It omits the error, which may quote the file. */
+  get tokenFileProblem(): string | undefined {
+    if (this.#tokens?.isFailing === true)
+      return "its changed token file was rejected, so no token has been revoked or added";
+    return this.#peerToken?.isFailing === true
+      ? "its changed peer token file was rejected, so it still sends the previous token"
+      : undefined;
+  }
+
   /** Writes the access control metrics. */
   writeMetrics(text: PrometheusText): void {
     text.gauge(
@@ -250,7 +259,7 @@ export class NodeAccess {
     );
     const failures = (this.#tokens?.failures ?? 0) + (this.#peerToken?.failures ?? 0);
     text.counter("access_reload_failures_total", "Reloads of token files that failed.", failures);
-    const isFailing = this.#tokens?.isFailing === true || this.#peerToken?.isFailing === true;
+    const isFailing = this.tokenFileProblem !== undefined;
     text.gauge(
       "access_reload_failing",
       "1 while a token file is invalid and its previous contents remain in use.",

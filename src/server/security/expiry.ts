@@ -1,5 +1,6 @@
 // Determines when certificates expire, and logs warnings during the last 14 days.
 
+import { EXPIRY_WARNING_MS } from "../../protocol/certificate-expiry.js";
 import type { Logger } from "../../raft/runtime/ports.js";
 import { parseCertificates } from "../../util/pem.js";
 
@@ -12,7 +13,6 @@ export interface CertificateExpiry {
 }
 
 const DAY_MS = 24 * 60 * 60 * 1_000;
-const WARN_BEFORE_MS = 14 * DAY_MS;
 const CERTIFICATE = {
   soon: "the certificate of this node expires soon: replace its file; no restart is needed",
   over: "the certificate of this node has expired: new connections fail until its file is replaced",
@@ -49,7 +49,7 @@ export class ExpiryWarnings {
     const ends = [{ endMs: certificateMs, words: CERTIFICATE }];
     // An old CA certificate that was left in the file must not hide the warning about the node's certificate.
     if (authorityMs < certificateMs) ends.push({ endMs: authorityMs, words: AUTHORITY });
-    const due = ends.filter(({ endMs }) => endMs - nowMs <= WARN_BEFORE_MS);
+    const due = ends.filter(({ endMs }) => endMs - nowMs <= EXPIRY_WARNING_MS);
     if (due.length === 0 || nowMs - this.#warnedMs < DAY_MS) return;
     this.#warnedMs = nowMs;
     for (const { endMs, words } of due) {

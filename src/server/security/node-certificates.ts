@@ -59,6 +59,11 @@ export class NodeCertificates {
     };
   }
 
+  /** The problem of either set. That of the peers comes first, because it can stop the cluster. */
+  get problem(): string | undefined {
+    return this.peers.problem ?? this.clients.problem;
+  }
+
   /** Checks the files now, and resolves with true if any certificate was renewed. */
   async reload(): Promise<boolean> {
     return (await Promise.all(this.#sets.map((set) => set.reload()))).includes(true);

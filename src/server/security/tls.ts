@@ -85,6 +85,7 @@ export interface CertificatesOptions {
 }
 
 const DEFAULT_RELOAD_INTERVAL_MS = 10_000;
+const RENEWAL_REFUSED = "the renewed certificates cannot be used: the previous ones stay in use";
 
 export class Certificates {
   readonly #files: TlsOptions;
@@ -96,11 +97,19 @@ export class Certificates {
   #expiry: CertificateExpiry;
   /** The last problem with the files, kept so that it is logged only once. */
   #refusal: string | undefined;
+  /** Why other nodes may reject the current certificate. */
+  #distrust: string | undefined;
   #cancelCheck: Cancel = () => {};
   #cancelTrustUpdate: Cancel = () => {};
   #isClosed = false;
 
-  private constructor(files: TlsOptions, options: CertificatesOptions, material: TlsMaterial) {
+  private constructor(
+    files: TlsOptions,
+    options: CertificatesOptions,
+    material: TlsMaterial,
+    distrust: string | undefined,
+  ) {
+    this.#distrust = distrust;
     this.#files = files;
     this.#options = options;
     this.#current = material;
@@ -131,9 +140,7 @@ export class Certificates {
       throw new TlsConfigInvalid("the list of peer names is empty: list the peers, or omit it");
     }
     const material = await read(files);
-    await requireHandshake(material, files, options);
-    warnOfOwnName(material, files, options.logger);
-    return new Certificates(files, options, material);
+    return new Certificates(files, options, material, await checkAsPeer(material, files, options));
   }
 
   /** The last valid certificates. */
@@ -154,6 +161,11 @@ export class Certificates {
   /** When the current certificates expire. */
   get expiry(): CertificateExpiry {
     return this.#expiry;
+  }
+
+  /** Why the files cannot be used, or why other nodes may reject the current certificate. */
+  get problem(): string | undefined {
+    return this.#refusal === undefined ? this.#distrust : `${RENEWAL_REFUSED} (${this.#refusal})`;
   }
 
   onRenewed(listener: (material: TlsMaterial) => void): void {
@@ -192,7 +204,7 @@ export class Certificates {
       const isKept = problem !== undefined && dateProblem(cert, nowMs) === undefined;
       const material = isKept ? { ...found, cert, key } : found;
       const isNew = material.cert !== cert || material.key !== key || material.ca !== ca;
-      if (isNew) await requireHandshake(material, this.#files, this.#options);
+      if (isNew) this.#distrust = await checkAsPeer(material, this.#files, this.#options);
       this.#refuse(isKept ? `${this.#files.certFile} ${problem}` : undefined);
       this.#reloadWhenValid(isKept ? found.cert : undefined, nowMs);
       if (!isNew) return false;
@@ -201,7 +213,6 @@ export class Certificates {
       this.#expiry = expiryOf(material);
       this.#expiryWatch.reset();
       this.#expiryWatch.check(this.#expiry);
-      warnOfOwnName(material, this.#files, logger);
       warnOfLostNames(cert, material.cert, this.#files, logger);
       for (const listener of this.#listeners) listener(material);
       const { validTo } = new X509Certificate(material.cert);
@@ -239,8 +250,7 @@ export class Certificates {
   /** @param refusal the problem with the files, or undefined if there is none */
   #refuse(refusal: string | undefined): void {
     if (refusal !== undefined && refusal !== this.#refusal) {
-      const message = "the renewed certificates cannot be used: the previous ones stay in use";
-      this.#options.logger.error({ error: refusal }, message);
+      this.#options.logger.error({ error: refusal }, RENEWAL_REFUSED);
     }
     this.#refusal = refusal;
   }
@@ -266,12 +276,26 @@ async function readPart(path: string, what: string): Promise<string> {
   }
 }
 
-/** @throws TlsConfigInvalid if no connection is possible with these files */
+/** Logs and returns why other nodes may reject these files. @throws TlsConfigInvalid if no connection is possible with them */
+async function checkAsPeer(
+  material: TlsMaterial,
+  files: TlsOptions,
+  options: CertificatesOptions,
+): Promise<string | undefined> {
+  const reason = await requireHandshake(material, files, options);
+  const missingName = warnOfOwnName(material, files, options.logger);
+  // The result is kept until the files change, and a certificate becomes valid without a change.
+  if (reason === undefined || reason === "CERT_NOT_YET_VALID") return missingName;
+  const cause = reason === "INVALID_PURPOSE" ? "it lacks client or server authentication" : reason;
+  return `its own CA file does not accept its certificate, so other nodes may not either: ${cause}`;
+}
+
+/** Returns OpenSSL's reason if the node does not trust itself. @throws TlsConfigInvalid if the handshake fails */
 async function requireHandshake(
   material: TlsMaterial,
   { certFile, keyFile, caFile, peer }: TlsOptions,
   { logger, dateMs = Date.now }: CertificatesOptions,
-): Promise<void> {
+): Promise<string | undefined> {
   const distrust = await tryHandshake(serverTls(material, false, dateMs()), connectionTls(material)).catch(
     (error: unknown) => {
       const problem = `a TLS handshake with ${certFile} and ${keyFile} fails: ${messageOf(error)}`;
@@ -279,11 +303,12 @@ async function requireHandshake(
     },
   );
   // This is no error, because the other nodes may have other CA files. A certificate that only clients see may have any issuer.
-  if (distrust === undefined || peer !== undefined) return;
+  if (distrust === undefined || peer !== undefined) return undefined;
   logger.warn(
     { certFile, caFile, reason: distrust, needsAction: true },
     "this node's own CA file does not accept its certificate, so other nodes may not either: check its issuer, chain, dates and key usages",
   );
+  return distrust;
 }
 
 /** Returns why the certificate is not valid now, or undefined if it is. */
@@ -296,19 +321,23 @@ function dateProblem(cert: string, nowMs: number): string | undefined {
 }
 
 /** All nodes usually share one list of peer names, so a node that is missing from its own list will be rejected by the others. */
-function warnOfOwnName({ cert }: TlsMaterial, { certFile, peerNames }: TlsOptions, logger: Logger): void {
-  if (peerNames === undefined) return;
+function warnOfOwnName(
+  { cert }: TlsMaterial,
+  { certFile, peerNames }: TlsOptions,
+  logger: Logger,
+): string | undefined {
+  if (peerNames === undefined) return undefined;
   // Despite its type, `subject` is undefined if a certificate has only alternative names.
   const { subject = "" } = new X509Certificate(cert);
   const names = new Set([
     ...subject.split("\n").flatMap((part) => (part.startsWith("CN=") ? [part.slice(3)] : [])),
     ...alternativeNames(cert).flatMap((part) => (part.startsWith("DNS:") ? [part.slice(4)] : [])),
   ]);
-  if (peerNames.some((name) => names.has(name))) return;
-  logger.warn(
-    { certFile, names: [...names], peerNames, needsAction: true },
-    "this node's own certificate contains none of the allowed peer names: peers with the same list will refuse it",
-  );
+  if (peerNames.some((name) => names.has(name))) return undefined;
+  const problem =
+    "this node's own certificate contains none of the allowed peer names: peers with the same list will refuse it";
+  logger.warn({ certFile, names: [...names], peerNames, needsAction: true }, problem);
+  return problem;
 }
 
 /** The trial handshake cannot check names, because it does not know by which ones others reach this node. */

@@ -16,8 +16,6 @@ import {
   AddressListSchema,
   GroupReportSchema,
   GroupState,
-  type MetricsResponse,
-  MetricsResponseSchema,
   NodeIdentitySchema,
   Role,
   StateAgreementSchema,
@@ -28,59 +26,9 @@ import { freePorts } from "../../support/ports.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { expectKnownCommands } from "../advice.js";
 import { runInProcess } from "../recorded-output.js";
-
-interface Facts extends Omit<Partial<MetricsResponse>, "$typeName" | "$unknown" | "membership" | "peers"> {
-  readonly membership?: {
-    readonly members: ReturnType<typeof members>;
-    readonly index?: bigint;
-    readonly votersIncoming?: bigint[];
-    readonly votersOutgoing?: bigint[];
-  };
-  readonly peers?: readonly {
-    readonly id: bigint;
-    readonly state: string;
-    readonly recentActive: boolean;
-    readonly pendingSnapshot?: bigint;
-  }[];
-}
-
-function members(voters: readonly bigint[], learners: readonly bigint[] = []) {
-  return [...voters, ...learners].map((id) => ({ id, address: `h:${id}`, learner: learners.includes(id) }));
-}
+import { at, type Facts, HEALTHY, members, response, silent } from "./responses.js";
 
 const FORKED = create(StateAgreementSchema, { divergedIndex: 7n, quarantined: true, forked: true });
-
-function response(
-  id: bigint,
-  { membership, peers = [], ...facts }: Facts = {},
-  clockAheadMs = 0,
-): NodeResult {
-  const metrics = create(MetricsResponseSchema, {
-    id,
-    clusterId: "c",
-    role: id === 1n ? Role.LEADER : Role.FOLLOWER,
-    term: 5n,
-    leaderId: 1n,
-    commit: 5_000n,
-    applied: 5_000n,
-    membership: membership ?? { members: members([1n, 2n, 3n]), index: 1n },
-    peers: [...peers],
-    version: "1.0.0",
-    ...facts,
-  });
-  return { endpoint: `h:${id}`, metrics, clockAheadMs };
-}
-
-/** Returns the same response from a different endpoint. */
-function at(endpoint: string, asked: NodeResult): NodeResult {
-  return { ...asked, endpoint };
-}
-
-function silent(id: bigint): NodeResult {
-  return { endpoint: `h:${id}`, why: "connect ECONNREFUSED" };
-}
-
-const HEALTHY = [response(1n), response(2n), response(3n)];
 
 /**
  * Formats every finding that is not ok as `problem quorum cluster: says`. `passing` marks a transient warning that `--wait-ms`

@@ -16,6 +16,7 @@ import { isSameAddress } from "../../../util/same-address.js";
 import { usageOf } from "../../monitoring/node-usage.js";
 import { advertisedOf } from "../../process/addresses.js";
 import type { HostProcess } from "../../process/host-process.js";
+import { securityReport } from "../../security/security-report.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../services/query-peer.js";
 import type { Directory } from "../directory/directory.js";
 import type { GroupView } from "../groups/group-view.js";
@@ -39,7 +40,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
     nowMs: BigInt(Date.now()),
     outOfSpace: log.space !== "ok",
     usage: usageOf({ log, certificates: certificates?.expiry }),
-    openAccess: host.access.openAccess.cause,
+    ...securityReport(host.access, certificates),
     duplicateNodes: [...network.duplicates.members],
   });
 }

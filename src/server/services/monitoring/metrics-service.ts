@@ -46,6 +46,8 @@ export interface MachineVersions {
   readonly database?: DatabaseStatus | undefined;
 }
 
+export type SecurityReport = Pick<MetricsResponse, "openAccess" | "tokenFileProblem" | "certificateProblem">;
+
 /** The options of `metricsRoutes`. */
 export interface MetricsRoutesOptions {
   readonly node: ObservedNode;
@@ -64,8 +66,8 @@ export interface MetricsRoutesOptions {
   readonly identity?: (() => NodeIdentity) | undefined;
   /** @internal The settings of a node that runs with `addresses`. */
   readonly addressList?: { readonly addresses: readonly string[]; readonly advertise: string } | undefined;
-  /** @internal Returns why the callers of `expose` or `allowedOrigins` can reach all data. */
-  readonly openAccess?: (() => string | undefined) | undefined;
+  /** @internal Returns the problems of the process's access control and certificates. */
+  readonly security?: (() => SecurityReport) | undefined;
   /** An id that this process chose at startup. */
   readonly incarnation?: string | undefined;
   /** Returns the address of the client-only listener for clients that reach the node at `address`. Default: no such listener. */
@@ -207,7 +209,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     waitingFor: status.waitingFor,
     ...(isRemoved(status) && { removed: true }),
     addressList: addressList && { ...addressList, addresses: [...addressList.addresses] },
-    openAccess: options.openAccess?.(),
+    ...options.security?.(),
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",
     impairmentDetail: status.impairment?.detail,

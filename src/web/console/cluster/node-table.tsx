@@ -1,6 +1,7 @@
 // A table of the nodes and their main figures. On a phone, each row becomes a card.
 
 import { type ClusterResponse, type NodeReport, Role } from "../../../gen/service_pb.js";
+import { EXPIRY_WARNING_MS } from "../../../protocol/certificate-expiry.js";
 import { count, duration } from "../parts/format.js";
 import { UsageCells } from "../parts/usage-cells.js";
 import { leaderOf, membersOf } from "./reports.js";
@@ -13,9 +14,6 @@ const ROLE_NAMES: Readonly<Record<Role, string>> = {
   [Role.LEADER]: "leader",
   [Role.LEARNER]: "learner",
 };
-
-const DAY_MS = 86_400_000;
-const SOON_MS = 14 * DAY_MS;
 
 export function NodeTable({ response }: { readonly response: ClusterResponse }) {
   const commit = leaderOf(response)?.commit;
@@ -111,5 +109,5 @@ function Certificates({ endMs, nowMs }: { readonly endMs: number; readonly nowMs
   const leftMs = endMs - nowMs;
   if (leftMs <= 0) return <span class="bad-text">expired</span>;
   const words = `expire in ${duration(leftMs)}`;
-  return leftMs < SOON_MS ? <span class="warning-text">{words}</span> : <span>{words}</span>;
+  return leftMs < EXPIRY_WARNING_MS ? <span class="warning-text">{words}</span> : <span>{words}</span>;
 }
