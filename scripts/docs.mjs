@@ -9,6 +9,7 @@ import { commandReference } from "./command-reference.mjs";
 import { ensureBuilt } from "./ensure-built.mjs";
 import { exportedNames } from "./exports.mjs";
 import { anchorOf, brokenReferences, pagePaths } from "./links.mjs";
+import { metricsReference } from "./metrics-reference.mjs";
 import { snippetErrors } from "./snippets.mjs";
 
 // scripts/last-release.mjs looks for it here, in every release.
@@ -17,6 +18,7 @@ export { pagePaths };
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 /** The generated tables, by the name in their markers. Each can be on any page. */
 const TABLES = {
+  metrics: () => metricsReference(root),
   remedies: remediesTable,
   commands,
   "examples/database/backfill-sum.ts": listing,

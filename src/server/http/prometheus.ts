@@ -132,20 +132,18 @@ function writeServer(
 }
 
 function writeStatus(text: PrometheusText, status: NodeStatus): void {
-  const flag = (name: string, help: string, holds: boolean) =>
-    text.gauge(`server_${name}`, help, holds ? 1 : 0);
-  flag("has_leader", "1 if this node knows a leader.", status.leaderId !== undefined);
-  flag("is_leader", "1 if this node leads.", status.role === "leader");
-  flag("is_learner", "1 if this node is a learner.", status.role === "learner");
-  flag(
-    "impaired",
+  text.gauge("server_has_leader", "1 if this node knows a leader.", Number(status.leaderId !== undefined));
+  text.gauge("server_is_leader", "1 if this node leads.", Number(status.role === "leader"));
+  text.gauge("server_is_learner", "1 if this node is a learner.", Number(status.role === "learner"));
+  text.gauge(
+    "server_impaired",
     "1 while this node cannot serve: its state machine or disk hangs, or its state is lost or has diverged.",
-    status.impairment !== undefined,
+    Number(status.impairment !== undefined),
   );
-  flag(
-    "diverged",
+  text.gauge(
+    "server_diverged",
     "1 while the state of this node differs from that of another replica.",
-    differs(status.agreement),
+    Number(differs(status.agreement)),
   );
   writeHealth(text, status.state === "running", status.space);
   text.gauge("server_term", "The current term.", status.term);

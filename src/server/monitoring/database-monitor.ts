@@ -65,11 +65,11 @@ export class DatabaseMonitor {
     const replicas = [...this.#open.values()];
     if (replicas.length === 0) return;
     const tasks = mergeTasks(replicas.flatMap(tasksOf));
-    for (const labels of TASK_STATES) {
+    for (const { kind, state } of TASK_STATES) {
       const count = tasks
-        .filter(({ kind, state }) => kind === labels.kind && state === labels.state)
+        .filter((task) => task.kind === kind && task.state === state)
         .reduce((sum, { groups }) => sum + groups, 0);
-      text.gauge("database_tasks", "Indexes and backfills, by state.", count, labels);
+      text.gauge("database_tasks", "Indexes and backfills, by state.", count, { kind, state });
     }
     for (const { kind, name, state, rows } of shown(tasks)) {
       const help = "Rows that the build or removal of an index, or a backfill, has visited.";
