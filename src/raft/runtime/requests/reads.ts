@@ -13,11 +13,8 @@ import type { Cancel } from "../ports.js";
 import { tooManyWaiting } from "./request-errors.js";
 
 const MAX_ROUNDS_IN_FLIGHT = 8;
-/**
- * The time between two rounds, for each round in flight. It keeps the batches large on a fast network, and spreads the rounds over
- * the round trip of a slow one.
- */
-const ROUND_GAP_MS = 1;
+/** The least time between overlapping rounds. A busy node on a fast network would otherwise pay for many small batches. */
+const ROUND_GAP_MS = 5;
 
 /** Options for `RaftNode.readIndex`. By default, a read sees every write that was acknowledged before it began. */
 export interface ReadIndexOptions extends CallOptions {
@@ -159,11 +156,12 @@ export class Reads {
       this.context.metrics.count("slowReadRounds");
       this.#abandonRounds();
     }
-    const inFlight = this.#rounds.length;
-    if (this.#queued.length === 0 || inFlight >= MAX_ROUNDS_IN_FLIGHT || nowMs < this.#notBeforeMs) return;
-    const dueMs = (this.#rounds.at(-1)?.askedMs ?? nowMs) + inFlight * ROUND_GAP_MS;
-    if (nowMs >= dueMs) this.#beginRound(node, nowMs);
-    else this.#wakeAfterGap(dueMs - nowMs);
+    const isFull = this.#rounds.length >= MAX_ROUNDS_IN_FLIGHT;
+    if (isFull || this.#queued.length === 0 || nowMs < this.#notBeforeMs) return;
+    const newest = this.#rounds.at(-1);
+    const waitMs = newest === undefined ? 0 : newest.askedMs + ROUND_GAP_MS - nowMs;
+    if (waitMs > 0) this.#wakeAfterGap(waitMs);
+    else this.#beginRound(node, nowMs);
   }
 
   #wakeAfterGap(delayMs: number): void {
