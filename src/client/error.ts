@@ -82,7 +82,7 @@ export function failureOf(
       cause: error,
     };
   }
-  const { code, isRefusal = false, triesOthers = false } = rowOf(error);
+  const { reason, code, isRefusal = false, triesOthers = false } = rowOf(error);
   const isLate = code === Code.DeadlineExceeded;
   const lost: AttemptFailure = {
     endpoint,
@@ -97,6 +97,8 @@ export function failureOf(
   if (neverSent(error))
     return { ...lost, reason: isLate ? lost.reason : "unreachable", outcome: "notApplied" };
   if (!isRefusal) return lost;
+  if (reason === "inboxFull")
+    return { ...lost, reason, outcome: "notApplied", retryAfterMs: REASONS[reason].retryAfterMs ?? 0 };
   return {
     ...lost,
     reason: Code[code].toLowerCase(),

@@ -2,8 +2,10 @@
 // with an ErrorDetail. This adds the errors of listeners and proxies, which have only a code, and those that no replica can have.
 
 import { Code, ConnectError } from "@connectrpc/connect";
+import { FailureDetail_Kind } from "../gen/service_pb.js";
 import { errorDetail } from "../protocol/connect-errors.js";
 import { HANDLER_FAILED } from "../protocol/typed/errors.js";
+import { failureKind } from "../rpc/failure-detail.js";
 import { isTlsMismatch, TransportError } from "../rpc/transport-errors.js";
 
 export interface FailureRow {
@@ -17,6 +19,9 @@ export interface FailureRow {
   readonly isRemoteOnly?: boolean;
 }
 
+const { NO_MEMORY, NOT_EXPOSED, REQUEST_TOO_LARGE, RESPONSE_TOO_LARGE } = FailureDetail_Kind;
+
+const OVERLOADED: FailureRow = { reason: "inboxFull", code: Code.ResourceExhausted, isRefusal: true };
 const TOO_LARGE: FailureRow = { reason: "tooLarge", code: Code.ResourceExhausted, isRefusal: true };
 const CONNECTION_LOST: FailureRow = { reason: "connectionLost", code: Code.Unavailable };
 
@@ -41,8 +46,6 @@ const ROWS: readonly FailureRow[] = [
 const CUT_SHORT = /^protocol error: (missing EndStreamResponse|incomplete envelope|promised \d+ bytes)/;
 /** Connect has no code for the status with which a proxy refuses a large request. */
 const CONTENT_TOO_LARGE = /^(the peer responded with )?HTTP 413\b/;
-/** A server has run the call, and could not send its response. */
-const RESPONSE_TOO_LARGE = /is larger than configured writeMaxBytes/;
 
 /** The reasons with which a feed cannot continue on any node, at any time. */
 const FINAL_REASONS = new Set<string | undefined>([
@@ -52,8 +55,11 @@ const FINAL_REASONS = new Set<string | undefined>([
   "tooLarge",
 ]);
 /** Nodes send these without an ErrorDetail, and with codes that a proxy or an overloaded node also uses for passing failures. */
-const FINAL_MESSAGES =
-  /this node (does not expose|exposes the changes of no table)|is larger than configured/;
+const FINAL_KINDS = new Set<FailureDetail_Kind | undefined>([
+  NOT_EXPOSED,
+  REQUEST_TOO_LARGE,
+  RESPONSE_TOO_LARGE,
+]);
 
 /** Returns the row of an error's reason, or of its code if it has no ErrorDetail. */
 export function rowOf(error: unknown): FailureRow {
@@ -61,6 +67,7 @@ export function rowOf(error: unknown): FailureRow {
   const { code, rawMessage } = error;
   const reason = errorDetail(error)?.reason;
   if (reason !== undefined) return ROWS.find((row) => row.reason === reason) ?? { reason, code };
+  if (failureKind(error) === NO_MEMORY) return OVERLOADED;
   if (code === Code.Unknown && CONTENT_TOO_LARGE.test(rawMessage)) return TOO_LARGE;
   // Transports report their own failures as `Internal`, too.
   if (code === Code.Internal || (code === Code.InvalidArgument && CUT_SHORT.test(rawMessage)))
@@ -71,14 +78,14 @@ export function rowOf(error: unknown): FailureRow {
 /** Whether an error with the code of a refusal is about the response instead, so that the call may have had an effect. */
 export function isAboutResponse(error: unknown): boolean {
   if (!(error instanceof ConnectError)) return false;
-  return error.cause instanceof TransportError || RESPONSE_TOO_LARGE.test(error.rawMessage);
+  return error.cause instanceof TransportError || failureKind(error) === RESPONSE_TOO_LARGE;
 }
 
 /** Whether reopening a feed would only repeat the error. */
 export function endsFeed(error: ConnectError): boolean {
   return (
     FINAL_REASONS.has(errorDetail(error)?.reason) ||
-    FINAL_MESSAGES.test(error.rawMessage) ||
+    FINAL_KINDS.has(failureKind(error)) ||
     isTlsMismatch(error)
   );
 }

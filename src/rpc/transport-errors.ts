@@ -15,7 +15,8 @@
 // | `stopped` | this side is closing, or no longer calls the peer | unknown | nothing |
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { ErrorDetailSchema } from "../gen/service_pb.js";
+import { ErrorDetailSchema, FailureDetail_Kind } from "../gen/service_pb.js";
+import { failureKind } from "./failure-detail.js";
 
 /** The kind of failure of a call to another node. */
 export type FailureClass =
@@ -126,6 +127,7 @@ export function codeOfFailure(error: unknown): Code {
 function classifyConnectError(error: ConnectError): FailureClass {
   switch (error.code) {
     case Code.ResourceExhausted:
+      if (failureKind(error) === FailureDetail_Kind.NO_MEMORY) return "busy";
       return error.findDetails(ErrorDetailSchema).some((detail) => detail.reason === BUSY_REASON)
         ? "busy"
         : "tooLarge";

@@ -1,5 +1,6 @@
 // Runs the commands of a database on the leader, and turns each into the entry that carries its writes.
 
+import { DELETION_ADVICE, LIMIT_MESSAGES } from "../../protocol/values/library-limits.js";
 import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
@@ -28,7 +29,7 @@ import { writeBatch } from "./operator/write-batch.js";
 import type { Batch } from "./operator-command.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
 import { type ParsedRequest, parsePlain, parseRequest } from "./request-input.js";
-import { DELETION_ADVICE, Transaction } from "./transaction.js";
+import { Transaction } from "./transaction.js";
 import { describeViolation } from "./unique-values.js";
 import { roomForBatches } from "./upkeep/batch.js";
 import { isUpkeep, type UpkeepCommand } from "./upkeep/commands.js";
@@ -255,7 +256,5 @@ function validate(
 
 function requireFits({ length }: Uint8Array, maxBytes: number): void {
   if (length <= maxBytes) return;
-  throw new RangeError(
-    `its input, result and rows have ${length} bytes, but an entry holds ${maxBytes}: split the work into several commands, or raise the smaller of nodeLimits.maxProposalBytes and transportLimits.maxMessageBytes on every node${DELETION_ADVICE}`,
-  );
+  throw new RangeError(LIMIT_MESSAGES.entry(length, maxBytes) + DELETION_ADVICE);
 }

@@ -1,6 +1,7 @@
 // Collects the writes of one entry on the leader, and keeps the indexes up to date with them.
 
 import { types } from "node:util";
+import { DELETION_ADVICE } from "../../protocol/values/library-limits.js";
 import { isObject } from "../../protocol/values/object-kinds.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Logger } from "../../raft/runtime/ports.js";
@@ -26,9 +27,6 @@ import { indexRecordOf, omittingField, outOfRangeField } from "./index-records.j
 import { requiringIndexes } from "./unfinished-index.js";
 import { UniqueValues } from "./unique-values.js";
 import { type Warn, warningOnce } from "./warning-once.js";
-
-/** Ends the error of a command that is too large. */
-export const DELETION_ADVICE = ". To delete many rows, call deleteBatch once in each command";
 
 interface OpenEntry {
   readonly records: BufferedRecords<CountedSource>;

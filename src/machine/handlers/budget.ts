@@ -1,6 +1,8 @@
 // Bounds what one command can make the library do. Costs are counted, not measured, so a command that exceeds its budget fails on
 // every replica. Changing a limit or a cost changes which commands are applied, so it would need a new format.
 
+import { LIMIT_MESSAGES } from "../../protocol/values/library-limits.js";
+
 const MIB = 1024 * 1024;
 
 /** A step is about as much work as reading one property of the state. */
@@ -51,9 +53,8 @@ export class Budget {
   /** @throws RangeError from the moment at which a limit is exceeded, so a handler gains nothing by catching it */
   check(): void {
     if (this.steps >= 0 && this.bytes >= 0) return;
-    const limit = this.steps < 0 ? `${MAX_STEPS / 1e6} million steps` : `${MAX_BYTES / MIB} MiB of data`;
-    throw new RangeError(
-      `the command exceeds its limit of ${limit}: split the work into several commands${this.advice}`,
-    );
+    const message =
+      this.steps < 0 ? LIMIT_MESSAGES.steps(MAX_STEPS / 1e6) : LIMIT_MESSAGES.data(MAX_BYTES / MIB);
+    throw new RangeError(message + this.advice);
   }
 }

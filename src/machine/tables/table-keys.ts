@@ -1,5 +1,7 @@
 // Encodes the keys of tables so that their bytes sort as the keys do. Encoded keys are strings with one character for each byte.
 
+import { LIMIT_MESSAGES } from "../../protocol/values/library-limits.js";
+
 /** Numbers sort before bigints, and bigints before strings. Strings sort by code point. */
 export type KeyPart = string | number | bigint;
 
@@ -32,9 +34,7 @@ export class KeyTooLong extends TypeError {}
 export function encodeKey(key: unknown): string {
   const encoded = encodeAnyLength(key);
   if (encoded.length <= MAX_KEY_BYTES) return encoded;
-  throw new KeyTooLong(
-    `a key may have at most ${MAX_KEY_BYTES} bytes when encoded, but this one has ${encoded.length}`,
-  );
+  throw new KeyTooLong(LIMIT_MESSAGES.key(MAX_KEY_BYTES, encoded.length));
 }
 
 /** Returns the bytes with which all keys begin that start with this string, or with the elements of this tuple. */

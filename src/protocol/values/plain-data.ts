@@ -3,6 +3,7 @@
 // Nothing here recurses without a bound, because a state may be deeper than the call stack.
 
 import { parseJson } from "../../util/json.js";
+import { LIMIT_MESSAGES } from "./library-limits.js";
 import { sharingOwnDefaults, withOwnDefaults } from "./message-defaults.js";
 import { contentsOf, isObject, kindOf, type ObjectKind, requireExact } from "./object-kinds.js";
 import { needsNoTags } from "./ordinary-json.js";
@@ -114,8 +115,7 @@ class Encoder {
     let length = 0;
     for (let part: string | undefined = this.#begin(value); part !== undefined; part = this.#next()) {
       length += part.length;
-      if (length > maxLength)
-        throw new TypeError(`the value has more than ${maxLength} characters when encoded`);
+      if (length > maxLength) throw new TypeError(LIMIT_MESSAGES.value(maxLength));
       if (parts.push(part) < PARTS_PER_CHUNK) continue;
       text += parts.join("");
       parts = [];

@@ -7,6 +7,8 @@ import {
   invokeUnaryImplementation,
   transformInvokeImplementation,
 } from "@connectrpc/connect/protocol";
+import { FailureDetail_Kind } from "../../gen/service_pb.js";
+import { errorOfKind } from "../failure-detail.js";
 import type { MemoryAccount } from "../memory/memory-budget.js";
 import type { Codec } from "../protocols/codecs.js";
 import { describeError } from "../transport-errors.js";
@@ -227,7 +229,7 @@ export class CallSteps {
 }
 
 export function outOfMemory(): ConnectError {
-  return new ConnectError("this node has no memory for more calls: retry later", Code.ResourceExhausted);
+  return errorOfKind(FailureDetail_Kind.NO_MEMORY, "this node has no memory for more calls: retry later");
 }
 
 /** Uses the wording of connect-es. */
@@ -237,7 +239,9 @@ export function tooLarge(
   bytes?: number,
 ): ConnectError {
   const size = bytes === undefined ? "message size" : `message size ${bytes}`;
-  return new ConnectError(`${size} is larger than configured ${limit} ${maxBytes}`, Code.ResourceExhausted);
+  const kind =
+    limit === "readMaxBytes" ? FailureDetail_Kind.REQUEST_TOO_LARGE : FailureDetail_Kind.RESPONSE_TOO_LARGE;
+  return errorOfKind(kind, `${size} is larger than configured ${limit} ${maxBytes}`);
 }
 
 async function* only<T>(value: T | Promise<T>): AsyncGenerator<T> {

@@ -1,7 +1,7 @@
 // The change feed as remote callers see it: only the rows of listed tables, and only the inputs and results of listed commands.
 
-import { Code, ConnectError } from "@connectrpc/connect";
 import type { DatabaseChangesRequest } from "../../../gen/service_pb.js";
+import { FailureDetail_Kind } from "../../../gen/service_pb.js";
 import type { Row } from "../../../machine/database/changes.js";
 import type { FolderRecords } from "../../../protocol/folder-records.js";
 import { type ChangesOptions, FEED_PROGRESS_MS } from "../../../protocol/typed/changes.js";
@@ -10,6 +10,7 @@ import { encodeValue } from "../../../protocol/values/plain-data.js";
 import type { LogIndex, NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock } from "../../../raft/runtime/ports.js";
+import { errorOfKind } from "../../../rpc/failure-detail.js";
 import { waitsFor } from "../../../util/delay.js";
 import type { Exposure } from "./exposure.js";
 import { historyIdOf, isSameHistory } from "./history-id.js";
@@ -128,7 +129,7 @@ export function selectedTables({ tables }: Exposure, requested: readonly string[
   const unlisted = requested.find((table) => !tables.has(table));
   if (unlisted !== undefined) throw notExposed("table", unlisted);
   if (tables.size === 0)
-    throw new ConnectError("this node exposes the changes of no table", Code.Unimplemented);
+    throw errorOfKind(FailureDetail_Kind.NOT_EXPOSED, "this node exposes the changes of no table");
   return requested.length === 0 ? tables : new Set(requested);
 }
 

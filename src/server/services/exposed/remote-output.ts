@@ -7,6 +7,7 @@ import {
   DatabaseErrorDetailSchema,
   ErrorDetail_Outcome,
   ErrorDetailSchema,
+  FailureDetail_Kind,
 } from "../../../gen/service_pb.js";
 import type { Issue } from "../../../machine/input/standard-schema.js";
 import type { CommandRejected } from "../../../protocol/command-rejected.js";
@@ -14,12 +15,13 @@ import { errorDetail, NO_LEADER, toConnectError } from "../../../protocol/connec
 import { rejectionError } from "../../../protocol/rejections.js";
 import { type ChangesCompacted, HANDLER_FAILED } from "../../../protocol/typed/errors.js";
 import { storedToJsonText } from "../../../protocol/values/json-text.js";
+import { exceededLimit } from "../../../protocol/values/library-limits.js";
 import { encodeValue } from "../../../protocol/values/plain-data.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import type { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { errorOfKind } from "../../../rpc/failure-detail.js";
 import { parseJson } from "../../../util/json.js";
 import { abridged, shown } from "../../../util/shown.js";
-import { exceededLimit } from "./library-limits.js";
 
 const MAX_NAME_LENGTH = 300;
 const MAX_ISSUES = 10;
@@ -41,7 +43,7 @@ export function toValue(stored: string, refuse: (problem: string) => Error): Val
 /** It is the same whether or not the machine has the name. Without an ErrorDetail, a client tries the other nodes. */
 export function notExposed(kind: "command" | "query" | "table", name: string): ConnectError {
   const problem = `this node does not expose the ${kind} ${shown(abridged(name, MAX_NAME_LENGTH))}`;
-  return new ConnectError(problem, Code.Unimplemented);
+  return errorOfKind(FailureDetail_Kind.NOT_EXPOSED, problem);
 }
 
 /** The message of the exception may quote anything that the handler has read, so only the log has it, unless it names a limit. */

@@ -1,0 +1,23 @@
+// Tells apart errors that share a code and have no ErrorDetail. They cannot get one, because released clients and forwarding nodes
+// retry them only without it.
+
+import { Code, ConnectError } from "@connectrpc/connect";
+import { FailureDetail_Kind, FailureDetailSchema } from "../gen/service_pb.js";
+
+/** The messages of connect-es and of nodes up to 0.6.0, which send no detail. Clients up to 0.6.0 compare them too. */
+const TEXTS: readonly (readonly [RegExp, FailureDetail_Kind])[] = [
+  [/is larger than configured writeMaxBytes/, FailureDetail_Kind.RESPONSE_TOO_LARGE],
+  [/is larger than configured/, FailureDetail_Kind.REQUEST_TOO_LARGE],
+  [/^this node has no memory for more calls/, FailureDetail_Kind.NO_MEMORY],
+  [/this node (does not expose|exposes the changes of no table)/, FailureDetail_Kind.NOT_EXPOSED],
+];
+
+export function errorOfKind(kind: FailureDetail_Kind, message: string): ConnectError {
+  const code = kind === FailureDetail_Kind.NOT_EXPOSED ? Code.Unimplemented : Code.ResourceExhausted;
+  return new ConnectError(message, code, undefined, [{ desc: FailureDetailSchema, value: { kind } }]);
+}
+
+export function failureKind(error: ConnectError): FailureDetail_Kind | undefined {
+  const [detail] = error.findDetails(FailureDetailSchema);
+  return detail?.kind ?? TEXTS.find(([text]) => text.test(error.rawMessage))?.[1];
+}

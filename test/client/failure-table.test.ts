@@ -1,0 +1,38 @@
+// Tests that clients understand the errors that have no ErrorDetail: by their detail, and by their text if an older node has sent them.
+
+import { ConnectError } from "@connectrpc/connect";
+import { describe, expect, test } from "vitest";
+import { callerError } from "../../src/client/database/remote-errors.js";
+import { failureOf } from "../../src/client/error.js";
+import { endsFeed } from "../../src/client/failure-table.js";
+import { outOfMemory, tooLarge } from "../../src/rpc/calls/call.js";
+import { classifyFailure } from "../../src/rpc/transport-errors.js";
+import { callErrorOf, connectErrorOf } from "../../src/rpc/wire/call-error.js";
+import { notExposed } from "../../src/server/services/exposed/remote-output.js";
+import { endOf, inOrder, scriptedClient } from "./scripted-nodes.js";
+
+describe.each<[string, (error: ConnectError) => ConnectError]>([
+  ["with another wording", (error) => connectErrorOf({ ...callErrorOf(error), message: "reworded" })],
+  ["without a detail", ({ rawMessage, code }) => new ConnectError(rawMessage, code)],
+])("an error %s", (_, received) => {
+  test.each([
+    { error: tooLarge("readMaxBytes", 1), outcome: "notApplied", isFinal: true },
+    { error: tooLarge("writeMaxBytes", 1), outcome: "unknown", isFinal: true },
+    { error: notExposed("table", "notes"), outcome: "notApplied", isFinal: true },
+    { error: outOfMemory(), outcome: "notApplied", isFinal: false },
+  ])("has the meaning of $error.rawMessage", ({ error, outcome, isFinal }) => {
+    expect(failureOf(received(error), "a:1", true, () => false).outcome).toBe(outcome);
+    expect(endsFeed(received(error))).toBe(isFinal);
+  });
+
+  test("reports a lack of memory as an overload", () => {
+    const error = received(outOfMemory());
+    expect(callerError(error, { isClosed: false })).toMatchObject({ code: "inboxFull" });
+    expect(classifyFailure(error)).toBe("busy");
+  });
+
+  test("is retried if the node had no memory", async () => {
+    const { client } = scriptedClient(inOrder("Get", received(outOfMemory()), {}));
+    expect(await endOf(client.get("k"))).toBeUndefined();
+  });
+});
