@@ -115,10 +115,8 @@ test("scan knows the names, keys and values of the tables", () => {
     commands: {},
   });
   const scanPairs = ({ scan }: EmbeddedReplica<typeof database>) => {
-    // @ts-expect-error: there is no such table
-    void scan("pair");
-    // @ts-expect-error: the key begins with a string
-    void scan("pairs", { prefix: [1] });
+    expectTypeOf(scan).parameter(0).toEqualTypeOf<"rows" | "pairs">();
+    expectTypeOf<{ prefix: [number] }>().not.toExtend<Parameters<typeof scan<"pairs">>[1]>();
     return scan("pairs", { prefix: ["a"] });
   };
   expectTypeOf<EmbeddedReplica<typeof database>>().toExtend<EmbeddedReplica>();
