@@ -17,7 +17,7 @@ import { notEnabled } from "../formats.js";
 import type { Machine } from "../machine.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
 import { DurableBackend } from "../state/durable-backend.js";
-import type { ScanView } from "../state/scan-views.js";
+import { type ScanView, stoppedDuringScan } from "../state/scan-views.js";
 import { readStrictRangeOptions } from "../tables/range-options.js";
 import { type TableRangeOptions, tablePrefix } from "../tables/table.js";
 import { decodeKey } from "../tables/table-keys.js";
@@ -133,7 +133,7 @@ class OpenScan<Key, Value> implements TableScan<Key, Value> {
     this.#unread = this.#read(node, view, tablePrefix(table).length);
     this.#cleanups = [
       () => views.close(view),
-      onAbortOf(node.stopped, () => fail("nodeStopped", "the node has stopped: scan again on another node")),
+      onAbortOf(node.stopped, () => this.#end(stoppedDuringScan())),
       node.port.clock.every(1_000, () => {
         this.#idleSeconds += 1;
         if (this.#idleSeconds > MAX_IDLE_SECONDS)

@@ -21,7 +21,7 @@ import type { PinnedRecords, StateBackend } from "./backend.js";
 import { BufferedRecords, type CountedSource } from "./buffered-records.js";
 import { storedContents, tableContents } from "./contents.js";
 import type { RecordBatches, RecordStore } from "./record-store.js";
-import { ScanViews } from "./scan-views.js";
+import { ScanViews, stoppedDuringScan } from "./scan-views.js";
 import { UndoLog } from "./undo-log.js";
 
 const MIB = 1024 * 1024;
@@ -245,6 +245,7 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   close(): Promise<void> {
+    this.views.endAll(stoppedDuringScan());
     this.#closing ??= this.#tasks.add(async () => {
       this.#cancelTimer?.();
       try {

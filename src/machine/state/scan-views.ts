@@ -13,6 +13,12 @@ const MAX_VIEWS = 16;
 const MAX_EARLIER_MIB = 64;
 const PAGE_RECORDS = 256;
 
+export function stoppedDuringScan(): RaftNodeError {
+  return new RaftNodeError("nodeStopped", "the node has stopped: scan again on another node", {
+    outcome: "notApplied",
+  });
+}
+
 export class ScanViews {
   /** Each open view, with the function that tells its reader why it was ended. */
   readonly #open = new Map<ScanView, (reason: Error) => void>();
