@@ -50,7 +50,7 @@ test("count is exact with stored, buffered and uncommitted rows, at any limit", 
   await commands.fill({ from: 2_800, to: 3_200 });
   const limits = [0, 1, 1.5, 1_024, 2_500, 2_999, 3_000, 3_001, 2 ** 40, Infinity];
   const counts = inHandler((files) => {
-    files.deleteBatch({ start: 2_900, limit: 200 });
+    for (const at of upTo(200)) files.delete(2_900 + at);
     return limits.map((limit) => [files.count({ limit }), files.count({ end: 1_500, limit })]);
   });
   expect(await commands.run(counts)).toEqual(
@@ -64,6 +64,15 @@ describe("deleteBatch", () => {
     await commands.fill({ to: 1, length: 3 * MIB });
     await commands.fill({ from: 1, to: 11, length: 300_000 });
     for (const deleted of [1, 6, 4, 0]) expect(await commands.purge(undefined)).toBe(deleted);
+  });
+
+  test("ends with its time slice, but not before 100 rows", async () => {
+    let nowMs = 0;
+    const { commands } = await standalone(machine, {
+      clock: { nowMs: () => 10 * nowMs++, soon: setImmediate },
+    });
+    await commands.fill({ to: 150 });
+    for (const deleted of [100, 50, 0]) expect(await commands.purge(undefined)).toBe(deleted);
   });
 
   test("fits what the input and earlier writes have left of the entry", async () => {
@@ -114,7 +123,9 @@ describe("deleteBatch", () => {
 });
 
 test("a count reads no row, and a scan or a loop of deleteBatch reads each about once", async () => {
-  const { commands, queries, scan } = await standalone(machine);
+  const { commands, queries, scan } = await standalone(machine, {
+    clock: { nowMs: () => 0, soon: setImmediate },
+  });
   await commands.fill({ to: 10_000 });
   using pages = vi.spyOn(MemoryRecordStore.prototype, "scan");
   const rowsRead = (): number => pages.mock.results.flatMap(({ value }) => value).length;
@@ -218,6 +229,14 @@ describe("scan", () => {
     const outcome = keysOf(await cluster.node(1).scan("files")).catch((error: unknown) => error);
     await cluster.restart(1);
     expect(await outcome).toMatchObject({ code: "nodeStopped" });
+  });
+
+  test("does not delay closing the file, and then fails", async () => {
+    const { commands, scan, stateMachine } = await standalone(machine, { dir: temporaryFolder() });
+    await commands.fill({ to: 3 });
+    const rows = await scan("files");
+    await stateMachine.close();
+    await expect(keysOf(rows)).rejects.toMatchObject({ code: "nodeStopped" });
   });
 
   test("yields no row in a new database", async () => {

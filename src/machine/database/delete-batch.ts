@@ -1,6 +1,7 @@
 // A large range cannot be deleted in one command, and no fixed number of rows suits both small and large ones. A batch therefore
 // measures its deletions, and ends before it would hold up the leader or make its command fail.
 
+import { Lane } from "../../util/lane.js";
 import { Cost } from "../handlers/budget.js";
 import { sizeOfChange } from "../ledger/writes-entry.js";
 import type { StateRecord } from "../records.js";
@@ -8,7 +9,9 @@ import { stepsToRead } from "../tables/table.js";
 import type { Transaction } from "./transaction.js";
 import { MAX_BATCH_BYTES, MAX_BATCH_ROWS } from "./upkeep/batch.js";
 
-/** Bounds the time for reading large rows. With a time slice instead, a pause of the process could split the smallest batch. */
+/** The time slice applies only after this many rows, so that a pause of the process does not split a small range. */
+const UNTIMED_ROWS = 100;
+/** Bounds the time for those rows if they are large. */
 const MAX_READ_LENGTH = 2 * 1024 * 1024;
 
 /** Deletes the first rows, at least one unless `limit` is 0, and returns their number. */
@@ -17,6 +20,7 @@ export function deleteBatch(transaction: Transaction, rows: Iterable<StateRecord
   if (maxRows === 0) return 0;
   const maxBytes = Math.min(transaction.bytesLeft(), MAX_BATCH_BYTES);
   const budget = transaction.budget();
+  const isOver = Lane.of(transaction.clock, "background").slice();
   let [deleted, entryBytes, readLength, spentSteps, spentBytes] = [0, 0, 0, 0, 0];
   for (const [key, text] of rows) {
     const [steps, bytes] = [stepsToRead(text), Cost.change + key.length + text.length];
@@ -37,7 +41,7 @@ export function deleteBatch(transaction: Transaction, rows: Iterable<StateRecord
       break;
     }
     deleted += 1;
-    if (deleted === maxRows) break;
+    if (deleted === maxRows || (deleted >= UNTIMED_ROWS && isOver())) break;
   }
   return deleted;
 }

@@ -70,7 +70,7 @@ export class Evaluator {
     private readonly context: EngineContext,
   ) {
     this.#pending = new PendingWrites(backend);
-    this.#transaction = new Transaction(database.schema, context.logger);
+    this.#transaction = new Transaction(database.schema, context.logger, context.clock);
     const specs = specsOf(database.schema);
     this.#requiredIndexes = specs.some(isUnique) ? specs : [];
     this.#tables = openDatabaseTables(database.schema, this.#transaction);

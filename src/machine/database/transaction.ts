@@ -5,6 +5,7 @@ import { DELETION_ADVICE } from "../../protocol/values/library-limits.js";
 import { isObject } from "../../protocol/values/object-kinds.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Logger } from "../../raft/runtime/ports.js";
+import type { WorkClock } from "../../util/lane.js";
 import type { Bounds } from "../../util/rows.js";
 import { Budget } from "../handlers/budget.js";
 import { sizeOfChange } from "../ledger/writes-entry.js";
@@ -58,6 +59,7 @@ export class Transaction implements RecordAccess {
   constructor(
     readonly schema: DatabaseSchema,
     readonly logger: Logger,
+    readonly clock: WorkClock,
   ) {
     this.warnOnce = warningOnce(logger);
   }
