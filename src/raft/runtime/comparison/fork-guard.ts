@@ -48,7 +48,8 @@ export class ForkGuard {
       logger.warn(
         { from: message.from.toString(), index, needsAction: true },
         "ignored a leader that is not a known member: its log differs from the entries that this node has committed. If it leads " +
-          "this node's cluster, replace this node (docs/operate/diverged-replicas.md, Two histories)",
+          "this node's cluster, replace this node, but keep its folder, which may have the only copy of some writes " +
+          "(docs/operate/diverged-replicas.md, Two histories)",
       );
     }
     return false;
