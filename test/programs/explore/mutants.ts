@@ -56,10 +56,17 @@ export const MUTANTS: Readonly<Record<string, Mutant>> = {
     scenario: "diverged logs",
     violates: "leader completeness",
   },
-  "a follower keeps an entry that conflicts": {
-    find: "if (!this.matchTerm(entry.index, entry.term)) return entry.index;",
-    replace: "if (entry.index > this.lastIndex()) return entry.index;",
+  "a follower appends after an entry of another term": {
+    find: "if (!this.matchTerm(previous.index, previous.term)) return undefined;",
+    replace: "if (previous.index > this.lastIndex()) return undefined;",
     scenario: "diverged logs",
+    violates: "durability",
+  },
+  "a follower takes the commit index of an append that it rejects": {
+    find: "const lastMatched = log.maybeAppend(previous, message.commit, message.entries);",
+    replace: `const lastMatched = log.maybeAppend(previous, message.commit, message.entries);
+      log.commitTo(minOf(message.commit, log.lastIndex()));`,
+    scenario: "a deposed leader that returns",
     violates: "equal committed entries",
   },
   "a joint commit ignores the old voters": {

@@ -86,6 +86,13 @@ export const SCENARIOS = {
     faults: ANY_FAULT,
     maxFaults: 1,
   },
+  "a deposed leader that returns": {
+    voters: THREE,
+    setup: `${LED_BY_1}, cut 1, propose 1, campaign 2, settle, heal`,
+    actions: ["ping 1", "campaign 3"],
+    faults: ANY_FAULT,
+    maxFaults: 1,
+  },
   // Figure 8 of the paper: nodes 1 and 2 each have an entry of their own at index 3.
   "diverged logs": {
     voters: THREE,

@@ -5,7 +5,7 @@ import { Violation } from "./guarantees.js";
 import { type Move, moveOf, NEXT } from "./moves.js";
 import { InvalidSchedule, type World } from "./world.js";
 
-/** No scenario needs a third of this. */
+/** Far more than any scenario needs. */
 const MAX_MOVES = 1000;
 
 /** @throws Violation if the nodes seem to keep each other busy forever. */
