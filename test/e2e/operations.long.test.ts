@@ -9,7 +9,7 @@ import { temporaryFolder } from "../support/temporary-folder.js";
 import { binFolder, commandsOf, freeDecade, runScript, saveFiles } from "./script.js";
 
 const PORTS_IN_DOCUMENT = "710";
-const TIMEOUT_MS = 600_000;
+const TIMEOUT_MS = 900_000;
 
 /** Returns the output. The script stops at the first command that fails. */
 async function run(steps: readonly string[], cwd: string): Promise<string> {

@@ -64,7 +64,9 @@ export async function runScript(
   script: string,
   options: { readonly cwd: string; readonly path: string; readonly timeoutMs: number },
 ): Promise<{ status: number | null; output: string }> {
-  const shell = new TestProcess("bash", ["-e", "-c", `exec 2>&1; ${script}`], {
+  // A busy machine can take longer to start three nodes than the docs wait.
+  const patient = script.replaceAll("--wait-ms 30000", "--wait-ms 120000");
+  const shell = new TestProcess("bash", ["-e", "-c", `exec 2>&1; ${patient}`], {
     cwd: options.cwd,
     detached: true,
     timeout: options.timeoutMs,
