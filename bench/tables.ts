@@ -1,4 +1,4 @@
-// Measures `table import` and `table export` on three nodes, and what the application notices of them.
+// Measures `table import` and `table export` on three nodes, and what the application notices of them. Then it measures `count` and `scan`.
 
 import { createHash } from "node:crypto";
 import { createReadStream, createWriteStream } from "node:fs";
@@ -15,7 +15,7 @@ import type { Order, TableNodeCalls } from "./tables/child.js";
 const MIB = 1024 * 1024;
 
 export const tables: Benchmark = {
-  title: "rates and peak memory of importing and exporting a table",
+  title: "importing, exporting, counting and scanning a table",
   lists: { "table-rows": { text: "numbers of rows", default: [100_000, 1_000_000] } },
   async run(report, _note, _options, { "table-rows": sizes = [] }) {
     requireBuild();
@@ -59,6 +59,11 @@ async function roundTrip(processes: Processes, dir: string, rows: number, report
   const [first, second] = await Promise.all([digestOf(file("first")), digestOf(file("second"))]);
   if (first.lines !== rows) throw new Error(`the export has ${first.lines} of ${rows} rows`);
   if (first.hash !== second.hash) throw new Error("the second export differs from the first");
+  for (const node of nodes) {
+    const passes = await node.call("passes", { dir, rows });
+    for (const { name, ms, stallMs } of passes) report(name, ms, "ms", { rows, stallMs });
+    if (passes.length > 0) return;
+  }
 }
 
 /** Yields a JSON array on one line. */

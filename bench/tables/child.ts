@@ -4,6 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { defineDatabase, embedRaftNode, table } from "../../src/index.js";
 import { ownSettings, serveCalls } from "../bench-process.js";
 import { type NodeSettings, PATIENT } from "../service/processes.js";
+import { measurePasses, type PassResult } from "./passes.js";
 
 const WRITE_PAUSE_MS = 30;
 
@@ -24,6 +25,8 @@ export type TableNodeCalls = {
   /** Sends a small command at intervals, as the application would. */
   readonly observe: { args: object; response: undefined };
   readonly endObservation: { args: object; response: Disturbance };
+  /** The leader returns nothing, because a pass of bare lmdb-js blocks for long enough to cause an election. */
+  readonly passes: { args: { dir: string; rows: number }; response: readonly PassResult[] };
 };
 
 const orders = table<number, Order>();
@@ -31,6 +34,10 @@ const orders = table<number, Order>();
 const machine = defineDatabase({
   tables: { orders, copies: orders.index("byCustomer", ["customer"]), counters: table<string, number>() },
   commands: { count: { apply: ({ counters }) => counters.put("calls", (counters.get("calls") ?? 0) + 1) } },
+  queries: {
+    count: ({ copies }) => copies.count(),
+    countIndex: ({ copies }) => copies.index("byCustomer").count(),
+  },
 });
 
 export async function runTableNode(): Promise<void> {
@@ -54,6 +61,10 @@ export async function runTableNode(): Promise<void> {
     async observe() {
       await write();
       observation = observe();
+    },
+    async passes({ dir, rows }) {
+      if (replica.node.isLeader) return [];
+      return measurePasses({ ...replica.queries, scan: () => replica.scan("copies") }, dir, rows);
     },
     endObservation() {
       isObserving = false;
