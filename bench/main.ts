@@ -17,6 +17,7 @@ import { storage } from "./storage.js";
 import { store } from "./store.js";
 import { tables } from "./tables.js";
 import { transport } from "./transport.js";
+import { zones } from "./zones.js";
 
 // Entry points of the processes that benchmarks start from this bundle.
 export { runFailoverProcess } from "./failover/child.js";
@@ -47,6 +48,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   groups,
   resize,
   failover,
+  zones,
   transport,
   placement,
   store,

@@ -26,6 +26,8 @@ export interface ClusterOptions {
   readonly size: number;
   readonly tls?: BenchTls | undefined;
   readonly nodeFlags?: readonly string[];
+  /** Returns the address at which peers reach a node that listens on `address`. By default they connect directly. */
+  readonly route?: (address: string) => Promise<string>;
 }
 
 export interface Member {
@@ -33,6 +35,8 @@ export interface Member {
   readonly endpoint: string;
   /** Only etcd has a separate port for its peers. */
   readonly peerUrl: string;
+  /** The address that its peers connect to. */
+  readonly advertised: string;
   process?: ChildProcess;
 }
 
@@ -48,11 +52,13 @@ export class Cluster {
   static async start(product: Product, options: ClusterOptions): Promise<Cluster> {
     const { size, tls } = options;
     const ports = await findFreePorts(HOST, 2 * size);
-    const members = Array.from({ length: size }, (_, at) => ({
-      id: at + 1,
-      endpoint: `${HOST}:${ports[at]}`,
-      peerUrl: urlOf(`${HOST}:${ports[size + at]}`, tls),
-    }));
+    const members: Member[] = [];
+    for (let at = 0; at < size; at += 1) {
+      const endpoint = `${HOST}:${ports[at]}`;
+      const forPeers = product === "etcd" ? `${HOST}:${ports[size + at]}` : endpoint;
+      const advertised = (await options.route?.(forPeers)) ?? forPeers;
+      members.push({ id: at + 1, endpoint, peerUrl: urlOf(forPeers, tls), advertised });
+    }
     const cluster = new Cluster(product, members, options, await mkdtemp(join(tmpdir(), "etcd-bench-")));
     for (const member of members) cluster.start(member);
     return cluster;
@@ -130,7 +136,7 @@ export class Cluster {
     }
   }
 
-  #etcdArguments({ id, endpoint, peerUrl }: Member): string[] {
+  #etcdArguments({ id, endpoint, peerUrl, advertised }: Member): string[] {
     const { tls } = this.options;
     const identity = tls && {
       "cert-file": tls.files.cert,
@@ -145,8 +151,10 @@ export class Cluster {
       "listen-client-urls": urlOf(endpoint, tls),
       "advertise-client-urls": urlOf(endpoint, tls),
       "listen-peer-urls": peerUrl,
-      "initial-advertise-peer-urls": peerUrl,
-      "initial-cluster": this.members.map((member) => `node-${member.id}=${member.peerUrl}`).join(),
+      "initial-advertise-peer-urls": urlOf(advertised, tls),
+      "initial-cluster": this.members
+        .map((member) => `node-${member.id}=${urlOf(member.advertised, tls)}`)
+        .join(),
     };
     return [...flagsOf(settings), ...flagsOf(identity), ...flagsOf(identity, "peer-")];
   }
@@ -159,7 +167,7 @@ export class Cluster {
       data: join(this.dir, `node-${id}`),
       "log-level": "error",
       listen: endpoint,
-      members: this.members.map((member) => `${member.id}=${member.endpoint}`).join(),
+      members: this.members.map((member) => `${member.id}=${member.advertised}`).join(),
     };
     return [...nodeFlags, commandFile(), "start", ...flagsOf(settings), ...flagsOf(tls?.files, "tls-")];
   }
