@@ -59,10 +59,11 @@ class LongestFirst extends BaseSequencer {
 }
 
 function inThisOrder(...projects: readonly Project[]) {
-  const withSuffix = ({ name }: Project) => `test/**/*.${name}.test.ts`;
+  // Archivers on macOS add a hidden `._NAME` for each file.
+  const withSuffix = ({ name }: Project) => `test/**/[^.]*.${name}.test.ts`;
   const filesOf = (project: Project) =>
     project.name === "unit"
-      ? { include: ["test/**/*.test.ts"], exclude: projects.map(withSuffix) }
+      ? { include: ["test/**/[^.]*.test.ts"], exclude: projects.map(withSuffix) }
       : { include: [withSuffix(project)] };
   return projects.map((test, groupOrder) => ({
     extends: true as const,

@@ -174,7 +174,7 @@ function readTree(dir) {
   if (!existsSync(dir)) return new Map();
   return new Map(
     readdirSync(dir, { recursive: true, withFileTypes: true })
-      .filter((entry) => entry.isFile())
+      .filter((entry) => entry.isFile() && !/^(\.|Thumbs\.db|desktop\.ini)/.test(entry.name))
       .map((entry) => join(entry.parentPath, entry.name))
       .map((path) => [relative(dir, path).replaceAll("\\", "/"), readFileSync(path, "utf8")]),
   );

@@ -23,7 +23,8 @@ function pathsIn(folders) {
     .flatMap((folder) =>
       readdirSync(join(root, folder), { recursive: true }).map((name) => join(folder, name)),
     )
-    .map((path) => path.split(sep).join("/"));
+    .map((path) => path.split(sep).join("/"))
+    .filter((path) => !path.includes("/._"));
 }
 
 /** Lists the pages of the manual, relative to the project root. */

@@ -8,7 +8,7 @@ import { licenses } from "./licenses.mjs";
 /** Folders of src/web/ that hold code for browsers. */
 export const PAGES = ["console", "playground"];
 /** Static assets, which are copied unchanged. */
-const COPIED = /\.(html|svg)$/;
+const COPIED = /^[^.].*\.(html|svg)$/;
 
 /** @param {string} root the project root */
 export async function buildPages(root) {
@@ -49,7 +49,7 @@ export async function buildPage(root, name, to) {
 /** Returns the scripts in test/raft/scenarios by name, without their expected output, because the page runs them itself. */
 function stories(root) {
   const folder = join(root, "test", "raft", "scenarios");
-  const names = readdirSync(folder).filter((name) => name.endsWith(".txt"));
+  const names = readdirSync(folder).filter((name) => /^[^.].*\.txt$/.test(name));
   return Object.fromEntries(
     names.map((name) => [
       name.replace(".txt", ""),

@@ -2,7 +2,7 @@
 // token or with the wrong role. Peer RPCs must also check the caller's name, cluster and membership.
 
 import { readdirSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import type { DescMethod, DescMethodStreaming, DescMethodUnary, DescService } from "@bufbuild/protobuf";
 import { isMessage } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
@@ -24,6 +24,7 @@ import { CLUSTER_HEADER, FROM_HEADER } from "../../src/raft/transport/headers.js
 import { connectErrorOf } from "../../src/rpc/wire/call-error.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../src/server/services/access/access-policy.js";
 import { createToken, tokenLines } from "../../src/server/services/access/access-tokens.js";
+import { isDesktopFile } from "../../src/util/desktop-files.js";
 import { createAuthority, type Identity } from "../raft/transport/support/certificates.js";
 import { onceAllRespond } from "../server/services/nodes.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
@@ -58,7 +59,7 @@ async function everyMethod(): Promise<readonly DescMethod[]> {
   const files = readdirSync(GENERATED, { recursive: true, encoding: "utf8" });
   const modules: readonly object[] = await Promise.all(
     files
-      .filter((path) => path.endsWith("_pb.ts"))
+      .filter((path) => path.endsWith("_pb.ts") && !isDesktopFile(basename(path)))
       .map((path) => import(new URL(path.replaceAll("\\", "/"), GENERATED).href)),
   );
   return modules

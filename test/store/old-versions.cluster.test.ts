@@ -14,6 +14,7 @@ import { PlacementClient } from "../../src/client/client.js";
 import type { WatchedChange } from "../../src/client/watch.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { startPlacementCenter } from "../../src/store/server.js";
+import { isDesktopFile } from "../../src/util/desktop-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { entriesAt } from "./kv/support.js";
 
@@ -29,7 +30,7 @@ async function unpackFolder(version: string): Promise<string> {
   const dataDir = temporaryFolder();
   for (const packed of await readdir(join(FIXTURES, version))) {
     const name = basename(packed, ".gz");
-    if (name !== "backup")
+    if (name !== "backup" && !isDesktopFile(packed))
       await unpack(`${version}/${name}`, join(dataDir, name === "state.mdb" ? "kv" : "log", name));
   }
   return dataDir;

@@ -2,6 +2,7 @@
 
 import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { basename, join } from "node:path";
+import { isDesktopFile } from "../../src/util/desktop-files.js";
 import {
   type DatadrivenCase,
   DatadrivenSyntaxError,
@@ -56,7 +57,7 @@ function caseFiles(path: string): string[] {
   if (statSync(path).isFile()) return [path];
   return readdirSync(path)
     .sort()
-    .filter((name) => !/^\.|~$|^#.*#$|\.md$/.test(basename(name)))
+    .filter((name) => !/^\.|~$|^#.*#$|\.md$/.test(basename(name)) && !isDesktopFile(name))
     .flatMap((name) => caseFiles(join(path, name)));
 }
 

@@ -4,6 +4,7 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join, relative, resolve, sep } from "node:path";
 import { fileURLToPath } from "node:url";
 import { type ParseResult, parseSync, type Span, Visitor } from "oxc-parser";
+import { isDesktopFile } from "../../src/util/desktop-files.js";
 
 export const PROJECT_ROOT = resolve(dirname(fileURLToPath(import.meta.url)), "..", "..");
 
@@ -34,7 +35,7 @@ export function filesUnder(folder: string): string[] {
   if (!existsSync(start)) return [];
   const found: string[] = [];
   for (const entry of readdirSync(start, { withFileTypes: true })) {
-    if (NOT_OURS.has(entry.name)) continue;
+    if (NOT_OURS.has(entry.name) || isDesktopFile(entry.name)) continue;
     const path = relative(PROJECT_ROOT, join(start, entry.name)).split(sep).join("/");
     if (entry.isDirectory()) found.push(...filesUnder(path));
     else if (entry.isFile()) found.push(path);

@@ -4,12 +4,13 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { isDesktopFile } from "../../../src/util/desktop-files.js";
 import { transcribe } from "../../../src/web/playground/story/transcript.js";
 
 const FOLDER = import.meta.dirname;
 const REWRITE = process.env["REWRITE"] === "1";
 
-const transcripts = readdirSync(FOLDER).filter((name) => name.endsWith(".txt"));
+const transcripts = readdirSync(FOLDER).filter((name) => name.endsWith(".txt") && !isDesktopFile(name));
 
 test.each(transcripts)("%s matches its recorded output", (name) => {
   const path = join(FOLDER, name);

@@ -4,6 +4,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { deflateRawSync } from "node:zlib";
 import { describe, expect, test } from "vitest";
+import { isDesktopFile } from "../../../src/util/desktop-files.js";
 import { CHAPTERS } from "../../../src/web/playground/page/chapters.js";
 import { pack, unpack } from "../../../src/web/playground/session/link.js";
 import { CommandRefused, MAX_STEPS, Session } from "../../../src/web/playground/session/session.js";
@@ -127,7 +128,7 @@ function happenings(transcript: string): string[] {
   return transcript.split("\n").filter((line) => line !== "" && !line.startsWith("#"));
 }
 
-const stories = readdirSync(FOLDER).filter((name) => name.endsWith(".txt"));
+const stories = readdirSync(FOLDER).filter((name) => name.endsWith(".txt") && !isDesktopFile(name));
 
 test("every story is listed in a chapter", () => {
   const listed = Object.values(CHAPTERS).flatMap((names) => names.map((name) => `${name}.txt`));

@@ -12,6 +12,7 @@ import { expect, test } from "vitest";
 import { KvCommandSchema, KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import { encodeAllowFormat } from "../../../../src/store/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
+import { isDesktopFile } from "../../../../src/util/desktop-files.js";
 import { encodeRandom, randomCommand } from "../random-commands.js";
 import { memoryStore } from "../support.js";
 
@@ -62,7 +63,7 @@ function record(name: string): void {
 const recordTo = process.env["RECORD_COMMANDS"];
 if (recordTo !== undefined) record(recordTo);
 
-test.each(readdirSync(fileURLToPath(FOLDER)))(
+test.each(readdirSync(fileURLToPath(FOLDER)).filter((name) => !isDesktopFile(name)))(
   "recorded commands give the same results and state: %s",
   (name) => {
     const recordings: readonly Recording[] = JSON.parse(
