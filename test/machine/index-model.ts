@@ -4,7 +4,13 @@ import fc from "fast-check";
 
 export type Key = number | string | [number] | [number, string];
 export type Row = [key: Key, value: unknown];
-export type Fields = readonly ("a" | "b")[];
+
+/** Without fields, it stands for the table itself. */
+export interface Index {
+  readonly fields: readonly ("a" | "b" | "c")[];
+  readonly unique?: boolean;
+  readonly nulls?: "first" | undefined;
+}
 
 export interface Selection {
   readonly prefix?: readonly unknown[] | undefined;
@@ -37,7 +43,11 @@ function compareParts(a: Part, b: Part): number {
 function compareLists(a: readonly unknown[], b: readonly unknown[]): number {
   const orders = a
     .slice(0, b.length)
-    .map((value, at) => compareParts(partOf(value) ?? 0, partOf(b[at]) ?? 0));
+    .map(
+      (value, at) =>
+        Number(b[at] === null) - Number(value === null) ||
+        compareParts(partOf(value) ?? 0, partOf(b[at]) ?? 0),
+    );
   return orders.find((order) => order !== 0) ?? 0;
 }
 
@@ -46,17 +56,18 @@ function compareKeys(a: Key, b: Key): number {
   return Array.isArray(a) ? 1 : Array.isArray(b) ? -1 : compareParts(a, b);
 }
 
-/** Returns what `range` must yield. Without fields, that is the table itself. */
+/** Returns what `range` must yield. */
 export function select(
   all: readonly Row[],
-  fields: Fields,
+  { fields, nulls }: Index,
   { prefix, start, end, after, reverse }: Selection,
 ): Row[] {
-  const valuesOf = ([, value]: Row): unknown[] => fields.map((field) => Object(value)[field]);
+  const valuesOf = ([, value]: Row): unknown[] => fields.map((field) => Object(value)[field] ?? null);
   const compare = (a: Row, b: Row): number =>
     compareLists(valuesOf(a), valuesOf(b)) || compareKeys(a[0], b[0]);
   const found = all
-    .filter((row) => valuesOf(row).every((value) => partOf(value) !== undefined))
+    .filter(([, value]) => fields.length === 0 || (typeof value === "object" && value !== null))
+    .filter((row) => valuesOf(row).every((value) => (value === null ? nulls : partOf(value)) !== undefined))
     .filter((row) => prefix === undefined || compareLists(valuesOf(row), prefix) === 0)
     .filter((row) => start === undefined || compareLists(valuesOf(row), start) >= 0)
     .filter((row) => end === undefined || compareLists(valuesOf(row), end) < 0)
@@ -65,6 +76,14 @@ export function select(
     )
     .sort(compare);
   return reverse === true ? found.reverse() : found;
+}
+
+/** Returns the rows that share their value of `c` with another. */
+export function duplicates(all: readonly Row[]): Row[] {
+  const sorted = select(all, { fields: ["c"] }, {});
+  const isEqual = ([, value]: Row, other?: Row): boolean =>
+    other !== undefined && compareLists([Object(value).c], [Object(other[1]).c]) === 0;
+  return sorted.filter((row, at) => isEqual(row, sorted[at - 1]) || isEqual(row, sorted[at + 1]));
 }
 
 /** Index records are cut at 896 bytes: within such a value, at its end, or within the field or key behind it. */
@@ -83,22 +102,18 @@ const indexable = fc.oneof(
 
 const fieldValues = fc.oneof(
   { weight: 8, arbitrary: indexable },
+  { weight: 1, arbitrary: fc.constantFrom(undefined, null) },
   {
     weight: 1,
-    arbitrary: fc.constantFrom<unknown>(
-      undefined,
-      null,
-      Number.NaN,
-      2n ** 64n,
-      [1],
-      { a: 1 },
-      new Uint8Array(1),
-    ),
+    arbitrary: fc.constantFrom<unknown>(Number.NaN, 2n ** 64n, [1], { a: 1 }, new Uint8Array(1)),
   },
 );
 
 export const values: fc.Arbitrary<unknown> = fc.oneof(
-  { weight: 10, arbitrary: fc.record({ a: fieldValues, b: fieldValues }, { noNullPrototype: true }) },
+  {
+    weight: 10,
+    arbitrary: fc.record({ a: fieldValues, b: fieldValues, c: fieldValues }, { noNullPrototype: true }),
+  },
   { weight: 1, arbitrary: fc.constantFrom<unknown>(null, 5, "text", [], {}, { a: 1 }, { b: "a" }) },
 );
 
@@ -110,7 +125,10 @@ export const keys: fc.Arbitrary<Key> = fc.oneof(
 
 export const rows: fc.Arbitrary<Row[]> = fc.array(fc.tuple(keys, values), { minLength: 30, maxLength: 50 });
 
-const bounds = fc.option(fc.array(indexable, { minLength: 1, maxLength: 2 }), { nil: undefined, freq: 2 });
+const bounds = fc.option(fc.array(fc.option(indexable), { minLength: 1, maxLength: 2 }), {
+  nil: undefined,
+  freq: 2,
+});
 
 export const selections: fc.Arbitrary<Selection> = fc.oneof(
   fc.record({ reverse: fc.boolean() }),

@@ -109,6 +109,20 @@ async function three(options: object = {}) {
 const put = (key: string, value: string) => ({ key, change: { case: "value", value } as const });
 const keysIn = (lines: readonly string[]): string[] => lines.map((line) => line.split("\t")[0] ?? "");
 
+test("put and import refuse a row that a unique index does not allow", async () => {
+  const tables = { jobs: table<string, Job>().index("byQueue", ["queue"], { unique: true }) };
+  const { run, lines } = await single(defineDatabase({ tables, commands: {} }));
+  const file = join(temporaryFolder(), "jobs.jsonl");
+  const queues = Object.entries({ a: "mail", b: "print", c: "mail", d: "fax" });
+  writeFileSync(file, queues.map(([key, queue]) => JSON.stringify({ key, value: { queue } })).join("\n"));
+  expect((await run("table", "import", "jobs", file)).notes).toMatch(/line 3: .*unique index byQueue/);
+  expect(await run("table", "put", "jobs", "e", '{"queue":"print"}')).toMatchObject({
+    status: ExitStatus.refused,
+    notes: expect.stringContaining("unique index byQueue"),
+  });
+  expect(keysIn(await lines("scan", "jobs"))).toEqual(["a", "b"]);
+});
+
 test("writes through a follower maintain the indexes, and appear in the feed and in the log", async () => {
   const { nodes, follower, lines } = await three();
   const changes = follower.changes();

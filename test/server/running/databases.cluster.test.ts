@@ -2,6 +2,7 @@
 
 import { statSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import {
@@ -19,6 +20,7 @@ import { MACHINE_FILE } from "../../../src/machine/state/record-store.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import type { Logger } from "../../../src/raft/runtime/ports.js";
 import { runInProcess } from "../../cli/recorded-output.js";
+import { checkIndexes, type ModelMachine, NODE_LIMITS } from "../../machine/index-scenario.js";
 import { asDatabase, durableFromTheStart, first, inCents, inTables } from "../../machine/releases.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
@@ -151,6 +153,30 @@ describe.each([
     for (const id of [1, 2]) await start(nodes, id, withIndex());
     await expect.poll(doctor).toContain(`see: complete${place}, ${3 * ids.length} rows visited`);
     expect(await doctor()).not.toContain("earlier definitions");
+  });
+
+  test("the tools follow a unique index that waits for a member, pauses at two rows, and is corrected", async () => {
+    const nodes = await nodesOf(3);
+    const tables = { jobs: plain.jobs.index("byQueue", ["queue"], { unique: true }) };
+    const remove = { input: z.string(), apply: ({ jobs }: Jobs, key: string) => jobs.delete(key) };
+    const unique = defineDatabase({ tables, commands: { remove } });
+    const [old] = await Promise.all([1, 2, 3].map((id) => start(nodes, id, withoutIndex)));
+    for (const { commands } of old?.replicas ?? []) await commands.add({ a: "mail", b: "mail" });
+
+    await nodes.stop(3);
+    const [{ replicas, metrics }] = await Promise.all([start(nodes, 1, unique), start(nodes, 2, unique)]);
+    await expect
+      .poll(() => nodes.output("doctor"))
+      .toMatch(/^warning .*unique: waiting.*every member responds/m);
+
+    await start(nodes, 3, unique);
+    await expect
+      .poll(() => nodes.output("doctor"))
+      .toMatch(/^warning .*unique: paused.*row b .*same values as row a/m);
+    await expect.poll(metrics).toContain(`database_tasks{kind="index",state="paused"} ${ids.length}`);
+    expect(await metrics()).toContain('database_tasks{kind="backfill",state="paused"} 0');
+    for (const { commands } of replicas) await commands.remove("a");
+    await expect.poll(() => nodes.output("status")).toMatch(/^index jobs\(queue\) unique +ready/m);
   });
 
   test("the log and doctor name a slow command, query and backfill, with their times", async () => {
@@ -480,3 +506,32 @@ describe("a group that is created while a release deletes previous", () => {
     expect(returned.stateMachine.ledger).toMatchObject({ isBlank: false, isDatabase: hasRun });
   });
 });
+
+test("on LMDB, indexes equal a sorted scan, values stay unique, and a backfill visits each row once", () =>
+  checkIndexes(2, async (machineOf) => {
+    const nodes = await nodesOf(3);
+    const running = new Map<bigint, MachineGroup<ModelMachine>>();
+    const options = { members: nodes.members, nodeLimits: NODE_LIMITS };
+    const node = (id: bigint) => running.get(id) ?? expect.fail();
+    const restart = async (id: bigint) =>
+      running.set(id, await nodes.embed(Number(id), machineOf(id), options));
+    const ids = [1n, 2n, 3n];
+    await Promise.all(ids.map(restart));
+    return {
+      node,
+      restart,
+      leader: () => vi.waitUntil(() => ids.find((id) => node(id).node.isLeader), PATIENT.deadlineMs),
+      tick: (ticks) => sleep(ticks * TICK_MS),
+      until: (condition) => expect.poll(condition).toBe(true),
+      async snapshot(isolated) {
+        await nodes.stop(Number(isolated));
+        for (const other of ids.filter((id) => id !== isolated).map(node)) {
+          await other.commands.purge({ at: -1, selection: {}, limit: 0 });
+          await other.node.takeSnapshot();
+          await other.node.compact({ upTo: other.stateMachine.appliedIndex });
+        }
+        await restart(isolated);
+      },
+      close: async () => void (await Promise.all([1, 2, 3].map(nodes.stop))),
+    };
+  }));
