@@ -118,16 +118,18 @@ type ReturnOf<Command> = Command extends { readonly apply: (...args: never) => i
   ? Result
   : never;
 type SchemaOf<Command> = Command extends { readonly input: infer Schema } ? Schema : undefined;
+/** Adds the rejections that all commands of a machine have. */
+type WithCommon<Own, Common> = Common extends { readonly rejection: infer Shared } ? Own | Shared : Own;
 
 /** The types that are inferred from a definition. It is exported because declaration files name it. */
-export type InferredTypes<State, Commands, Queries, CommonRejection = never> = {
+export type InferredTypes<State, Commands, Queries, Common = unknown> = {
   readonly state: State;
   readonly commands: {
     readonly [Name in keyof Commands]: {
       readonly input: InputOf<SchemaOf<Commands[Name]>>;
       readonly parsedInput: ParsedInputOf<SchemaOf<Commands[Name]>>;
       readonly result: Exclude<ReturnOf<Commands[Name]>, Rejection>;
-      readonly rejection: Extract<ReturnOf<Commands[Name]>, Rejection> | CommonRejection;
+      readonly rejection: WithCommon<Extract<ReturnOf<Commands[Name]>, Rejection>, Common>;
     };
   };
   readonly queries: Queries;

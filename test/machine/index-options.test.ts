@@ -10,6 +10,8 @@ import {
   type IndexOptions,
   table,
 } from "../../src/machine/index.js";
+import type { Replica } from "../../src/machine/replica/replica.js";
+import type { TableDefinition } from "../../src/machine/tables/table-definition.js";
 import type { TypedStateMachine } from "../../src/machine/typed-state-machine.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import { testCluster } from "../../src/testing.js";
@@ -193,6 +195,25 @@ test("a new database does not wait for a silent member", async () => {
   Object.assign(world, { format: 6, clocks: [world.timeMs, undefined] });
   await expect.poll(() => stateMachine.ledger.format).toBe(6);
   await expect(commands.write({ 1: user("a"), 2: user("a") })).rejects.toMatchObject(VIOLATION);
+});
+
+test("a function that is generic in its tables sees only the rejections of its handlers", async () => {
+  async function codeOf<Tables extends Record<string, TableDefinition>>(
+    tables: Tables,
+  ): Promise<"no" | false> {
+    const machine = defineDatabase({
+      tables,
+      commands: { refuse: { apply: (_tables, _, { reject }) => reject("no") } },
+    });
+    const { refuse }: Replica<typeof machine>["commands"] = (await standalone(machine)).commands;
+    return refuse().catch((error: unknown) => refuse.isRejection(error) && error.code);
+  }
+  expect(await codeOf(plain)).toBe("no");
+});
+
+test("a machine that is not a database refuses the entry that enables the format", async () => {
+  const { stateMachine } = await standalone(defineDurableMachine({ tables: plain, commands: {} }));
+  expect(() => stateMachine.checkProposal(stateMachine.setupEntry(6, true))).toThrow("does not support");
 });
 
 test("null and missing fields can sort first, and be a bound", async () => {

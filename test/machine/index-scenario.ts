@@ -167,7 +167,10 @@ function compare(tables: { readonly items: Pick<Source, "range"> }, index: Index
 }
 
 export type ModelMachine = ReturnType<typeof machineOf>;
-type Node = Pick<MachineGroup<ModelMachine>, "commands" | "queries" | "scan" | "waitForBackfill" | "stateMachine">;
+type Node = Pick<
+  MachineGroup<ModelMachine>,
+  "commands" | "queries" | "scan" | "waitForBackfill" | "stateMachine"
+>;
 
 /** The nodes 1, 2 and 3. */
 interface Cluster {

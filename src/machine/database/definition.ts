@@ -221,18 +221,27 @@ export type RowChange<Tables> = {
 }[keyof Tables];
 
 type ViolationsIn<Table, Indexes> = {
-  [Index in keyof Indexes]: [UniqueFields<Indexes[Index]>] extends [never]
+  [Index in keyof Indexes]: unknown extends Indexes[Index]
     ? never
-    : Rejection<"alreadyExists", { readonly table: Table; readonly index: Index }>;
+    : [UniqueFields<Indexes[Index]>] extends [never]
+      ? never
+      : Rejection<"alreadyExists", { readonly table: Table; readonly index: Index }>;
 }[keyof Indexes];
 
-/** The rejections of the unique indexes. Any command may write to any table, so every command has them. */
-export type UniqueViolation<Tables> = {
-  [Table in keyof Tables]: ViolationsIn<Table, IndexesOf<Tables[Table]>>;
-}[keyof Tables];
+/**
+ * The rejections of the unique indexes, which every command has. It is exported because declaration files name it. As a
+ * distributive type that never yields `never`, it follows the constraint of `Tables` in a generic function.
+ */
+export type UniqueViolation<Tables> = Tables extends unknown
+  ? {
+      readonly rejection: {
+        [Table in keyof Tables]: ViolationsIn<Table, IndexesOf<Tables[Table]>>;
+      }[keyof Tables];
+    }
+  : never;
 
 /** The types that are inferred from the definition of a database. It is exported because declaration files name it. */
-export type DatabaseTypes<State, Commands, Queries, Rows, Backfills, Violation = never> = InferredTypes<
+export type DatabaseTypes<State, Commands, Queries, Rows, Backfills, Violation = unknown> = InferredTypes<
   State,
   Commands,
   Queries,
