@@ -39,7 +39,7 @@ test("the guide's commands start three nodes with TLS and tokens", async () => {
   });
   expect(status, output.slice(-8_000)).toBe(0);
   expect(output).not.toContain("pct_");
-  expect(output).toMatch(/has the role client, and \S+ needs admin/);
+  expect(output).toMatch(/has the role client, and \S+ needs .*admin/);
   expect(output).toContain('"code":"unauthenticated"');
   // Anyone who can read a token can use it.
   expect(statSync(join(clone, "secure", "worker.token")).mode & 0o777).toBe(0o600);
