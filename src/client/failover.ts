@@ -1,4 +1,8 @@
-// The only loop in which a client retries a call. It tries other nodes, while the deadline allows it and a retry is safe.
+// The only loop in which a client retries a call. Without it, every election and every stopped node would reach the application as
+// an error. A careless retry could apply a write twice, so an unknown outcome is retried only if the `CallPlan` allows it.
+//
+// Retries run in rounds. A round tries each node once, and goes to the leader next if an error names it. The pause between rounds
+// grows. When time runs out, the caller gets the most informative error, because the last one is often just a timeout.
 
 import type { Transport } from "@connectrpc/connect";
 import { Attempts } from "../raft/runtime/outcomes.js";

@@ -1,4 +1,8 @@
-// Sends the calls of a `clusterTransport` in the retry loop of PlacementClient, to nodes that have responded to a probe.
+// Sends the calls of a `clusterTransport` to a node that works. An application's method may be slow, and may be unsafe to repeat.
+// So a short timeout cannot be used to detect a dead node, and a call that is sent to one may end with an unknown outcome.
+//
+// Calls therefore go only to nodes that have responded to a probe (`NodeMonitor`), and the node is watched while the call runs
+// (`NodeWatch`). The retry loop is `Failover`, which PlacementClient uses too.
 
 import {
   type DescMessage,
@@ -148,7 +152,7 @@ export class CallSender {
     );
   }
 
-  /** Returns the controller that ends an attempt of a stream. It aborts with `signal`, which does when the call ends. */
+  /** Returns the controller that ends an attempt of a stream. It follows `signal`, which aborts when the call ends. */
   #watchStream(endpoint: string, signal: AbortSignal, mayAbandon: boolean): AbortController {
     const ending = abortedWith(signal, this.#nodes.closing);
     ending.signal.throwIfAborted();

@@ -1,4 +1,8 @@
-// Decides what a failed attempt says about an application's handler, and creates the error that the caller receives.
+// Decides whether a failed call may have had an effect, and creates the error that tells the caller so.
+//
+// Passing on the last error could mislead the caller into repeating a write. That error may say "not applied" although an earlier
+// attempt got through, or although an application's handler had completed one write before its next one failed. So `attemptFailure`
+// judges a whole attempt, and `callError` reports the outcome of all attempts together.
 
 import { create, type DescMethod, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -115,7 +119,7 @@ export function deniesEffect(method: DescMethod, error: unknown): boolean {
   return outcome === UNSPECIFIED && isRefusal && statesOutcome(method);
 }
 
-/** Gives an unknown outcome to an error of the caller's own code, if it would deny the call's effect. */
+/** The caller's own code may throw an error that claims "not applied" after a write was sent. This changes that to "unknown". */
 export function withoutDenial(method: DescMethod, thrown: unknown): unknown {
   if (!hasSideEffects(method) || !deniesEffect(method, thrown)) return thrown;
   const { rawMessage, code, metadata, details } = ConnectError.from(thrown);

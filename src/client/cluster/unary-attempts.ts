@@ -1,6 +1,9 @@
-// The attempts of one unary call. A node that runs a slow query is as silent as a frozen one, so the call moves on to another node,
-// but leaves its attempt open, and takes the first response. If that node falls silent too, the call itself is the likely cause,
-// and it goes to no further node, unless that would spare none.
+// Lets a repeatable unary call move on from a silent node without losing that node's response. A client cannot tell a frozen node
+// from one that runs a slow query. If it only waited, a frozen node would use up the deadline. If it cancelled the attempt, a slow
+// query would never finish. So the attempt stays open while the call tries another node, and the first response wins.
+//
+// If two attempts are silent at once, the call itself is the likely cause. It then tries no further node, because it would block
+// that one too. This limit does not apply to a call that runs on the leader: it blocks only the leader, whichever node receives it.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Cancel } from "../../util/clock.js";
@@ -16,7 +19,7 @@ const PROBLEMS: Readonly<Record<NodeTrouble, string>> = {
   leaderless: "has lost its leader",
 };
 
-/** The error of an attempt whose node is left. */
+/** The error that makes the retry loop move on from a silent or leaderless node. */
 export function troubleError(endpoint: string, trouble: NodeTrouble): ConnectError {
   return new ConnectError(`${endpoint} ${PROBLEMS[trouble]}`, Code.Unavailable);
 }
@@ -29,7 +32,7 @@ interface Attempt<T> {
 }
 
 export class UnaryAttempts<T> {
-  /** The response or final error of an attempt that was left. It takes the place of any further attempt. */
+  /** The response or final error of an attempt from which the call had moved on. Once it is set, no further attempt is sent. */
   lateResponse: Promise<T> | undefined;
   readonly #ending = new EndListeners();
   readonly #pooled = new PooledSignal(this.#ending);

@@ -1,4 +1,9 @@
-// Sends typed commands from one node. All attempts of a command carry the same ID, so it can be retried when its outcome is unknown.
+// Sends typed commands from one node, so that each takes effect at most once. When a leader fails, the sender may not know whether
+// its command was committed. Giving up would leave that question to the application, and simply sending it again could apply it
+// twice.
+//
+// So all attempts of a command carry the same ID, which is a session and a sequence number. The replicated ledger recognizes a
+// repeated ID, and returns the first result. A remote client brings its own ID, because its retries may go through other nodes.
 
 import { CommandRejected, type RejectionParts } from "../../protocol/command-rejected.js";
 import type { CommandOptions } from "../../protocol/typed/calls.js";
@@ -155,7 +160,7 @@ export class CommandSender {
       if (shorter === undefined || request.failureOf(error)?.reason !== "tooLarge") throw error;
       return this.#propose(request, contents, { ...form, payload: shorter, shorter: undefined });
     };
-    // Rethrowing would add much to the cost of a refusal.
+    // Errors are caught only if there is a shorter form to try, because rethrowing them would make every refusal costly.
     return this.route
       .attempt(submitter.toProposal(entry, contents.decoded), request)
       .then(
@@ -197,7 +202,7 @@ export function resultOf(name: string, outcome: string, earlier: WriteOutcome = 
     case Outcome.rejected:
       throw new CommandRejected(name, ...(decodeValue(text) as RejectionParts));
     case Outcome.failed:
-      // A skip leaves no trace in the session, so it does not decide the fate of a delayed copy.
+      // The session does not record a skipped entry, so an earlier attempt that was delayed may still be applied.
       if (outcome === SKIPPED_OUTCOME && earlier !== "notApplied")
         throw new RaftNodeError(
           "outcomeUnknown",

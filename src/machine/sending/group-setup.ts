@@ -1,5 +1,9 @@
-// What a node does before it sends commands: it compares its clock with those of the other members, and lets the engine set up the
-// state. It is repeated only while there are commands, so idle groups can sleep.
+// Prepares a node for sending commands. A command carries its sender's time, so one wrong clock could expire idempotency keys on
+// all replicas. It must also be in a format that every member can read. So the node first asks the members for their clocks and
+// formats, and lets the engine set up the state.
+//
+// Commands wait for the first preparation, and again after this node's clock has been set. Other repetitions run in the background.
+// They are started by commands and not by a timer, so idle groups can sleep.
 
 import type { RoutedRequest } from "../../raft/routing/request.js";
 import { factsOf, withFacts } from "../../raft/runtime/error-facts.js";
@@ -10,9 +14,9 @@ import type { MemberReport, ReplicaServices } from "./replica-port.js";
 import type { Preparation, Submitter } from "./submitter.js";
 
 const REPEAT_MS = 60_000;
-/** While a member does not respond, or holds the setup back. */
+/** Replaces `REPEAT_MS` while a member does not respond or the setup is incomplete. */
 const RETRY_MS = 5_000;
-/** A preparation with the same deadline as a command fails first, and has the better explanation. */
+/** A command waits this long beyond its deadline, so that it gets the preparation's error, which explains more than a timeout. */
 const GRACE_MS = 20;
 
 export class GroupSetup {
@@ -46,11 +50,11 @@ export class GroupSetup {
         this.#write = undefined;
         this.#running = undefined;
       });
-      // A repetition runs in the background, and a later command tries again.
+      // No command waits for a repetition. If it fails, a later command starts another one.
       this.#running.catch(() => {});
     }
     if (isReady) return undefined;
-    // The preparation may have another command's deadline.
+    // Another command may have started the preparation with a longer deadline, so this one enforces its own.
     return command
       .waitFor(this.#running, "no majority of the nodes responded in time", GRACE_MS)
       .catch((error: unknown) => Promise.reject(this.#notSent(error)));
@@ -103,7 +107,8 @@ export class GroupSetup {
     const reports = port.surveyMembers === undefined ? [undefined] : await port.surveyMembers();
     const times = reports.flatMap((report) => report?.wallClockMs ?? []);
     const isAlone = port.surveyMembers !== undefined && reports.length > 0 && times.length === 0;
-    // The group's last command decides between an even number of clocks, and the ledger knows the format when a member does not.
+    // The ledger is needed in two cases. With an even number of clocks, including this node's, the time of the last command breaks
+    // the tie. And if a member has not responded, only the ledger tells which format is enabled.
     const needsLedger = times.length % 2 === 1 || times.length < reports.length;
     const isBehind = needsLedger && port.surveyMembers !== undefined && wasBlank;
     if ((isAlone || isBehind) && !isLastAttempt) return undefined;

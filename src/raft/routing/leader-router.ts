@@ -1,5 +1,10 @@
-// Decides where reads and writes run: writes on the leader, and reads on this node once its state is recent enough. RPCs, the
-// embedding program and the test cluster all use it, and each brings its own way to reach another node.
+// Lets a caller read and write on any node. Only the leader can append to the log, and a node's own state may be out of date.
+// Without the router, every caller would have to find the leader and wait out elections, and a read could miss an acknowledged
+// write.
+//
+// A write runs here if this node leads, and is forwarded if it does not. A read always runs here, once the state is as recent as
+// its caller demands. RPCs, the embedding program and the test cluster all use the router, and each brings its own way to reach a
+// node.
 
 import { Lane } from "../../util/lane.js";
 import { tryAsync } from "../../util/try-async.js";
@@ -123,7 +128,7 @@ export class LeaderRouter {
     throw new RaftNodeError("noLeader", "no leader is known");
   }
 
-  /** Calls `reader` once, when the local state is recent enough. A drain waits for it. */
+  /** Calls `reader` once, when the local state is recent enough. A node that drains its calls waits for the read. */
   read<T>(request: RoutedRequest, freshness: Freshness, reader: () => T | Promise<T>): Promise<T> {
     this.#lastUsedMs = this.clock.nowMs();
     const read = (): T | Promise<T> => {
@@ -146,7 +151,10 @@ export class LeaderRouter {
     );
   }
 
-  /** One confirmation releases all reads that have waited for it, so they take turns. The state only gets newer meanwhile. */
+  /**
+   * Queues a read until the lane has time. One confirmation can release many reads, which would block the event loop if they all
+   * ran at once. The delay is safe, because the state only gets newer.
+   */
   #readLater<T>(request: RoutedRequest, reader: () => T | Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       let isWaiting = true;
@@ -195,7 +203,7 @@ export class LeaderRouter {
     return node.readIndex({ signal, ending, deadlineMs: request.requireTime(), lease, maxStalenessMs });
   }
 
-  /** A node outside a cluster gets a leader by waiting only if it joins by itself. Otherwise an operator has to add it. */
+  /** Throws if this node is in no cluster. The error is the retryable `noLeader` only if the node will join without an operator. */
   #requireCluster(): void {
     const { leaderId, isMember, waitingFor } = this.#node;
     if (leaderId !== undefined) return;

@@ -1,4 +1,9 @@
-// A call that has an HTTP request to itself, unary or streaming, from its headers to the end of its response.
+// Serves a call that has an HTTP request to itself, from its headers to the end of its response. The body is read only after the
+// caller is authenticated, and a request stream only as fast as its handler takes it, so that a client cannot fill the memory. A
+// handler gets its input as one message (`#serveSingle`), as an iterator (`#requests`), or by a callback (`#handleMessages`).
+//
+// At any step, the client may leave, the handler may fail, or the permission may be withdrawn. Every ending goes through `#end`,
+// which acts only once, so that no call is answered twice or keeps its buffers.
 
 import type { Message } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -21,9 +26,9 @@ import { RequestBody } from "./request-body.js";
 import type { MessageHandler, Route } from "./route-table.js";
 import type { CallSettings } from "./routing.js";
 
-/** The generators and promises of a streaming handler. */
+/** The estimated memory for the generators and promises of a streaming handler. */
 const STREAM_BYTES = 2 * 1024;
-/** How often the guard is asked again about an endless stream whose permission it cannot withdraw. */
+/** How often a stream with a `MessageHandler` is authorized again, if the guard does not report withdrawn permissions. */
 const READMISSION_MS = 1_000;
 
 export function takesRequestStream({ spec }: Route): boolean {
@@ -299,7 +304,8 @@ export class HttpResponder implements StreamReceiver {
         await woken;
       }
     }
-    // The single response reports the outcome of the complete request. Withholding it would suggest that nothing was applied.
+    // The handler has the whole request, so it may respond even if the permission is withdrawn now. A refusal would suggest that
+    // nothing was applied.
     if (this.route.spec.kind === "client_streaming") this.#stopWatchingPermission?.();
   }
 

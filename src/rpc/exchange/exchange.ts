@@ -1,5 +1,9 @@
-// Serves the calls of one CallService.Exchange stream concurrently. Each is authorized like a separate call, and responses that are
-// ready in the same turn share a message. This file does not depend on HTTP/2.
+// Serves many unary calls on one CallService.Exchange stream, which saves the cost of an HTTP request for each. The calls run
+// concurrently, each is authorized like a separate call, and responses that are ready in the same turn share a message.
+//
+// HTTP/2 sees only one stream, so its limit on concurrent streams does not hold these calls back. One client could fill the memory
+// or block the event loop. So this file limits the calls in flight and the calls started per turn, and starts none while the client
+// does not read its responses. It does not depend on HTTP/2 itself.
 
 import { toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -40,7 +44,7 @@ const MAX_STUCK_BYTES = 128 * 1024 ** 2;
 /** The initial size of the table of calls. It is small because there may be very many streams. */
 const SLOTS = 256;
 const MAX_STEPS_PER_TURN = 2 * MAX_CONCURRENT_CALLS;
-/** The objects of a queued request or response, beside its bytes. */
+/** The estimated memory for the objects of a queued request or response, in addition to its bytes. */
 const PART_BYTES = 256;
 
 export interface ExchangeOptions {
@@ -253,7 +257,8 @@ export class Exchange {
       this.#options.memory.queue(body.length + PART_BYTES);
       if (!this.#options.memory.enforce()) return;
     }
-    // No other response can join this one. A failure may come from within `#begin`, which must not be entered again.
+    // On an idle stream, no other response could share the message, so it is sent at once. A failure always waits, because it may
+    // come from within `#begin`, which a flush would enter again.
     if (!failed && this.isIdle) this.#flush();
     else this.#flushSoon();
   }

@@ -1,5 +1,9 @@
-// The resources that all groups of a process share: addresses, certificates, access control, data folder, log, and connections to
-// other processes.
+// Opens the resources that all groups of a process share: addresses, certificates, access control, data folder, log, and
+// connections to other processes.
+//
+// A start can fail at any step, and the embedding program may live on and try again. A port that stayed bound or a folder that
+// stayed locked would make that attempt fail too, so each step registers its cleanup. Addresses, certificates and tokens come
+// first, so that a mistake in them leaves the data folder untouched.
 
 import { randomBytes } from "node:crypto";
 import { ConnectDialer } from "../../protocol/connect-dialer.js";
@@ -240,7 +244,7 @@ async function openFolder({
     };
   });
   const condemn = (error: DataLossDetected): void => {
-    // The groups report the error that has stopped them, which is no new evidence.
+    // Groups also pass in the error with which the process itself has stopped them. That is no new evidence of data loss.
     if (error !== failure) recordDataLoss(dataDir, error, logger);
     fail(error);
   };

@@ -1,5 +1,10 @@
-// Keeps replicas that were bootstrapped differently from trusting each other's logs. Every message carries its sender's bootstrap
-// id, and the core never sees one with another id, unless this replica adopts it. See docs/internals/decisions/0025.
+// Keeps replicas that were bootstrapped differently from trusting each other's logs. Every log begins at index 1 of term 1, so Raft
+// takes two beginnings for equal even if their members or initial states differ. Such replicas could elect two leaders, or apply
+// the same entries to different states.
+//
+// So messages carry a bootstrap id, a digest of how their sender began, and those with another id are dropped before the core sees
+// them. A replica that has never had an entry may instead adopt the other id: it votes in that group, and waits for its leader's
+// snapshot. One that cannot adopt it stops once most of its voters have entries under that id. See docs/internals/decisions/0025.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { newMessage } from "../../core/messages.js";
@@ -185,7 +190,7 @@ export class BootstrapGuard {
     const { term } = node.raft;
     const isLeader = isLeaderMessage(message);
     if (isLeader && message.from !== id) node.distrustLog(message.term, message.from);
-    // Without pre-votes its own campaigns raise its term, and the others never receive its vote requests.
+    // Without pre-votes, this replica's campaigns raise its term. Its vote requests are never sent, so it reports the term here.
     if (message.term < term && (isLeader || asksForVote(message)))
       this.send([termNotice(id, message.from, term)]);
   }
@@ -216,7 +221,7 @@ export class BootstrapGuard {
     return mismatch;
   }
 
-  /** A leader hears from a member again once the mismatch is fixed, so it keeps reporting a member that has gone silent. */
+  /** Forgets old mismatches. A leader keeps those of its members, because a repaired member responds, which clears its mismatch. */
   #forgetExpired(): void {
     const { node, peers } = this.parts;
     const nowMs = this.context.clock.nowMs();

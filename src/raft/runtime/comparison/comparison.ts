@@ -1,5 +1,12 @@
-// Compares this replica's state with those of the other members, at an index that the leader announces. The steps travel beside
-// Raft and add nothing to the log. A round does not wake a sleeping group. See docs/internals/decisions/0034.
+// Detects replicas whose states differ. Raft guarantees only that they apply the same entries, so a handler that is not
+// deterministic could make them give different answers without anyone noticing. This file is one replica's part in a round:
+//
+//   REQUEST    a member asks the leader for a round
+//   ANNOUNCE   the leader names an index, at which each member pauses applying
+//   REPORT     each member sends a digest of its state, or in a quick round, of its changes since the previous round
+//   RESULT     the leader says which members agree, and standing.ts acts on that
+//
+// These messages add nothing to the log, and a round does not wake a sleeping group. See docs/internals/decisions/0034.
 
 import { create } from "@bufbuild/protobuf";
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
@@ -191,7 +198,7 @@ export class Comparison {
     return true;
   }
 
-  /** A round serves all members, whichever has requested it. */
+  /** Frees the group's place in the queue once a round is over, even if another member has requested that round. */
   #endJobAfterRound(): void {
     if (!this.#isTakingPart && this.#rounds?.isBusy !== true) this.#job?.end();
   }
@@ -202,7 +209,7 @@ export class Comparison {
     const { id, node, peers, electionTimeoutMs } = this.parts;
     this.#leader = { id: leaderId, term };
     this.#schedule.leaderChanged();
-    // Its index may never be committed, and nobody collects the digests any more.
+    // Leave a round of an earlier term: its index may never be committed, and nobody collects its digests any more.
     if (this.#part?.term !== term) this.#leaveRound();
     const isActive = (peer: NodeId): boolean => peers.isActive(peer);
     const send = this.#send.bind(this);

@@ -1,4 +1,11 @@
-// What the comparisons of states and logs have shown about this replica, and whether it may serve.
+// Remembers whether this replica differs from the others, and decides whether it is quarantined. Without a quarantine, a replica
+// that is known to be wrong would keep serving reads. It can differ in three ways:
+//
+//   diverged   its state differs from that of a majority. It is quarantined if the mode is `quarantine`
+//   forked     it has committed other entries than its leader. It is quarantined in every mode
+//   disputed   the states differ, but no majority agrees. Nobody knows which is right, so this causes no quarantine
+//
+// The first two are saved in the `DivergenceStore`, so that a restart does not end a quarantine.
 
 import { withJson } from "../../core/json-view.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
@@ -106,7 +113,7 @@ export class Standing {
     this.#set(this.isCompared ? { agreedIndex, index } : undefined);
   }
 
-  /** The state is now the leader's. */
+  /** Must be called when the leader's snapshot has replaced the state, which makes earlier results obsolete. */
   restored(): void {
     this.#results += 1;
     this.#agreedIndex = 0n;
@@ -119,7 +126,7 @@ export class Standing {
     if (!this.hasDiverged) return;
     const results = this.#results;
     try {
-      // It may hold the diverged state, which a restart would load, or a peer receive.
+      // The stored snapshot may still hold the diverged state. A restart would load it, and a peer could receive it.
       await this.parts.renewSnapshot();
     } catch (error) {
       this.context.logger.warn({ error }, "the state agrees again, but its snapshot could not be replaced");

@@ -1,4 +1,8 @@
-// Filters peer messages before they reach the core, which knows nothing about snapshot descriptors, disk space or time.
+// Filters peer messages before they reach the core, which knows nothing about snapshot descriptors, disk space or time. By itself,
+// the core would accept a snapshot that this node cannot restore, append entries to a full disk, or vote just after a restart while
+// a leader still relies on this node for its lease. Dropping such a message is safe, because Raft tolerates lost messages.
+//
+// The gate also records what a message says about its sender: that it is alive, how far it has applied, and whether it can lead.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { CommitBeyondLog, MessageInvalid } from "../../core/errors.js";

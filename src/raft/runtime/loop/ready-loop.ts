@@ -1,5 +1,9 @@
-// Processes the core's Readys in the order that core/ready.ts requires. The loop is pipelined: while one Ready is being written
-// to disk, the next ones are taken, sent and applied.
+// Carries out what the core asks for in each Ready: it sends messages, writes the log and applies entries. Raft is safe only in the
+// order that core/ready.ts requires. If a vote or an acknowledgement were sent before its write is durable, a crash could let the
+// node vote twice in a term, or lose a committed entry.
+//
+// Waiting for each write would keep that order, but a slow disk would then hold up heartbeats and cause elections. So the loop is
+// pipelined: while one Ready is being written, the next ones are taken, sent and applied. `#take` shows the steps.
 
 import { hasPendingConfChange } from "../../core/raft/membership/proposed-changes.js";
 import type { RawNode } from "../../core/raw-node.js";
@@ -56,7 +60,7 @@ interface InFlight extends Pick<Ready, "number" | "persistedMessages" | "mustSyn
   committedMs: number | undefined;
 }
 
-/** Proposals do not wait for a slower write, so that they still reach the followers if this disk hangs. */
+/** Proposals wait only for a write that is younger than this, so that they still reach the followers if this disk hangs. */
 const QUICK_WRITE_MS = 20;
 
 export class ReadyLoop {
@@ -73,7 +77,10 @@ export class ReadyLoop {
   /** The snapshot whose body is being installed, or is installed and not yet in the log. */
   #installing: Snapshot | undefined;
   #installed = true;
-  /** A write that the log does not serve, probably because it has failed. The next Ready would hide its error behind the core's. */
+  /**
+   * A write whose entries cannot be read back from the log, probably because it has failed. No Ready is taken until it ends,
+   * because the core would throw an error of its own, which would hide that of the write.
+   */
   #unserved: Promise<void> | undefined;
 
   constructor(

@@ -1,5 +1,12 @@
-// Tracks pending commands. They are queued until the `AppendWindow` has room, proposed in batches, and resolved when their entry
-// is applied on this node. They keep waiting when the leader is deposed, because the next leader may still commit them.
+// Follows each command from `propose` to its result. The core only appends entries: it does not tell a caller what became of one,
+// and a caller must know whether a failed command is safe to send again. That depends on how far the command has come:
+//
+//   queued     it waits for room in the `AppendWindow`. If it fails here, it is certainly not applied
+//   appended   it went to the core in a batch, and may be committed even if its caller gives up
+//   applied    this node has applied its entry, and the call resolves with the result
+//
+// So an overloaded leader refuses commands before it appends them. An appended command keeps waiting when the leader is deposed,
+// because the next leader may still commit it.
 
 import type { Entry } from "../../../gen/eraftpb_pb.js";
 import { isBytes } from "../../../util/bytes.js";

@@ -1,5 +1,9 @@
-// Reconciles the state machine, the membership and the log before a node starts. A crash may have left the state behind the log's
-// first entry (during a snapshot install) or ahead of its last.
+// Reconciles the state machine, the membership and the log before a node starts. The snapshot, the log and the state are written
+// separately, so a crash can leave the state before the log's first entry or beyond its last. The node could then not continue with
+// the next entry.
+//
+// A state that is too old is restored from the local snapshot, or else waits for one from the leader. A log that is too short is
+// advanced to the snapshot from which the state came. If neither is possible, data has been lost, and the node refuses to start.
 
 import { toError } from "../../../util/thrown.js";
 import { InvariantViolation } from "../../core/errors.js";

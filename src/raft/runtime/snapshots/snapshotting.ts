@@ -1,5 +1,9 @@
-// Takes snapshots of the state machine when a peer needs one, and compacts the entries that a snapshot or the durable state makes
-// redundant.
+// Decides when to take a snapshot, and how far to compact the log. Without compaction, the log would fill the disk. But a restart
+// needs the entries that the saved state lacks, and a peer that needs a removed entry must be sent the whole state.
+//
+// So the log is compacted at most up to the state machine's durable index, or, with `snapshots: "always"`, up to the latest
+// snapshot. While there is space, a leader also keeps entries for peers that are catching up (`LogRetention`). Snapshots are
+// costly, so only one is written at a time, and with `onDemand` only when a peer or a caller asks for it.
 
 import { create, equals } from "@bufbuild/protobuf";
 import { type Snapshot, type SnapshotMetadata, SnapshotMetadataSchema } from "../../../gen/eraftpb_pb.js";
@@ -305,7 +309,7 @@ export class Snapshotting {
     return stateMachine.appliedIndex === this.#applied && membership().index <= this.#applied;
   }
 
-  /** The log lacks the entries before the snapshot, so the next start may depend on it. */
+  /** Requests a new snapshot if the latest one was deleted. The next start may need it, because the log has been compacted. */
   #replaceIfMissing(): void {
     if (!this.#compactsBehindSnapshots || this.#making !== undefined || this.#requested !== undefined) return;
     const nowMs = this.context.clock.nowMs();
@@ -481,7 +485,7 @@ export class Snapshotting {
     const { log, snapshots } = this.parts;
     const compact = async (): Promise<void> => {
       await log.compact(upTo);
-      // A peer is about to open the snapshot that is being finished, however old it is by now.
+      // Remove no snapshot while one is being made. A peer is about to open it, even if the log has been compacted beyond it.
       if (this.#making === undefined) await snapshots.removeBefore?.(log.storage.firstIndex() - 1n);
     };
     this.context.metrics.count("compactions");

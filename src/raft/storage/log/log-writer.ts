@@ -1,5 +1,8 @@
-// Writes the changes of all groups to the environment, one batch at a time. A change joins the last batch of the queue, so that many
-// callers share one disk flush and one promise. The first failure is final.
+// Writes the changes of all groups to the log's file, one batch at a time. With a disk flush for each change, a process could make
+// only as many changes as its disk makes flushes. So a change joins the last batch of the queue, whose callers share one flush and
+// one promise. Garbage, the entries that are no longer part of a log, is deleted in portions so that it does not hold up appends.
+//
+// The first failure is final. Later changes build on the failed one, so writing them could acknowledge a log that has a gap.
 
 import { messageOf } from "../../../util/thrown.js";
 import type { Clock } from "../../runtime/ports.js";

@@ -1,4 +1,11 @@
-// Stores snapshot bodies, one per file. A file is named `<id>.snap` only once it is complete and on disk.
+// Stores snapshot bodies, one per file. A snapshot may be the only copy of compacted entries, so a crash must never leave a partial
+// file that passes for a complete one. A file therefore gets its final name only once it is complete and on disk:
+//
+//   <id>.tmp -> <id>.snap                 it is created on this node
+//   <id>.part -> <id>.body -> <id>.snap   it is received from a peer, and then installed
+//
+// Snapshots could also fill the disk that the log needs. So free space is checked before and during a write, and an older snapshot
+// is removed once neither a reader nor `replay` needs it.
 
 import { randomBytes } from "node:crypto";
 import { existsSync, statSync } from "node:fs";
@@ -396,7 +403,8 @@ export class SnapshotFiles implements SnapshotStore {
   }
 
   #removeLeftovers(): Promise<void> {
-    // A deleted folder is created again, unless the node's whole folder is gone: that may be put back.
+    // A deleted snapshot folder is created again. If its parent is gone too, nothing is created, because an operator may put it
+    // back.
     if (this.#leftoversRemoved !== undefined && !existsSync(this.#dir) && existsSync(dirname(this.#dir)))
       return makeFolderDurable(this.#dir);
     this.#leftoversRemoved ??= this.#prepareFolder().catch((error: unknown) => {
