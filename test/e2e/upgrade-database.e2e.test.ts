@@ -1,18 +1,14 @@
 // Tests a database's change feed and the table commands beside real nodes of an earlier version. See upgrade.e2e.test.ts for OLDER_CHECKOUT.
 
-import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
-import { retryUntilOk, run, runOk } from "./support.js";
+import { retryUntilOk, runOk } from "./support.js";
 
 const { OLDER_CHECKOUT = "" } = process.env;
-const olderHas = (folder: string): boolean =>
-  OLDER_CHECKOUT !== "" && existsSync(join(OLDER_CHECKOUT, "dist", "machine", folder));
-const hasDatabases = olderHas("database");
 const FEED_NODE = join(PROJECT_ROOT, "test", "e2e", "feed-node.mjs");
 
 async function cluster() {
@@ -35,7 +31,7 @@ async function call(node: TestProcess, line: string): Promise<unknown> {
   return JSON.parse((await node.says(new RegExp(`^${line} (.*)\\n`, "m")))[1] ?? "");
 }
 
-test.skipIf(!hasDatabases).each([
+test.skipIf(OLDER_CHECKOUT === "").each([
   { direction: "to the older version", sender: PROJECT_ROOT, receiver: OLDER_CHECKOUT },
   { direction: "from the older version", sender: OLDER_CHECKOUT, receiver: PROJECT_ROOT },
 ])(
@@ -67,35 +63,28 @@ test.skipIf(!hasDatabases).each([
   },
 );
 
-test.runIf(hasDatabases && !olderHas("database/operator"))(
-  "beside a node without TableService, the table commands work or say why not",
-  async () => {
-    const { endpoints, env, start } = await cluster();
-    const [older, newer] = [start(1, OLDER_CHECKOUT), start(2, PROJECT_ROOT), start(3, PROJECT_ROOT)];
-    const put = (key: string, zone: string) => ["table", "put", "rows", key, JSON.stringify({ zone, at: 0 })];
+test.skipIf(OLDER_CHECKOUT === "")("the table commands work whichever version leads", async () => {
+  const { endpoints, env, start } = await cluster();
+  const [older, newer] = [start(1, OLDER_CHECKOUT), start(2, PROJECT_ROOT), start(3, PROJECT_ROOT)];
+  const put = (key: string, zone: string) => ["table", "put", "rows", key, JSON.stringify({ zone, at: 0 })];
 
-    await call(older, "put 0 1");
-    await retryUntilOk(["leader", "transfer", "2"], env);
-    await runOk(put("[1]", "west"), env);
-    await runOk(put("[2]", "east"), env);
-    const seen = await call(older, "read");
-    expect(seen).toEqual(await call(newer, "read"));
-    expect(seen).toEqual({
-      rows: expect.stringMatching(/east.*west/s),
-      changes: [/'put'/, /\(operator\).*west/s, /\(operator\).*east/s].map((text) =>
-        expect.stringMatching(text),
-      ),
-    });
-    expect(await run(["table", "list", "-e", endpoints[0] ?? ""], env)).toMatchObject({
-      status: 1,
-      stderr: expect.stringContaining("0.4.0 or earlier: upgrade it"),
-    });
+  await call(older, "put 0 1");
+  await retryUntilOk(["leader", "transfer", "2"], env);
+  await runOk(put("[1]", "west"), env);
+  await runOk(put("[2]", "east"), env);
+  const seen = await call(older, "read");
+  expect(seen).toEqual(await call(newer, "read"));
+  expect(seen).toEqual({
+    rows: expect.stringMatching(/east.*west/s),
+    changes: [/'put'/, /\(operator\).*west/s, /\(operator\).*east/s].map((text) =>
+      expect.stringMatching(text),
+    ),
+  });
+  expect(await runOk(["table", "list", "-e", endpoints[0] ?? ""], env)).toContain("rows");
 
-    await retryUntilOk(["leader", "transfer", "1"], env);
-    expect(await runOk(["table", "get", "rows", "[2]"], env)).toContain("east");
-    expect(await run(put("[3]", "north"), env)).toMatchObject({
-      status: 1,
-      stderr: expect.stringMatching(/the leader cannot write rows.*leader transfer/),
-    });
-  },
-);
+  await retryUntilOk(["leader", "transfer", "1"], env);
+  expect(await runOk(["table", "get", "rows", "[2]"], env)).toContain("east");
+  const throughNewer = ["-e", endpoints[1] ?? ""];
+  await runOk([...put("[3]", "north"), ...throughNewer], env);
+  expect(await runOk(["table", "get", "rows", "[3]", ...throughNewer], env)).toContain("north");
+});

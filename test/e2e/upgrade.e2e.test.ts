@@ -1,16 +1,10 @@
-// Tests rolling upgrades with real nodes of an earlier version. OLDER_CHECKOUT is the path of a built checkout of any release;
-// without it the tests are skipped. `npm run test:release` runs them against the last release.
+// Tests rolling upgrades with real nodes of an earlier version. OLDER_CHECKOUT is the path of a built checkout of the last release;
+// without it the tests are skipped. `npm run test:release` builds that checkout and runs them.
 
-import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
-import {
-  DATABASE_VERSION,
-  NEWEST_COMMAND_FORMAT,
-  formatWith as typedFormatWith,
-} from "../../src/machine/formats.js";
-import { formatWith } from "../../src/store/kv/kv-formats.js";
+import { DATABASE_VERSION, formatWith, NEWEST_COMMAND_FORMAT } from "../../src/machine/formats.js";
 import { clientOf } from "../support/client.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT } from "../support/source-files.js";
@@ -22,10 +16,10 @@ const { OLDER_CHECKOUT } = process.env;
 const OLDER_MAIN = join(OLDER_CHECKOUT ?? "", "dist", "cli", "main.js");
 
 const LONG_KEY = "k".repeat(2_000);
-/** Writes that the first release cannot read, with the command format that each needs. */
+/** Writes that the leader accepts only after every member has reported that it can read their command format. */
 const NEWER_WRITES = [
-  { name: "a range deletion", format: formatWith("rangeDeletions"), args: ["delete", "--prefix", "jobs/"] },
-  { name: "a long key", format: formatWith("multiVersion"), args: ["put", LONG_KEY, "long"] },
+  ["delete", "--prefix", "jobs/"],
+  ["put", LONG_KEY, "long"],
 ] as const;
 
 interface Group {
@@ -52,7 +46,7 @@ async function groupOfThree(): Promise<Group> {
 }
 
 test.skipIf(OLDER_CHECKOUT === undefined)(
-  "only the writes that an older node cannot read are rejected, until it is upgraded",
+  "writes of later command formats work beside an older node, and after its upgrade",
   async () => {
     const { addresses, env, startNode } = await groupOfThree();
     const nodes = await Promise.all([MAIN, MAIN, OLDER_MAIN].map((main, at) => startNode(main, at + 1)));
@@ -60,21 +54,13 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
     await ok("doctor", "--wait-ms", "30000");
     await ok("put", "jobs/1", "one");
     await ok("leader", "transfer", "1");
-    const [upgraded = "", , older = ""] = addresses;
-    const { commandFormat } = await clientOf(addresses).metrics(older);
-    for (const { name, format, args } of NEWER_WRITES) {
-      expect(await run([...args, "--deadline-ms", "30000", "-e", upgraded]), name).toMatchObject(
-        format <= commandFormat
-          ? { status: 0 }
-          : { status: 1, stderr: expect.stringMatching(/node 3 runs an older version.*upgrade every node/) },
-      );
-    }
+    for (const args of NEWER_WRITES) await ok(...args, "-e", addresses[0] ?? "");
 
     await nodes[2]?.stop();
     await startNode(MAIN, 3);
     await ok("doctor", "--wait-ms", "30000");
     await ok("put", "jobs/2", "two");
-    for (const { args } of NEWER_WRITES) await ok(...args);
+    for (const args of NEWER_WRITES) await ok(...args);
     for (const endpoint of addresses) {
       const { entries } = await clientOf([endpoint]).range({});
       expect({ endpoint, keys: entries.map(({ key }) => key) }).toEqual({ endpoint, keys: [LONG_KEY] });
@@ -130,8 +116,6 @@ test.skipIf(OLDER_CHECKOUT === undefined)(
 );
 
 const PAYING_NODE = join(PROJECT_ROOT, "test", "e2e", "paying-node.mjs");
-const hasTypedMachines = OLDER_CHECKOUT !== undefined && existsSync(join(OLDER_CHECKOUT, "dist", "machine"));
-const hasDatabases = existsSync(join(OLDER_CHECKOUT ?? "", "dist", "machine", "database"));
 
 const KINDS = [
   { kind: "in memory", isDurable: false },
@@ -227,10 +211,10 @@ async function payingCluster(isDurable: boolean) {
     expect(runs.flatMap(({ stdout }) => stdout.match(/^alarm .*/gm) ?? [])).toEqual([]);
   };
   await Promise.all(members.map(({ id }) => launch(id, OLDER_CHECKOUT)));
-  return { addresses, env, stop, crash, spawn, launch, roll, expectPaidOnce };
+  return { addresses, env, crash, launch, roll, expectPaidOnce };
 }
 
-test.skipIf(!hasTypedMachines).each(KINDS)(
+test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
   "a typed machine $kind pays each item once and raises no alarm while it is upgraded, and then migrated",
   { timeout: 400_000 },
   async ({ isDurable }) => {
@@ -243,12 +227,11 @@ test.skipIf(!hasTypedMachines).each(KINDS)(
   },
 );
 
-test.skipIf(!hasTypedMachines).each(KINDS)(
-  "a typed machine $kind becomes a database under writes, and then needs neither its definition nor the older version",
+test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
+  "a typed machine $kind becomes a database under writes, and then no longer needs its definition",
   { timeout: 400_000 },
   async ({ isDurable }) => {
-    const { addresses, env, stop, crash, spawn, launch, roll, expectPaidOnce } =
-      await payingCluster(isDurable);
+    const { addresses, env, crash, launch, roll, expectPaidOnce } = await payingCluster(isDurable);
     const doctor = async (): Promise<string> => (await run(["doctor"], env)).stdout;
     await roll([3], PROJECT_ROOT, "movingIn");
     await roll([3], OLDER_CHECKOUT);
@@ -261,19 +244,7 @@ test.skipIf(!hasTypedMachines).each(KINDS)(
     await Promise.all([1, 2, 3].map((id) => launch(id, PROJECT_ROOT, "database")));
 
     const add = ["member", "add", "4", addresses[3] ?? ""];
-    if (!hasDatabases) {
-      await stop(3);
-      expect(await spawn(3, OLDER_CHECKOUT, "first", "old").finished).toMatchObject({
-        status: 1,
-        stderr: expect.stringContaining("upgrade raft-node on this node"),
-      });
-      await launch(3, PROJECT_ROOT, "database");
-
-      const older = spawn(4, OLDER_CHECKOUT, "first", "old");
-      await expect.poll(async () => (await run(add, env)).stderr).toContain("runs an older version");
-      await older.stop("SIGKILL");
-    }
     await Promise.all([launch(4, PROJECT_ROOT, "database"), retryUntilOk(add, env)]);
-    await expectPaidOnce(typedFormatWith("database"), DATABASE_VERSION);
+    await expectPaidOnce(formatWith("database"), DATABASE_VERSION);
   },
 );
