@@ -6,7 +6,7 @@ import type { Server } from "node:net";
 import { fastifyConnectPlugin } from "@connectrpc/connect-fastify";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { fastify } from "fastify";
-import type { AdapterOptions } from "../../src/index.js";
+import type { AdapterOptions } from "../../src/advanced.js";
 
 export interface OwnServer {
   readonly port: number;

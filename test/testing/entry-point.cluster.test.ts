@@ -5,7 +5,7 @@ import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 
 const PROGRAM = `
-import { MemoryStorage, newHardState, newSnapshot } from "raft-node";
+import { MemoryStorage, newHardState, newSnapshot } from "raft-node/core";
 import { storageContract } from "raft-node/testing";
 
 const cases = storageContract(async () => {

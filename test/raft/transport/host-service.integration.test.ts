@@ -75,7 +75,7 @@ function openAlone(options: Partial<RaftServiceOptions> = {}) {
     logger: new RecordingLogger(),
     clock: new ManualClock(),
   };
-  return { client: clientOf(raftRoutes({ ...NODE, ...parts, incarnation: "i", ...options })), inbox };
+  return { client: clientOf(raftRoutes({ ...NODE, ...parts, ...options })), inbox };
 }
 
 describe("an envelope", () => {

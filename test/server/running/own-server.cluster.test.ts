@@ -6,15 +6,8 @@ import { join } from "node:path";
 import { Code, ConnectError, type ConnectRouter, createClient, type Interceptor } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import {
-  type EmbedOptions,
-  forwardToLeader,
-  PlacementCenterService,
-  type RaftGroup,
-  RaftMetricsService,
-  startRaftHost,
-  translateErrors,
-} from "../../../src/index.js";
+import { PlacementCenterService, RaftMetricsService, translateErrors } from "../../../src/advanced.js";
+import { type EmbedOptions, forwardToLeader, type RaftGroup, startRaftHost } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { gateOf } from "../../raft/runtime/support.js";

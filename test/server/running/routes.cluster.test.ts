@@ -6,15 +6,11 @@ import { createServer } from "node:http2";
 import { createClient } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { Health, HealthCheckResponse_ServingStatus } from "../../../src/gen/grpc/health/v1/health_pb.js";
-import { ServerReflection } from "../../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import {
   adminRoutes,
   ConnectDialer,
-  clientRoutes,
   healthRoutes,
   LeaderCalls,
-  leaderOnly,
   metricsRoutes,
   RaftAdminService,
   RaftClientService,
@@ -22,7 +18,10 @@ import {
   Readiness,
   reflectionRoutes,
   systemClock,
-} from "../../../src/index.js";
+} from "../../../src/advanced.js";
+import { Health, HealthCheckResponse_ServingStatus } from "../../../src/gen/grpc/health/v1/health_pb.js";
+import { ServerReflection } from "../../../src/gen/grpc/reflection/v1/reflection_pb.js";
+import { clientRoutes, leaderOnly } from "../../../src/index.js";
 import { PROTOCOLS, startGroup, transportTo } from "../services/nodes.js";
 
 test.each(PROTOCOLS)("every service responds on an embedder's own router over %s", async (protocol) => {

@@ -5,7 +5,8 @@ import { createClient } from "@connectrpc/connect";
 import type * as OpenTelemetry from "@opentelemetry/api";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
 import { afterAll, beforeEach, expect, test } from "vitest";
-import { clientRoutes, RaftClientService } from "../../../src/index.js";
+import { RaftClientService } from "../../../src/advanced.js";
+import { clientRoutes } from "../../../src/index.js";
 import { addressesFor, leaderOf, startGroup, startWords, transportTo } from "../services/nodes.js";
 import { Topics } from "../services/own-service.js";
 

@@ -21,7 +21,6 @@ const listener = await listenHttp2({
   routes: raftRoutes({
     id: 2n,
     clusterId: "test-cluster",
-    incarnation: String(process.pid),
     inbox,
     snapshots: {},
     logger: silent,

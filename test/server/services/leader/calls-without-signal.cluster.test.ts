@@ -42,7 +42,11 @@ async function setUp() {
     router
       .service(KvService, {
         set: (_request, context) =>
-          calls.write(context, { lean: true, here: here<Record<string, never>>, there: async () => ({}) }),
+          calls.write(context, {
+            withoutSignal: true,
+            here: here<Record<string, never>>,
+            there: async () => ({}),
+          }),
       })
       .service(PlacementCenterService, {
         sendRaftCommand: (request, context) => takeCommand(node, calls, request, context),

@@ -5,10 +5,10 @@ import { StringValueSchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError, createClient, type Interceptor, type ServiceImpl } from "@connectrpc/connect";
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
 import { describe, expect, test } from "vitest";
+import { ErrorDetail_Outcome } from "../../../../src/advanced.js";
 import {
   ChangesCompacted,
   CommandRejected,
-  ErrorDetail_Outcome,
   forwardToLeader,
   type RaftGroup,
   RaftNodeError,

@@ -108,7 +108,7 @@ test.each([
   };
   const { calls } = setUp(LEADER, { budget });
   await calls.write(contextOf(timeoutMs), operation);
-  await calls.write(contextOf(timeoutMs), { ...operation, lean: true });
+  await calls.write(contextOf(timeoutMs), { ...operation, withoutSignal: true });
   await calls.own(contextOf(timeoutMs), record);
   await setUp(FOLLOWER, { budget }).calls.write(contextOf(timeoutMs), operation);
   expect([here, there]).toEqual([[expected, expected, expected], [expected]]);
