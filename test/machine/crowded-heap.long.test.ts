@@ -21,10 +21,12 @@ test.for<[string, string[]]>([
 ])(
   "a node whose state fills most of a heap limited by %s warns once, and can still take a snapshot",
   async ([, flags], { skip }) => {
-    skip(flags[0]?.startsWith(PERCENTAGE) === true && !process.allowedNodeEnvironmentFlags.has(PERCENTAGE));
+    const lacksFlag =
+      flags[0]?.startsWith(PERCENTAGE) && !process.allowedNodeEnvironmentFlags.has(PERCENTAGE);
+    const node = (lacksFlag ? process.env["NEWEST_NODE"] : process.execPath) ?? skip();
     const [port] = await freePorts(1);
     const args = ["--expose-gc", ...flags, CHILD, temporaryFolder(), `127.0.0.1:${port}`];
-    const { stdout } = await promisify(execFile)(process.execPath, args);
+    const { stdout } = await promisify(execFile)(node, args);
     expect(stdout.trim().split("\n")).toEqual(["started", "warned", "saved"]);
   },
 );
