@@ -1,17 +1,28 @@
-// Tests the package as users get it: installed by npm into an empty project, from a release archive and from git.
+// Tests the package as users get it: installed into an empty project, by npm, Yarn and pnpm, from a release archive and from git.
 
 import { execFileSync, spawnSync } from "node:child_process";
-import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from "node:fs";
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join, posix } from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { NpmProject, npm } from "../support/npm-project.js";
+import { lockedVersions, NpmProject, npm } from "../support/npm-project.js";
+import { packageManager } from "../support/package-managers.js";
 import { freePorts } from "../support/ports.js";
 import { PROJECT_ROOT, readText } from "../support/source-files.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestProcess } from "../support/test-process.js";
 import { words } from "../support/words.js";
+import { saveFiles } from "./script.js";
 
 const INSTALLED_WITHIN_MS = 600_000;
 
@@ -19,6 +30,7 @@ const releases = mkdtempSync(join(tmpdir(), "raft-node-release-"));
 const project = new NpmProject("module");
 let packed: readonly string[] = [];
 let packedBytes = 0;
+let archive = "";
 
 beforeAll(() => {
   // dist/ was built before the tests.
@@ -26,7 +38,8 @@ beforeAll(() => {
   const [tarball]: { filename: string; size: number; files: { path: string }[] }[] = JSON.parse(output);
   packed = tarball?.files.map(({ path }) => path) ?? [];
   packedBytes = tarball?.size ?? 0;
-  project.install(join(releases, tarball?.filename ?? ""));
+  archive = join(releases, tarball?.filename ?? "");
+  project.install(archive);
   linkExamplePackages(project);
 }, INSTALLED_WITHIN_MS);
 
@@ -93,6 +106,29 @@ test("the library and the command work when installed from a release archive", (
   expect(project.node("main-job.js")).toBe("hello\n");
   expect(project.command("get", "--help")).toContain("placement-center get");
 });
+
+test.each(["yarn", "pnpm"] as const)(
+  "the guide's first program and the command work when installed by %s",
+  async (name) => {
+    const folder = temporaryFolder();
+    const versions = lockedVersions();
+    // Both tools read `resolutions`, so a new release of a dependency cannot fail this test.
+    writeFileSync(join(folder, "package.json"), JSON.stringify({ private: true, resolutions: versions }));
+    const run = packageManager(name, folder);
+    run("add", `raft-node@file:${archive}`, `zod@${versions["zod"]}`);
+    expect(existsSync(join(folder, ".pnp.cjs"))).toBe(name === "yarn");
+
+    const ports = await freePorts(3);
+    saveFiles("docs/guide.md", folder, (code) =>
+      code
+        .replaceAll(/(?<=127\.0\.0\.1:)\d+/g, (port) => `${ports[Number(port) % ports.length]}`)
+        // On a busy machine, the cluster may take longer to form than the default deadline.
+        .replace("embedRaftNode({", "$& callBudget: { defaultDeadlineMs: 60_000 },"),
+    );
+    expect(stripVTControlCharacters(run("node", "try.mjs"))).toMatch(/'Ada'.*'Ada'.*taken \{ seat: 12 \}/s);
+    expect(run("raft-node", "--version")).toContain(JSON.parse(readText("package.json")).version);
+  },
+);
 
 test(
   "an installation from git builds a working package from the files that the Dockerfile copies",

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { readText } from "./source-files.js";
 
 interface Lock {
-  readonly packages: Readonly<Record<string, { readonly dev?: boolean }>>;
+  readonly packages: Readonly<Record<string, { readonly version: string; readonly dev?: boolean }>>;
 }
 
 export class NpmProject {
@@ -52,6 +52,18 @@ export class NpmProject {
     const env = { ...process.env, NODE_PATH: "", NODE_OPTIONS: "" };
     return execFileSync(program, words, { cwd: this.folder, encoding: "utf8", env });
   }
+}
+
+/** Returns the version of each package that the lock file has only once. */
+export function lockedVersions(): Readonly<Record<string, string>> {
+  const lock: Lock = JSON.parse(readText("package-lock.json"));
+  const all = Object.entries(lock.packages).map(([path, { version }]) => [
+    path.split("node_modules/").at(-1),
+    version,
+  ]);
+  return Object.fromEntries(
+    all.filter(([name]) => name !== "" && all.filter(([other]) => other === name).length === 1),
+  );
 }
 
 /** Runs npm and returns its output. */
