@@ -289,6 +289,7 @@ function linksOf(path: string): string[] {
 
 /** Re-exports values of inferred types, so its generated declarations must be able to name those types. */
 const LIBRARY = `
+import { defineDatabase, type ExposeOptions, table } from "raft-node";
 import type { EmbeddedNode, EmbedOptions, StateMachine } from "raft-node";
 import type { PlacementClient } from "raft-node/client";
 
@@ -304,6 +305,8 @@ export const filesOf = (node: EmbeddedNode<StateMachine>) => node.metrics().open
 export const failuresOf = (node: EmbeddedNode<StateMachine>) => node.metrics().transport.peers[0]?.failures;
 export const changesOf = (node: EmbeddedNode<StateMachine>) => node.membershipCalls;
 export const usageOf = (client: PlacementClient) => client.metrics("127.0.0.1:7001");
+export const machine = defineDatabase({ tables: { rows: table<string, number>() }, commands: { reset: { apply() {} } } });
+export const expose = { authorize: (call) => call.kind === "changes" } satisfies ExposeOptions<typeof machine>;
 `;
 
 const CARRY_BYTES = `

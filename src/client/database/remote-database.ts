@@ -51,9 +51,11 @@ type ExposedQuery<Query, Expose, Name extends PropertyKey> = Expose extends {
     : never
   : Query;
 
-type ExposedChange<Whole, Expose> = Expose extends { readonly changes: { readonly rowsOnly: true } }
-  ? Omit<Whole, "input" | "result">
-  : Whole;
+type ExposedChange<Whole, Expose> = unknown extends Expose
+  ? Whole
+  : Expose extends { readonly changes: { readonly rowsOnly: true } }
+    ? Omit<Whole, "input" | "result">
+    : Whole;
 
 /** The part of a Standard Schema that has the type of its input. */
 interface Accepting<Input> {

@@ -2,7 +2,7 @@
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
-import { ErrorDetail_Outcome, errorDetail } from "../../../src/client.js";
+import { ErrorDetail_Outcome, errorDetail, type RemoteDatabase } from "../../../src/client.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
 import { type ExposeOptions, RaftNodeError, type RemoteCall } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
@@ -64,6 +64,7 @@ test("the hook sees a listed call before its schema does, and the schema sees wh
   expectTypeOf<Add["kind"]>().toEqualTypeOf<"command">();
   expectTypeOf<NonNullable<Add["input"]>["count"]>().toBeUnknown();
   expectTypeOf(expose).toExtend<Pick<ExposeOptions, "authorize">>();
+  expectTypeOf({ authorize: undefined }).toExtend<ExposeOptions<typeof shop>>();
 });
 
 test("a ConnectError of the hook reaches the caller at once, and another exception only the log", async () => {
@@ -181,4 +182,11 @@ test("a feed has the tables that the hook allows when it opens", async () => {
   await expect(collect(client.changes({ ...range, tables: ["stock"] }))).rejects.toMatchObject(DENIED);
   authorize.mockImplementation(({ name }) => name === "notes" || Promise.reject(new Error("a bug")));
   await expect(tablesSeen()).rejects.toMatchObject(DENIED);
+});
+
+test("the changes of a client whose expose is untyped keep their input and result", () => {
+  type Untyped = ReturnType<typeof JSON.parse>;
+  expectTypeOf<RemoteDatabase<typeof shop, Untyped>["changes"]>().toExtend<
+    RemoteDatabase<typeof shop>["changes"]
+  >();
 });

@@ -16,7 +16,7 @@ import type { TokenTable } from "../access/access-tokens.js";
 import { tokenOf } from "../access/authenticator.js";
 import { lazyContextOf } from "../leader/lazy-call-context.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
-import type { CallOrigin, RemoteCall } from "./remote-call.js";
+import type { RemoteCall } from "./remote-call.js";
 import { refusal } from "./remote-output.js";
 
 /** What a caller wants to do. */
@@ -25,6 +25,8 @@ interface Action {
   readonly name: string;
   readonly input: unknown;
 }
+
+type CallOrigin = Omit<RemoteCall, keyof Action>;
 
 export type AuthorizeHook = (call: Action & CallOrigin) => unknown;
 

@@ -40,7 +40,12 @@ export interface ExposeOptions<M extends Machine = Machine> {
    * allow the call, or `{ input }` to allow it with that input. Anything else refuses it with `PermissionDenied`. The hook may be
    * asynchronous, and may throw a `ConnectError`. A feed asks it once for each table, and needs `true`. Default: all calls are allowed.
    */
-  authorize?(call: RemoteCall<M>): Authorization | PromiseLike<Authorization>;
+  readonly authorize?: Hooks<M>["authorize"] | undefined;
+}
+
+/** The parameter of a method is bivariant, so the options of one machine remain assignable to `ExposeOptions`. */
+interface Hooks<M extends Machine> {
+  authorize(call: RemoteCall<M>): Authorization | PromiseLike<Authorization>;
 }
 
 type ExposedQuery<Query> = Query extends (state: never, ...input: infer Input) => unknown

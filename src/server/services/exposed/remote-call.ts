@@ -6,21 +6,18 @@ import type { GroupId } from "../../../raft/core/types.js";
 import type { AccessRole } from "../access/access-policy.js";
 
 /** The argument of `expose.authorize`. Comparing `kind` and `name` narrows its type. */
-export type RemoteCall<M extends Machine = Machine> = CallOrigin &
-  (
-    | CommandCall<M["types"]["commands"]>
-    | QueryCall<M["types"]["queries"]>
-    | { readonly kind: "changes"; readonly name: TableName<M["types"]>; readonly input: undefined }
-  );
-
-export interface CallOrigin {
+export type RemoteCall<M extends Machine = Machine> = {
   /** The token of the caller. It is undefined if the call has no token, or if the node has no token file. */
   readonly caller: { readonly name: string; readonly roles: readonly AccessRole[] } | undefined;
   /** The headers of the request. The caller can set them to anything. */
   readonly headers: Headers;
   /** The group that is called. It is `0n` on a node with one group. */
   readonly group: GroupId;
-}
+} & (
+  | CommandCall<M["types"]["commands"]>
+  | QueryCall<M["types"]["queries"]>
+  | { readonly kind: "changes"; readonly name: TableName<M["types"]>; readonly input: undefined }
+);
 
 /** The result of `expose.authorize`. `true` allows a call, and `{ input }` allows a command or query with that input. */
 export type Authorization = boolean | { readonly input: unknown } | null | undefined;
