@@ -112,9 +112,9 @@ describe("deleteBatch", () => {
     expect((await feed.next()).value.rows).toMatchObject([1, 3].map((key) => ({ key, deleted: true })));
   });
 
-  test("refuses a misspelled option, a key in place of options, and a query", async () => {
+  test("refuses a misspelled option, keys in place of options, and a query", async () => {
     const { commands, queries } = await standalone(machine);
-    for (const options of [{ prefx: 1 }, 1, [1], null])
+    for (const options of [{ prefx: 1 }, 1, [1], null, new Set([1]), [1].values(), new Date(0)])
       await expect(commands.run(inHandler((files) => Object(files).deleteBatch(options)))).rejects.toThrow(
         "deleteBatch",
       );
@@ -221,6 +221,16 @@ describe("scan", () => {
     await expect(keysOf(aborted)).rejects.toMatchObject({ code: "aborted" });
     await expect(keysOf(abandoned)).rejects.toMatchObject({ code: "deadlineExceeded" });
     await expect(keysOf(left)).rejects.toThrow("only once");
+  });
+
+  test("waits for a majority until its deadline", async () => {
+    await using cluster = await testCluster({ machine, size: 2, logger: SILENT });
+    await cluster.node(1).commands.fill({ to: 3 });
+    await cluster.crash(2);
+    const { scan, clock } = cluster.node(1);
+    const startedMs = clock.nowMs();
+    await expect(scan("files", { deadlineMs: 20_000 })).rejects.toMatchObject({ outcome: "notApplied" });
+    expect(clock.nowMs() - startedMs).toBeGreaterThan(15_000);
   });
 
   test("fails when its node stops", async () => {

@@ -28,6 +28,8 @@ import { whenReadable } from "./run-query.js";
 export interface TableScanOptions<Key> extends Pick<TableRangeOptions<Key>, "prefix" | "start" | "end"> {
   /** Ends the scan with the error `aborted`. */
   readonly signal?: AbortSignal | undefined;
+  /** How long to wait for a linearizable state. It does not limit the iteration. Default: as for a query. */
+  readonly deadlineMs?: number | undefined;
 }
 
 /** The `[key, value]` rows of one state, in key order. They can be iterated once. */
@@ -64,7 +66,7 @@ export interface TableScanner<M extends Machine = Machine> {
   ): Promise<TableScan<RowOf<M, Name>["key"], RowOf<M, Name>["value"]>>;
 }
 
-const OPTIONS = ["prefix", "start", "end", "signal"];
+const OPTIONS = ["prefix", "start", "end", "signal", "deadlineMs"];
 const MAX_IDLE_SECONDS = 60;
 
 interface ScannedNode {
@@ -93,7 +95,9 @@ export async function scanTable<Key, Value>(
       return new OpenScan(node, engine.backend, request);
     throw new NotYetReadable(notEnabled(`a scan of table ${table}`, machine.since, migrationFailure));
   };
-  return whenReadable(port, { signal: request.signal }, (limits) => port.read(open, limits));
+  return whenReadable(port, { signal: request.signal, deadlineMs: options.deadlineMs }, (limits) =>
+    port.read(open, limits),
+  );
 }
 
 function checkedRequest(

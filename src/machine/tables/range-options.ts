@@ -48,14 +48,24 @@ function readKnown(options: unknown): CheckedRange {
 
 function ignoredIn(options: unknown, names: readonly string[], method: string): string | undefined {
   if (options === null) throw new TypeError(`the options of ${method} must be an object, but are null`);
-  if (typeof options !== "object" || Array.isArray(options)) {
-    const kind = Array.isArray(options) ? "an array" : `a ${typeof options}`;
+  const kind = mistakenKind(options, method);
+  if (kind !== undefined) {
     const example = method === "scan" ? "scan(table, { prefix })" : `${method}({ prefix })`;
     return `${method} takes an object, as in ${example}, but got ${kind}`;
   }
-  for (const name in options) {
+  for (const name in Object(options)) {
     if (!names.includes(name))
       return `${method} has no option ${JSON.stringify(name)}: its options are ${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
   }
   return undefined;
+}
+
+/** Describes an argument that has no options, and would therefore select the whole table. */
+function mistakenKind(options: unknown, method: string): string | undefined {
+  if (typeof options !== "object") return `a ${typeof options}`;
+  if (Array.isArray(options)) return "an array";
+  // Released programs may pass any other object to `range`.
+  if (method === "range") return undefined;
+  if (options instanceof Date) return "a Date";
+  return Symbol.iterator in Object(options) ? "an iterable" : undefined;
 }

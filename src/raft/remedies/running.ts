@@ -161,7 +161,7 @@ export const RUNNING_REMEDIES = {
     when: "the build of a unique index is paused",
     see: "database/indexes.md#make-existing-values-unique",
     options: () => [
-      option`change or delete one of the two rows, with a command or a backfill: the build then continues by itself`,
+      option`change or delete one of the two rows, with a command, a backfill or \`table put\`: the build then continues by itself`,
       option`if rows may share these values, deploy a release in which the index is not unique`,
     ],
   },
