@@ -274,7 +274,8 @@ export class RaftLog {
     let next = maxOf(low, this.firstIndex());
     while (next < high) {
       const page = this.slice(next, high, pageBytes, context);
-      for (const entry of page) if (entry.entryType !== EntryType.EntryNormal) yield entry.index;
+      // An embedder's storage may omit the default type. If that counted as a change, a restart would commit the entry.
+      for (const entry of page) if (entry.entryType > EntryType.EntryNormal) yield entry.index;
       if (page.length === 0)
         throw new InvariantViolation(`the storage returned nothing for [${next}, ${high})`);
       next += BigInt(page.length);

@@ -59,6 +59,16 @@ test.each([
   expect(start(storageOf(log, { commit })).status().hardState.commit).toBe(expected);
 });
 
+test.each([undefined, null, 0n])(
+  "commands stay uncommitted if a storage returns their type as %s",
+  (entryType) => {
+    const storage = storageOf("...");
+    const entries = storage.entries.bind(storage);
+    storage.entries = (...args) => entries(...args).map((entry) => Object.assign({}, entry, { entryType }));
+    expect(start(storage).status().hardState.commit).toBe(1n);
+  },
+);
+
 test("a node does not campaign with a membership that is two changes old", () => {
   expect(start(storageOf("CC")).campaign()).toEqual({ accepted: false, reason: "pendingConfChange" });
 });
