@@ -349,8 +349,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "proposals without a limit",
     why: "memory grows with the number of pending requests",
-    find: "if (this.count >= maxPending || this.#bytes",
-    replace: "if (this.count < 0 || maxPending < 0 || this.#bytes",
+    find: "if (this.count >= this.options.maxPending || this.#bytes",
+    replace: "if (this.#bytes",
   },
   {
     name: "retried write applied twice",

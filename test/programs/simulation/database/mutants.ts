@@ -121,8 +121,8 @@ const BUGS: readonly Omit<Mutant, "theme">[] = [
   {
     name: "input not validated by the leader",
     why: "a handler gets input that its release does not expect",
-    find: "const encoded = parseRequest(command, payload);",
-    replace: "const encoded = payload.toString();",
+    find: "decoded?.take() === true ? parsePlain(command.schema, decoded.value) : parseRequest(command, payload);",
+    replace: "payload.toString();",
   },
   {
     name: "old record of a row stays in an index",
