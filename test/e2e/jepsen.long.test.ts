@@ -1,4 +1,4 @@
-// Kills, pauses, partitions and reconfigures five real processes under client load. The history must be
+// Kills, pauses, partitions and reconfigures real processes under client load. The history must be
 // linearizable, no acknowledged write may be lost, and watches must see every change once and in order. Needs Linux, where /proc
 // shows which node opened a connection. `npm run test:jepsen` runs longer, with any seed.
 
@@ -12,6 +12,8 @@ const { JEPSEN_SEED, JEPSEN_SECONDS } = process.env;
 /** An even seed runs a database. */
 const SEEDS = JEPSEN_SEED === undefined ? [1, 2] : [Number(JEPSEN_SEED)];
 const secondsOf = (seed: number): number => Number(JEPSEN_SECONDS ?? (seed % 2 === 0 ? 25 : 60));
+/** A follower's read takes another path among three voters than among five (decision 0056). */
+const sizeOf = (seed: number): number => (seed % 2 === 0 ? 3 : 5);
 const RECOVERY_MS = 240_000;
 
 test.skipIf(!canFindOwners()).each(SEEDS)(
@@ -21,7 +23,7 @@ test.skipIf(!canFindOwners()).each(SEEDS)(
     const report = await runOnce({
       seed,
       seconds: secondsOf(seed),
-      size: 5,
+      size: sizeOf(seed),
       main: MAIN,
       dir: temporaryFolder(),
       log: (line) => story.push(line),

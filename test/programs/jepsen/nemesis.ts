@@ -12,6 +12,8 @@ import { Surroundings } from "./surroundings.js";
 
 export interface NemesisContext {
   readonly cluster: Cluster;
+  /** The initial number of voters. Membership changes stay within one of it. */
+  readonly size: number;
   readonly client: PlacementClient;
   readonly random: Random;
   readonly stop: AbortSignal;
@@ -22,8 +24,7 @@ export interface NemesisContext {
 
 type Fault = () => Promise<void>;
 
-const VOTERS_AT_MOST = 6;
-const VOTERS_AT_LEAST = 4;
+const VOTERS_AT_LEAST = 3;
 /** How much files may still grow on a "full" disk. */
 const FREE_BYTES = 64 * 1024;
 
@@ -239,7 +240,7 @@ export class Nemesis {
 
   /** Takes one step towards adding or removing a voter. A failed step is retried next time. */
   async #changeMembership(): Promise<void> {
-    const { cluster, client, random, log } = this.context;
+    const { cluster, size, client, random, log } = this.context;
     const { members } = await client.members({ deadlineMs: 2_000 }).catch(() => ({ members: [] }));
     if (members.length === 0) return;
     const known = new Map(members.map((member) => [Number(member.id), member]));
@@ -259,7 +260,8 @@ export class Nemesis {
       const promote = () => client.promote(learner.id, { deadlineMs: 5_000 });
       return this.#administer(`promote node ${learner.id}`, promote, log);
     }
-    if (members.length >= VOTERS_AT_MOST || (members.length > VOTERS_AT_LEAST && random.chance(0.5))) {
+    const fewest = Math.max(size - 1, VOTERS_AT_LEAST);
+    if (members.length > size || (members.length > fewest && random.chance(0.5))) {
       const victim = random.pick(members);
       this.#leaving.add(Number(victim.id));
       cluster.members.get(Number(victim.id))?.expectItsEnd();

@@ -84,6 +84,7 @@ export async function runOnce(options: RunOptions): Promise<Report> {
     const nemesisOver = AbortSignal.timeout(seconds * 1_000);
     const nemesis = new Nemesis({
       cluster,
+      size,
       client: administrator,
       random: random.fork("nemesis"),
       stop: nemesisOver,
