@@ -30,7 +30,7 @@ export async function indexAdvice(
   const { indexes = [] } = (await tables.list()).find(({ name }) => name === table) ?? {};
   const { fields = [] } = indexes.find(({ name }) => name === index) ?? {};
   const value: object = Object(parseJsonText(row.value));
-  const first = fields.map((field) => Reflect.get(value, field));
+  const first = fields.map((field) => Reflect.get(value, field) ?? null);
   if (hasTypesOf(bound, first)) return undefined;
   return `${keyText(bound)} has other types than ${keyText(first)}, the first values in the index`;
 }
@@ -42,7 +42,10 @@ async function firstRow(tables: TableClient, table: string, index: string): Prom
 
 function hasTypesOf(key: unknown, other: unknown): boolean {
   if (!Array.isArray(key) || !Array.isArray(other)) return typeof key === typeof other;
-  return key.slice(0, other.length).every((part, at) => sortsAs(part) === sortsAs(other[at]));
+  // A null says nothing about the type of its field.
+  return key
+    .slice(0, other.length)
+    .every((part, at) => part === null || other[at] === null || sortsAs(part) === sortsAs(other[at]));
 }
 
 /** An index holds dates and booleans as numbers. */

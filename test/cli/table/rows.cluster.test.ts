@@ -123,6 +123,17 @@ test("put and import refuse a row that a unique index does not allow", async () 
   expect(keysIn(await lines("scan", "jobs"))).toEqual(["a", "b"]);
 });
 
+test("a scan of an index with nulls first does not take null for a wrong type", async () => {
+  const tables = { jobs: table<string, Job>().index("byDue", ["queue", "due"], { nulls: "first" }) };
+  const { run, lines } = await single(defineDatabase({ tables, commands: {} }));
+  await lines("put", "jobs", "a", '{"queue":"mail"}');
+  const scan = ["scan", "jobs", "--index", "byDue"];
+  expect(keysIn(await lines(...scan, '["mail",null]', "--from", "null", "--to", '["mail",5]'))).toEqual([
+    "a",
+  ]);
+  expect((await run("table", ...scan, "5")).notes).toContain('other types than ["mail",null]');
+});
+
 test("writes through a follower maintain the indexes, and appear in the feed and in the log", async () => {
   const { nodes, follower, lines } = await three();
   const changes = follower.changes();
