@@ -224,6 +224,12 @@ tests:
         values: "1x10"
       - series: 'raftnode_database_tasks{job="placement-center",instance="b",kind="backfill",state="paused"}'
         values: "1x10"
+      - series: 'raftnode_database_tasks{job="placement-center",instance="a",kind="index",state="paused"}'
+        values: "1x10"
+      - series: 'raftnode_database_tasks{job="placement-center",instance="a",kind="index",state="waiting"}'
+        values: "1x10"
+      - series: 'raftnode_database_tasks{job="placement-center",instance="a",kind="index",state="building"}'
+        values: "1x10"
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 10m
@@ -231,3 +237,4 @@ tests:
           - { labels: '{alertname="PlacementCenterCommandsRefused",instance="a"}', value: 1 }
           - { labels: '{alertname="PlacementCenterLeaderTaskFailing",instance="a"}', value: 1 }
           - { labels: '{alertname="PlacementCenterBackfillPaused"}', value: 1 }
+          - { labels: '{alertname="PlacementCenterIndexBlocked"}', value: 2 }

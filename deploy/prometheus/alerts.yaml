@@ -245,6 +245,15 @@ groups:
           summary: "A backfill is paused, and later ones wait for it"
           description: "It throws for one row. Run `raft-node doctor` to see the row and the error, and correct the row or the backfill."
 
+      - alert: PlacementCenterIndexBlocked
+        expr: max by (job, state) (raftnode_database_tasks{job="placement-center",kind="index",state=~"paused|waiting"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "An index is {{ $labels.state }}, so its values may not be unique, or its readers wait"
+          description: "Two rows have the same values, or a member is down or runs an older raft-node. Run `raft-node doctor` to see which."
+
       - alert: PlacementCenterLeaderTaskFailing
         expr: raftnode_machine_leader_tasks_failing{job="placement-center"} > 0
         for: 5m
