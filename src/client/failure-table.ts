@@ -67,7 +67,7 @@ export function rowOf(error: unknown): FailureRow {
   const { code, rawMessage } = error;
   const reason = errorDetail(error)?.reason;
   if (reason !== undefined) return ROWS.find((row) => row.reason === reason) ?? { reason, code };
-  if (failureKind(error) === NO_MEMORY) return OVERLOADED;
+  if (code === OVERLOADED.code && failureKind(error) === NO_MEMORY) return OVERLOADED;
   if (code === Code.Unknown && CONTENT_TOO_LARGE.test(rawMessage)) return TOO_LARGE;
   // Transports report their own failures as `Internal`, too.
   if (code === Code.Internal || (code === Code.InvalidArgument && CUT_SHORT.test(rawMessage)))

@@ -1,6 +1,6 @@
 // Tests that clients understand the errors that have no ErrorDetail: by their detail, and by their text if an older node has sent them.
 
-import { ConnectError } from "@connectrpc/connect";
+import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { callerError } from "../../src/client/database/remote-errors.js";
 import { failureOf } from "../../src/client/error.js";
@@ -35,4 +35,9 @@ describe.each<[string, (error: ConnectError) => ConnectError]>([
     const { client } = scriptedClient(inOrder("Get", received(outOfMemory()), {}));
     expect(await endOf(client.get("k"))).toBeUndefined();
   });
+});
+
+test("a failure that only quotes a lack of memory leaves the outcome unknown", () => {
+  const quoting = new ConnectError(outOfMemory().rawMessage, Code.Unavailable);
+  expect(failureOf(quoting, "a:1", true, () => false).outcome).toBe("unknown");
 });
