@@ -103,6 +103,15 @@ describe("deleteBatch", () => {
     await expect(commands.run(afterReads(1_024))).rejects.toThrow(/128 MiB.*deleteBatch/);
   });
 
+  test("is advised to a caller and its retry, but not in the entry, which older nodes compare", async () => {
+    const { commands, entries } = await standalone(machine);
+    await commands.fill({ to: 1, length: MIB });
+    const overBudget = inHandler((files) => upTo(129).every(() => files.get(0)));
+    for (const _attempt of upTo(2))
+      await expect(commands.run(overBudget, { idempotencyKey: "a" })).rejects.toThrow(/128 MiB.*deleteBatch/);
+    expect(Buffer.concat(entries).includes("deleteBatch")).toBe(false);
+  });
+
   test("shows its rows in the change feed", async () => {
     await using cluster = await testCluster({ machine, size: 1 });
     const { commands, changes } = cluster.node(1);

@@ -1,5 +1,6 @@
 // Sends the commands of a database as requests: the input travels as it was passed, and the leader validates it.
 
+import { withDeletionAdvice } from "../../protocol/values/library-limits.js";
 import { encodePlain, type Payload } from "../input/input.js";
 import { Outcome } from "../ledger/entry-format.js";
 import { fingerprintOfBytes } from "../ledger/fingerprint.js";
@@ -15,6 +16,7 @@ import {
 } from "../sending/submitter.js";
 import type { Database } from "./database.js";
 import { localProposal } from "./local-proposal.js";
+import { OPERATOR_COMMAND } from "./operator-command.js";
 import { encodeBeginning, REQUEST_MARK } from "./proposals.js";
 import { requestOfText, withoutBinary } from "./request-input.js";
 
@@ -64,6 +66,11 @@ export class DatabaseSubmitter implements Submitter {
 
   whyDropped(name: string, outcome: string): string | undefined {
     return outcome === Outcome.stale ? `the state changed while the leader ran command ${name}` : undefined;
+  }
+
+  /** An operator's batch has no handler that could follow the advice. */
+  explainFailure(name: string, problem: string): string {
+    return name === OPERATOR_COMMAND ? problem : withDeletionAdvice(problem);
   }
 
   async isRetryOf({ ofParsed }: Fingerprints, { command, input }: Call): Promise<boolean> {

@@ -1,6 +1,6 @@
 // Runs the commands of a database on the leader, and turns each into the entry that carries its writes.
 
-import { DELETION_ADVICE, LIMIT_MESSAGES } from "../../protocol/values/library-limits.js";
+import { LIMIT_MESSAGES } from "../../protocol/values/library-limits.js";
 import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
@@ -256,5 +256,5 @@ function validate(
 
 function requireFits({ length }: Uint8Array, maxBytes: number): void {
   if (length <= maxBytes) return;
-  throw new RangeError(LIMIT_MESSAGES.entry(length, maxBytes) + DELETION_ADVICE);
+  throw new RangeError(LIMIT_MESSAGES.entry(length, maxBytes));
 }

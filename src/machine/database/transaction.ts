@@ -1,7 +1,6 @@
 // Collects the writes of one entry on the leader, and keeps the indexes up to date with them.
 
 import { types } from "node:util";
-import { DELETION_ADVICE } from "../../protocol/values/library-limits.js";
 import { isObject } from "../../protocol/values/object-kinds.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { Logger } from "../../raft/runtime/ports.js";
@@ -112,7 +111,7 @@ export class Transaction implements RecordAccess {
 
   /** Runs a function of the user with a new budget. The caller rolls back if it throws. */
   run<T>(userCode: () => T): T {
-    this.#budget = new Budget(DELETION_ADVICE);
+    this.#budget = new Budget();
     this.#unfinishedWrites = 0;
     try {
       const result = requiringIndexes(userCode);

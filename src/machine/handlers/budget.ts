@@ -23,11 +23,9 @@ export const Cost = {
 
 export class Budget {
   /** Queries and the commands of format 1 have no budget. */
-  static readonly UNLIMITED = new Budget("", Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
+  static readonly UNLIMITED = new Budget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
 
-  /** @param advice ends the message of the error */
   constructor(
-    private readonly advice: string = "",
     private steps: number = MAX_STEPS,
     private bytes: number = MAX_BYTES,
   ) {}
@@ -55,6 +53,6 @@ export class Budget {
     if (this.steps >= 0 && this.bytes >= 0) return;
     const message =
       this.steps < 0 ? LIMIT_MESSAGES.steps(MAX_STEPS / 1e6) : LIMIT_MESSAGES.data(MAX_BYTES / MIB);
-    throw new RangeError(message + this.advice);
+    throw new RangeError(message);
   }
 }

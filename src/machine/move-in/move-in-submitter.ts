@@ -67,6 +67,10 @@ export class MoveInSubmitter extends CommandSubmitter {
     return super.whyDropped(name, outcome) ?? this.next.whyDropped(name, outcome);
   }
 
+  explainFailure(name: string, problem: string): string {
+    return this.next.explainFailure(name, problem);
+  }
+
   override async isRetryOf(first: Fingerprints, call: Call): Promise<boolean> {
     return (await this.next.isRetryOf(first, call)) || isRetryIn(this.machine.previous, first, call);
   }

@@ -181,7 +181,7 @@ export class CommandSender {
       outcome === Outcome.expired &&
       request.attempts.outcome === "notApplied" &&
       request.clientId === undefined;
-    if (outcome !== Outcome.expired) return resultOf(name, outcome, request.attempts.outcome);
+    if (outcome !== Outcome.expired) return resultOf(this.submitter, name, outcome, request.attempts.outcome);
     throw new SessionExpired(name);
   }
 }
@@ -194,7 +194,12 @@ function checkKey(key: unknown): string {
 }
 
 /** @param earlier the outcome of the attempts that got no result */
-export function resultOf(name: string, outcome: string, earlier: WriteOutcome = "notApplied"): unknown {
+export function resultOf(
+  submitter: Submitter,
+  name: string,
+  outcome: string,
+  earlier: WriteOutcome = "notApplied",
+): unknown {
   const text = outcome.slice(1);
   switch (outcome[0]) {
     case Outcome.applied:
@@ -208,7 +213,7 @@ export function resultOf(name: string, outcome: string, earlier: WriteOutcome = 
           "outcomeUnknown",
           `an attempt of command ${name} got no response, and the last one failed: ${text}`,
         );
-      throw new CommandFailed(name, text);
+      throw new CommandFailed(name, submitter.explainFailure?.(name, text) ?? text);
     case Outcome.invalid:
       throw new RaftNodeError("invalidArgument", text, { outcome: earlier });
     default:

@@ -74,7 +74,7 @@ export class KeyedCommands {
       );
       if (first === undefined) throw error;
       if (!first.isSame) throw uncertain(error);
-      return resultOf(command.name, first.outcome);
+      return resultOf(this.submitter, command.name, first.outcome);
     }
   }
 

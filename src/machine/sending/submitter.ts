@@ -58,6 +58,8 @@ export interface Submitter {
   toProposal(entry: Uint8Array, decoded: DecodedInput | undefined): Uint8Array;
   /** Returns the reason if an outcome says that the entry had no effect, so that the command has to be sent again. */
   whyDropped(name: string, outcome: string): string | undefined;
+  /** Returns what the caller is told about a failure that the log has recorded. Default: the recorded text. */
+  explainFailure?(name: string, problem: string): string;
   /** Whether a call repeats a command although the hashes of their inputs differ, because a schema has changed one of them. */
   isRetryOf(first: Fingerprints, call: Call): Promise<boolean>;
 }

@@ -13,8 +13,8 @@ export const LIMIT_MESSAGES = {
   data: (mib: number): string => `the command exceeds its limit of ${mib} MiB of data: ${SPLIT}`,
 } as const;
 
-/** Ends the error of a database's command that is too large. */
-export const DELETION_ADVICE = ". To delete many rows, call deleteBatch once in each command";
+/** Only callers get this. If it were in the log, a node of 0.6.0 would not recognize the limit, and hide it from its clients. */
+const DELETION_ADVICE = ". To delete many rows, call deleteBatch once in each command";
 
 /** Returns the message of a failed handler if it is one of these. Only its numbers may vary, so it reveals no data. */
 export function exceededLimit(problem: string): string | undefined {
@@ -23,4 +23,9 @@ export function exceededLimit(problem: string): string | undefined {
   return messages.some((text) => problem === text || problem === text + DELETION_ADVICE)
     ? problem
     : undefined;
+}
+
+/** Adds advice to the recorded failure of a database's command, if that command was too large. */
+export function withDeletionAdvice(problem: string): string {
+  return exceededLimit(problem)?.includes(SPLIT) === true ? problem + DELETION_ADVICE : problem;
 }

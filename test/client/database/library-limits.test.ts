@@ -2,6 +2,7 @@
 
 import { expect, test } from "vitest";
 import { callerError } from "../../../src/client/database/remote-errors.js";
+import { withDeletionAdvice } from "../../../src/protocol/values/library-limits.js";
 import { handlerFailed } from "../../../src/server/services/exposed/remote-output.js";
 
 function messageFor(problem: string): string {
@@ -16,6 +17,7 @@ test.each([
   "the command exceeds its limit of 128 MiB of data: split the work into several commands",
 ])("a caller learns a limit from a leader of 0.6.0, but no exception that quotes it: %s", (problem) => {
   expect(messageFor(problem)).toContain(problem);
+  expect(messageFor(withDeletionAdvice(problem))).toContain(withDeletionAdvice(problem));
   for (const quoting of [`secret: ${problem}`, `${problem}: secret`])
     expect(messageFor(quoting)).not.toContain("secret");
 });
