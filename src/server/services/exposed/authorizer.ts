@@ -100,7 +100,10 @@ export class Authorizer {
       if (error instanceof ConnectError) throw refusal(error);
       // The hook's own query has failed, as on a node that stops. That says nothing about the caller, who may try another node.
       if (error instanceof RaftNodeError && REASONS[error.code].retry !== "never")
-        throw new RaftNodeError(error.code, error.message, { cause: error, outcome: "notApplied" });
+        throw new RaftNodeError(error.code, `a call in expose.authorize failed: ${error.message}`, {
+          cause: error,
+          outcome: "notApplied",
+        });
       replica.logger.error(
         { call: `${call.kind} ${call.name}`, error },
         "expose.authorize threw, so the call was refused",
