@@ -17,7 +17,7 @@ export const RUNNING_REMEDIES = {
   },
   matchTls: {
     when: "an endpoint responds, but the TLS handshake fails",
-    see: "reference/access.md#when-a-call-is-refused",
+    see: "reference/access.md#when-tls-does-not-work",
     options: () => [
       option`a server runs there, but TLS fails: correct --tls-ca, --tls-cert and --tls-key, use a host name that the node's certificate covers, or replace that certificate`,
     ],
