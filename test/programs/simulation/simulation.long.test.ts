@@ -35,6 +35,7 @@ test.each([
   ["fast failovers", [1]],
   ["fetched states", [1]],
   ["sleeping groups", [2]],
+  ["late responses", [1]],
 ])(
   "a group violates no safety property with %s",
   async (theme, seeds) => {
