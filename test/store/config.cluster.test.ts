@@ -113,6 +113,10 @@ describe("endpoints", () => {
     expect(parseEndpoints(given)).toEqual(["a:1", "[::1]:2"]);
   });
 
+  test("an endpoint with an IPv6 zone does not keep a client from using the others", () => {
+    expect(parseEndpoints("a:1,[fe80::1%1]:2")).toContain("a:1");
+  });
+
   test.each([
     [undefined, "endpoints is empty"],
     [[], "endpoints is empty"],

@@ -102,7 +102,7 @@ describe("the random election timeout", () => {
   });
 });
 
-type NumberIn<T> = { [Field in keyof T]: T[Field] extends number ? Field : never }[keyof T];
+type NumberIn<T> = { [Field in keyof T]-?: T[Field] extends number ? Field : never }[keyof T];
 type Limits = Partial<ConfigInput>;
 
 /** An entry with this data takes ten bytes in the log. */
