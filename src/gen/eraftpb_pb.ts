@@ -201,7 +201,7 @@ export type Message = Message$1<"eraftpb.Message"> & {
    * In vote messages, "CampaignTransfer" during a leadership transfer. In heartbeats and their responses, an 8-byte
    * read token.
    * raft-node extension: a context of any other length is a signal, identified by its first byte (see
-   * docs/library/foreign-members.md).
+   * docs/reference/core.md).
    * - MsgAppendResponse: 1 = commits may be announced later.
    * - MsgHeartbeat: 2 = sleep.
    * - MsgHeartbeatResponse: 1 = able to sleep, 3 = asleep, 4 = wake up, 5 and 6 = bootstrap id,

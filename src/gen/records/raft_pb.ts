@@ -198,7 +198,7 @@ export const SnapshotDescriptorSchema: GenMessage<SnapshotDescriptor> = /*@__PUR
   messageDesc(file_records_raft, 4);
 
 /**
- * One step of a comparison of states. It travels in the context of a heartbeat response (docs/library/foreign-members.md).
+ * One step of a comparison of states. It travels in the context of a heartbeat response (docs/reference/core.md).
  *
  * @generated from message raftnode.records.v1.ComparisonSignal
  */

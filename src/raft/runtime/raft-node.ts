@@ -511,7 +511,7 @@ export class RaftNode implements AsyncDisposable {
     return withJson(await this.#comparison.compare(options));
   }
 
-  /** Reports what each following comparison finds in this replica's state, for `placement-center state diff`. */
+  /** Reports what each following comparison finds in this replica's state, for `raft-node state diff`. */
   inspectState(inspector: Inspector): Cancel {
     return this.#comparison.inspect(inspector);
   }
