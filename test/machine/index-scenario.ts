@@ -242,7 +242,7 @@ class Scenario implements AsyncDisposable {
   async scan(id: NodeId, writes: readonly Write[]): Promise<void> {
     const node = this.node(id);
     const before = await node.queries.all(undefined, PATIENT);
-    const scan = await node.scan("items");
+    const scan = await node.scan("items", PATIENT);
     const rewritten = await this.#visitsSince(id, before.visits);
     await this.write(id, writes);
     const seen: Row[] = [];
