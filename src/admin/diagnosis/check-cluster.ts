@@ -26,7 +26,7 @@ import {
   isListed,
   usesAddresses,
 } from "./check-joining.js";
-import { checkUnlistedVoters } from "./check-list.js";
+import { checkCopiedVoter, checkUnlistedVoters } from "./check-list.js";
 import { checkQuorum } from "./check-quorum.js";
 import { fullNodeFinding } from "./check-space.js";
 import { tasksOfGroup } from "./database-tasks.js";
@@ -69,6 +69,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
   const presence = presenceOfMembers(results, members);
   const hasMajority = isMajorityInPlace(votersOf(membership), presence);
   const replicas = responses.map(({ metrics }) => metrics);
+  const copies = checkCopiedVoter(responses);
   return [
     ok("identity", CLUSTER, `${first.metrics.clusterId}, ${countOf(members.length, "member")}`),
     ...checkDuplicates(results),
@@ -76,7 +77,9 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkOrigins(responses),
     ...checkBootstrap(responses),
     ...checkReachability(results, responses, members, hasMajority),
-    ...checkAddresses(members, presence, hasMajority || leadersAmong(responses).length > 0),
+    ...(copies.length > 0
+      ? copies
+      : checkAddresses(members, presence, hasMajority || leadersAmong(responses).length > 0)),
     ...checkMembership(responses, members),
     ...checkUnlistedVoters(responses, members, hasMajority),
     ...checkWaiting(responses, hasMajority),

@@ -4,7 +4,7 @@ import type { Member } from "../../gen/service_pb.js";
 import { nodesNamed } from "../../raft/remedies/nodes-named.js";
 import { remedy } from "../../raft/remedies/remedy.js";
 import { isSameAddress } from "../../util/same-address.js";
-import { type Finding, warning } from "./finding.js";
+import { type Finding, problem, warning } from "./finding.js";
 import { leadersAmong, type NodeResponse } from "./node-result.js";
 
 /** Finds voters that respond neither here nor to their leader, and that a member does not list. They may never start again. */
@@ -33,4 +33,13 @@ export function checkUnlistedVoters(
       const says = `it does not respond, and ${address} is not in ${lists}, but it still counts towards the majority`;
       return warning("members", `node ${id}`, says, remedy("unlistedVoter", id, hasMajority));
     });
+}
+
+/** Finds a sole voter that is unready because it may run on a copy. The advice for a moved node would spread the copy's data. */
+export function checkCopiedVoter(responses: readonly NodeResponse[]): Finding[] {
+  return leadersAmong(responses).flatMap(({ metrics: { id, copyWarning, addressList } }) => {
+    if (copyWarning === undefined || addressList === undefined || addressList.addresses.length < 2) return [];
+    const says = `it leads alone at ${addressList.advertise}, although its addresses list other nodes, and its folder records another address`;
+    return problem("address", `node ${id}`, says, remedy("copiedVoter", id, addressList.advertise));
+  });
 }

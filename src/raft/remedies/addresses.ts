@@ -62,6 +62,14 @@ export const ADDRESS_REMEDIES = {
       option`or continue without it: run ${run("member", "remove", id)}, and take its address off the list`,
     ],
   },
+  copiedVoter: {
+    when: "a sole voter lists other nodes, and its folder records another address",
+    see: "reference/special-cases.md#a-copied-folder",
+    options: (id: Id = "ID", address = "HOST:PORT") => [
+      option`if its folder is a copy, as when a developer's folder was deployed with the program, end the rollout, ${stop([id], "stop the node")}, and give it the folder that it had before, or an empty one if it is new. Keep the copy: the cluster will lack the writes that only it has`,
+      option`only if this is the cluster's real data, and the node has moved, run ${run("member", "update", id, address)}: the nodes that join then get this data`,
+    ],
+  },
   sharedAddress: {
     when: "the address of a member with `addresses` leads to another member",
     see: "reference/special-cases.md#limits-of-addresses",

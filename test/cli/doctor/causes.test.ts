@@ -50,6 +50,20 @@ describe("the advice fits the cause", () => {
     ]);
   });
 
+  test.each([[[]], [[silent(1n)]]])(
+    "when a sole voter may run on a copy, it stops that before it suggests a move (%#)",
+    (others) => {
+      const addressList = create(AddressListSchema, { addresses: ["h:7", "h:8"], advertise: "h:7" });
+      const facts = { addressList, membership: { members: members([1n]) }, copyWarning: "it may be a copy" };
+      const problems = checkCluster([at("h:7", response(1n, facts)), ...others]).filter(
+        ({ severity }) => severity === "problem",
+      );
+      expect(problems.map(({ remedy }) => remedy?.options[0]?.steps)).toEqual([
+        [{ action: "stop", nodes: ["1"] }],
+      ]);
+    },
+  );
+
   test("when no member is left, it empties no folder and recovers none", () => {
     const addressList = create(AddressListSchema, { addresses: ["h:1", "h:2"], advertise: "h:2" });
     const outsider = response(2n, { addressList, membership: { members: members([1n]) } });
