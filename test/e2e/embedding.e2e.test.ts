@@ -133,7 +133,7 @@ test("while leaders are killed, 10,000 remote commands each apply once, and a re
   const feed = db.changes();
   const following = (async () => {
     for await (const change of feed) {
-      followed.push(Object(change).input.seat);
+      followed.push(Object(change).rows[0].key);
       if (followed.at(-1) === "last") return;
     }
   })();

@@ -21,7 +21,7 @@ function isInstalled(shell: string): boolean {
 
 describe.each(SHELLS)("%s", (shell) => {
   test.skipIf(!isInstalled(shell))("the script passes the shell's syntax check", () => {
-    const checked = spawnSync(shell, ["-n"], { input: scripts.get(shell) ?? "" });
+    const checked = spawnSync(shell, ["-n", "-c", scripts.get(shell) ?? ""]);
     expect({ status: checked.status, stderr: String(checked.stderr) }).toEqual({ status: 0, stderr: "" });
   });
 });

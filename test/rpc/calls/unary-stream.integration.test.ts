@@ -126,7 +126,18 @@ function plain(headers: IncomingHttpHeaders): Record<string, unknown> {
   if (typeof result["grpc-message"] === "string") {
     result["grpc-message"] = withoutSize(decodeURIComponent(result["grpc-message"]));
   }
+  if (isAboutSize(result["grpc-message"])) delete result["grpc-status-details-bin"];
   return result;
+}
+
+/** Only we add a detail to such an error. failure-table.test.ts checks it. */
+function isAboutSize(message: unknown): boolean {
+  return String(message).includes("is larger than configured");
+}
+
+function plainJson(text: string): string {
+  const body = JSON.parse(text);
+  return withoutSize(JSON.stringify(isAboutSize(body.message) ? { ...body, details: undefined } : body));
 }
 
 /** Removes the size from the error, because whether a server knows it depends on how the message arrived. */
@@ -158,7 +169,7 @@ function exchange(
       resolve({
         headers: plain(responded),
         trailers: plain(trailers),
-        body: isJson ? withoutSize(JSON.stringify(JSON.parse(text.toString()))) : text.toString("hex"),
+        body: isJson ? plainJson(text.toString()) : text.toString("hex"),
       });
     });
     if (!stream.writableEnded) stream.end(body);
