@@ -48,7 +48,7 @@ interface Project {
 
 /** Vitest starts with the files that were slowest last time, but has no timings in a new checkout. */
 const LONGEST =
-  /\/(operations|package|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|explore|pairs)\.[^/]*test\.ts$/;
+  /\/(workloads|operator|explore|memory-limit|testing-as-a-user|operations|package|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|explore|pairs)\.[^/]*test\.ts$/;
 
 class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {

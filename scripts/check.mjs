@@ -1,6 +1,7 @@
 // `npm run check` runs all checks in order without changing any source. CI runs it too. Every step runs even if an earlier one
 // failed, so that one run shows everything that needs fixing. The last line gives the totals.
-// `--no-tests` leaves out the tests. If NEWEST_NODE names another Node.js executable, `npm test` is repeated with it.
+// `--no-tests` leaves out the tests. If NEWEST_NODE names another Node.js executable, `npm test` is repeated with it. It
+// also runs the long tests, whose searches are the same on every version, and much quicker on a new one.
 
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
@@ -31,7 +32,7 @@ const TEST_SCRIPTS = {
   "tests of clusters": { script: "test:cluster" },
   "end-to-end tests": { script: "test:e2e" },
   "tests in a browser": { script: "test:browser" },
-  "long tests": { script: "test:long" },
+  "long tests": { script: "test:long", node: NEWEST_NODE },
 };
 
 const testSteps = [
