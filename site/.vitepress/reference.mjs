@@ -16,7 +16,8 @@ export function linkNames({ tokens, env }) {
     for (const [at, link] of children.entries()) {
       if (link.type !== "link_open" || children[at + 1].type !== "code_inline") continue;
       const [file] = link.attrGet("href").split("#");
-      if (posix.join(posix.dirname(env.relativePath), file) !== API_PAGE) continue;
+      const target = file === "" ? env.relativePath : posix.join(posix.dirname(env.relativePath), file);
+      if (target !== API_PAGE) continue;
       link.attrSet("href", `/reference/${pages.get(children[at + 1].content)}`);
     }
   }
