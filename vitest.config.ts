@@ -20,8 +20,14 @@ const CHEAP_GC = [
   "--max-semi-space-size=32",
   "--single-threaded-gc",
 ];
-/** Starting a process and loading all modules for each file would take longer than most of these tests. */
-const IN_PROCESS = { isolate: false, execArgv: [...CHEAP_GC, "--disable-warning=RaftNodeWarning"] };
+const IN_PROCESS = {
+  // Starting a process and loading all modules for each file would take longer than most of these tests.
+  isolate: false,
+  execArgv: [...CHEAP_GC, "--disable-warning=RaftNodeWarning"],
+  // The slowest of these tests takes a fifth of this on two busy cores.
+  testTimeout: 180_000,
+  hookTimeout: 180_000,
+};
 /** The timeouts only catch hangs, so that a busy machine does not fail a test. */
 const PATIENCE_MS = { testTimeout: 480_000, hookTimeout: 480_000, expect: { poll: { timeout: 60_000 } } };
 
@@ -48,7 +54,7 @@ interface Project {
 
 /** Vitest starts with the files that were slowest last time, but has no timings in a new checkout. */
 const LONGEST =
-  /\/(workloads|operator|explore|memory-limit|testing-as-a-user|operations|package|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|explore|pairs)\.[^/]*test\.ts$/;
+  /\/(workloads|operator|explore|memory-limit|testing-as-a-user|operations|package|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|pairs)\.[^/]*test\.ts$/;
 
 class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {

@@ -1,7 +1,7 @@
 // `npm run check` runs all checks in order without changing any source. CI runs it too. Every step runs even if an earlier one
 // failed, so that one run shows everything that needs fixing. The last line gives the totals.
 // `--no-tests` leaves out the tests. If NEWEST_NODE names another Node.js executable, `npm test` is repeated with it. It
-// also runs the long tests, whose searches are the same on every version, and much quicker on a new one.
+// also runs the long tests, so that they cover the version that the image uses.
 
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
