@@ -123,7 +123,8 @@ describe("deleteBatch", () => {
 
   test("refuses a misspelled option, keys in place of options, and a query", async () => {
     const { commands, queries } = await standalone(machine);
-    for (const options of [{ prefx: 1 }, 1, [1], null, new Set([1]), [1].values(), new Date(0)])
+    const objects = [new Set([1]), [1].values(), new Date(0), /a/, Promise.resolve({})];
+    for (const options of [{ prefx: 1 }, 1, [1], null, ...objects])
       await expect(commands.run(inHandler((files) => Object(files).deleteBatch(options)))).rejects.toThrow(
         "deleteBatch",
       );

@@ -66,6 +66,7 @@ function mistakenKind(options: unknown, method: string): string | undefined {
   if (Array.isArray(options)) return "an array";
   // Released programs may pass any other object to `range`.
   if (method === "range") return undefined;
-  if (options instanceof Date) return "a Date";
-  return Symbol.iterator in Object(options) ? "an iterable" : undefined;
+  if (Symbol.iterator in Object(options)) return "an iterable";
+  const type = Object.prototype.toString.call(options).slice("[object ".length, -1);
+  return type === "Object" ? undefined : `an instance of ${type}`;
 }
