@@ -35,9 +35,7 @@ export function parseEndpoints(given: unknown): readonly string[] {
     typeof endpoint === "string" ? endpoint : formatAddress(readAddress(endpoint, "endpoint", invalidConfig)),
   );
   const trimmed = trimAddresses(texts);
-  // An IPv6 zone cannot be dialled, but a client that lists one works through its other endpoints.
-  for (const endpoint of trimmed)
-    requireDialable(endpoint.replace(/%[\w.-]+\]/, "]"), "endpoint", invalidConfig);
+  for (const endpoint of trimmed) requireDialable(endpoint, "endpoint", invalidConfig);
   return trimmed;
 }
 

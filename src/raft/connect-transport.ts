@@ -1,7 +1,7 @@
 // The sending side of the network for a process with one group.
 
 import { randomBytes } from "node:crypto";
-import { addressProblem } from "../rpc/dialing/address.js";
+import { peerAddressProblem } from "../rpc/dialing/address.js";
 import { systemClock } from "../util/system-clock.js";
 import { plainOptions } from "./core/plain-options.js";
 import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "./runtime/ports.js";
@@ -49,7 +49,7 @@ export function createConnectTransport(options: ConnectTransportOptions): Connec
   const group = host.group(0n, inbox, snapshots);
   return {
     maxCommandBytes: group.maxCommandBytes,
-    addressProblem,
+    addressProblem: peerAddressProblem,
     isDown: (id) => group.isDown?.(id) === true,
     send: (messages) => group.send(messages),
     setMembers: (addresses) => group.setMembers(addresses),

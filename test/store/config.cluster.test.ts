@@ -115,6 +115,7 @@ describe("endpoints", () => {
 
   test("an endpoint with an IPv6 zone does not keep a client from using the others", () => {
     expect(parseEndpoints("a:1,[fe80::1%1]:2")).toContain("a:1");
+    expect(() => parseEndpoints("[fe80::1%eth0]:2")).toThrow("no valid host");
   });
 
   test.each([

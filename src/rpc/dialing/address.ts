@@ -39,13 +39,19 @@ export function splitAddress(text: string): HostAndPort | { readonly problem: st
 export function addressProblem(text: string): string | undefined {
   const parts = splitAddress(text);
   if ("problem" in parts) return parts.problem;
-  if (parts.host.includes("%")) return `${shown(text)} has an IPv6 zone, which cannot be dialled`;
   return parts.port === 0 ? `${JSON.stringify(text)} has port 0, which cannot be dialled` : undefined;
+}
+
+/** Also refuses an IPv6 zone, which no URL can have. A list of addresses may include one, because its other entries still work. */
+export function peerAddressProblem(text: string): string | undefined {
+  const problem = addressProblem(text);
+  if (problem !== undefined || !text.includes("%")) return problem;
+  return `${shown(text)} has an IPv6 zone, which cannot be dialled`;
 }
 
 /** Whether other nodes can dial this address. It is then safe to put into a URL. */
 export function isAddress(text: string): boolean {
-  return addressProblem(text) === undefined;
+  return peerAddressProblem(text) === undefined;
 }
 
 /** The opposite of `splitAddress`. */

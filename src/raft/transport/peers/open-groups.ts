@@ -1,6 +1,6 @@
 // The groups that are open in this process, as the network sees them.
 
-import { addressProblem } from "../../../rpc/dialing/address.js";
+import { peerAddressProblem } from "../../../rpc/dialing/address.js";
 import type { TransportError } from "../../../rpc/transport-errors.js";
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { Message, PeerInbox, PeerTransport, SnapshotStore } from "../../runtime/ports.js";
@@ -58,7 +58,7 @@ export class GroupTransport implements PeerTransport, OpenGroup, SendingGroup {
   }
 
   addressProblem(address: string): string | undefined {
-    return addressProblem(address);
+    return peerAddressProblem(address);
   }
 
   isDown(id: NodeId): boolean {
