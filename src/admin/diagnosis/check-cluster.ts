@@ -82,7 +82,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
       : checkAddresses(members, presence, hasMajority || leadersAmong(responses).length > 0)),
     ...checkMembership(responses, members),
     ...checkUnlistedVoters(responses, members, hasMajority),
-    ...checkWaiting(responses, hasMajority),
+    ...(copies.length > 0 ? [] : checkWaiting(responses, hasMajority)),
     ...checkQuorum(votersOf(membership), presence, refusalOfVoter(failures, members, presence)),
     ...checkLeader(responses, voters),
     ...checkImpairments(responses),

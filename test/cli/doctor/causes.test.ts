@@ -64,6 +64,22 @@ describe("the advice fits the cause", () => {
     },
   );
 
+  test("when a node waits for a copied voter, it refers to no lost majority", () => {
+    const listed = (advertise: string) => create(AddressListSchema, { addresses: ["h:7", "h:8"], advertise });
+    const copy = response(1n, {
+      addressList: listed("h:7"),
+      membership: { members: members([1n]) },
+      copyWarning: "it may be a copy",
+    });
+    const waiting = response(2n, {
+      addressList: listed("h:8"),
+      membership: { members: [] },
+      waitingFor: "it waits to be added",
+    });
+    const findings = checkCluster([at("h:7", copy), at("h:8", waiting), silent(1n)]);
+    expect(findings.map(({ remedy }) => remedy?.name)).not.toContain("restoreMajority");
+  });
+
   test("when no member is left, it empties no folder and recovers none", () => {
     const addressList = create(AddressListSchema, { addresses: ["h:1", "h:2"], advertise: "h:2" });
     const outsider = response(2n, { addressList, membership: { members: members([1n]) } });
