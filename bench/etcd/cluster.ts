@@ -19,6 +19,8 @@ const CALL_TIMEOUT_MS = 500;
 const POLL_MS = 30;
 /** The `get` workloads read this key. */
 const KEY = Buffer.from("a");
+/** The memory settings of deploy/Dockerfile. */
+const IMAGE_ENV = { MALLOC_ARENA_MAX: "2", NODE_OPTIONS: "--max-semi-space-size=16" };
 
 export type Product = "etcd" | "raft-node";
 
@@ -77,6 +79,7 @@ export class Cluster {
       this.product === "etcd"
         ? spawn("etcd", this.#etcdArguments(member), { stdio: "ignore" })
         : spawn(process.execPath, this.#ownArguments(member), {
+            env: { ...IMAGE_ENV, ...process.env },
             stdio: ["ignore", "ignore", "inherit", "ipc"],
           });
     // The report that a node listens would stay queued, and be taken for a response of the step probe.
