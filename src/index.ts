@@ -61,7 +61,7 @@ export { runUntilSignal } from "./server/run-until-signal.js";
 export type { AccessOptions } from "./server/security/access.js";
 export type { TlsOptions } from "./server/security/tls.js";
 export { clientRoutes } from "./server/services/client-service.js";
-export type { ExposeOptions } from "./server/services/exposed/exposure.js";
+export type { ExposeConfig, ExposeOptions } from "./server/services/exposed/exposure.js";
 export type { Authorization, RemoteCall } from "./server/services/exposed/remote-call.js";
 export { forwardToLeader } from "./server/services/forward-to-leader.js";
 export { leaderOnly } from "./server/services/leader/leader-only.js";

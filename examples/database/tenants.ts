@@ -1,6 +1,6 @@
 // Tenants keep notes that no other tenant can reach, and a worker follows and removes those of all tenants.
 
-import { defineDatabase, type ExposeOptions, reject, table } from "raft-node";
+import { defineDatabase, type ExposeConfig, reject, table } from "raft-node";
 import { z } from "zod";
 
 // A client's types let it omit the tenant, but the schema refuses the call if nobody has filled it in.
@@ -36,4 +36,4 @@ export const expose = {
     if (!caller?.name.startsWith("tenant-") || kind === "changes") return false;
     return { input: { ...input, tenant: caller.name } };
   },
-} satisfies ExposeOptions<typeof machine>;
+} satisfies ExposeConfig<typeof machine>;

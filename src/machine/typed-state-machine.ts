@@ -73,7 +73,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   /** The live state on this node. Do not change it: only this replica would have the change. */
-  get state(): Types["state"] {
+  get state(): Types["tables"] & Types["state"] {
     return this.#backend.state;
   }
 

@@ -24,8 +24,6 @@ import { TestProcess } from "../support/test-process.js";
 import { words } from "../support/words.js";
 import { saveFiles } from "./script.js";
 
-const INSTALLED_WITHIN_MS = 600_000;
-
 const releases = mkdtempSync(join(tmpdir(), "raft-node-release-"));
 const project = new NpmProject("module");
 let packed: readonly string[] = [];
@@ -41,7 +39,7 @@ beforeAll(() => {
   archive = join(releases, tarball?.filename ?? "");
   project.install(archive);
   linkExamplePackages(project);
-}, INSTALLED_WITHIN_MS);
+});
 
 afterAll(() => {
   project.remove();
@@ -130,46 +128,44 @@ test.each(["yarn", "pnpm"] as const)(
   },
 );
 
-test(
-  "an installation from git builds a working package from the files that the Dockerfile copies",
-  async ({ skip }) => {
-    skip(spawnSync("git", ["--version"]).status !== 0, "git is not installed");
-    const repository = temporaryFolder();
-    const other = new NpmProject("module");
-    onTestFinished(() => other.remove());
-    // Limiting the repository to these files lets one build stand for the image's build too.
-    const [building = ""] = readText("deploy/Dockerfile").split("RUN npm run build");
-    for (const [, paths = "", target = ""] of building.matchAll(/^COPY (.+) (\S+)$/gm)) {
-      for (const path of paths.split(" ")) {
-        const to = join(repository, target, target.endsWith("/") ? path : "");
-        cpSync(join(PROJECT_ROOT, path), to, { recursive: true });
-      }
+test("an installation from git builds a working package from the files that the Dockerfile copies", async ({
+  skip,
+}) => {
+  skip(spawnSync("git", ["--version"]).status !== 0, "git is not installed");
+  const repository = temporaryFolder();
+  const other = new NpmProject("module");
+  onTestFinished(() => other.remove());
+  // Limiting the repository to these files lets one build stand for the image's build too.
+  const [building = ""] = readText("deploy/Dockerfile").split("RUN npm run build");
+  for (const [, paths = "", target = ""] of building.matchAll(/^COPY (.+) (\S+)$/gm)) {
+    for (const path of paths.split(" ")) {
+      const to = join(repository, target, target.endsWith("/") ? path : "");
+      cpSync(join(PROJECT_ROOT, path), to, { recursive: true });
     }
-    // It ignores dist/, which npm must pack anyway.
-    cpSync(join(PROJECT_ROOT, ".gitignore"), join(repository, ".gitignore"));
-    const git = (...words: string[]) =>
-      execFileSync("git", ["-c", "user.name=test", "-c", "user.email=test@localhost", ...words], {
-        cwd: repository,
-        stdio: "ignore",
-      });
-    git("init");
-    git("add", "--all");
-    git("commit", "--message", "All of it");
-    other.install(`git+file://${repository}`);
-    const pathsOf = (entry: string | object): string[] =>
-      typeof entry === "string" ? [entry] : Object.values(entry).flatMap(pathsOf);
-    const exported = pathsOf(JSON.parse(readText("package.json")).exports);
-    expect(
-      exported.filter((path) => !existsSync(join(other.folder, "node_modules/raft-node", path))),
-    ).toEqual([]);
-    other.write("main-job.js", MAIN_JOB);
-    expect(other.node("main-job.js")).toBe("hello\n");
-    expect(other.command("get", "--help")).toContain("placement-center get");
-    linkExamplePackages(other);
-    await runExamples(other);
-  },
-  INSTALLED_WITHIN_MS,
-);
+  }
+  // It ignores dist/, which npm must pack anyway.
+  cpSync(join(PROJECT_ROOT, ".gitignore"), join(repository, ".gitignore"));
+  const git = (...words: string[]) =>
+    execFileSync("git", ["-c", "user.name=test", "-c", "user.email=test@localhost", ...words], {
+      cwd: repository,
+      stdio: "ignore",
+    });
+  git("init");
+  git("add", "--all");
+  git("commit", "--message", "All of it");
+  other.install(`git+file://${repository}`);
+  const pathsOf = (entry: string | object): string[] =>
+    typeof entry === "string" ? [entry] : Object.values(entry).flatMap(pathsOf);
+  const exported = pathsOf(JSON.parse(readText("package.json")).exports);
+  expect(exported.filter((path) => !existsSync(join(other.folder, "node_modules/raft-node", path)))).toEqual(
+    [],
+  );
+  other.write("main-job.js", MAIN_JOB);
+  expect(other.node("main-job.js")).toBe("hello\n");
+  expect(other.command("get", "--help")).toContain("placement-center get");
+  linkExamplePackages(other);
+  await runExamples(other);
+});
 
 test("the documented examples compile with --strict and without skipLibCheck, and run", async () => {
   await runExamples(project);
@@ -289,7 +285,7 @@ function linksOf(path: string): string[] {
 
 /** Re-exports values of inferred types, so its generated declarations must be able to name those types. */
 const LIBRARY = `
-import { defineDatabase, type ExposeOptions, table } from "raft-node";
+import { defineDatabase, type ExposeConfig, table } from "raft-node";
 import type { EmbeddedNode, EmbedOptions, StateMachine } from "raft-node";
 import type { PlacementClient } from "raft-node/client";
 
@@ -306,7 +302,7 @@ export const failuresOf = (node: EmbeddedNode<StateMachine>) => node.metrics().t
 export const changesOf = (node: EmbeddedNode<StateMachine>) => node.membershipCalls;
 export const usageOf = (client: PlacementClient) => client.metrics("127.0.0.1:7001");
 export const machine = defineDatabase({ tables: { rows: table<string, number>() }, commands: { reset: { apply() {} } } });
-export const expose = { authorize: (call) => call.kind === "changes" } satisfies ExposeOptions<typeof machine>;
+export const expose = { authorize: (call) => call.kind === "changes" } satisfies ExposeConfig<typeof machine>;
 `;
 
 const CARRY_BYTES = `

@@ -4,7 +4,9 @@ import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, expectTypeOf, test } from "vitest";
-import type { EmbeddedReplica } from "../../src/index.js";
+import { z } from "zod";
+import type { RemoteChange, RemoteDatabase } from "../../src/client.js";
+import type { EmbeddedReplica, ExposeConfig, ExposeOptions } from "../../src/index.js";
 import {
   type Backfill,
   type DatabaseTransaction,
@@ -107,6 +109,29 @@ test("a program's own tables and replicas need no count, deleteBatch or scan", (
   expectTypeOf<WritableTables<typeof indexed>>().toExtend<DatabaseTransaction<typeof indexed>>();
   const database = defineDatabase({ tables: indexed, commands: {}, backfills: { fill } });
   expectTypeOf<Omit<EmbeddedReplica<typeof database>, "scan">>().toExtend<Replica<typeof database>>();
+  expectTypeOf(own).toExtend<typeof database.types.state>();
+  const count = ({ stateMachine }: EmbeddedReplica<typeof database>) =>
+    stateMachine.state.rows.index("byZone").count();
+  expectTypeOf(count).returns.toBeNumber();
+});
+
+test("the deprecated ExposeOptions has a list of tables, and fits another release", () => {
+  const first = defineDatabase({
+    tables,
+    commands: { put: { input: z.object({ a: z.string() }), apply() {} } },
+  });
+  const second = defineDatabase({
+    tables,
+    commands: { put: { input: z.object({ b: z.string() }), apply() {} }, reset: { apply() {} } },
+  });
+  expectTypeOf<ExposeOptions<typeof first>["changes"]>().toEqualTypeOf<readonly "rows"[] | undefined>();
+  expectTypeOf<ExposeOptions<typeof first>>().toExtend<ExposeConfig<typeof second>>();
+});
+
+test("generic code can follow the feed of any client", () => {
+  const follow = <M extends Machine, Expose>(db: RemoteDatabase<M, Expose>): AsyncIterable<RemoteChange<M>> =>
+    db.changes();
+  expectTypeOf(follow).toBeFunction();
 });
 
 test("scan knows the names, keys and values of the tables", () => {

@@ -37,7 +37,7 @@ export interface RemoteDatabase<M extends TypedMachine = TypedMachine, Expose = 
    * @throws ChangesCompacted during iteration, if the next changes are no longer retained
    * @throws RaftNodeError `nodeStopped` during iteration, when the client is closed
    */
-  changes(options?: ChangesOptions): AsyncIterableIterator<ExposedChange<RemoteChange<M>, Expose>>;
+  changes(options?: ChangesOptions): AsyncIterableIterator<RemoteChange<M> & HiddenFields<Expose>>;
   /** Cancels the calls in flight and closes the connections. An idle client does not keep the process alive. */
   close(): void;
 }
@@ -51,11 +51,12 @@ type ExposedQuery<Query, Expose, Name extends PropertyKey> = Expose extends {
     : never
   : Query;
 
-type ExposedChange<Whole, Expose> = unknown extends Expose
-  ? Whole
+/** The fields that `rowsOnly` hides. With `Omit` instead, generic code could not use a change as a `RemoteChange`. */
+type HiddenFields<Expose> = unknown extends Expose
+  ? unknown
   : Expose extends { readonly changes: { readonly rowsOnly: true } }
-    ? Omit<Whole, "input" | "result">
-    : Whole;
+    ? { readonly input: never; readonly result: never }
+    : unknown;
 
 /** The part of a Standard Schema that has the type of its input. */
 interface Accepting<Input> {

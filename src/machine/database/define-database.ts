@@ -18,6 +18,7 @@ import type {
   AnyResult,
   Backfill,
   DatabaseCommand,
+  DatabaseReadTransaction,
   DatabaseTypes,
   NoPromise,
   ReadableTables,
@@ -108,14 +109,15 @@ export function defineDatabase<
   >,
 ): Machine<
   DatabaseTypes<
-    ReadableTables<Tables> | NoInfer<Previous>["types"]["state"],
+    DatabaseReadTransaction<Tables> | NoInfer<Previous>["types"]["state"],
     Commands,
     Queries,
     readonly RowChange<Tables>[] | ([Previous] extends [never] ? never : undefined),
     Backfills,
-    UniqueViolation<Tables>
+    UniqueViolation<Tables>,
+    [Previous] extends [never] ? ReadableTables<Tables> : unknown
   >,
-  ReadableTables<Tables>
+  DatabaseReadTransaction<Tables>
 > {
   const tables = new Map(tablesOf(definition).map(([name, table]) => [name, checkTable(name, table)]));
   requireKnownOptions(definition, OPTIONS, "", "a database");

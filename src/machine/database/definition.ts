@@ -241,12 +241,16 @@ export type UniqueViolation<Tables> = Tables extends unknown
   : never;
 
 /** The types that are inferred from the definition of a database. It is exported because declaration files name it. */
-export type DatabaseTypes<State, Commands, Queries, Rows, Backfills, Violation = unknown> = InferredTypes<
+export type DatabaseTypes<
   State,
   Commands,
   Queries,
-  Violation
-> & {
+  Rows,
+  Backfills,
+  Violation = unknown,
+  Tables = unknown,
+> = InferredTypes<State, Commands, Queries, Violation> & {
+  readonly tables: Tables;
   readonly rows: Rows;
   readonly backfills: Backfills;
 };

@@ -44,6 +44,8 @@ export interface CommandTypes {
 export interface MachineTypes {
   /** The state as queries see it. */
   readonly state: unknown;
+  /** The tables of a database with all their methods. `state` has fewer, so that a program's own tables fit it. */
+  readonly tables?: unknown;
   readonly commands: { readonly [name: string]: CommandTypes };
   readonly queries: unknown;
 }

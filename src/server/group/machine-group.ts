@@ -30,7 +30,7 @@ import { databaseRoutes } from "../services/exposed/database-service.js";
 import {
   checkExposure,
   EXPOSE_IS_IGNORED,
-  type ExposeOptions,
+  type ExposeConfig,
   type Exposure,
   isExposeOption,
 } from "../services/exposed/exposure.js";
@@ -58,7 +58,7 @@ export interface MachineGroupOptions<M extends Machine = Machine>
   /** The result of `defineDatabase`, `defineMachine` or `defineDurableMachine`. */
   readonly machine: M;
   /** The commands, queries and tables that other programs may reach with `connectDatabase`. Default: none. */
-  readonly expose?: NoInfer<ExposeOptions<M>> | undefined;
+  readonly expose?: NoInfer<ExposeConfig<M>> | undefined;
   /** Your own Connect services, which are served on the node's listeners. */
   readonly routes?: ((replica: MachineGroup<M>) => (router: ConnectRouter) => void) | undefined;
   /** Called each time the group has been opened in this process, for example to register `whileLeader` tasks. */

@@ -57,7 +57,7 @@ export class TestReplica<M extends Machine = Machine>
   }
 
   /** The state on this node, which may lag behind the leader's. Assertions compare it as it is now, also if it consists of tables. */
-  get state(): Copied<M["types"]["state"]> {
+  get state(): M["types"]["tables"] & Copied<M["types"]["state"]> {
     return stateCopy(this.machine);
   }
 

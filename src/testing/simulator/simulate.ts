@@ -11,7 +11,7 @@ import { Simulation, type SimulationSettings } from "./simulation.js";
 
 /** The argument of `invariant` and `compare`: the state of a typed machine, or the `StateMachine` that a factory created. */
 export type SubjectOf<M> = M extends Machine
-  ? Copied<M["types"]["state"]>
+  ? M["types"]["tables"] & Copied<M["types"]["state"]>
   : M extends MachineFactory<infer Created>
     ? Created
     : never;

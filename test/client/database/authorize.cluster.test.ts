@@ -4,7 +4,7 @@ import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { ErrorDetail_Outcome, errorDetail, type RemoteDatabase } from "../../../src/client.js";
 import { DatabaseService } from "../../../src/gen/service_pb.js";
-import { type ExposeOptions, RaftNodeError, type RemoteCall } from "../../../src/index.js";
+import { type ExposeConfig, RaftNodeError, type RemoteCall } from "../../../src/index.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import { formatAddress } from "../../../src/rpc/dialing/address.js";
@@ -22,7 +22,7 @@ const ADD_TEA = { name: "add", argument: { case: "inputText", value: JSON.string
 const DENIED = { code: Code.PermissionDenied };
 
 async function startGuardedShop() {
-  const authorize = vi.fn<NonNullable<ExposeOptions<typeof shop>["authorize"]>>(() => true);
+  const authorize = vi.fn<NonNullable<ExposeConfig<typeof shop>["authorize"]>>(() => true);
   const logError = vi.fn();
   const started = await startShop({
     expose: { ...expose, authorize },
@@ -63,8 +63,8 @@ test("the hook sees a listed call before its schema does, and the schema sees wh
   type Add = Extract<RemoteCall<typeof shop>, { name: "add" }>;
   expectTypeOf<Add["kind"]>().toEqualTypeOf<"command">();
   expectTypeOf<NonNullable<Add["input"]>["count"]>().toBeUnknown();
-  expectTypeOf(expose).toExtend<Pick<ExposeOptions, "authorize">>();
-  expectTypeOf({ authorize: undefined }).toExtend<ExposeOptions<typeof shop>>();
+  expectTypeOf(expose).toExtend<Pick<ExposeConfig, "authorize">>();
+  expectTypeOf({ authorize: undefined }).toExtend<ExposeConfig<typeof shop>>();
 });
 
 test("a ConnectError of the hook reaches the caller at once, and another exception only the log", async () => {

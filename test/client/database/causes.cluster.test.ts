@@ -12,7 +12,7 @@ import { clusterBody } from "../../../src/cli/table/export/sources.js";
 import { PlacementError } from "../../../src/client/error.js";
 import { connectDatabase } from "../../../src/client.js";
 import { SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
-import type { ExposeOptions } from "../../../src/index.js";
+import type { ExposeConfig } from "../../../src/index.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { fakeClient, LEADER } from "../../admin/backup/fake-client.js";
 import { runInProcess } from "../../cli/recorded-output.js";
@@ -71,7 +71,7 @@ test.each(["connectionLost", "unreachable"])(
 test("with the type of expose, a query takes the input of a schema that transforms", async () => {
   const expose = {
     queries: { count: { input: z.object({ name: z.string() }).transform(({ name }) => name) }, note: {} },
-  } satisfies ExposeOptions<typeof shop>;
+  } satisfies ExposeConfig<typeof shop>;
   const { replica, address } = await startShop({ expose });
   await replica.commands.add(TEA);
   const db = connectDatabase<typeof shop, typeof expose>({ endpoints: [address], ...PATIENT });

@@ -7,7 +7,7 @@ import { type ClusterTransportOptions, connectDatabase } from "../../../src/clie
 import {
   defineDatabase,
   type EmbedMachineOptions,
-  type ExposeOptions,
+  type ExposeConfig,
   embedRaftNode,
   table,
 } from "../../../src/index.js";
@@ -71,7 +71,7 @@ export const shop = defineDatabase({
   changeHistory: { maxChanges: 50 },
 });
 
-export const expose: ExposeOptions<typeof shop> = {
+export const expose: ExposeConfig<typeof shop> = {
   commands: ["add", "note", "drop", "option", "crash"],
   queries: {
     count: { input: z.string() },

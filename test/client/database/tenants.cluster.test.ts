@@ -140,7 +140,7 @@ test("no tenant reaches another's rows, results or feed, on any node or protocol
   const feed = worker.changes();
   await worker.commands.remove(id);
   for await (const change of feed) {
-    expectTypeOf<keyof typeof change>().toEqualTypeOf<"index" | "now" | "command" | "rows">();
+    expectTypeOf<(typeof change)["input" | "result"]>().toBeNever();
     expect(Object.keys(change)).toEqual(["index", "now", "command", "rows"]);
     expect(change.rows).toMatchObject([{ key: [id.tenant, id.title], deleted: true }]);
     break;

@@ -20,7 +20,7 @@ import type { Authorization, RemoteCall, TableName } from "./remote-call.js";
  * What a node serves to `connectDatabase`, `raft-node call` and other clients of `DatabaseService`. Without tokens, those callers can
  * still reach every row through other services.
  */
-export interface ExposeOptions<M extends Machine = Machine> {
+export interface ExposeConfig<M extends Machine = Machine> {
   /** The names of the commands. Default: none. */
   readonly commands?: readonly (keyof M["types"]["commands"])[] | undefined;
   /** The queries by name, each with the schema of its argument, as in `{ seat: { input: z.number() }, count: {} }`. Default: none. */
@@ -43,7 +43,13 @@ export interface ExposeOptions<M extends Machine = Machine> {
   readonly authorize?: Hooks<M>["authorize"] | undefined;
 }
 
-/** The parameter of a method is bivariant, so the options of one machine remain assignable to `ExposeOptions`. */
+/** @deprecated Use `ExposeConfig`, which also has `authorize` and `rowsOnly`. */
+export interface ExposeOptions<M extends Machine = Machine>
+  extends Pick<ExposeConfig<M>, "commands" | "queries"> {
+  readonly changes?: readonly TableName<M["types"]>[] | undefined;
+}
+
+/** The parameter of a method is bivariant, so the options of one machine remain assignable to `ExposeConfig`. */
 interface Hooks<M extends Machine> {
   authorize(call: RemoteCall<M>): Authorization | PromiseLike<Authorization>;
 }
