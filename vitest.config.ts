@@ -29,7 +29,7 @@ const IN_PROCESS = {
   hookTimeout: 180_000,
 };
 /** The timeouts only catch hangs, so that a busy machine does not fail a test. */
-const PATIENCE_MS = { testTimeout: 480_000, hookTimeout: 480_000, expect: { poll: { timeout: 60_000 } } };
+const PATIENCE_MS = { testTimeout: 300_000, hookTimeout: 300_000, expect: { poll: { timeout: 60_000 } } };
 
 /** The sources that dist/ has as modules of their own. The entry points, the command and the pages are bundled. */
 const COMPILED_SOURCE = /^src\/(?!cli\/|web\/|(?:index|runtime|advanced|client|testing)\.ts)(.*)\.ts$/;

@@ -18,8 +18,8 @@ export default {
     server: { deps: { external: [/\/dist\/.*\.js$/] } },
     env: { MACHINE_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS ?? "" },
     // The timeouts only catch hangs, so that a busy machine does not fail a test.
-    testTimeout: 480_000,
-    hookTimeout: 480_000,
+    testTimeout: 300_000,
+    hookTimeout: 300_000,
     expect: { poll: { timeout: 60_000 } },
   },
 };

@@ -9,7 +9,8 @@ import { temporaryFolder } from "../support/temporary-folder.js";
 import { binFolder, commandsOf, freeDecade, runScript, saveFiles } from "./script.js";
 
 const PORTS_IN_DOCUMENT = "710";
-const TIMEOUT_MS = 900_000;
+/** It is below the test's own timeout, so that a failure shows the script's output. */
+const TIMEOUT_MS = 290_000;
 
 /** Returns the output. The script stops at the first command that fails. */
 async function run(steps: readonly string[], cwd: string): Promise<string> {
@@ -19,7 +20,7 @@ async function run(steps: readonly string[], cwd: string): Promise<string> {
   const script = steps
     .join("\n")
     .replaceAll(`127.0.0.1:${PORTS_IN_DOCUMENT}`, `127.0.0.1:${await freeDecade()}`);
-  const { status, output } = await runScript(script, { cwd, path, timeoutMs: TIMEOUT_MS - 10_000 });
+  const { status, output } = await runScript(script, { cwd, path, timeoutMs: TIMEOUT_MS });
   expect(status, output.slice(-8_000)).toBe(0);
   return output;
 }
@@ -48,48 +49,40 @@ function rebuild(...steps: readonly string[]): string[] {
   return [STOP_ALL, moveAway, ...steps, "export CLUSTER_ID=$CLUSTER_ID-2", START_ALL, READ_ROW];
 }
 
-test(
-  "the manual's commands manage nodes with ids",
-  async () => {
-    await run([operate("nodes-with-ids")], temporaryFolder());
-  },
-  TIMEOUT_MS,
-);
+test("the manual's commands manage nodes with ids", async () => {
+  await run([operate("nodes-with-ids")], temporaryFolder());
+});
 
-test(
-  "the guide's database keeps its row while the manual's commands grow, restore, recover and move it",
-  async () => {
-    const project = temporaryFolder();
-    mkdirSync(join(project, "node_modules"));
-    symlinkSync(PROJECT_ROOT, join(project, "node_modules/raft-node"));
-    symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(project, "node_modules/zod"));
-    saveFiles("docs/guide.md", project);
-    // The timer stands in for the reader's own server, which also keeps the process alive.
-    saveFiles("docs/database/running.md", project, (code) => `setInterval(() => {}, 60_000);\n${code}`);
+test("the guide's database keeps its row while the manual's commands grow, restore, recover and move it", async () => {
+  const project = temporaryFolder();
+  mkdirSync(join(project, "node_modules"));
+  symlinkSync(PROJECT_ROOT, join(project, "node_modules/raft-node"));
+  symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(project, "node_modules/zod"));
+  saveFiles("docs/guide.md", project);
+  // The timer stands in for the reader's own server, which also keeps the process alive.
+  saveFiles("docs/database/running.md", project, (code) => `setInterval(() => {}, 60_000);\n${code}`);
 
-    const steps = [
-      commandsOf("docs/database/running.md"),
-      operate("restarts"),
-      operate("troubleshooting"),
-      operate("disks"),
-      operate("backups", "Save and verify"),
-      operate("backups", "Rehearse a restore"),
-      ...rebuild(operate("backups", "Restore")),
-      ...rebuild("cp -r former/2 data/1", operate("backups", "Restore from volume snapshots")),
-      ...rebuild("mv former/1 data/1", operate("recovery", "Lost quorum")),
-      STOP_ALL,
-      operate("recovery", "All nodes at new addresses"),
-      "export ADDRESSES=127.0.0.1:7107,127.0.0.1:7108,127.0.0.1:7109",
-      ...[1, 2, 3].map(startMoved),
-      "export PLACEMENT_ENDPOINTS=$ADDRESSES; for id in 1 2 3; do await_node $id; done",
-      "stop_node 3; ADDRESSES=127.0.0.1:7107,127.0.0.1:7108,127.0.0.1:7103 start_node 3",
-      `until ${operate("members", "Move a node")} do sleep 1; done; await_node 3`,
-      operate("members", "How a cluster forms"),
-      operate("members", "Remove a node"),
-      READ_ROW,
-    ];
-    const output = await run(steps, project);
-    expect(output.trimEnd().split("\n").at(-1)).toBe('{"name":"Ada"}');
-  },
-  TIMEOUT_MS,
-);
+  const steps = [
+    commandsOf("docs/database/running.md"),
+    operate("restarts"),
+    operate("troubleshooting"),
+    operate("disks"),
+    operate("backups", "Save and verify"),
+    operate("backups", "Rehearse a restore"),
+    ...rebuild(operate("backups", "Restore")),
+    ...rebuild("cp -r former/2 data/1", operate("backups", "Restore from volume snapshots")),
+    ...rebuild("mv former/1 data/1", operate("recovery", "Lost quorum")),
+    STOP_ALL,
+    operate("recovery", "All nodes at new addresses"),
+    "export ADDRESSES=127.0.0.1:7107,127.0.0.1:7108,127.0.0.1:7109",
+    ...[1, 2, 3].map(startMoved),
+    "export PLACEMENT_ENDPOINTS=$ADDRESSES; for id in 1 2 3; do await_node $id; done",
+    "stop_node 3; ADDRESSES=127.0.0.1:7107,127.0.0.1:7108,127.0.0.1:7103 start_node 3",
+    `until ${operate("members", "Move a node")} do sleep 1; done; await_node 3`,
+    operate("members", "How a cluster forms"),
+    operate("members", "Remove a node"),
+    READ_ROW,
+  ];
+  const output = await run(steps, project);
+  expect(output.trimEnd().split("\n").at(-1)).toBe('{"name":"Ada"}');
+});

@@ -11,7 +11,7 @@ import { temporaryFolder } from "../support/temporary-folder.js";
 
 const { OLDER_CHECKOUT = "", UPGRADE_GROUPS = "100" } = process.env;
 const IDS = [1, 2, 3];
-const TIMEOUT_MS = 900_000;
+const TIMEOUT_MS = 240_000 + 600 * Number(UPGRADE_GROUPS);
 
 /** `count` is the group's counter after the write, if that was acknowledged. */
 interface Write {

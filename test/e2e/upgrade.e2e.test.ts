@@ -216,7 +216,6 @@ async function payingCluster(isDurable: boolean) {
 
 test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
   "a typed machine $kind pays each item once and raises no alarm while it is upgraded, and then migrated",
-  { timeout: 400_000 },
   async ({ isDurable }) => {
     const { roll, expectPaidOnce } = await payingCluster(isDurable);
     await roll([3], PROJECT_ROOT);
@@ -229,7 +228,6 @@ test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
 
 test.skipIf(OLDER_CHECKOUT === undefined).each(KINDS)(
   "a typed machine $kind becomes a database under writes, and then no longer needs its definition",
-  { timeout: 400_000 },
   async ({ isDurable }) => {
     const { addresses, env, crash, launch, roll, expectPaidOnce } = await payingCluster(isDurable);
     const doctor = async (): Promise<string> => (await run(["doctor"], env)).stdout;

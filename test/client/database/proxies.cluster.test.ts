@@ -95,7 +95,8 @@ describe.each(["a page", "a Node.js client"])("%s", (kind) => {
   });
 
   // To a Node.js client, a proxy that refuses its probes is a node that cannot be reached.
-  test.runIf(kind === "a page")("ends its feed when the proxy refuses the caller", async () => {
+  if (kind !== "a page") return;
+  test("ends its feed when the proxy refuses the caller", async () => {
     const { proxy, feed } = await behindProxy();
     proxy.set(403);
     await expect(collect(feed)).rejects.toMatchObject({ code: Code.PermissionDenied });

@@ -14,7 +14,7 @@ import { installExample, nodeVariables, run } from "./support.js";
 const PARTITIONS = Number(process.env["EXAMPLE_PARTITIONS"] ?? 12_000);
 const BROKERS = Number(process.env["EXAMPLE_BROKERS"] ?? 4);
 const PARTITIONS_PER_TOPIC = 1_000;
-const TIMEOUT_MS = 480_000 + PARTITIONS;
+const TIMEOUT_MS = 300_000 + PARTITIONS;
 
 type PlacementClient = Client<typeof PlacementService>;
 

@@ -12,7 +12,7 @@ function explore(...args: readonly string[]): Promise<{ status: number | null; o
     const child = execFile(
       process.execPath,
       [SCRIPT, ...args],
-      { timeout: 450_000 },
+      { timeout: 290_000 },
       (_error, stdout, stderr) => resolve({ status: child.exitCode, output: stdout + stderr }),
     );
   });

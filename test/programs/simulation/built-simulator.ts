@@ -7,8 +7,6 @@ import { bundleSimulator } from "../../../scripts/simulator-bundle.mjs";
 import type { main, simulateDatabase } from "./main.js";
 import type { Outcome, simulate } from "./simulation.js";
 
-export const SEED_TIMEOUT_MS = 600_000;
-
 export interface Simulator {
   readonly simulate: typeof simulate;
   readonly simulateDatabase: typeof simulateDatabase;

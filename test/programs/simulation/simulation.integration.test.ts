@@ -1,7 +1,7 @@
 // Runs a few quick seeds of the simulator. The long tests run more, some of which take twenty times as long.
 
 import { test } from "vitest";
-import { builtSimulator, expectInvariantsHold, SEED_TIMEOUT_MS } from "./built-simulator.js";
+import { builtSimulator, expectInvariantsHold } from "./built-simulator.js";
 
 const simulator = builtSimulator();
 
@@ -10,5 +10,4 @@ test.each([1, 2, 5])(
   async (seed) => {
     await expectInvariantsHold(simulator(), seed);
   },
-  SEED_TIMEOUT_MS,
 );

@@ -4,7 +4,7 @@ import { readFileSync, rmSync } from "node:fs";
 import { expect, test, vi } from "vitest";
 import { Session } from "../../../src/web/playground/session/session.js";
 import { readStory } from "../../../src/web/playground/story/lines.js";
-import { builtSimulator, expectInvariantsHold, SEED_TIMEOUT_MS } from "./built-simulator.js";
+import { builtSimulator, expectInvariantsHold } from "./built-simulator.js";
 import type { Outcome } from "./simulation.js";
 
 /** With those of `npm test`, these are seeds 1 to 20. The large ones once found a bug. `npm run simulate` searches further. */
@@ -24,7 +24,6 @@ test.each(SEEDS)(
   async (seed) => {
     await firstRunOf(seed);
   },
-  SEED_TIMEOUT_MS,
 );
 
 test.each([
@@ -36,58 +35,46 @@ test.each([
   ["fetched states", [1]],
   ["sleeping groups", [2]],
   ["late responses", [1]],
-])(
-  "a group violates no safety property with %s",
-  async (theme, seeds) => {
-    for (const seed of seeds) await expectInvariantsHold(simulator(), seed, theme);
-  },
-  SEED_TIMEOUT_MS,
-);
+])("a group violates no safety property with %s", async (theme, seeds) => {
+  for (const seed of seeds) await expectInvariantsHold(simulator(), seed, theme);
+});
 
-test(
-  "the seed determines the trace",
-  async () => {
-    const first = await firstRunOf(4);
-    const again = await expectInvariantsHold(simulator(), 4);
-    const other = await firstRunOf(3);
-    expect([again.traceHash, again.traceLines]).toEqual([first.traceHash, first.traceLines]);
-    expect(other.traceHash).not.toBe(first.traceHash);
-  },
-  SEED_TIMEOUT_MS,
-);
+test("the seed determines the trace", async () => {
+  const first = await firstRunOf(4);
+  const again = await expectInvariantsHold(simulator(), 4);
+  const other = await firstRunOf(3);
+  expect([again.traceHash, again.traceLines]).toEqual([first.traceHash, first.traceLines]);
+  expect(other.traceHash).not.toBe(first.traceHash);
+});
 
-test(
-  "a violation is reported with the last events and a command that reproduces it",
-  async () => {
-    const log = vi.spyOn(console, "log").mockImplementation(() => {});
-    const linesOf = async (args: readonly string[]): Promise<string> => {
-      log.mockClear();
-      expect(await simulator().main(args)).toBe(1);
-      return log.mock.calls.map(([line]) => String(line)).join("\n");
-    };
-    try {
-      const search = ["--seeds", "10", "--first", "--quiet", "--theme", "lying disks"];
-      const output = await linesOf([...search, "--tail", "30"]);
-      const replay =
-        /^replay: npm run simulate -- --seed (\d+) --theme "lying disks"$/m.exec(output)?.[1] ?? "";
-      expect(output).toMatch(/^violated: [^:]+: ./m);
-      const events = output.split("\n").filter((line) => /^ +\d+\.\d{3} {2}\S+ +\S/.test(line));
-      expect(events).toHaveLength(30);
-      expect(events.filter((line) => line.includes("VIOLATED"))).not.toHaveLength(0);
-      const again = await linesOf(["--seed", replay, "--theme", "lying disks", "--tail", "30"]);
-      const withoutTimes = (lines: string): string => lines.slice(0, lines.indexOf("replay: "));
-      expect(withoutTimes(again)).toBe(withoutTimes(output));
+test("a violation is reported with the last events and a command that reproduces it", async () => {
+  const log = vi.spyOn(console, "log").mockImplementation(() => {});
+  const linesOf = async (args: readonly string[]): Promise<string> => {
+    log.mockClear();
+    expect(await simulator().main(args)).toBe(1);
+    return log.mock.calls.map(([line]) => String(line)).join("\n");
+  };
+  try {
+    const search = ["--seeds", "10", "--first", "--quiet", "--theme", "lying disks"];
+    const output = await linesOf([...search, "--tail", "30"]);
+    const replay =
+      /^replay: npm run simulate -- --seed (\d+) --theme "lying disks"$/m.exec(output)?.[1] ?? "";
+    expect(output).toMatch(/^violated: [^:]+: ./m);
+    const events = output.split("\n").filter((line) => /^ +\d+\.\d{3} {2}\S+ +\S/.test(line));
+    expect(events).toHaveLength(30);
+    expect(events.filter((line) => line.includes("VIOLATED"))).not.toHaveLength(0);
+    const again = await linesOf(["--seed", replay, "--theme", "lying disks", "--tail", "30"]);
+    const withoutTimes = (lines: string): string => lines.slice(0, lines.indexOf("replay: "));
+    expect(withoutTimes(again)).toBe(withoutTimes(output));
 
-      const path = /^playground: npm run playground -- --story (\S+)/m.exec(output)?.[1] ?? "";
-      const story = Session.of(readStory(readFileSync(path, "utf8"), path));
-      expect(story.steps[0]?.comment).toContain(`Seed ${replay} of the simulator`);
-      expect(story.steps.flatMap(({ remarks }) => remarks).map(({ words }) => words)).toContainEqual(
-        expect.stringContaining("{Node} leads term 2"),
-      );
-      rmSync(path);
-    } finally {
-      log.mockRestore();
-    }
-  },
-  SEED_TIMEOUT_MS,
-);
+    const path = /^playground: npm run playground -- --story (\S+)/m.exec(output)?.[1] ?? "";
+    const story = Session.of(readStory(readFileSync(path, "utf8"), path));
+    expect(story.steps[0]?.comment).toContain(`Seed ${replay} of the simulator`);
+    expect(story.steps.flatMap(({ remarks }) => remarks).map(({ words }) => words)).toContainEqual(
+      expect.stringContaining("{Node} leads term 2"),
+    );
+    rmSync(path);
+  } finally {
+    log.mockRestore();
+  }
+});

@@ -18,6 +18,7 @@ import { entriesOf, openGroup, openGroups, usedFolder, writeOf } from "./support
 
 const IDENTITY = { clusterId: "test-cluster", nodeId: 1n };
 const MUTATIONS = Number(process.env["CORRUPTION_MUTATIONS"] ?? 300);
+const TIMEOUT_MS = 240_000 + 200 * MUTATIONS;
 const SEED = Number(process.env["CORRUPTION_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
 
 test("a log truncated at any page is rejected or loses nothing", async () => {
@@ -61,33 +62,37 @@ describe.each([
   // Each mutation takes several times as long here.
   { name: "several groups", folder: sharedFolder, mutations: Math.ceil(MUTATIONS / 3) },
 ])(`mutated files with $name (seed ${SEED})`, ({ folder, mutations }) => {
-  test(`${mutations} mutations never yield wrong data or crash lmdb`, async () => {
-    const dir = await folder();
-    const pristine = readFileSync(join(dir, "raft.mdb"));
-    const expected = summaries(await loadLogFile(join(dir, "raft.mdb"), IDENTITY));
-    const file = join(dir, "mutated.mdb");
-    const random = generator(SEED);
-    const opener = new Opener();
-    let passed = 0;
-    for (let round = 0; round < mutations; round += 1) {
-      const mutated = Buffer.from(pristine);
-      const what = mutate(mutated, random);
-      await rm(`${file}-lock`, { force: true });
-      writeFileSync(file, mutated);
-      const outcome = await outcomeOf(file);
-      if (outcome instanceof StorageFault) continue;
-      const found = summaries(outcome);
-      for (const [groupId, summary] of expected) {
-        const unnoticed = `round ${round}: ${what} changed group ${groupId} unnoticed`;
-        expect(["refused", summary], unnoticed).toContain(found.get(groupId));
+  test(
+    `${mutations} mutations never yield wrong data or crash lmdb`,
+    async () => {
+      const dir = await folder();
+      const pristine = readFileSync(join(dir, "raft.mdb"));
+      const expected = summaries(await loadLogFile(join(dir, "raft.mdb"), IDENTITY));
+      const file = join(dir, "mutated.mdb");
+      const random = generator(SEED);
+      const opener = new Opener();
+      let passed = 0;
+      for (let round = 0; round < mutations; round += 1) {
+        const mutated = Buffer.from(pristine);
+        const what = mutate(mutated, random);
+        await rm(`${file}-lock`, { force: true });
+        writeFileSync(file, mutated);
+        const outcome = await outcomeOf(file);
+        if (outcome instanceof StorageFault) continue;
+        const found = summaries(outcome);
+        for (const [groupId, summary] of expected) {
+          const unnoticed = `round ${round}: ${what} changed group ${groupId} unnoticed`;
+          expect(["refused", summary], unnoticed).toContain(found.get(groupId));
+        }
+        if (![...found.values()].includes("refused")) passed += 1;
+        expect(await opener.open(file), `round ${round}: ${what} crashed lmdb`).toBe("opened");
       }
-      if (![...found.values()].includes("refused")) passed += 1;
-      expect(await opener.open(file), `round ${round}: ${what} crashed lmdb`).toBe("opened");
-    }
-    opener.end();
-    expect(passed).toBeGreaterThan(0);
-    expect(passed).toBeLessThan(mutations);
-  }, 600_000);
+      opener.end();
+      expect(passed).toBeGreaterThan(0);
+      expect(passed).toBeLessThan(mutations);
+    },
+    TIMEOUT_MS,
+  );
 });
 
 /** Opens mutated files with lmdb in a child process, which may crash. It reads everything, then writes until pages are reused. */

@@ -15,7 +15,7 @@ import { temporaryFolder } from "../../support/temporary-folder.js";
 const KILLS = Number(process.env["CRASH_KILLS"] ?? 200);
 const SHOWS_PROGRESS = process.env["CRASH_PROGRESS"] === "1";
 const SEED = Number(process.env["CRASH_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
-const MS_PER_KILL = 2_000;
+const MS_PER_KILL = 1_500;
 const PROGRESS_MS = 2_000;
 /** A fresh folder is used periodically, so that log creation is interrupted too. */
 const KILLS_PER_FOLDER = 10;
