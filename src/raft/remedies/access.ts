@@ -22,7 +22,7 @@ export const ACCESS_REMEDIES = {
     when: "a node cannot use its renewed certificate, or its peers may reject it",
     see: "operate/security.md#renew-certificates",
     options: () => [
-      option`before you restart any node, give this one a valid certificate of the cluster's CA, for both server and client authentication, and its key: open connections hide the problem`,
+      option`before you restart any node, give this one a valid certificate of the cluster's CA, for both server and client authentication, with a name from tls.peerNames if that is set, and its key: open connections hide the problem`,
     ],
   },
   correctTokenFile: {
