@@ -286,7 +286,7 @@ function linksOf(path: string): string[] {
 /** Re-exports values of inferred types, so its generated declarations must be able to name those types. */
 const LIBRARY = `
 import { defineDatabase, type ExposeConfig, table } from "raft-node";
-import type { EmbeddedNode, EmbedOptions, StateMachine } from "raft-node";
+import type { EmbeddedNode, EmbeddedReplica, EmbedOptions, StateMachine } from "raft-node";
 import type { PlacementClient } from "raft-node/client";
 
 type Options = EmbedOptions<StateMachine>;
@@ -302,6 +302,7 @@ export const failuresOf = (node: EmbeddedNode<StateMachine>) => node.metrics().t
 export const changesOf = (node: EmbeddedNode<StateMachine>) => node.membershipCalls;
 export const usageOf = (client: PlacementClient) => client.metrics("127.0.0.1:7001");
 export const machine = defineDatabase({ tables: { rows: table<string, number>() }, commands: { reset: { apply() {} } } });
+export const scannerOf = ({ scan }: EmbeddedReplica<typeof machine>) => scan;
 export const expose = { authorize: (call) => call.kind === "changes" } satisfies ExposeConfig<typeof machine>;
 `;
 

@@ -9,11 +9,13 @@ import type { RemoteChange, RemoteDatabase } from "../../src/client.js";
 import type { EmbeddedReplica, ExposeConfig, ExposeOptions } from "../../src/index.js";
 import {
   type Backfill,
+  type DatabaseReadTransaction,
   type DatabaseTransaction,
   defineDatabase,
   defineMachine,
   type Machine,
   type Replica,
+  type TableBuilder,
   table,
   type WritableTables,
 } from "../../src/machine/index.js";
@@ -126,6 +128,23 @@ test("the deprecated ExposeOptions has a list of tables, and fits another releas
   });
   expectTypeOf<ExposeOptions<typeof first>["changes"]>().toEqualTypeOf<readonly "rows"[] | undefined>();
   expectTypeOf<ExposeOptions<typeof first>>().toExtend<ExposeConfig<typeof second>>();
+});
+
+test("a generic helper infers the tables of a handler, and a table with an index can be annotated", () => {
+  const rows: TableBuilder<string, { zone: string }, { readonly byZone: readonly ["zone"] }> = table<
+    string,
+    { zone: string }
+  >().index("byZone", ["zone"]);
+  const writing = <Tables>(all: DatabaseTransaction<Tables>) => all;
+  const reading = <Tables>(all: DatabaseReadTransaction<Tables>) => all;
+  const database = defineDatabase({
+    tables: { rows },
+    commands: { get: { apply: (all) => writing(all).rows.get("a")?.zone } },
+    queries: { get: (all) => reading(all).rows.get("a")?.zone },
+  });
+  expectTypeOf<Replica<typeof database>["commands" | "queries"]["get"]>().returns.resolves.toEqualTypeOf<
+    string | undefined
+  >();
 });
 
 test("generic code can follow the feed of any client", () => {

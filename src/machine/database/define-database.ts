@@ -19,13 +19,13 @@ import type {
   Backfill,
   DatabaseCommand,
   DatabaseReadTransaction,
+  DatabaseTransaction,
   DatabaseTypes,
   NoPromise,
   ReadableTables,
   RowChange,
   StrictCommands,
   UniqueViolation,
-  WritableTables,
 } from "./definition.js";
 import { isUpkeep } from "./upkeep/commands.js";
 
@@ -44,16 +44,19 @@ export interface DatabaseOptions<
   readonly tables: Tables;
   /** The commands by name. A release may add, edit, rename or remove any of them. */
   readonly commands: {
-    readonly [Name in keyof Schemas]: DatabaseCommand<WritableTables<NoInfer<Tables>>, Schemas[Name]>;
+    readonly [Name in keyof Schemas]: DatabaseCommand<
+      DatabaseTransaction<NoInfer<Tables>, true>,
+      Schemas[Name]
+    >;
   } & Commands &
     NoInfer<StrictCommands<Commands>>;
   /** The queries by name, as in `{ topic: ({ topics }, name: string) => topics.get(name) }`. */
   readonly queries?: Queries &
-    QueryDefinitions<ReadableTables<NoInfer<Tables>>, AnyResult<AsyncQuery>> &
+    QueryDefinitions<DatabaseReadTransaction<NoInfer<Tables>, true>, AnyResult<AsyncQuery>> &
     NoInfer<NoPromise<AsyncQuery, "a query">>;
   /** The backfills by name. Each runs once, in the order of declaration, when every member's release declares it. */
   readonly backfills?: {
-    readonly [_ in Backfills]: Backfill<NoInfer<Tables>, WritableTables<NoInfer<Tables>>> & {
+    readonly [_ in Backfills]: Backfill<NoInfer<Tables>, DatabaseTransaction<NoInfer<Tables>, true>> & {
       readonly apply: (tables: never, row: never, context: never) => AnyResult<AsyncBackfill>;
     };
   } & NoInfer<NoPromise<AsyncBackfill, "a backfill">>;

@@ -69,22 +69,21 @@ export interface DatabaseTable<Key, Value, Indexes = unknown>
 
 type IndexesOf<Definition> = Definition extends { readonly indexes: infer Indexes } ? Indexes : unknown;
 
-/** The tables of a handler with only their basic methods, which a test double can implement. `WritableTables` has all methods. */
-export type DatabaseTransaction<Tables> = {
-  readonly [Name in keyof Tables]: DatabaseTable<
-    KeyOf<Tables[Name]>,
-    ValueOf<Tables[Name]>,
-    IndexesOf<Tables[Name]>
-  >;
+/**
+ * The tables of a handler with only their basic methods, which a test double can implement. `WritableTables` has all methods. So
+ * does a handler's argument, through `HasAll`: TypeScript infers `Tables` for a generic helper only from the same alias.
+ */
+export type DatabaseTransaction<Tables, HasAll = unknown> = {
+  readonly [Name in keyof Tables]: HasAll extends true
+    ? WritableTables<Tables>[Name]
+    : DatabaseTable<KeyOf<Tables[Name]>, ValueOf<Tables[Name]>, IndexesOf<Tables[Name]>>;
 };
 
 /** The tables of a query with only their basic methods, which a test double can implement. `ReadableTables` has all methods. */
-export type DatabaseReadTransaction<Tables> = {
-  readonly [Name in keyof Tables]: ReadonlyDatabaseTable<
-    KeyOf<Tables[Name]>,
-    ValueOf<Tables[Name]>,
-    IndexesOf<Tables[Name]>
-  >;
+export type DatabaseReadTransaction<Tables, HasAll = unknown> = {
+  readonly [Name in keyof Tables]: HasAll extends true
+    ? ReadableTables<Tables>[Name]
+    : ReadonlyDatabaseTable<KeyOf<Tables[Name]>, ValueOf<Tables[Name]>, IndexesOf<Tables[Name]>>;
 };
 
 // Programs implement the types above with their own objects, so new methods belong in the types below.

@@ -38,12 +38,13 @@ export interface TableScan<Key, Value> extends AsyncIterable<[Key, Value]> {
   readonly appliedIndex: LogIndex;
 }
 
-interface AnyRow<Name> {
+/** It is no interface, because a program's declaration files could not name that. */
+type AnyRow<Name> = {
   readonly table: Name;
   readonly key: unknown;
   readonly value: unknown;
   readonly deleted: false;
-}
+};
 
 /** The rows of the tables with these names. Other machines have unknown rows, so that a database's replica fits `EmbeddedReplica`. */
 type RowOf<M extends Machine, Name = string> = Extract<

@@ -73,7 +73,9 @@ export interface TableBuilder<Key extends TableKey, Value, Indexes = unknown>
     Key,
     Value,
     Indexes & {
-      readonly [_ in Name]: Options extends IndexOptions ? Options & { readonly fields: Fields } : Fields;
+      readonly [_ in Name]: Options extends IndexOptions
+        ? NoInfer<Options> & { readonly fields: Fields }
+        : Fields;
     }
   >;
 }
