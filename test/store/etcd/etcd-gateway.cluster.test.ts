@@ -136,7 +136,11 @@ test("the etcd address serves JSON and gRPC over TLS, with either HTTP version",
   await TestCluster.start(onTestFinished, 1, { overrides: { tls, etcd: `127.0.0.1:${port}` } });
   const url = `https://127.0.0.1:${port}`;
 
-  const etcd = new Etcd3({ hosts: url, credentials: { rootCertificate: Buffer.from(ca) } });
+  const etcd = new Etcd3({
+    hosts: url,
+    credentials: { rootCertificate: Buffer.from(ca) },
+    grpcOptions: { "grpc.ssl_target_name_override": "localhost" },
+  });
   onTestFinished(() => etcd.close());
   await etcd.put("a").value("1");
   // Clients that discover members connect to these URLs.

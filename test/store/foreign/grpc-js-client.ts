@@ -19,6 +19,8 @@ export function grpcJsClient({ address, tls }: Target): ForeignClient {
     tls === undefined
       ? credentials.createInsecure()
       : credentials.createSsl(pem(tls.ca), pem(tls.key), pem(tls.cert)),
+    // grpc-js would send the IP address as the server name, which Node.js 26 refuses.
+    { "grpc.ssl_target_name_override": "localhost" },
   );
   return {
     unary: (method, request, call = {}) =>
