@@ -1,8 +1,8 @@
 // `npm run test:release` checks that whoever uses the last release can upgrade. It builds that release from git history in a
-// temporary folder, and runs the rolling upgrades against it. Then it replaces the release's build with the current one, and checks
-// the release's own examples and manual, unmodified.
+// temporary folder, and runs the rolling upgrades against it. Meanwhile it puts the current build into a second copy of the release,
+// and checks the release's own examples and manual, unmodified.
 
-import { spawnSync } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
 import {
   cpSync,
   mkdirSync,
@@ -42,6 +42,7 @@ const OTHER_TITLES = [
   "loads",
   "simulation finds",
   "a rolling upgrade",
+  "10,000 remote commands",
 ];
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
@@ -59,15 +60,18 @@ export async function checkLastRelease() {
   await ensureBuilt();
   const scratch = realpathSync(mkdtempSync(join(tmpdir(), "raft-node-last-release-")));
   try {
-    const release = join(scratch, "release");
-    if (!(await step("build it", () => build(release)))) return false;
-    const results = [await step("rolling upgrades", () => upgradesWork(release))];
-    installCurrentPackage(release);
-    results.push(
-      await step("types of its examples", () => run(process.execPath, [COMPILER], release)),
-      await step("types of its snippets", () => snippetsCompile(release)),
-      await step("its examples and snippets run", () => examplesRun(release)),
-    );
+    const [release, upgraded] = [join(scratch, "release"), join(scratch, "upgraded")];
+    const prepare = async () => (await extract(release)) && (await extract(upgraded)) && build(release);
+    if (!(await step("build it", prepare))) return false;
+    installCurrentPackage(upgraded);
+    // The upgrades mostly wait for one node after another, so the other steps run beside them.
+    const upgrades = step("rolling upgrades", () => upgradesWork(release));
+    const results = [
+      await step("types of its examples", () => run(process.execPath, [COMPILER], upgraded)),
+      await step("types of its snippets", () => snippetsCompile(upgraded)),
+      await step("its examples and snippets run", () => examplesRun(upgraded)),
+      await upgrades,
+    ];
     return results.every(Boolean);
   } finally {
     rmSync(scratch, { recursive: true, force: true });
@@ -82,15 +86,17 @@ async function step(title, check) {
   return passed;
 }
 
-function build(release) {
-  const archive = `${release}.tar`;
-  mkdirSync(release);
+async function extract(folder) {
+  const archive = `${folder}.tar`;
+  mkdirSync(folder);
   return (
-    run("git", ["archive", "--output", archive, LAST_RELEASE], root) &&
-    run("tar", ["-xf", archive], release) &&
-    installDependencies(release) &&
-    run(process.execPath, ["scripts/ensure-built.mjs"], release)
+    (await run("git", ["archive", "--output", archive, LAST_RELEASE], root)) &&
+    run("tar", ["-xf", archive], folder)
   );
+}
+
+async function build(release) {
+  return (await installDependencies(release)) && run(process.execPath, ["scripts/ensure-built.mjs"], release);
 }
 
 /** The release runs with its own versions of the dependencies. If this checkout has them all, no registry is needed. */
@@ -103,7 +109,6 @@ function installDependencies(release) {
 }
 
 function linkDependencies(release) {
-  rmSync(join(release, "node_modules"), { recursive: true, force: true });
   symlinkSync(join(root, "node_modules"), join(release, "node_modules"));
 }
 
@@ -115,7 +120,6 @@ function upgradesWork(release) {
 
 /** Afterwards, the folder is the current package with the release's examples, manual and tests. */
 function installCurrentPackage(release) {
-  rmSync(join(release, "dist"), { recursive: true });
   for (const name of ["dist", "package-lock.json"])
     cpSync(join(root, name), join(release, name), { recursive: true });
   linkDependencies(release);
@@ -148,13 +152,11 @@ function examplesRun(release) {
 }
 
 function run(program, args, cwd, env = {}) {
-  const { status, error } = spawnSync(program, args, {
-    cwd,
-    stdio: "inherit",
-    env: { ...process.env, ...env },
+  return new Promise((resolve) => {
+    spawn(program, args, { cwd, stdio: "inherit", env: { ...process.env, ...env } })
+      .on("error", (error) => console.error(error.message))
+      .on("close", (status) => resolve(status === 0));
   });
-  if (error !== undefined) console.error(error.message);
-  return status === 0;
 }
 
 function readJson(folder, name) {

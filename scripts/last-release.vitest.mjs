@@ -14,7 +14,7 @@ export default {
     cache: false,
     // Some examples have deadlines of seconds, which a busy machine misses and which cannot be changed in a released commit.
     retry: 2,
-    maxWorkers: 3,
+    maxWorkers: 2,
     server: { deps: { external: [/\/dist\/.*\.js$/] } },
     env: { MACHINE_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS ?? "" },
     // The timeouts only catch hangs, so that a busy machine does not fail a test.

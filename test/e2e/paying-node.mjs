@@ -102,11 +102,14 @@ async function pay(item) {
   console.log(`paid ${item} ${await replica.commands.pay({ item }, { idempotencyKey: item })}`);
 }
 
+const AWAITED_PAYMENTS = 40;
 let isPaying = true;
 const paying = (async () => {
   while (options.members === undefined && !replica.node.isMember) await setTimeout(20);
   for (const item of retries) await pay(item);
-  for (let count = 1; isPaying; count += 1) await Promise.all([pay(`${prefix}-${count}`), setTimeout(20)]);
+  // The test waits for the first payments. Later ones are paced, which leaves CPU time for the next node to start.
+  for (let count = 1; isPaying; count += 1)
+    await Promise.all([pay(`${prefix}-${count}`), count > AWAITED_PAYMENTS && setTimeout(100)]);
 })().catch((error) => isPaying && alarm(undefined, error.message));
 
 for await (const line of createInterface(process.stdin)) {
