@@ -6,11 +6,11 @@
 import { fileURLToPath } from "node:url";
 import { defineConfig, type Plugin } from "vitest/config";
 import { BaseSequencer, type TestSpecification } from "vitest/node";
+import { isFresh } from "./scripts/ensure-built.mjs";
 
-/** All but the unit tests run the build in dist/. */
+/** All but the unit tests need the build in dist/. Those use it only if it is up to date, so an edit can be tested at once. */
 const BUILT = {
   globalSetup: "test/global-setup.ts",
-  server: { deps: { external: [/\/dist\/.*\.js$/] } },
   env: { NODES_MAY_WARN: "1" },
 };
 /** Every core is busy with tests, so garbage is collected less often and without extra threads. Sizes are in MiB. */
@@ -23,7 +23,8 @@ const CHEAP_GC = [
 const IN_PROCESS = {
   // Starting a process and loading all modules for each file would take longer than most of these tests.
   isolate: false,
-  execArgv: [...CHEAP_GC, "--disable-warning=RaftNodeWarning"],
+  // With inlining, the optimizing compiler takes almost a third of the CPU time, for code that runs only briefly.
+  execArgv: [...CHEAP_GC, "--no-turbo-inlining", "--disable-warning=RaftNodeWarning"],
   // The slowest of these tests takes a fifth of this on two busy cores.
   testTimeout: 180_000,
   hookTimeout: 180_000,
@@ -50,11 +51,12 @@ interface Project {
   readonly name: string;
   readonly maxWorkers: number;
   readonly globalSetup?: string;
+  readonly isolate?: boolean;
 }
 
 /** Vitest starts with the files that were slowest last time, but has no timings in a new checkout. */
 const LONGEST =
-  /\/(workloads|operator|explore|memory-limit|testing-as-a-user|operations|package|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|pairs)\.[^/]*test\.ts$/;
+  /\/(workloads|operator|explore|memory-limit|testing-as-a-user|operations|package|crash|templates|embedding|databases|memory-floods|upgrade|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|pairs)\.[^/]*test\.ts$/;
 
 class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -71,9 +73,10 @@ function inThisOrder(...projects: readonly Project[]) {
     project.name === "unit"
       ? { include: ["test/**/[^.]*.test.ts"], exclude: projects.map(withSuffix) }
       : { include: [withSuffix(project)] };
+  const isBuilt = isFresh();
   return projects.map((test, groupOrder) => ({
     extends: true as const,
-    plugins: test.globalSetup === undefined ? [] : [compiledSources],
+    plugins: isBuilt || test.globalSetup !== undefined ? [compiledSources] : [],
     test: { ...test, ...filesOf(test), sequence: { groupOrder } },
   }));
 }
@@ -92,6 +95,7 @@ export default defineConfig({
   test: {
     ...PATIENCE_MS,
     pool: "forks",
+    server: { deps: { external: [/\/dist\/.*\.js$/] } },
     // Tests create their own authorities, and loading those of the machine slows down the start of every process. Only npm needs them.
     env: { NODE_EXTRA_CA_CERTS: "", MACHINE_CA_CERTS: process.env["NODE_EXTRA_CA_CERTS"] ?? "" },
     setupFiles: ["test/fail-on-warnings.ts"],
@@ -109,7 +113,7 @@ export default defineConfig({
       { ...BUILT, ...IN_PROCESS, name: "cluster", maxWorkers: 5 },
       // The command and the examples as processes.
       { ...BUILT, name: "e2e", maxWorkers: 4 },
-      { ...BUILT, name: "browser", maxWorkers: 4 },
+      { ...BUILT, name: "browser", isolate: false, maxWorkers: 4 },
       // Slow tests, and short runs of the searches.
       { ...BUILT, name: "long", maxWorkers: 3 },
     ),

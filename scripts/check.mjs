@@ -1,7 +1,7 @@
 // `npm run check` runs all checks in order without changing any source. CI runs it too. Every step runs even if an earlier one
 // failed, so that one run shows everything that needs fixing. The last line gives the totals.
 // `--no-tests` leaves out the tests. If NEWEST_NODE names another Node.js executable, `npm test` is repeated with it. It
-// also runs the long tests, so that they cover the version that the image uses.
+// also runs the long tests, because the image uses it, and it takes a third less time for the searches.
 
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
@@ -186,7 +186,8 @@ function runTool(script, args, { cwd = root, node = process.execPath } = {}) {
   const { status } = spawnSync(node, [join(root, "node_modules", script), ...args], {
     cwd,
     stdio: "inherit",
-    env: { ...process.env, PATH: `${localTools}${delimiter}${process.env.PATH ?? ""}` },
+    // The compiler is written in Go, and is faster if it collects garbage less often.
+    env: { GOGC: "200", ...process.env, PATH: `${localTools}${delimiter}${process.env.PATH ?? ""}` },
   });
   return status === 0;
 }

@@ -62,7 +62,8 @@ async function build() {
   return { built: true, message: `built dist/ in ${seconds} s` };
 }
 
-function isFresh() {
+/** Whether dist/ was built from the current sources. */
+export function isFresh() {
   if (!existsSync(stampFile)) return false;
   return readFileSync(stampFile, "utf8") === sourceFingerprint();
 }

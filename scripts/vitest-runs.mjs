@@ -35,7 +35,7 @@ async function crash(args) {
   const seed = integer(values, "seed", 0);
   console.log(`${kills} kills, seed ${seed}`);
   const env = { CRASH_KILLS: kills, CRASH_SEED: seed, CRASH_PROGRESS: 1 };
-  const status = await vitest(["test/raft/storage/crash.long.test.ts", "--disable-console-intercept"], env);
+  const status = await vitest(["test/raft/storage/crash.e2e.test.ts", "--disable-console-intercept"], env);
   if (status !== 0) console.error(`FAILED: reproduce with --kills ${kills} --seed ${seed}`);
   return status;
 }

@@ -6,20 +6,20 @@ import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 
 const PROGRAM = fileURLToPath(new URL("../../scripts/test-program.mjs", import.meta.url));
-const PASSED = /^1 seeds from \d+, 12 steps, [1-9]\d* acknowledged writes, 0 failed$/m;
+const PASSED = /^3 seeds from \d+, 36 steps, [1-9]\d* acknowledged writes, 0 failed$/m;
 
-function search(seed: number, signal: AbortSignal): Promise<string> {
-  const args = [PROGRAM, "operator", "--seed", `${seed}`];
+/** Several seeds share a process, because the first one spends much of its time on loading and compiling. */
+function searchFrom(seed: number, signal: AbortSignal): Promise<string> {
+  const args = [PROGRAM, "operator", "--seed", `${seed}`, "--seeds", "3"];
   return new Promise((resolve) =>
     execFile(process.execPath, args, { signal }, (_, stdout, stderr) => resolve(stdout + stderr)),
   );
 }
 
 // The even seeds run databases. Seeds 8 and 9 begin with a sole voter.
-test.for([1, 2, 3, 4, 5, 6, 7, 8, 9])(
-  "no command loses a write or misses its goal, and the advice leads to a healthy cluster (seed %i)",
-  { timeout: 900_000 },
+test.for([1, 4, 7])(
+  "no command loses a write or misses its goal, and the advice leads to a healthy cluster (three seeds from %i)",
   async (seed, { signal }) => {
-    expect(await search(seed, signal)).toMatch(PASSED);
+    expect(await searchFrom(seed, signal)).toMatch(PASSED);
   },
 );

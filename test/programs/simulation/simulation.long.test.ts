@@ -7,8 +7,8 @@ import { readStory } from "../../../src/web/playground/story/lines.js";
 import { builtSimulator, expectInvariantsHold } from "./built-simulator.js";
 import type { Outcome } from "./simulation.js";
 
-/** With those of `npm test`, these are seeds 1 to 20. The large ones once found a bug. `npm run simulate` searches further. */
-const SEEDS = [3, 4, ...Array.from({ length: 15 }, (_, at) => at + 6), 150, 342, 506, 102_266];
+/** The large seeds once found a bug. `npm run simulate` searches further. */
+const SEEDS = [...Array.from({ length: 20 }, (_, at) => at + 1), 150, 342, 506, 102_266];
 
 const simulator = builtSimulator();
 const outcomes = new Map<number, Outcome>();

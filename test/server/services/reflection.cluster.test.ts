@@ -1,6 +1,7 @@
 // gRPC server reflection on a real node, in both versions and protocols. Its responses are enough for a client without proto
 // files to make a call.
 
+import { deepStrictEqual } from "node:assert";
 import {
   createFileRegistry,
   type DescEnum,
@@ -201,7 +202,8 @@ describe("server reflection", () => {
       ]);
       const first = responses[0]?.messageResponse;
       expect(first?.case).toBe("fileDescriptorResponse");
-      for (const { messageResponse } of responses) expect(messageResponse).toEqual(first);
+      // `toEqual` would take seconds for this many bytes.
+      for (const { messageResponse } of responses) deepStrictEqual(messageResponse, first);
 
       const missing = await reflect(leader, version, protocol, [
         { case: "fileByFilename", value: "nowhere.proto" },
