@@ -93,7 +93,10 @@ async function startNode(): Promise<Node> {
   const put = (): Promise<unknown> => kv.put({ key: bytes("hot"), value: Buffer.alloc(HOT_BYTES, "h") });
   await put();
   const value = Buffer.alloc(VALUE_BYTES, "v");
-  await Promise.all(times(KEYS, (at) => kv.put({ key: bytes(`k/${String(at).padStart(3, "0")}`), value })));
+  const keys = times(KEYS, (at) => bytes(`k/${String(at).padStart(3, "0")}`));
+  // All values at once would be four times the 10 MB that Node.js allows a client's session.
+  for (let at = 0; at < KEYS; at += FEW_KEYS)
+    await Promise.all(keys.slice(at, at + FEW_KEYS).map((key) => kv.put({ key, value })));
   return {
     address,
     gateway,
