@@ -30,7 +30,7 @@ const IN_PROCESS = {
   hookTimeout: 180_000,
 };
 /** The timeouts only catch hangs, so that a busy machine does not fail a test. */
-const PATIENCE_MS = { testTimeout: 300_000, hookTimeout: 300_000, expect: { poll: { timeout: 60_000 } } };
+const PATIENCE_MS = { testTimeout: 360_000, hookTimeout: 360_000, expect: { poll: { timeout: 60_000 } } };
 
 /** The sources that dist/ has as modules of their own. The entry points, the command and the pages are bundled. */
 const COMPILED_SOURCE = /^src\/(?!cli\/|web\/|(?:index|runtime|advanced|client|testing)\.ts)(.*)\.ts$/;
@@ -73,7 +73,8 @@ function inThisOrder(...projects: readonly Project[]) {
     project.name === "unit"
       ? { include: ["test/**/[^.]*.test.ts"], exclude: projects.map(withSuffix) }
       : { include: [withSuffix(project)] };
-  const isBuilt = isFresh();
+  // In watch mode, the first edit would outdate the build.
+  const isBuilt = process.argv.includes("run") && isFresh();
   return projects.map((test, groupOrder) => ({
     extends: true as const,
     plugins: isBuilt || test.globalSetup !== undefined ? [compiledSources] : [],

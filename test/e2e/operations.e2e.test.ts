@@ -10,7 +10,7 @@ import { binFolder, commandsOf, freeDecade, runScript, saveFiles } from "./scrip
 
 const PORTS_IN_DOCUMENT = "710";
 /** It is below the test's own timeout, so that a failure shows the script's output. */
-const TIMEOUT_MS = 290_000;
+const TIMEOUT_MS = 350_000;
 
 /** Returns the output. The script stops at the first command that fails. */
 async function run(steps: readonly string[], cwd: string): Promise<string> {

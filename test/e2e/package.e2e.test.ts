@@ -24,6 +24,9 @@ import { TestProcess } from "../support/test-process.js";
 import { words } from "../support/words.js";
 import { saveFiles } from "./script.js";
 
+/** npm installs the build tools, and builds the package. */
+const GIT_TIMEOUT_MS = 450_000;
+
 const releases = mkdtempSync(join(tmpdir(), "raft-node-release-"));
 const project = new NpmProject("module");
 let packed: readonly string[] = [];
@@ -128,44 +131,46 @@ test.each(["yarn", "pnpm"] as const)(
   },
 );
 
-test("an installation from git builds a working package from the files that the Dockerfile copies", async ({
-  skip,
-}) => {
-  skip(spawnSync("git", ["--version"]).status !== 0, "git is not installed");
-  const repository = temporaryFolder();
-  const other = new NpmProject("module");
-  onTestFinished(() => other.remove());
-  // Limiting the repository to these files lets one build stand for the image's build too.
-  const [building = ""] = readText("deploy/Dockerfile").split("RUN npm run build");
-  for (const [, paths = "", target = ""] of building.matchAll(/^COPY (.+) (\S+)$/gm)) {
-    for (const path of paths.split(" ")) {
-      const to = join(repository, target, target.endsWith("/") ? path : "");
-      cpSync(join(PROJECT_ROOT, path), to, { recursive: true });
+test(
+  "an installation from git builds a working package from the files that the Dockerfile copies",
+  async ({ skip }) => {
+    skip(spawnSync("git", ["--version"]).status !== 0, "git is not installed");
+    const repository = temporaryFolder();
+    const other = new NpmProject("module");
+    onTestFinished(() => other.remove());
+    // Limiting the repository to these files lets one build stand for the image's build too.
+    const [building = ""] = readText("deploy/Dockerfile").split("RUN npm run build");
+    for (const [, paths = "", target = ""] of building.matchAll(/^COPY (.+) (\S+)$/gm)) {
+      for (const path of paths.split(" ")) {
+        const to = join(repository, target, target.endsWith("/") ? path : "");
+        cpSync(join(PROJECT_ROOT, path), to, { recursive: true });
+      }
     }
-  }
-  // It ignores dist/, which npm must pack anyway.
-  cpSync(join(PROJECT_ROOT, ".gitignore"), join(repository, ".gitignore"));
-  const git = (...words: string[]) =>
-    execFileSync("git", ["-c", "user.name=test", "-c", "user.email=test@localhost", ...words], {
-      cwd: repository,
-      stdio: "ignore",
-    });
-  git("init");
-  git("add", "--all");
-  git("commit", "--message", "All of it");
-  other.install(`git+file://${repository}`);
-  const pathsOf = (entry: string | object): string[] =>
-    typeof entry === "string" ? [entry] : Object.values(entry).flatMap(pathsOf);
-  const exported = pathsOf(JSON.parse(readText("package.json")).exports);
-  expect(exported.filter((path) => !existsSync(join(other.folder, "node_modules/raft-node", path)))).toEqual(
-    [],
-  );
-  other.write("main-job.js", MAIN_JOB);
-  expect(other.node("main-job.js")).toBe("hello\n");
-  expect(other.command("get", "--help")).toContain("placement-center get");
-  linkExamplePackages(other);
-  await runExamples(other);
-});
+    // It ignores dist/, which npm must pack anyway.
+    cpSync(join(PROJECT_ROOT, ".gitignore"), join(repository, ".gitignore"));
+    const git = (...words: string[]) =>
+      execFileSync("git", ["-c", "user.name=test", "-c", "user.email=test@localhost", ...words], {
+        cwd: repository,
+        stdio: "ignore",
+      });
+    git("init");
+    git("add", "--all");
+    git("commit", "--message", "All of it");
+    other.install(`git+file://${repository}`);
+    const pathsOf = (entry: string | object): string[] =>
+      typeof entry === "string" ? [entry] : Object.values(entry).flatMap(pathsOf);
+    const exported = pathsOf(JSON.parse(readText("package.json")).exports);
+    expect(
+      exported.filter((path) => !existsSync(join(other.folder, "node_modules/raft-node", path))),
+    ).toEqual([]);
+    other.write("main-job.js", MAIN_JOB);
+    expect(other.node("main-job.js")).toBe("hello\n");
+    expect(other.command("get", "--help")).toContain("placement-center get");
+    linkExamplePackages(other);
+    await runExamples(other);
+  },
+  GIT_TIMEOUT_MS,
+);
 
 test("the documented examples compile with --strict and without skipLibCheck, and run", async () => {
   await runExamples(project);
