@@ -485,6 +485,7 @@ export class RaftNode implements AsyncDisposable {
    * node that has a state.
    * @throws RaftNodeError `deadlineExceeded` or `aborted`, in which case the snapshot is still taken; `readDropped` on a node
    *   that waits to be added to a cluster; `nodeStopped`. Errors of the state machine or the disk are passed on.
+   * @throws StorageError `compacted` if the leader's snapshot is replacing the state. The call can be retried.
    */
   async takeSnapshot(options?: CallOptions): Promise<Snapshot> {
     this.#runtime.requireRunning();

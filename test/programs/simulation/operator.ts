@@ -1,6 +1,7 @@
 // The cluster's operator: adds, promotes, removes and replaces members, transfers leadership, and repairs a group after a machine
 // is lost.
 
+import { StorageError } from "../../../src/raft/core/errors.js";
 import { RaftNodeError } from "../../../src/raft/runtime/errors.js";
 import {
   isJoint,
@@ -224,7 +225,8 @@ export class Operator {
       ask(up.node).then(
         () => trace.add("operator", `done: ${words}`),
         (error: unknown) => {
-          if (!(error instanceof RaftNodeError) && !host.disk.hasFailed) throw error;
+          const isOvertaken = error instanceof StorageError && error.code === "compacted";
+          if (!(error instanceof RaftNodeError) && !isOvertaken && !host.disk.hasFailed) throw error;
           trace.add("operator", `${error instanceof RaftNodeError ? error.code : "failed"}: ${words}`);
         },
       );
