@@ -78,3 +78,9 @@ test("a violation is reported with the last events and a command that reproduces
     log.mockRestore();
   }
 });
+
+// A node only logs a failed compaction, so no invariant would notice if the simulated disk no longer supported it.
+test("the simulated nodes compact their log files", async () => {
+  const { tail } = await simulator().simulate(1, 200_000);
+  expect(tail.filter((line) => line.includes("replaces its log file"))).not.toHaveLength(0);
+});

@@ -34,7 +34,7 @@ export class LogEnvironment {
   ) {}
 
   /** Creates an empty file for a copy of the log. */
-  static open(file: string): LogEnvironment {
+  static async create(file: string): Promise<LogEnvironment> {
     const disk = diskOf(file);
     return new LogEnvironment(file, disk, disk.beginLogCopy());
   }
