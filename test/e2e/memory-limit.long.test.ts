@@ -47,6 +47,8 @@ const DEADLINE_MS = 60_000;
 /** Tests cannot create a cgroup, so the node is told the limit as Node.js would tell it, and gets the heap that Node.js would choose. */
 const IN_CONTAINER = [
   `--max-old-space-size=${LIMIT_MIB / 2}`,
+  // As in the image. Otherwise the size would follow from the memory of this machine.
+  "--max-semi-space-size=16",
   `--import=data:text/javascript,process.constrainedMemory=()=>${LIMIT_MIB * MIB}`,
 ];
 

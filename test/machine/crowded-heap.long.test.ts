@@ -4,6 +4,7 @@ import { promisify } from "node:util";
 import { expect, test } from "vitest";
 import { memoryShare } from "../../src/util/memory-limit.js";
 import { freePorts } from "../support/ports.js";
+import { NO_INCREMENTAL_MARKING } from "../support/small-heap.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 
 const CHILD = fileURLToPath(new URL("crowded-child.mjs", import.meta.url));
@@ -25,7 +26,14 @@ test.for<[string, string[]]>([
       flags[0]?.startsWith(PERCENTAGE) && !process.allowedNodeEnvironmentFlags.has(PERCENTAGE);
     const node = (lacksFlag ? process.env["NEWEST_NODE"] : process.execPath) ?? skip();
     const [port] = await freePorts(1);
-    const args = ["--expose-gc", ...flags, CHILD, temporaryFolder(), `127.0.0.1:${port}`];
+    const args = [
+      "--expose-gc",
+      NO_INCREMENTAL_MARKING,
+      ...flags,
+      CHILD,
+      temporaryFolder(),
+      `127.0.0.1:${port}`,
+    ];
     const { stdout } = await promisify(execFile)(node, args);
     expect(stdout.trim().split("\n")).toEqual(["started", "warned", "saved"]);
   },

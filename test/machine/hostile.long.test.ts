@@ -4,6 +4,7 @@ import { promisify } from "node:util";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { propertyRuns } from "../support/property.js";
+import { smallHeap } from "../support/small-heap.js";
 
 const CHILD = fileURLToPath(new URL("hostile-child.mjs", import.meta.url));
 const ATTACKS = ["write", "rewrite", "read", "spin", "swallow", "gaps", "result", "recurse", "raise"];
@@ -15,11 +16,7 @@ test("hostile commands are rolled back without exhausting a heap of 400 MiB", as
   const random = fc.sample(fc.tuple(fc.constantFrom(...ATTACKS), fc.constantFrom(1, 20, 2_000), shape), runs);
   const endless = ATTACKS.map((attack) => [attack, ENDLESS, { write: 1, raise: 3 }[attack] ?? 0]);
   const attacks = JSON.stringify([...endless, ...random]);
-  const { stdout } = await promisify(execFile)(process.execPath, [
-    "--max-old-space-size=400",
-    CHILD,
-    attacks,
-  ]);
+  const { stdout } = await promisify(execFile)(process.execPath, [...smallHeap(400), CHILD, attacks]);
 
   const machines: { isDatabase: boolean; attacks: string[]; probe: string }[] = JSON.parse(stdout);
   expect(machines).toHaveLength(3);

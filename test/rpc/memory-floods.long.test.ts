@@ -18,6 +18,7 @@ import { EXCHANGE_PATH, encodeRequest } from "../../src/rpc/exchange/exchange-co
 import { encodeTrailers } from "../../src/rpc/http2/header-encoder.js";
 import { framed } from "../../src/rpc/wire/message-frames.js";
 import { RecordingLogger } from "../raft/transport/support/doubles.js";
+import { smallHeap } from "../support/small-heap.js";
 import { END_HEADERS, END_STREAM, frame, PREFACE, SETTINGS, Type } from "./http2/raw-client.js";
 
 const KiB = 1024;
@@ -112,7 +113,7 @@ async function ask(command: "look" | "measure" | "release"): Promise<Report> {
 beforeAll(async () => {
   const script = fileURLToPath(new URL("support/flooded-server.mjs", import.meta.url));
   server = fork(script, [JSON.stringify({ limits: LIMITS, messageBytes: MESSAGE_BYTES })], {
-    execArgv: ["--max-old-space-size=64", "--expose-gc"],
+    execArgv: [...smallHeap(64), "--expose-gc"],
   });
   idle = await ask("measure");
   peer = connectHttp2(`http://127.0.0.1:${idle.port}`);

@@ -21,6 +21,7 @@ import {
 } from "../../../../src/store/kv/commands/kv-command.js";
 import { NEWEST_COMMAND_FORMAT } from "../../../../src/store/kv/kv-formats.js";
 import { propertyRuns } from "../../../support/property.js";
+import { smallHeap } from "../../../support/small-heap.js";
 import { temporaryFolder } from "../../../support/temporary-folder.js";
 
 type Operation = MessageInitShape<typeof RequestOpSchema>;
@@ -134,7 +135,7 @@ test("adversarial commands stay within a memory limit, and have the same results
 
   const costs: Cost[] = [];
   for (const flushBytes of [100_000, 32 * MIB]) {
-    const args = ["--max-old-space-size=128", CHILD, join(dir, `${flushBytes}`), file, `${flushBytes}`];
+    const args = [...smallHeap(128), CHILD, join(dir, `${flushBytes}`), file, `${flushBytes}`];
     costs.push(JSON.parse((await promisify(execFile)(process.execPath, args)).stdout));
   }
   for (const { peakBytes, largestResult, results } of costs) {
