@@ -44,6 +44,11 @@ const OTHER_TITLES = [
   "a rolling upgrade",
   "10,000 remote commands",
 ];
+/** Maps parts of the titles of slow tests to their examples. While those are unchanged, this checkout's own tests run the same code. */
+const TITLES_IF_CHANGED = {
+  "an own Ready loop": ["examples/ready-loop.ts"],
+  "the simulation of its upgrade": ["examples/becoming-a-database/*.ts", "examples/placement-center/gen"],
+};
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const VITEST = join(root, "node_modules/vitest/vitest.mjs");
@@ -146,9 +151,16 @@ async function snippetsCompile(release) {
 
 function examplesRun(release) {
   const config = join(root, "scripts/last-release.vitest.mjs");
-  const titles = `^(?!.*(${OTHER_TITLES.join("|")}))`;
+  const repeated = Object.keys(TITLES_IF_CHANGED).filter((title) => !hasChanged(TITLES_IF_CHANGED[title]));
+  const titles = `^(?!.*(${[...OTHER_TITLES, ...repeated].join("|")}))`;
   const args = ["run", "--root", release, "--config", config, "--testNamePattern", titles, ...EXAMPLE_TESTS];
   return run(process.execPath, [VITEST, ...args], release);
+}
+
+/** Whether more than line comments have changed since the release. */
+function hasChanged(paths) {
+  const args = ["diff", "--exit-code", "--ignore-matching-lines=^ *//", LAST_RELEASE, "--", ...paths];
+  return spawnSync("git", args, { cwd: root }).status !== 0;
 }
 
 function run(program, args, cwd, env = {}) {

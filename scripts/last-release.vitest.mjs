@@ -14,9 +14,11 @@ export default {
     cache: false,
     // Some examples have deadlines of seconds, which a busy machine misses and which cannot be changed in a released commit.
     retry: 2,
-    maxWorkers: 2,
+    // The rolling upgrades run at the same time.
+    maxWorkers: 1,
+    isolate: false,
     server: { deps: { external: [/\/dist\/.*\.js$/] } },
-    env: { MACHINE_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS ?? "" },
+    env: { NODE_EXTRA_CA_CERTS: "", MACHINE_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS ?? "" },
     // The timeouts only catch hangs, so that a busy machine does not fail a test.
     testTimeout: 300_000,
     hookTimeout: 300_000,
