@@ -1,7 +1,6 @@
-// Seven test projects, which run in sequence. A file's suffix selects its project: `NAME.cluster.test.ts` belongs to `cluster`,
-// and a plain `NAME.test.ts` to `unit`. `npm test` runs the first two, and `npm run check` all. Tests wait for disks, sockets and
-// timers, so there are more workers than a small machine has cores. Few projects keep the total small, because each worker loads
-// and compiles the sources again.
+// Eight test projects, which run in sequence. A file's suffix selects its project: `NAME.cluster.test.ts` belongs to `cluster`,
+// and a plain `NAME.test.ts` to `unit`. `npm test` runs the first two, and `npm run check` all. There are few workers, because each
+// one compiles the sources again, and because real nodes tick and poll: the longer a test waits for a core, the more work it causes.
 
 import { fileURLToPath } from "node:url";
 import { defineConfig, type Plugin } from "vitest/config";
@@ -52,11 +51,12 @@ interface Project {
   readonly maxWorkers: number;
   readonly globalSetup?: string;
   readonly isolate?: boolean;
+  readonly execArgv?: string[];
 }
 
 /** Vitest starts with the files that were slowest last time, but has no timings in a new checkout. */
 const LONGEST =
-  /\/(workloads|operator|explore|memory-limit|testing-as-a-user|operations|package|crash|templates|embedding|databases|memory-floods|upgrade|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|pairs)\.[^/]*test\.ts$/;
+  /\/(memory-limit|addresses|proxies|simulate-\w+|operations|package|crash|templates|embedding|databases|memory-floods|upgrade|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|pairs)\.[^/]*test\.ts$/;
 
 class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -111,12 +111,14 @@ export default defineConfig({
       // Unit tests that render pages, collect garbage or run large models.
       { ...IN_PROCESS, name: "costly", maxWorkers: 2 },
       // Tests that start real nodes, or repeat a costly task many times.
-      { ...BUILT, ...IN_PROCESS, name: "cluster", maxWorkers: 5 },
+      { ...BUILT, ...IN_PROCESS, name: "cluster", maxWorkers: 3 },
       // The command and the examples as processes.
-      { ...BUILT, name: "e2e", maxWorkers: 4 },
-      { ...BUILT, name: "browser", isolate: false, maxWorkers: 4 },
-      // Slow tests, and short runs of the searches.
-      { ...BUILT, name: "long", maxWorkers: 3 },
+      { ...BUILT, name: "e2e", maxWorkers: 2 },
+      { ...BUILT, name: "browser", isolate: false, maxWorkers: 2 },
+      // Slow tests with real processes and disks.
+      { ...BUILT, name: "long", maxWorkers: 2 },
+      // Short runs of the searches on simulated time. `npm run check` runs them beside the other projects.
+      { ...BUILT, name: "search", execArgv: CHEAP_GC, maxWorkers: 1 },
     ),
   },
 });

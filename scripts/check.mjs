@@ -1,10 +1,11 @@
-// `npm run check` runs all checks in order without changing any source. CI runs it too. Every step runs even if an earlier one
+// `npm run check` runs all checks without changing any source. CI runs it too. Every step runs even if an earlier one
 // failed, so that one run shows everything that needs fixing. The last line gives the totals.
 // `--no-tests` leaves out the tests. If NEWEST_NODE names another Node.js executable, `npm test` is repeated with it. It
-// also runs the long tests, because the image uses it, and it takes a third less time for the searches.
+// also runs the long tests, because the image uses it, and the searches, for which it takes a third less time.
 
-import { spawnSync } from "node:child_process";
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { closeSync, existsSync, mkdtempSync, openSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { delimiter, dirname, join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -29,14 +30,16 @@ const GENERATED = { ".": "src/gen", "examples/placement-center": "gen" };
 const TEST_SCRIPTS = {
   tests: { script: "test" },
   ...(NEWEST_NODE && { "tests on the newest Node.js": { script: "test", node: NEWEST_NODE } }),
+  // The searches never wait, so they use the CPU while the tests of the following steps wait for timers and disks.
+  searches: { script: "test:search", node: NEWEST_NODE, inBackground: true },
   "tests of clusters": { script: "test:cluster" },
   "end-to-end tests": { script: "test:e2e" },
-  "tests in a browser": { script: "test:browser" },
   "long tests": { script: "test:long", node: NEWEST_NODE },
+  "tests in a browser": { script: "test:browser" },
 };
 
 const testSteps = [
-  ...Object.keys(TEST_SCRIPTS).map((title) => [title, () => runTests(title)]),
+  ...Object.keys(TEST_SCRIPTS).map((title) => [title, (output) => runTests(title, output)]),
   ["users of the last release can upgrade", checkLastRelease],
 ];
 
@@ -68,14 +71,12 @@ async function runAll() {
     return 1;
   }
   const results = [];
+  const background = [];
   for (const [title, run] of steps) {
-    console.log(`\n=== ${title}`);
-    const startedAt = performance.now();
-    const passed = await run();
-    const seconds = ((performance.now() - startedAt) / 1000).toFixed(1);
-    console.log(`=== ${title}: ${verdictOf(passed)} (${seconds} s)`);
-    results.push({ title, passed, seconds });
+    if (TEST_SCRIPTS[title]?.inBackground) background.push([title, startInBackground(title, run)]);
+    else results.push(await report(title, () => timed(run)));
   }
+  for (const [title, finish] of background) results.push(await report(title, finish));
   console.log("\n=== summary");
   for (const { title, passed, seconds } of results) {
     console.log(`${verdictOf(passed).padEnd(7)} ${title} (${seconds} s)`);
@@ -88,6 +89,32 @@ async function runAll() {
   const skipped = sum("skipped") > 0 ? `, ${sum("skipped")} skipped` : "";
   console.log(`\n${sum("passed")} passed, ${failures.length} failed${skipped}`);
   return results.every((result) => result.passed) ? 0 : 1;
+}
+
+async function timed(run) {
+  const startedAt = performance.now();
+  const passed = await run();
+  return { passed, seconds: ((performance.now() - startedAt) / 1000).toFixed(1) };
+}
+
+async function report(title, finish) {
+  console.log(`\n=== ${title}`);
+  const { passed, seconds } = await finish();
+  console.log(`=== ${title}: ${verdictOf(passed)} (${seconds} s)`);
+  return { title, passed, seconds };
+}
+
+/** Returns a function that waits for the step, and then prints its output. */
+function startInBackground(title, run) {
+  const path = join(scratch, `${title}.log`);
+  console.log(`\n=== ${title}: started in the background, with the output in ${path}`);
+  const output = openSync(path, "w");
+  const running = timed(() => run(output));
+  return () =>
+    running.finally(() => {
+      closeSync(output);
+      process.stdout.write(readFileSync(path));
+    });
 }
 
 function verdictOf(passed) {
@@ -113,20 +140,20 @@ function hasRightTypes(config) {
 }
 
 /** Runs the command of the npm script, and adds a JSON report for the totals. */
-function runTests(title) {
+function runTests(title, output) {
   const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
   const { script, node } = TEST_SCRIPTS[title];
   const [, ...args] = scripts[script].split(" ");
   const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportOf(title)}`];
-  return runTool("vitest/vitest.mjs", [...args, ...reporters], { node });
+  return runTool("vitest/vitest.mjs", [...args, ...reporters], { node, output });
 }
 
-function generatedCodeIsUpToDate() {
+async function generatedCodeIsUpToDate() {
   const fresh = join(scratch, "generated");
   const stale = [];
   for (const [project, folder] of Object.entries(GENERATED)) {
     const args = ["generate", "--output", join(fresh, project)];
-    if (!runTool("@bufbuild/buf/bin/buf", args, { cwd: join(root, project) })) return false;
+    if (!(await runTool("@bufbuild/buf/bin/buf", args, { cwd: join(root, project) }))) return false;
     const committed = readTree(join(root, project, folder));
     const expected = readTree(join(fresh, project, folder));
     for (const name of new Set([...committed.keys(), ...expected.keys()])) {
@@ -181,15 +208,21 @@ function readTree(dir) {
   );
 }
 
-function runTool(script, args, { cwd = root, node = process.execPath } = {}) {
+async function runTool(script, args, { cwd = root, node = process.execPath, output = "inherit" } = {}) {
   const localTools = join(root, "node_modules", ".bin");
-  const { status } = spawnSync(node, [join(root, "node_modules", script), ...args], {
+  const child = spawn(node, [join(root, "node_modules", script), ...args], {
     cwd,
-    stdio: "inherit",
+    stdio: ["ignore", output, output],
     // The compiler is written in Go, and is faster if it collects garbage less often.
     env: { GOGC: "200", ...process.env, PATH: `${localTools}${delimiter}${process.env.PATH ?? ""}` },
   });
-  return status === 0;
+  try {
+    const [status] = await once(child, "close");
+    return status === 0;
+  } catch (error) {
+    console.error(error.message);
+    return false;
+  }
 }
 
 function colors() {

@@ -54,7 +54,7 @@ async function mutate(part, mutated, { again, every }) {
   const sources = mutableFiles(part);
   const tests = part.tests
     .flatMap((folder) => filesUnder(folder, ".test.ts"))
-    .filter((file) => !isAmong(part.notRun, file) && !file.endsWith(".long.test.ts"));
+    .filter((file) => !isAmong(part.notRun, file) && !/\.(long|search)\.test\.ts$/.test(file));
   const { contents, mutants: all } = await instrument(root, sources, mutated);
   const mutants = all.filter((_, at) => at % every === 0);
   const bundle = (replaced) => bundleTests(root, sources, tests, replaced);

@@ -58,7 +58,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        script: ["test:cluster", "test:e2e", "test:browser", "test:long"]
+        script: ["test:cluster", "test:e2e", "test:browser", "test:long", "test:search"]
         # The oldest supported version, and the current LTS.
         node: ["20", lts/*]
     steps:

@@ -68,8 +68,8 @@ export class TestProcess {
   }
 
   /** Resolves with the match once it appears on standard output or standard error. */
-  async says(pattern: RegExp): Promise<RegExpExecArray> {
-    const signal = AbortSignal.timeout(WAIT_MS);
+  async says(pattern: RegExp, timeoutMs = WAIT_MS): Promise<RegExpExecArray> {
+    const signal = AbortSignal.timeout(timeoutMs);
     for (;;) {
       const found = pattern.exec(this.stdout) ?? pattern.exec(this.stderr);
       if (found !== null) return found;

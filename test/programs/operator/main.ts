@@ -46,10 +46,15 @@ export async function main(args: readonly string[]): Promise<never> {
       const sum = commands[name] ?? { succeeded: 0, failed: 0 };
       commands[name] = { succeeded: sum.succeeded + succeeded, failed: sum.failed + failed };
     }
-    if (report.failure === undefined) continue;
-    total.failed += 1;
+    if (report.failure !== undefined) {
+      total.failed += 1;
+      console.log(
+        [...(values.trace ? [] : report.story), `FAILED with seed ${seed}: ${report.failure}\n`].join("\n"),
+      );
+    }
+    const verdict = report.failure === undefined ? "ok" : "FAILED";
     console.log(
-      [...(values.trace ? [] : report.story), `FAILED with seed ${seed}: ${report.failure}\n`].join("\n"),
+      `seed ${seed}: ${verdict}, ${report.steps} steps, ${report.acknowledged} acknowledged writes`,
     );
   }
   console.table(commands);

@@ -1,4 +1,4 @@
-// A few random storms over whole clusters of RawNodes; storm.long.test.ts has more.
+// A few random storms over whole clusters of RawNodes; storm.search.test.ts has more.
 
 import { test } from "vitest";
 import { expectRecovery } from "./storms.js";

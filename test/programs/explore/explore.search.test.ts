@@ -12,15 +12,16 @@ function explore(...args: readonly string[]): Promise<{ status: number | null; o
     const child = execFile(
       process.execPath,
       [SCRIPT, ...args],
-      { timeout: 290_000 },
+      { timeout: 350_000 },
       (_error, stdout, stderr) => resolve({ status: child.exitCode, output: stdout + stderr }),
     );
   });
 }
 
-test.each(Object.keys(SCENARIOS))("every state of '%s' keeps the guarantees", async (name) => {
-  const { status, output } = await explore("--scenario", name);
+test("every state of every scenario keeps the guarantees", async () => {
+  const { status, output } = await explore();
   expect(status, output).toBe(0);
+  expect(output.match(/^.+(?=: \d+ states)/gm)).toEqual(Object.keys(SCENARIOS));
 });
 
 test("the search finds every planted mistake", async () => {

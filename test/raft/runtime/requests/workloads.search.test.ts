@@ -8,18 +8,22 @@ import { type Caller, type Ended, runWorkload, type Workload } from "./workloads
 
 const SEEDS = [...Array(Number(process.env["WORKLOAD_SEEDS"] ?? 80)).keys()];
 
-/** Runs a workload without the window. Nothing is refused either, because its calls have no deadlines. */
-async function runUnprotected(workload: Workload): Promise<Ended[][]> {
+/** Two tests draw each workload, and share its run without the protection. */
+const slowestMsBySeed = new Map<number, readonly number[]>();
+
+/** Returns each caller's longest latency without the window. Nothing is refused either, because the calls have no deadlines. */
+async function slowestUnprotectedMs(workload: Workload): Promise<number[]> {
   const spy = vi.spyOn(AppendWindow.prototype, "size", "get").mockReturnValue(Number.POSITIVE_INFINITY);
-  return runWorkload(workload).finally(() => spy.mockRestore());
+  const callers = await runWorkload(workload).finally(() => spy.mockRestore());
+  expect(failuresOf(callers.flat())).toBe(0);
+  return callers.map((calls) => Math.max(...calls.map(({ tookMs }) => tookMs)));
 }
 
 /** Draws a workload. Without the protection, the slowest call of each caller has exactly this share of its deadline to spare. */
 async function drawFitting(seed: number, spareShare: number): Promise<Workload> {
   const drawn = drawWorkload(new Random(seed));
-  const unprotected = await runUnprotected(drawn);
-  expect(failuresOf(unprotected.flat())).toBe(0);
-  const slowestMs = unprotected.map((calls) => Math.max(...calls.map(({ tookMs }) => tookMs)));
+  const slowestMs = slowestMsBySeed.get(seed) ?? (await slowestUnprotectedMs(drawn));
+  slowestMsBySeed.set(seed, slowestMs);
   const callers = drawn.callers.map((each, at) => ({
     ...each,
     deadlineMs: (slowestMs[at] ?? 0) / (1 - spareShare),
