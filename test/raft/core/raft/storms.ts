@@ -4,6 +4,8 @@ import { expect } from "vitest";
 import { Storm } from "../../../support/storm.js";
 
 const EVENTS = Number(process.env["STORM_EVENTS"] ?? 3_000);
+/** A single storm, as when a failure is repeated, may be a quiet one. */
+const MIN_SEEDS_FOR_AVERAGES = 5;
 
 /** Runs one deterministic storm per seed, and expects no broken invariant and a recovery. */
 export function expectRecovery(firstSeed: number, seeds: number): void {
@@ -14,6 +16,7 @@ export function expectRecovery(firstSeed: number, seeds: number): void {
     storm.heal();
     for (const what of Object.keys(seen) as (keyof typeof seen)[]) seen[what] += storm.seen[what];
   }
+  if (seeds < MIN_SEEDS_FOR_AVERAGES) return;
   // A storm in which little happens proves little.
   expect(seen.elections).toBeGreaterThan(seeds * 3);
   expect(seen.commits).toBeGreaterThan(seeds * 30);
