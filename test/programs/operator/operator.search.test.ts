@@ -2,25 +2,36 @@
 // clocks of its process, so it runs in one of its own.
 
 import { fileURLToPath } from "node:url";
-import { expect, onTestFinished, test } from "vitest";
+import { beforeAll, expect, test } from "vitest";
 import { TestProcess } from "../../support/test-process.js";
 
 const PROGRAM = fileURLToPath(new URL("../../../scripts/test-program.mjs", import.meta.url));
 /** The even seeds run databases. Seeds 8 and 9 begin with a sole voter. */
-const SEEDS = 9;
-/** The seeds share a process, so that the code is compiled once. Each has its own deadline, which ends a hang early. */
-const SEED_TIMEOUT_MS = 360_000;
+const SEEDS = [1, 2, 3, 4, 5, 6, 7, 8, 9];
+/** It is below the test's own timeout, so that a failure shows the search's output. */
+const TIMEOUT_MS = 350_000;
 
-test(
-  "no command loses a write or misses its goal, and the advice leads to a healthy cluster",
-  async () => {
-    const search = new TestProcess(process.execPath, [PROGRAM, "operator", "--seed=1", `--seeds=${SEEDS}`]);
-    onTestFinished(() => search.kill());
-    for (let seed = 1; seed <= SEEDS; seed += 1) {
-      const [, outcome] = await search.says(new RegExp(`^seed ${seed}: (.*)\\n`, "m"), SEED_TIMEOUT_MS);
-      expect(outcome, search.stdout).toMatch(/^ok, 12 steps, [1-9]\d* acknowledged writes$/);
-    }
-    await search.says(/, 0 failed$/m);
+let search: TestProcess;
+
+// The seeds share a process, so that the code is compiled once.
+beforeAll(() => {
+  search = new TestProcess(process.execPath, [PROGRAM, "operator", "--seed=1", `--seeds=${SEEDS.length}`]);
+  return () => search.kill();
+});
+
+async function outcomeOf(seed: number): Promise<string | undefined> {
+  try {
+    return (await search.says(new RegExp(`^seed ${seed}: (.*)\\n`, "m"), TIMEOUT_MS))[1];
+  } catch (error) {
+    // Otherwise each later seed would wait for the one that hangs.
+    await search.kill();
+    throw error;
+  }
+}
+
+test.each(SEEDS)(
+  "no command loses a write or misses its goal, and the advice leads to a healthy cluster (seed %i)",
+  async (seed) => {
+    expect(await outcomeOf(seed), search.stdout).toMatch(/^ok, 12 steps, [1-9]\d* acknowledged writes$/);
   },
-  SEEDS * SEED_TIMEOUT_MS,
 );
