@@ -18,7 +18,7 @@ import { readTestReport } from "./test-report.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const { values: flags } = parseArgs({ options: { "no-tests": { type: "boolean" } } });
-const { NEWEST_NODE } = process.env;
+const NEWEST_NODE = process.env.NEWEST_NODE || undefined;
 const scratch = mkdtempSync(join(tmpdir(), "raft-node-check-"));
 /** The size limit of the core's browser bundle, minified and gzipped, without the protobuf runtime. */
 const coreLimitBytes = 40_000;
@@ -30,9 +30,9 @@ const GENERATED = { ".": "src/gen", "examples/placement-center": "gen" };
 const TEST_SCRIPTS = {
   tests: { script: "test" },
   ...(NEWEST_NODE && { "tests on the newest Node.js": { script: "test", node: NEWEST_NODE } }),
-  // The searches never wait, so they use the CPU while the tests of the following steps wait for timers and disks.
-  searches: { script: "test:search", node: NEWEST_NODE, inBackground: true },
   "tests of clusters": { script: "test:cluster" },
+  // The searches hardly wait, so they use the CPU while the tests of the following steps wait for timers and disks.
+  searches: { script: "test:search", node: NEWEST_NODE, inBackground: true },
   "end-to-end tests": { script: "test:e2e" },
   "long tests": { script: "test:long", node: NEWEST_NODE },
   "tests in a browser": { script: "test:browser" },
@@ -93,7 +93,12 @@ async function runAll() {
 
 async function timed(run) {
   const startedAt = performance.now();
-  const passed = await run();
+  let passed = false;
+  try {
+    passed = await run();
+  } catch (error) {
+    console.error(error);
+  }
   return { passed, seconds: ((performance.now() - startedAt) / 1000).toFixed(1) };
 }
 
@@ -216,13 +221,8 @@ async function runTool(script, args, { cwd = root, node = process.execPath, outp
     // The compiler is written in Go, and is faster if it collects garbage less often.
     env: { GOGC: "200", ...process.env, PATH: `${localTools}${delimiter}${process.env.PATH ?? ""}` },
   });
-  try {
-    const [status] = await once(child, "close");
-    return status === 0;
-  } catch (error) {
-    console.error(error.message);
-    return false;
-  }
+  const [status] = await once(child, "close");
+  return status === 0;
 }
 
 function colors() {

@@ -1,7 +1,7 @@
 // Reads the JSON report of a Vitest run.
 
 import { existsSync, readFileSync } from "node:fs";
-import { relative } from "node:path";
+import { basename, relative } from "node:path";
 
 /** Enough lines of a failure message to show the expectation and its location. */
 const MAX_LINES = 4;
@@ -10,7 +10,12 @@ const FOREIGN_FRAME = /^\s+at .*(node_modules|<anonymous>|node:)/;
 
 /** Returns the numbers of passed and skipped tests, and a few lines for each failure. File names are relative to `root`. */
 export function readTestReport(path, root) {
-  if (!existsSync(path)) return { passed: 0, skipped: 0, failures: ["Vitest exited without a report"] };
+  if (!existsSync(path))
+    return {
+      passed: 0,
+      skipped: 0,
+      failures: [`${basename(path, ".json")}: Vitest exited without a report`],
+    };
   const report = JSON.parse(readFileSync(path, "utf8"));
   return {
     passed: report.numPassedTests,
