@@ -1,4 +1,4 @@
-// Eight test projects, which run in sequence. A file's suffix selects its project: `NAME.cluster.test.ts` belongs to `cluster`,
+// Eight test projects, which Vitest runs in sequence. A file's suffix selects its project: `NAME.cluster.test.ts` belongs to `cluster`,
 // and a plain `NAME.test.ts` to `unit`. `npm test` runs the first two, and `npm run check` all. There are few workers, because each
 // one compiles the sources again, and because real nodes tick and poll: the longer a test waits for a core, the more work it causes.
 
@@ -99,7 +99,7 @@ export default defineConfig({
     server: { deps: { external: [/\/dist\/.*\.js$/] } },
     // Tests create their own authorities, and loading those of the machine slows down the start of every process. Only npm needs them.
     env: { NODE_EXTRA_CA_CERTS: "", MACHINE_CA_CERTS: process.env["NODE_EXTRA_CA_CERTS"] ?? "" },
-    setupFiles: ["test/fail-on-warnings.ts"],
+    setupFiles: ["test/end-blocked-tests.ts", "test/fail-on-warnings.ts"],
     sequence: { sequencer: LongestFirst },
     // Projects share modules, so each file is compiled once instead of once per project and run.
     experimental: { fsModuleCache: true },
@@ -111,13 +111,13 @@ export default defineConfig({
       // Unit tests that render pages, collect garbage or run large models.
       { ...IN_PROCESS, name: "costly", maxWorkers: 2 },
       // Tests that start real nodes, or repeat a costly task many times.
-      { ...BUILT, ...IN_PROCESS, name: "cluster", maxWorkers: 3 },
+      { ...BUILT, ...IN_PROCESS, name: "cluster", maxWorkers: 4 },
       // The command and the examples as processes.
       { ...BUILT, name: "e2e", maxWorkers: 2 },
       { ...BUILT, name: "browser", isolate: false, maxWorkers: 2 },
       // Slow tests with real processes and disks.
       { ...BUILT, name: "long", maxWorkers: 2 },
-      // Short runs of the searches on simulated time. `npm run check` runs them beside the other projects.
+      // Short runs of the searches on simulated time, and the manual's own tests. `npm run check` runs them in the background.
       { ...BUILT, name: "search", execArgv: CHEAP_GC, maxWorkers: 1 },
     ),
   },

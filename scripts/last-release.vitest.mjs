@@ -1,6 +1,8 @@
 // Configures Vitest for the tests of the last release, in whose folder last-release.mjs has installed the current package. The
 // release's own configuration would build its sources again, and resolve `raft-node` to them.
 
+import { fileURLToPath } from "node:url";
+
 export default {
   resolve: {
     // The tests import from the sources what they pass to the examples.
@@ -17,10 +19,11 @@ export default {
     // The rolling upgrades run at the same time.
     maxWorkers: 1,
     isolate: false,
+    setupFiles: [fileURLToPath(new URL("../test/end-blocked-tests.ts", import.meta.url))],
     server: { deps: { external: [/\/dist\/.*\.js$/] } },
     env: { NODE_EXTRA_CA_CERTS: "", MACHINE_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS ?? "" },
-    // The timeouts only catch hangs, so that a busy machine does not fail a test.
-    testTimeout: 300_000,
+    // The timeouts only catch hangs, so that a busy machine does not fail a test. Each retry has its own.
+    testTimeout: 150_000,
     hookTimeout: 300_000,
     expect: { poll: { timeout: 60_000 } },
   },
