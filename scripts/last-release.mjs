@@ -27,13 +27,16 @@ const EXAMPLE_TESTS = [
   "test/e2e/getting-started.e2e",
   "test/e2e/package.long",
   "test/e2e/placement-example/service.e2e",
-  "test/e2e/ready-loop.e2e",
   "test/e2e/testing-as-a-user.e2e",
   "test/machine/database-recipes.test",
-  "test/server/running/counter.cluster",
-  "test/server/running/log-service.cluster",
-  "test/store/recipes.cluster",
 ];
+/** Maps further tests to their examples. While those are unchanged, this checkout's own tests run the same code. */
+const TESTS_IF_CHANGED = {
+  "test/e2e/ready-loop.e2e": ["examples/ready-loop.ts"],
+  "test/server/running/counter.cluster": ["examples/counter.ts"],
+  "test/server/running/log-service.cluster": ["examples/log-service.ts"],
+  "test/store/recipes.cluster": [":(glob)examples/*.ts"],
+};
 /** Parts of the titles that are left out: those tests are slow, or check the package's layout or the wording of reports. */
 const OTHER_TITLES = [
   "the package ",
@@ -44,9 +47,10 @@ const OTHER_TITLES = [
   "a rolling upgrade",
   "10,000 remote commands",
 ];
-/** Maps parts of the titles of slow tests to their examples. While those are unchanged, this checkout's own tests run the same code. */
+/** Like `TESTS_IF_CHANGED`, for parts of titles. */
 const TITLES_IF_CHANGED = {
-  "an own Ready loop": ["examples/ready-loop.ts"],
+  // The release's machine runs in service.e2e in any case.
+  "passes its own tests": ["examples/placement-center/machine.test.ts"],
   "the simulation of its upgrade": ["examples/becoming-a-database/*.ts", "examples/placement-center/gen"],
 };
 
@@ -151,10 +155,11 @@ async function snippetsCompile(release) {
 
 function examplesRun(release) {
   const config = join(root, "scripts/last-release.vitest.mjs");
+  const changed = Object.keys(TESTS_IF_CHANGED).filter((file) => hasChanged(TESTS_IF_CHANGED[file]));
   const repeated = Object.keys(TITLES_IF_CHANGED).filter((title) => !hasChanged(TITLES_IF_CHANGED[title]));
   const titles = `^(?!.*(${[...OTHER_TITLES, ...repeated].join("|")}))`;
   const args = ["run", "--root", release, "--config", config, "--testNamePattern", titles, ...EXAMPLE_TESTS];
-  return run(process.execPath, [VITEST, ...args], release);
+  return run(process.execPath, [VITEST, ...args, ...changed], release);
 }
 
 /** Whether more than line comments have changed since the release. */
