@@ -111,7 +111,7 @@ export default defineConfig({
       // Unit tests that render pages, collect garbage or run large models.
       { ...IN_PROCESS, name: "costly", maxWorkers: 2 },
       // Tests that start real nodes, or repeat a costly task many times.
-      { ...BUILT, ...IN_PROCESS, name: "cluster", maxWorkers: 4 },
+      { ...BUILT, ...IN_PROCESS, name: "cluster", maxWorkers: 3 },
       // The command and the examples as processes.
       { ...BUILT, name: "e2e", maxWorkers: 2 },
       { ...BUILT, name: "browser", isolate: false, maxWorkers: 2 },

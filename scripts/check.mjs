@@ -30,9 +30,9 @@ const GENERATED = { ".": "src/gen", "examples/placement-center": "gen" };
 const TEST_SCRIPTS = {
   tests: { script: "test" },
   ...(NEWEST_NODE && { "tests on the newest Node.js": { script: "test", node: NEWEST_NODE } }),
-  "tests of clusters": { script: "test:cluster" },
   // The searches hardly wait, so they use the CPU while the tests of the following steps wait for timers and disks.
   searches: { script: "test:search", node: NEWEST_NODE, inBackground: true },
+  "tests of clusters": { script: "test:cluster" },
   "end-to-end tests": { script: "test:e2e" },
   "long tests": { script: "test:long", node: NEWEST_NODE },
   "tests in a browser": { script: "test:browser" },
