@@ -9,6 +9,7 @@ import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect
 import { CallService } from "../../gen/service_pb.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import type { Clock } from "../../util/clock.js";
+import { cancelUnfinished } from "../sessions/safe-resets.js";
 import { noResponse, type StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
 import type { OutgoingRequest } from "./exchange-codec.js";
@@ -111,7 +112,7 @@ export class UnaryFallback {
     let grpcStatus: IncomingHttpHeaders[string];
     call.onAbandoned = () => {
       // connect-node would end the request before it cancels it, and an empty request is a valid message.
-      if (stream?.writableEnded === false) stream.destroy();
+      if (stream?.writableEnded === false) cancelUnfinished(stream);
       controller.abort();
     };
     const request: StreamSource["request"] = async (method, _, headers) => {

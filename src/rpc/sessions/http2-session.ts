@@ -34,6 +34,7 @@ import { ConnectTimer, type ConnectTimerOptions } from "./connect-timer.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
 import { PatientCalls, type SilenceListener } from "./patient-calls.js";
 import { type Proof, sharedResolver } from "./resolver.js";
+import { destroySoon, withSafeClose } from "./safe-resets.js";
 
 export type Http2SessionLimits = Pick<
   RpcLimits,
@@ -143,7 +144,7 @@ export class Http2Session {
     options: object = {},
   ): Promise<ClientHttp2Stream> {
     const session = await this.#ready();
-    return session.request({ ...headers, ":method": method, ":path": path }, options);
+    return withSafeClose(session.request({ ...headers, ":method": method, ":path": path }, options));
   }
 
   /**
@@ -438,13 +439,6 @@ export class Http2Session {
     const state = this.#state;
     return state.kind === "connecting" || state.kind === "ready" ? state.session : undefined;
   }
-}
-
-/** Node loops forever if a session is destroyed in the turn in which the peer has reset one of its streams. */
-function destroySoon(session: ClientHttp2Session, reason: TransportError): void {
-  setImmediate(() => {
-    if (!session.destroyed) session.destroy(reason);
-  });
 }
 
 /** Detects an HTTP/1.1 server, which responds to the HTTP/2 preface with text instead of frames. */

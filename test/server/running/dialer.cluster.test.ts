@@ -3,6 +3,7 @@
 import { EventEmitter, once } from "node:events";
 import { createServer } from "node:http2";
 import { type AddressInfo, connect, createServer as createProxy, type Socket } from "node:net";
+import { fileURLToPath } from "node:url";
 import { createClient, type HandlerContext, type Transport } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
@@ -15,6 +16,7 @@ import { callUnary } from "../../../src/rpc/dialing/unary.js";
 import { ManualClock } from "../../../src/testing.js";
 import { wireTo } from "../../raft/transport/support/sockets.js";
 import { freePorts } from "../../support/ports.js";
+import { TestProcess } from "../../support/test-process.js";
 
 test("falls back to separate calls if the server has no exchange", async () => {
   const paths: string[] = [];
@@ -43,6 +45,13 @@ test("falls back to separate calls if the server has no exchange", async () => {
     "/raftnode.v1.CallService/Exchange",
     ...Array.from({ length: 3 }, () => "/raftnode.v1.KvService/Exists"),
   ]);
+});
+
+test.each(["stream", "upload"])("the failure of one call can cancel another call's %s", async (kind) => {
+  const program = fileURLToPath(new URL("../../rpc/support/cancels-after-reset.mjs", import.meta.url));
+  // A failure blocks the process, and fills its memory.
+  const { finished } = new TestProcess(process.execPath, [program, kind], { timeout: 30_000 });
+  expect(await finished).toEqual({ status: 0, stdout: "another call has failed\n", stderr: "" });
 });
 
 test("large concurrent reads and writes do not block each other", async () => {

@@ -1,0 +1,42 @@
+// Cancels a call in the turn in which the server resets another stream of the connection. Prints the call's error once the server has
+// seen the cancellation. The argument selects the call: `stream`, or `upload` for a unary call whose request is still being sent.
+
+import { once } from "node:events";
+import { createServer } from "node:http2";
+import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { CallService, KvService } from "../../../dist/gen/service_pb.js";
+import { ConnectDialer } from "../../../dist/protocol/connect-dialer.js";
+
+const server = createServer({ settings: { initialWindowSize: 100 } });
+await once(server.listen(0, "127.0.0.1"), "listening");
+const dialer = new ConnectDialer();
+const transport = dialer.dial(`127.0.0.1:${server.address().port}`);
+const kv = createClient(KvService, transport);
+const nextStream = async () => (await once(server, "stream"))[0].on("error", () => {});
+const firstOf = (responses) => responses[Symbol.asyncIterator]().next();
+
+const controller = new AbortController();
+const { signal } = controller;
+const isUpload = process.argv[2] === "upload";
+const call = isUpload
+  ? kv.set({ value: Buffer.alloc(1_000) }, { signal })
+  : firstOf(kv.watch({}, { signal }));
+// Without a shared stream, a unary call gets its own.
+if (isUpload) (await nextStream()).respond({ ":status": 404 }, { endStream: true });
+const cancelled = await nextStream();
+const closed = new Promise((resolve) => cancelled.once("close", resolve));
+
+async function* endless() {
+  yield await new Promise(() => {});
+}
+transport
+  .stream(CallService.method.exchange, undefined, undefined, undefined, endless())
+  .catch(() => controller.abort(new ConnectError("another call has failed", Code.Unavailable)));
+(await nextStream()).destroy(new Error("reset"));
+
+const error = await call.catch(ConnectError.from);
+cancelled.resume();
+await closed;
+console.log(error.rawMessage);
+await dialer.close();
+server.close();
