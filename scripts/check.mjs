@@ -131,9 +131,9 @@ function verdictOf(passed) {
 function outcomeOf({ title, passed }) {
   if (passed === "skipped") return { passed: 0, skipped: 1, failures: [] };
   if (!(title in TEST_SCRIPTS)) return { passed: 0, skipped: 0, failures: passed ? [] : [title] };
-  const outcome = readTestReport(reportOf(title), root);
+  const outcome = readTestReport(reportOf(title));
   if (passed || outcome.failures.length > 0) return outcome;
-  return { ...outcome, failures: [`${title}: an error outside of any test; see "Unhandled Errors" above`] };
+  return { ...outcome, failures: [`${title}: Vitest failed outside of any test; see its output above`] };
 }
 
 function reportOf(title) {
@@ -144,12 +144,16 @@ function hasRightTypes(config) {
   return runTool("typescript/bin/tsc", ["--noEmit", "-p", config]);
 }
 
-/** Runs the command of the npm script, and adds a JSON report for the totals. */
+/** Runs the command of the npm script, and adds a report for the summary. */
 function runTests(title, output) {
   const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
   const { script, node } = TEST_SCRIPTS[title];
   const [, ...args] = scripts[script].split(" ");
-  const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportOf(title)}`];
+  const reporters = [
+    "--reporter=default",
+    "--reporter=./scripts/test-report.mjs",
+    `--outputFile=${reportOf(title)}`,
+  ];
   return runTool("vitest/vitest.mjs", [...args, ...reporters], { node, output });
 }
 
