@@ -227,7 +227,8 @@ test("doctor's advice repairs a node that was restored with the address of anoth
   const advice = async () =>
     (await nodes.findings()).flatMap(({ remedy }) => remedy?.options[0]?.steps ?? []);
   await expect.poll(advice).toContainEqual(expect.objectContaining({ args: update }));
-  await expect.poll(async () => (await nodes.run(...update)).status).toBe(0);
+  // The command picks an endpoint at random, and the other nodes cannot reach this leader.
+  await expect.poll(async () => (await runInProcess(...update, "--endpoints", restored)).status).toBe(0);
   await nodes.untilHealthy();
 });
 
