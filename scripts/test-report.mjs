@@ -40,8 +40,10 @@ function failuresOf(file) {
   const failures = [...file.children.allTests("failed")].map((test) =>
     describe(`${name}: ${test.fullName}`, test.result().errors),
   );
-  const outsideTests = [file, ...file.children.allSuites()].flatMap((suite) => suite.errors());
-  if (outsideTests.length > 0) failures.push(describe(name, outsideTests));
+  for (const suite of [file, ...file.children.allSuites()]) {
+    const title = suite === file ? name : `${name}: ${suite.fullName}`;
+    if (suite.errors().length > 0) failures.push(describe(title, suite.errors()));
+  }
   if (["queued", "pending"].includes(file.state())) {
     // A worker reports its progress with a delay.
     const [test] = file.children.allTests("pending");
