@@ -42,7 +42,8 @@ function running(server: Server): OwnServer {
     close: () =>
       new Promise((resolve) => {
         server.close(() => resolve());
-        for (const session of sessions) session.destroy();
+        // See safe-resets.ts.
+        for (const session of sessions) setImmediate(() => session.destroy());
       }),
   };
 }

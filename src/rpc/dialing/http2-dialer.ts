@@ -15,6 +15,7 @@ import { MAX_SHARED_BYTES } from "../exchange/exchange-codec.js";
 import { callByExchange } from "../exchange/exchange-transport.js";
 import type { RpcLimits } from "../limits.js";
 import { Http2Session } from "../sessions/http2-session.js";
+import { withSafeClose } from "../sessions/safe-resets.js";
 import { SessionPool } from "../sessions/session-pool.js";
 import type { StreamSource } from "../sessions/stream-source.js";
 import {
@@ -212,7 +213,7 @@ export class Http2Dialer implements PeerDialer {
         request: (method: string, path: string, headers: OutgoingHttpHeaders, options: object) =>
           sessions
             .request(method, path, { ...this.#options.defaultHeaders(), ...headers }, options)
-            .catch(refused),
+            .then(withSafeClose, refused),
         notifyResponseByteRead: (stream) => sessions.notifyResponseByteRead(stream),
       },
       // Compression shares the thread pool with the disk.

@@ -9,7 +9,7 @@ import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect
 import { CallService } from "../../gen/service_pb.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import type { Clock } from "../../util/clock.js";
-import { cancelUnfinished } from "../sessions/safe-resets.js";
+import { withSafeClose } from "../sessions/safe-resets.js";
 import { noResponse, type StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
 import type { OutgoingRequest } from "./exchange-codec.js";
@@ -110,11 +110,7 @@ export class UnaryFallback {
     let stream: ClientHttp2Stream | undefined;
     let head: ResponseHead | undefined;
     let grpcStatus: IncomingHttpHeaders[string];
-    call.onAbandoned = () => {
-      // connect-node would end the request before it cancels it, and an empty request is a valid message.
-      if (stream?.writableEnded === false) cancelUnfinished(stream);
-      controller.abort();
-    };
+    call.onAbandoned = () => controller.abort();
     const request: StreamSource["request"] = async (method, _, headers) => {
       stream = await source.request(method, call.path, { ...headers, ...timeoutHeader(call, protocol) });
       stream.once("response", (received) => {
@@ -125,8 +121,8 @@ export class UnaryFallback {
       stream.once("trailers", (trailers: IncomingHttpHeaders) => {
         grpcStatus = trailers["grpc-status"];
       });
-      if (call.isOver) call.onAbandoned(false);
-      return stream;
+      if (call.isOver) controller.abort();
+      return withSafeClose(stream);
     };
     const notifyResponseByteRead = (read: ClientHttp2Stream): void => source.notifyResponseByteRead(read);
     const transport = TRANSPORTS[protocol]({

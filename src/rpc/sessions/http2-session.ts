@@ -34,7 +34,7 @@ import { ConnectTimer, type ConnectTimerOptions } from "./connect-timer.js";
 import { KeepAlive, type KeepAliveOptions } from "./keep-alive.js";
 import { PatientCalls, type SilenceListener } from "./patient-calls.js";
 import { type Proof, sharedResolver } from "./resolver.js";
-import { destroySoon, withSafeClose } from "./safe-resets.js";
+import { destroySoon } from "./safe-resets.js";
 
 export type Http2SessionLimits = Pick<
   RpcLimits,
@@ -144,7 +144,7 @@ export class Http2Session {
     options: object = {},
   ): Promise<ClientHttp2Stream> {
     const session = await this.#ready();
-    return withSafeClose(session.request({ ...headers, ":method": method, ":path": path }, options));
+    return session.request({ ...headers, ":method": method, ":path": path }, options);
   }
 
   /**

@@ -1,11 +1,12 @@
 // The client side of a long-lived bidirectional stream in the binary Connect protocol. It needs no promise for a message.
 
-import { type ClientHttp2Stream, constants } from "node:http2";
+import type { ClientHttp2Stream } from "node:http2";
 import type { ConnectError } from "@connectrpc/connect";
 import { endStreamFlag, endStreamFromJson } from "@connectrpc/connect/protocol-connect";
 import { messageOf } from "../../util/thrown.js";
 import { TransportError } from "../transport-errors.js";
 import { FrameReader } from "../wire/message-frames.js";
+import { cancelSoon } from "./safe-resets.js";
 import { noResponse, type StreamSource } from "./stream-source.js";
 
 export const STREAM_CONTENT_TYPE = "application/connect+proto";
@@ -45,21 +46,23 @@ export class MessageStream {
     stream.on("data", (piece: Buffer) => this.#receive(piece));
     stream.on("error", (error) => this.#end({ kind: "broken", error }));
     // Otherwise the client's half of the stream would stay open.
-    stream.on("end", () => stream.close(constants.NGHTTP2_CANCEL));
+    stream.on("end", () => cancelSoon(stream));
     stream.on("close", () => this.#end({ kind: "broken", error: noResponse(stream) }));
   }
 
   /** Whether further messages should be sent on this stream. */
   get isUsable(): boolean {
     const { stream } = this;
-    return (
-      !stream.writableEnded && !stream.closed && !stream.destroyed && this.options.source.isCurrent(stream)
-    );
+    return this.#isWritable && !stream.closed && !stream.destroyed && this.options.source.isCurrent(stream);
+  }
+
+  get #isWritable(): boolean {
+    return !this.#hasEnded && !this.stream.readableEnded && !this.stream.writableEnded;
   }
 
   /** @param frame a message with its prefix, or a part of one. It must not be modified until the peer has read it */
   write(frame: Uint8Array): void {
-    if (!this.stream.writableEnded) this.stream.write(frame);
+    if (this.#isWritable) this.stream.write(frame);
   }
 
   /** Sends no further messages. The peer ends the stream after its last response. */
@@ -69,7 +72,7 @@ export class MessageStream {
 
   cancel(): void {
     this.#hasEnded = true;
-    this.stream.close(constants.NGHTTP2_CANCEL);
+    cancelSoon(this.stream);
   }
 
   #receive(piece: Buffer): void {

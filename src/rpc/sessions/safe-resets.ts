@@ -1,5 +1,5 @@
-// Ends streams and sessions without triggering a bug of Node.js 20: it loops until memory runs out if it flushes a session in the turn
-// in which the peer has reset an unfinished request. It flushes when a session is destroyed, and before any reset but CANCEL.
+// Resets streams and destroys sessions in a later turn. Both make Node.js flush the session, which is unsafe while it handles received
+// frames: Node.js 20 can loop until memory runs out, and later versions can abort. Any event handler or promise may run at that time.
 
 import { type ClientHttp2Session, type ClientHttp2Stream, constants } from "node:http2";
 import { addAbortSignal } from "node:stream";
@@ -10,18 +10,30 @@ export function destroySoon(session: ClientHttp2Session, reason: Error): void {
   });
 }
 
-/** Makes `close` safe for connect-node, which resets with INTERNAL_ERROR if a call is aborted with another call's error. */
-export function withSafeClose(stream: ClientHttp2Stream): ClientHttp2Stream {
-  const close = stream.close.bind(stream);
-  stream.close = (code, callback): void => {
-    if (code === constants.NGHTTP2_CANCEL) close(code, callback);
-    else setImmediate(close, code, callback);
-  };
-  return stream;
+export function cancelSoon(stream: ClientHttp2Stream): void {
+  setImmediate(() => stream.close(constants.NGHTTP2_CANCEL));
 }
 
-/** Resets a stream with CANCEL. Unlike `close`, it does not end the request first. */
-export function cancelUnfinished(stream: ClientHttp2Stream): void {
-  stream.on("error", () => {});
-  addAbortSignal(AbortSignal.abort(), stream);
+/**
+ * Returns a view of the stream for connect-node, which calls `close` as soon as its call is aborted. The stream itself is not changed,
+ * because Node.js calls its `close` too, and relies on the immediate effect.
+ */
+export function withSafeClose(stream: ClientHttp2Stream): ClientHttp2Stream {
+  let isClosing = false;
+  const close = (code: number): void => {
+    isClosing = true;
+    setImmediate(() => {
+      // `close` ends a request before it resets it, so the server would take an unfinished one for complete, even an empty one.
+      if (stream.writableEnded) stream.close(code);
+      else addAbortSignal(AbortSignal.abort(), stream);
+    });
+  };
+  return new Proxy(stream, {
+    get(_, name): unknown {
+      if (name === "close") return close;
+      if (isClosing && (name === "write" || name === "end")) return (): void => {};
+      const value: unknown = Reflect.get(stream, name);
+      return typeof value === "function" ? value.bind(stream) : value;
+    },
+  });
 }

@@ -11,6 +11,7 @@ import {
 } from "node:http2";
 import type { Socket } from "node:net";
 import { onTestFinished } from "vitest";
+import { cancelSoon } from "../../../src/rpc/sessions/safe-resets.js";
 import { freePorts } from "../../support/ports.js";
 
 /**
@@ -62,7 +63,14 @@ export async function startFaultyProxy(node: string, http: "1.1" | "2"): Promise
       ":method": "POST",
       ":path": request.url,
     });
-    const call = { isStalled: own === "stall", reset: (): void => void response.destroy(new Error("reset")) };
+    const call = {
+      isStalled: own === "stall",
+      reset(): void {
+        open.delete(call);
+        // See safe-resets.ts.
+        setImmediate(() => response.destroy(new Error("reset")));
+      },
+    };
     const held: Buffer[] = [];
     const pass = (step: () => void): void => {
       if (fault === "reset") call.reset();
@@ -74,7 +82,7 @@ export async function startFaultyProxy(node: string, http: "1.1" | "2"): Promise
       .on("error", () => {})
       .on("close", () => {
         open.delete(call);
-        upstream.close(8);
+        cancelSoon(upstream);
       });
     upstream
       .on("error", call.reset)
@@ -100,7 +108,8 @@ export async function startFaultyProxy(node: string, http: "1.1" | "2"): Promise
   const sockets = new Set<Socket>();
   server.on("connection", (socket: Socket) => sockets.add(socket));
   await once(server.listen(port, "127.0.0.1"), "listening");
-  onTestFinished(() => {
+  onTestFinished(async () => {
+    await new Promise(setImmediate);
     server.close();
     for (const socket of sockets) socket.destroy();
     session.destroy();

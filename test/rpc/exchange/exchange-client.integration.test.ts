@@ -1,5 +1,6 @@
 // Tests the client side of an exchange step by step: what it sends and when, which stream it uses, and each call's outcome.
 
+import { once } from "node:events";
 import { constants } from "node:http2";
 import { Code } from "@connectrpc/connect";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
@@ -227,6 +228,7 @@ describe("a stream", () => {
     await clock.advance(100);
     expect(peer.stream.destroyed).toBe(false);
     caller.abort();
+    await once(peer.stream, "close");
     expect(peer.stream.rstCode).toBe(constants.NGHTTP2_CANCEL);
   });
 
@@ -282,7 +284,9 @@ describe("a stream", () => {
     const { peer, clock, outcomes, call, send } = open();
     call("a", { deadlineMs: 1_000 });
     await send("b");
+    const closed = new Promise((resolve) => peer.stream.once("close", resolve));
     end(peer.stream);
+    await closed;
     await clock.settle();
     expect(outcomes).toMatchObject({ a: error, b: error });
     expect([peer.streams.map(({ destroyed }) => destroyed), clock.timerCount]).toEqual([[true], 0]);
@@ -329,6 +333,7 @@ describe("a peer that rejects the exchange", () => {
     await fixture.send("a", { signal: caller.signal });
     await refuse(fixture);
     caller.abort();
+    await once(fixture.peer.stream, "close");
     expect(fixture.peer.stream).toMatchObject({
       headers: { ":path": "a" },
       rstCode: constants.NGHTTP2_CANCEL,

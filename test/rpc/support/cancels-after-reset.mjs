@@ -1,5 +1,5 @@
 // Cancels a call in the turn in which the server resets another stream of the connection. Prints the call's error once the server has
-// seen the cancellation. The argument selects the call: `stream`, or `upload` for a unary call whose request is still being sent.
+// seen the cancellation. The arguments are the call (`stream`, or `upload` for an unfinished unary request) and the error's code.
 
 import { once } from "node:events";
 import { createServer } from "node:http2";
@@ -17,7 +17,8 @@ const firstOf = (responses) => responses[Symbol.asyncIterator]().next();
 
 const controller = new AbortController();
 const { signal } = controller;
-const isUpload = process.argv[2] === "upload";
+const [, , kind, code] = process.argv;
+const isUpload = kind === "upload";
 const call = isUpload
   ? kv.set({ value: Buffer.alloc(1_000) }, { signal })
   : firstOf(kv.watch({}, { signal }));
@@ -31,8 +32,18 @@ async function* endless() {
 }
 transport
   .stream(CallService.method.exchange, undefined, undefined, undefined, endless())
-  .catch(() => controller.abort(new ConnectError("another call has failed", Code.Unavailable)));
+  .catch(() => controller.abort(new ConnectError("another call has failed", Code[code])));
 (await nextStream()).destroy(new Error("reset"));
+
+// Node.js itself defers a CANCEL, except on a connection that has something to send.
+server.on("stream", (stream) =>
+  stream.on("error", () => {}).respond({ ":status": 503 }, { endStream: true }),
+);
+setImmediate(function keepBusy() {
+  if (signal.aborted) return;
+  firstOf(kv.watch({})).catch(() => {});
+  setImmediate(keepBusy);
+});
 
 const error = await call.catch(ConnectError.from);
 cancelled.resume();

@@ -53,7 +53,9 @@ export async function scriptedServer(maxConcurrentStreams = 100) {
   server.on("session", (session) => sessions.push(session.on("error", () => undefined)));
   server.on("stream", (stream) => stream.on("error", () => undefined).resume());
   await once(server.listen(0, "127.0.0.1"), "listening");
-  onTestFinished(() => {
+  onTestFinished(async () => {
+    // See safe-resets.ts.
+    await new Promise(setImmediate);
     for (const session of sessions) session.destroy();
     server.close();
   });

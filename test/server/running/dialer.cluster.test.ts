@@ -4,10 +4,10 @@ import { EventEmitter, once } from "node:events";
 import { createServer } from "node:http2";
 import { type AddressInfo, connect, createServer as createProxy, type Socket } from "node:net";
 import { fileURLToPath } from "node:url";
-import { createClient, type HandlerContext, type Transport } from "@connectrpc/connect";
+import { Code, createClient, type HandlerContext, type Transport } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { KvService } from "../../../src/gen/service_pb.js";
+import { KvService, PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { ConnectDialer } from "../../../src/protocol/connect-dialer.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { transportLimits } from "../../../src/raft/transport/limits.js";
@@ -47,11 +47,46 @@ test("falls back to separate calls if the server has no exchange", async () => {
   ]);
 });
 
-test.each(["stream", "upload"])("the failure of one call can cancel another call's %s", async (kind) => {
+test.each([
+  ["stream", "Unavailable"],
+  ["stream", "Canceled"],
+  ["upload", "Canceled"],
+])("the failure of one call can abort another call's %s as %s", async (kind, code) => {
   const program = fileURLToPath(new URL("../../rpc/support/cancels-after-reset.mjs", import.meta.url));
   // A failure blocks the process, and fills its memory.
-  const { finished } = new TestProcess(process.execPath, [program, kind], { timeout: 30_000 });
+  const { finished } = new TestProcess(process.execPath, [program, kind, code], { timeout: 30_000 });
   expect(await finished).toEqual({ status: 0, stdout: "another call has failed\n", stderr: "" });
+});
+
+test("a server does not take a cancelled stream of requests for a complete one", async () => {
+  const controller = new AbortController();
+  const handler = new EventEmitter();
+  const serve = connectNodeAdapter({
+    routes: (router) =>
+      router.rpc(PlacementCenterService.method.installSnapshot, async (requests) => {
+        try {
+          for await (const _ of requests) controller.abort();
+          handler.emit("ended", "complete");
+        } catch {
+          handler.emit("ended", "cancelled");
+        }
+        return {};
+      }),
+  });
+  const server = createServer(serve);
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const dialer = new ConnectDialer();
+  onTestFinished(() => dialer.close().then(() => void server.close()));
+  const { port } = server.address() as AddressInfo;
+  const client = createClient(PlacementCenterService, dialer.dial(`127.0.0.1:${port}`));
+  async function* unfinished() {
+    yield {};
+    await once(controller.signal, "abort");
+  }
+  const ended = once(handler, "ended");
+  const call = client.installSnapshot(unfinished(), { signal: controller.signal });
+  await expect(call).rejects.toMatchObject({ code: Code.Canceled });
+  expect(await ended).toEqual(["cancelled"]);
 });
 
 test("large concurrent reads and writes do not block each other", async () => {
