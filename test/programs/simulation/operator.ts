@@ -121,7 +121,7 @@ export class Operator {
   snapshotOrCompact(): void {
     const host = this.random.pick(this.world.hosts());
     if (this.random.chance(0.5))
-      this.#run(host, "take a snapshot", (node) => node.takeSnapshot({ deadlineMs: 1_000 }));
+      this.#run(host, "take a snapshot", (node) => node.takeSnapshot({ deadlineMs: 1_000 }), wasOvertaken);
     else this.#run(host, "compact the log", (node) => node.compact({ deadlineMs: 1_000 }));
     const { machine, node } = host.up ?? {};
     if (
@@ -216,7 +216,12 @@ export class Operator {
     });
   }
 
-  #run(host: Host, words: string, ask: (node: RaftNode) => Promise<unknown>): void {
+  #run(
+    host: Host,
+    words: string,
+    ask: (node: RaftNode) => Promise<unknown>,
+    isExpected: (error: unknown) => boolean = () => false,
+  ): void {
     const { trace, scheduler } = this.world;
     const { up } = host;
     if (up === undefined) return;
@@ -225,13 +230,17 @@ export class Operator {
       ask(up.node).then(
         () => trace.add("operator", `done: ${words}`),
         (error: unknown) => {
-          const isOvertaken = error instanceof StorageError && error.code === "compacted";
-          if (!(error instanceof RaftNodeError) && !isOvertaken && !host.disk.hasFailed) throw error;
+          if (!(error instanceof RaftNodeError) && !isExpected(error) && !host.disk.hasFailed) throw error;
           trace.add("operator", `${error instanceof RaftNodeError ? error.code : "failed"}: ${words}`);
         },
       );
     });
   }
+}
+
+/** `takeSnapshot` asks for a retry while the leader's snapshot is replacing the state. */
+function wasOvertaken(error: unknown): boolean {
+  return error instanceof StorageError && error.code === "compacted";
 }
 
 function hasHappened(step: MembershipChange[number], membership: Membership): boolean {
