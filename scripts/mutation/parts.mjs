@@ -62,9 +62,9 @@ export const PARTS = [
     sources: "src/machine/database",
     // The tests of the first reload modules, and those of the others need real nodes.
     notMutated: [
-      "src/machine/database/local-proposal.ts",
+      "src/machine/database/requests/local-proposal.ts",
       "src/machine/database/operator",
-      "src/machine/database/operator-command.ts",
+      "src/machine/database/requests/operator-command.ts",
     ],
     tests: [
       "test/machine/changes.test.ts",

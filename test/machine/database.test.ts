@@ -9,7 +9,7 @@ import * as mini from "zod/mini";
 import { z as z3 } from "zod/v3";
 import { ConfStateSchema } from "../../src/gen/eraftpb_pb.js";
 import type { StrictCommands } from "../../src/machine/database/definition.js";
-import { encodeBeginning } from "../../src/machine/database/proposals.js";
+import { encodeBeginning } from "../../src/machine/database/requests/proposals.js";
 import {
   type Change,
   CommandFailed,

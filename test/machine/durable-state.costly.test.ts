@@ -14,7 +14,7 @@ import type { StateRecord } from "../../src/machine/records.js";
 import { BufferedRecords } from "../../src/machine/state/buffered-records.js";
 import { LmdbRecordStore } from "../../src/machine/state/lmdb-record-store.js";
 import { MemoryRecordStore } from "../../src/machine/state/memory-record-store.js";
-import { type FilePin, PinnedView } from "../../src/machine/state/pinned-view.js";
+import { type FilePin, MovingPin } from "../../src/machine/state/moving-pin.js";
 import type { KeyPart } from "../../src/machine/tables/table-keys.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { Logger } from "../../src/raft/runtime/ports.js";
@@ -339,7 +339,7 @@ test("a pin skips a bounded number of adjacent new keys", () => {
     }
     return { read, release() {} };
   };
-  const view = new PinnedView({ get: () => undefined, pin }, "");
+  const view = new MovingPin({ get: () => undefined, pin }, "");
   for (let from = 100_000; from < 300_000; from += 10_000) {
     const added = Array.from({ length: 10_000 }, (_, at): StateRecord => [`x${from + at}`, ""]);
     for (const [key] of added) view.willChange(key);

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { z } from "zod";
-import { encodeBeginning } from "../../src/machine/database/proposals.js";
+import { encodeBeginning } from "../../src/machine/database/requests/proposals.js";
 import { formatWith } from "../../src/machine/formats.js";
 import {
   type DatabaseTransaction,

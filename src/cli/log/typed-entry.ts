@@ -5,7 +5,7 @@ import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { countOf } from "../../admin/diagnosis/finding.js";
 import { type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { type Row, rowsOf } from "../../machine/database/changes.js";
-import { OPERATOR_COMMAND } from "../../machine/database/operator-command.js";
+import { OPERATOR_COMMAND } from "../../machine/database/requests/operator-command.js";
 import { isUpkeep } from "../../machine/database/upkeep/commands.js";
 import { formatWith, machineVersionName } from "../../machine/formats.js";
 import { valueText } from "../../machine/inspection/value-text.js";

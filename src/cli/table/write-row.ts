@@ -2,7 +2,7 @@
 
 import { isUtf8 } from "node:buffer";
 import type { WriteRowsResponse } from "../../gen/service_pb.js";
-import { describeViolation } from "../../machine/database/unique-values.js";
+import { describeViolation } from "../../machine/database/indexes/unique-values.js";
 import { keyText } from "../../machine/tables/key-text.js";
 import { parseJsonText, toJsonText } from "../../protocol/values/json-text.js";
 import type { ClientOptions } from "../arguments.js";

@@ -6,7 +6,7 @@ import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import type { Command, CommandFormats } from "../../raft/runtime/ports.js";
 import { Lane } from "../../util/lane.js";
 import { runInSlices, type Work } from "../../util/work.js";
-import { makesDatabase, notYetDatabase } from "../database/proposals.js";
+import { makesDatabase, notYetDatabase } from "../database/requests/proposals.js";
 import type { Engine, EngineContext, EngineStatus } from "../engine.js";
 import { WrongRelease } from "../errors.js";
 import { hasFeature, machineVersionName, NEWEST_COMMAND_FORMAT } from "../formats.js";

@@ -21,12 +21,12 @@ import type { Submitter } from "../sending/submitter.js";
 import { findBackfill } from "./catalog.js";
 import { changeOf } from "./changes.js";
 import type { Database } from "./database.js";
-import { DatabaseSubmitter } from "./database-submitter.js";
+import { requiringIndexes } from "./indexes/unfinished-index.js";
 import { BATCH_SENDER, BatchSender } from "./operator/batch-sender.js";
-import { warnOfUndeclaredBackfills } from "./undeclared-backfills.js";
-import { requiringIndexes } from "./unfinished-index.js";
+import { DatabaseSubmitter } from "./requests/database-submitter.js";
 import type { UpkeepCommand } from "./upkeep/commands.js";
 import { enableIndexOptions } from "./upkeep/index-format.js";
+import { warnOfUndeclaredBackfills } from "./upkeep/undeclared-backfills.js";
 import { Upkeep, type UpkeepParts } from "./upkeep/upkeep.js";
 
 /** Options of `replica.waitForBackfill`. */

@@ -28,11 +28,11 @@ import { openStore } from "../state/open-store.js";
 import { CatalogReader } from "./catalog.js";
 import { Database } from "./database.js";
 import { DatabaseBinding } from "./database-binding.js";
-import { DatabaseSubmitter } from "./database-submitter.js";
 import { openDatabaseTables } from "./database-table.js";
-import { Evaluator } from "./evaluator.js";
-import { LocalProposal } from "./local-proposal.js";
-import { isForDatabase, isRequest, makesDatabase, requestIn } from "./proposals.js";
+import { Evaluator } from "./evaluation/evaluator.js";
+import { DatabaseSubmitter } from "./requests/database-submitter.js";
+import { LocalProposal } from "./requests/local-proposal.js";
+import { isForDatabase, isRequest, makesDatabase, requestIn } from "./requests/proposals.js";
 import { SlowHandlers } from "./slow-handlers.js";
 import { isUpkeep } from "./upkeep/commands.js";
 

@@ -12,8 +12,8 @@ import {
   Machine,
   type UncheckedDefinition,
 } from "../machine.js";
-import { isRequest } from "./proposals.js";
-import { requestCodec } from "./request-input.js";
+import { isRequest } from "./requests/proposals.js";
+import { requestCodec } from "./requests/request-input.js";
 
 const RULES: DefinitionRules = {
   commandOptions: { owner: "a database's command", names: ["input", "apply"] },

@@ -11,19 +11,19 @@ import { AFTER_PREFIX, pageFor, type RecordAccess, RecordTable, tablePrefix } fr
 import type { DeclaredIndex, DeclaredIndexes } from "../tables/table-definition.js";
 import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../tables/table-keys.js";
 import { CatalogReader, findIndex, type IndexSpec, type StoredIndex } from "./catalog.js";
-import { orderedSpec } from "./declared-indexes.js";
 import { deleteBatch } from "./delete-batch.js";
+import { orderedSpec } from "./indexes/declared-indexes.js";
 import {
   countInIndex,
   encodeIndexValue,
   positionOf,
   positionOfRecord,
   rowsInIndex,
-} from "./index-records.js";
-import { RangeWrites, type WriteLog } from "./range-writes.js";
+} from "./indexes/index-records.js";
+import { RangeWrites, type WriteLog } from "./indexes/range-writes.js";
+import { unfinishedIndex } from "./indexes/unfinished-index.js";
+import { ownerOf } from "./indexes/unique-values.js";
 import { Transaction } from "./transaction.js";
-import { unfinishedIndex } from "./unfinished-index.js";
-import { ownerOf } from "./unique-values.js";
 import { type Warn, warningOnce } from "./warning-once.js";
 
 type Rows = IterableIterator<[unknown, unknown]>;

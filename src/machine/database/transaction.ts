@@ -22,10 +22,10 @@ import {
   labelOf,
   type StoredIndex,
 } from "./catalog.js";
-import { expectsAllRows } from "./declared-indexes.js";
-import { indexRecordOf, omittingField, outOfRangeField } from "./index-records.js";
-import { requiringIndexes } from "./unfinished-index.js";
-import { UniqueValues } from "./unique-values.js";
+import { expectsAllRows } from "./indexes/declared-indexes.js";
+import { indexRecordOf, omittingField, outOfRangeField } from "./indexes/index-records.js";
+import { requiringIndexes } from "./indexes/unfinished-index.js";
+import { UniqueValues } from "./indexes/unique-values.js";
 import { type Warn, warningOnce } from "./warning-once.js";
 
 interface OpenEntry {

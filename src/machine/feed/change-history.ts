@@ -24,13 +24,13 @@ const HEADER_BYTES = 20;
 
 class Chunk {
   readonly #bytes: Uint8Array;
-  readonly #view: DataView;
+  readonly #numbers: DataView;
   /** The offset of each change, and then the end of the last one. */
   readonly #offsets = [0];
 
   constructor(readonly capacity: number) {
     this.#bytes = Buffer.allocUnsafeSlow(capacity);
-    this.#view = new DataView(this.#bytes.buffer);
+    this.#numbers = new DataView(this.#bytes.buffer);
   }
 
   get count(): number {
@@ -44,16 +44,16 @@ class Chunk {
   append({ index, now, data, outcome }: AppliedCommand): void {
     const offset = this.#offsetAt(this.count);
     const outcomeAt = offset + HEADER_BYTES + data.length;
-    this.#view.setBigUint64(offset, index);
-    this.#view.setFloat64(offset + NOW_AT, now);
-    this.#view.setUint32(offset + DATA_LENGTH_AT, data.length);
+    this.#numbers.setBigUint64(offset, index);
+    this.#numbers.setFloat64(offset + NOW_AT, now);
+    this.#numbers.setUint32(offset + DATA_LENGTH_AT, data.length);
     this.#bytes.set(data, offset + HEADER_BYTES);
     this.#bytes.set(outcome, outcomeAt);
     this.#offsets.push(outcomeAt + outcome.length);
   }
 
   indexAt(position: number): LogIndex {
-    return this.#view.getBigUint64(this.#offsetAt(position));
+    return this.#numbers.getBigUint64(this.#offsetAt(position));
   }
 
   sizeAt(position: number): number {
@@ -78,10 +78,10 @@ class Chunk {
     const position = this.positionAfter(index);
     if (position === this.count) return undefined;
     const offset = this.#offsetAt(position);
-    const outcomeAt = offset + HEADER_BYTES + this.#view.getUint32(offset + DATA_LENGTH_AT);
+    const outcomeAt = offset + HEADER_BYTES + this.#numbers.getUint32(offset + DATA_LENGTH_AT);
     return {
       index: this.indexAt(position),
-      now: this.#view.getFloat64(offset + NOW_AT),
+      now: this.#numbers.getFloat64(offset + NOW_AT),
       data: this.#bytes.subarray(offset + HEADER_BYTES, outcomeAt),
       outcome: this.#bytes.subarray(outcomeAt, this.#offsetAt(position + 1)),
     };

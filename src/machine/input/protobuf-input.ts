@@ -48,7 +48,7 @@ function requirePortable(message: ReflectMessage, depth: number): void {
 
 /** @param isOrdered if false, the handler gets the message as protobuf-es builds it */
 export function decodeMessageInput(schema: DescMessage, payload: Uint8Array, isOrdered: boolean): unknown {
-  // Decoded bytes fields are views, and the payload shares its memory with the log.
+  // Decoded bytes fields are not copies, and the payload shares its memory with the log.
   const message = fromBinary(schema, new Uint8Array(payload), { readUnknownFields: false });
   return isOrdered ? inSchemaOrder(schema, message) : message;
 }

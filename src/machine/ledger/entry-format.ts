@@ -87,12 +87,12 @@ export function encodeCommand(
   const entry = Buffer.allocUnsafe(start + payloadAt + Buffer.byteLength(payload));
   if (parsedBy !== undefined) entry.writeUInt16BE(parsedBy, entry.writeUInt8(PARSED_BY));
   const bytes = start === 0 ? entry : entry.subarray(start);
-  const view = new DataView(bytes.buffer, bytes.byteOffset, HEADER_BYTES);
+  const header = new DataView(bytes.buffer, bytes.byteOffset, HEADER_BYTES);
   bytes[0] = fingerprint === undefined ? COMMAND : COMMAND_WITH_FINGERPRINT;
   bytes.write(id.session, SESSION_AT, "latin1");
-  view.setBigUint64(SEQUENCE_AT, id.sequence);
-  view.setBigUint64(FINISHED_BELOW_AT, id.finishedBelow);
-  view.setBigUint64(KNOWN_INDEX_AT, id.knownRevision);
+  header.setBigUint64(SEQUENCE_AT, id.sequence);
+  header.setBigUint64(FINISHED_BELOW_AT, id.finishedBelow);
+  header.setBigUint64(KNOWN_INDEX_AT, id.knownRevision);
   bytes.writeUIntBE(Math.floor(timeMs), TIME_AT, 6);
   bytes[KEY_LENGTH_AT] = keyLength;
   bytes[NAME_LENGTH_AT] = nameLength;
@@ -133,19 +133,19 @@ export function decodeEntry(data: Uint8Array): MachineEntry | undefined {
 function decodeCommand(bytes: Buffer, parsedBy: number | undefined): MachineEntry | undefined {
   const hasFingerprint = bytes[0] === COMMAND_WITH_FINGERPRINT;
   if ((bytes[0] !== COMMAND && !hasFingerprint) || bytes.length < HEADER_BYTES) return undefined;
-  const view = new DataView(bytes.buffer, bytes.byteOffset, HEADER_BYTES);
-  const nameAt = HEADER_BYTES + view.getUint8(KEY_LENGTH_AT);
-  const nameEnd = nameAt + view.getUint8(NAME_LENGTH_AT);
+  const header = new DataView(bytes.buffer, bytes.byteOffset, HEADER_BYTES);
+  const nameAt = HEADER_BYTES + header.getUint8(KEY_LENGTH_AT);
+  const nameEnd = nameAt + header.getUint8(NAME_LENGTH_AT);
   const payloadAt = nameEnd + (hasFingerprint ? FINGERPRINT_BYTES : 0);
   if (payloadAt > bytes.length) return undefined;
   const name = bytes.toString("utf8", nameAt, nameEnd);
   const payload = bytes.subarray(payloadAt);
-  const sequence = view.getBigUint64(SEQUENCE_AT);
+  const sequence = header.getBigUint64(SEQUENCE_AT);
   const format = sequence === 0n ? SETUP_NAME.exec(name)?.[1] : undefined;
   if (format !== undefined) return { kind: "setup", format: Number(format), payload };
   const version = sequence === 0n ? MIGRATION_NAME.exec(name)?.[1] : undefined;
   if (version !== undefined) {
-    const lastCommandIndex = view.getBigUint64(KNOWN_INDEX_AT);
+    const lastCommandIndex = header.getBigUint64(KNOWN_INDEX_AT);
     return { kind: "migration", version: Number(version), lastCommandIndex, initial: payload.toString() };
   }
   return {
@@ -153,8 +153,8 @@ function decodeCommand(bytes: Buffer, parsedBy: number | undefined): MachineEntr
     id: {
       session: bytes.toString("latin1", SESSION_AT, SEQUENCE_AT),
       sequence,
-      finishedBelow: view.getBigUint64(FINISHED_BELOW_AT),
-      knownRevision: view.getBigUint64(KNOWN_INDEX_AT),
+      finishedBelow: header.getBigUint64(FINISHED_BELOW_AT),
+      knownRevision: header.getBigUint64(KNOWN_INDEX_AT),
     },
     timeMs: bytes.readUIntBE(TIME_AT, 6),
     idempotencyKey: nameAt === HEADER_BYTES ? "" : bytes.toString("utf8", HEADER_BYTES, nameAt),

@@ -4,7 +4,7 @@
 // can begin as a database at the request of any member, because a member whose release has deleted `previous` could apply nothing else.
 
 import type { AppendPosition } from "../../raft/runtime/ports.js";
-import { encodeBeginning, makesDatabase, notYetDatabase } from "../database/proposals.js";
+import { encodeBeginning, makesDatabase, notYetDatabase } from "../database/requests/proposals.js";
 import type { Engine } from "../engine.js";
 import { decodeEntry } from "../ledger/entry-format.js";
 

@@ -4,9 +4,9 @@
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { CommandEngine } from "../command-machines/command-engine.js";
 import { CommandSubmitter, isRetryIn, type Payloads } from "../command-machines/command-submitter.js";
-import type { DatabaseSubmitter } from "../database/database-submitter.js";
-import { encodeBeginning } from "../database/proposals.js";
-import { withoutBinary } from "../database/request-input.js";
+import type { DatabaseSubmitter } from "../database/requests/database-submitter.js";
+import { encodeBeginning } from "../database/requests/proposals.js";
+import { withoutBinary } from "../database/requests/request-input.js";
 import type { Payload } from "../input/input.js";
 import type { Machine } from "../machine.js";
 import type { DecodedInput } from "../sending/decoded-input.js";

@@ -17,7 +17,7 @@ import { notEnabled } from "../formats.js";
 import type { Machine } from "../machine.js";
 import type { ReplicaServices } from "../sending/replica-port.js";
 import { DurableBackend } from "../state/durable-backend.js";
-import { type ScanView, stoppedDuringScan } from "../state/scan-views.js";
+import { type ScanCursor, stoppedDuringScan } from "../state/open-scans.js";
 import { readStrictRangeOptions } from "../tables/range-options.js";
 import { type TableRangeOptions, tablePrefix } from "../tables/table.js";
 import { decodeKey } from "../tables/table-keys.js";
@@ -128,16 +128,16 @@ class OpenScan<Key, Value> implements TableScan<Key, Value> {
 
   constructor(
     node: ScannedNode,
-    { views, appliedIndex }: DurableBackend,
+    { scans, appliedIndex }: DurableBackend,
     { table, bounds, signal }: ScanRequest,
   ) {
-    const view = views.open(bounds, (reason) => this.#end(reason));
+    const cursor = scans.open(bounds, (reason) => this.#end(reason));
     const fail = (code: RaftNodeErrorCode, problem: string, cause?: unknown): void =>
       this.#end(new RaftNodeError(code, problem, { cause, outcome: "notApplied" }));
     this.appliedIndex = appliedIndex;
-    this.#unread = this.#read(node, view, tablePrefix(table).length);
+    this.#unread = this.#read(node, cursor, tablePrefix(table).length);
     this.#cleanups = [
-      () => views.close(view),
+      () => scans.close(cursor),
       onAbortOf(node.stopped, () => this.#end(stoppedDuringScan())),
       node.port.clock.every(1_000, () => {
         this.#idleSeconds += 1;
@@ -166,7 +166,7 @@ class OpenScan<Key, Value> implements TableScan<Key, Value> {
   /** A slice includes the time that the consumer spends on its rows. */
   async *#read(
     { stateMachine, port }: ScannedNode,
-    view: ScanView,
+    cursor: ScanCursor,
     keyAt: number,
   ): AsyncGenerator<[Key, Value], void> {
     const lane = Lane.of(stateMachine.clock, "background");
@@ -178,7 +178,7 @@ class OpenScan<Key, Value> implements TableScan<Key, Value> {
     try {
       let isOver = await this.#nextSlice(lane);
       requireOpen();
-      for (let page = view.nextPage(); page !== undefined; page = view.nextPage()) {
+      for (let page = cursor.nextPage(); page !== undefined; page = cursor.nextPage()) {
         for (const { key, value } of page) {
           if (value !== undefined) yield [decodeKey(key, keyAt), decodeValue(value)] as [Key, Value];
           if (isOver()) isOver = await this.#nextSlice(lane);

@@ -26,11 +26,11 @@ export interface CommandRoute {
   ): Promise<ProposeResult>;
 }
 
-type LedgerView = Pick<Ledger, "format" | "nowMs" | "isBlank" | "isNewDatabase" | "findKey">;
+type LedgerFacts = Pick<Ledger, "format" | "nowMs" | "isBlank" | "isNewDatabase" | "findKey">;
 
 /** The running node to which an engine is connected. */
 export interface NodeLink {
-  readonly stateMachine: { readonly ledger: LedgerView; readonly isMigrating: boolean };
+  readonly stateMachine: { readonly ledger: LedgerFacts; readonly isMigrating: boolean };
   readonly port: ReplicaServices;
   readonly route: CommandRoute;
   /** Aborted when the node stops. */

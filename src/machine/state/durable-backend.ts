@@ -20,8 +20,8 @@ import type { RecordAccess, RecordTable } from "../tables/table.js";
 import type { PinnedRecords, StateBackend } from "./backend.js";
 import { BufferedRecords, type CountedSource } from "./buffered-records.js";
 import { storedContents, tableContents } from "./contents.js";
+import { OpenScans, stoppedDuringScan } from "./open-scans.js";
 import type { RecordBatches, RecordStore } from "./record-store.js";
-import { ScanViews, stoppedDuringScan } from "./scan-views.js";
 import { UndoLog } from "./undo-log.js";
 
 const MIB = 1024 * 1024;
@@ -55,7 +55,7 @@ export class DurableBackend implements StateBackend<unknown> {
       return page;
     },
   };
-  readonly views = new ScanViews(this.records);
+  readonly scans = new OpenScans(this.records);
   readonly #records: BufferedRecords;
   readonly #storedHistory: StoredHistory;
   /** Undefined between commands. */
@@ -133,7 +133,7 @@ export class DurableBackend implements StateBackend<unknown> {
 
   /** Applies the writes that the leader of a database has recorded. */
   write(changes: readonly RecordChange[]): void {
-    this.views.willChange(changes);
+    this.scans.willChange(changes);
     for (const [key, value] of changes) {
       this.#addToChecksum(key, value);
       this.#records.set(key, value);
@@ -208,7 +208,7 @@ export class DurableBackend implements StateBackend<unknown> {
       } finally {
         // The new store has replaced the old one on disk, whatever it contains.
         this.#replaceStore(store, "discard");
-        this.views.endAll(
+        this.scans.endAll(
           new RaftNodeError(
             "readDropped",
             "a snapshot has replaced this node's state during the scan: scan again",
@@ -245,7 +245,7 @@ export class DurableBackend implements StateBackend<unknown> {
   }
 
   close(): Promise<void> {
-    this.views.endAll(stoppedDuringScan());
+    this.scans.endAll(stoppedDuringScan());
     this.#closing ??= this.#tasks.add(async () => {
       this.#cancelTimer?.();
       try {

@@ -19,7 +19,7 @@ import { systemClock } from "../../util/system-clock.js";
 import { mapInSlices, runInTurns } from "../../util/work.js";
 import { type RecordChange, type StateRecord, weightOf } from "../records.js";
 import type { PinnedRecords } from "./backend.js";
-import { type FilePin, PinnedView } from "./pinned-view.js";
+import { type FilePin, MovingPin } from "./moving-pin.js";
 import { MACHINE_FILE, type RecordBatches, type RecordStore } from "./record-store.js";
 
 const INCOMING_PREFIX = "incoming";
@@ -46,7 +46,7 @@ export class LmdbRecordStore implements RecordStore {
   owner: StateOwner | undefined;
   #path: string;
   #lmdb: StateEnvironment;
-  readonly #views = new Set<PinnedView>();
+  readonly #movingPins = new Set<MovingPin>();
   /** The copy that this store reads after it has given up its file. */
   #standIn: string | undefined;
   /** Set if a rebuild failed after its rename, or has closed the file. Writes to this file could then be lost at the next start. */
@@ -159,7 +159,7 @@ export class LmdbRecordStore implements RecordStore {
     if (this.#fault !== undefined) throw this.#fault;
     // Everything is encoded first, because an exception inside a batch would not undo its earlier writes.
     const encode = ([key, value]: RecordChange): [string, Buffer | undefined] => {
-      for (const view of this.#views) view.willChange(key);
+      for (const pin of this.#movingPins) pin.willChange(key);
       return [key, value === undefined ? undefined : seal(key, value)];
     };
     const encoded = await runInTurns(mapInSlices(changes, encode), systemClock);
@@ -172,17 +172,17 @@ export class LmdbRecordStore implements RecordStore {
         void (value === undefined ? root.remove(key) : root.put(key, value));
     });
     this.appliedIndex = appliedIndex;
-    for (const view of this.#views) view.written();
+    for (const pin of this.#movingPins) pin.written();
   }
 
   pin(start = ""): PinnedRecords {
-    const view = new PinnedView({ get: (key) => this.get(key), pin: () => this.#pinFile() }, start);
-    this.#views.add(view);
+    const pin = new MovingPin({ get: (key) => this.get(key), pin: () => this.#pinFile() }, start);
+    this.#movingPins.add(pin);
     const release = (): void => {
-      this.#views.delete(view);
-      view.release();
+      this.#movingPins.delete(pin);
+      pin.release();
     };
-    return { records: view.records, release };
+    return { records: pin.records, release };
   }
 
   #pinFile(): FilePin {

@@ -26,7 +26,7 @@ const SIGN_BIT = 1 << 31;
 const PRINTABLE_ASCII = /^[ -~]*$/;
 
 const scratch = Buffer.alloc(BIGINT_BYTES);
-const scratchView = new DataView(scratch.buffer, scratch.byteOffset);
+const scratchNumbers = new DataView(scratch.buffer, scratch.byteOffset);
 
 export class KeyTooLong extends TypeError {}
 
@@ -120,9 +120,9 @@ function decodePart(kind: string | undefined, bytes: string): KeyPart {
 /** Flipping the sign bit, or all bits of a negative number, makes the bytes sort numerically. */
 function encodeNumber(value: number): string {
   // Adding 0 turns -0 into 0.
-  scratchView.setFloat64(0, value + 0);
-  const high = scratchView.getInt32(0) ^ (value < 0 ? ~0 : SIGN_BIT);
-  const low = scratchView.getInt32(4) ^ (value < 0 ? ~0 : 0);
+  scratchNumbers.setFloat64(0, value + 0);
+  const high = scratchNumbers.getInt32(0) ^ (value < 0 ? ~0 : SIGN_BIT);
+  const low = scratchNumbers.getInt32(4) ^ (value < 0 ? ~0 : 0);
   return String.fromCharCode(
     NUMBER.charCodeAt(0),
     high >>> 24,
@@ -139,9 +139,9 @@ function encodeNumber(value: number): string {
 function decodeNumber(encoded: string, start: number): number {
   const high = wordAt(encoded, start);
   const isNegative = (high & SIGN_BIT) === 0;
-  scratchView.setInt32(0, high ^ (isNegative ? ~0 : SIGN_BIT));
-  scratchView.setInt32(4, wordAt(encoded, start + 4) ^ (isNegative ? ~0 : 0));
-  const value = scratchView.getFloat64(0);
+  scratchNumbers.setInt32(0, high ^ (isNegative ? ~0 : SIGN_BIT));
+  scratchNumbers.setInt32(4, wordAt(encoded, start + 4) ^ (isNegative ? ~0 : 0));
+  const value = scratchNumbers.getFloat64(0);
   // V8 allocates no memory for a number that it knows to be a small integer.
   return (value | 0) === value ? value | 0 : value;
 }

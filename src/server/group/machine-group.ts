@@ -2,7 +2,7 @@
 
 import { randomInt } from "node:crypto";
 import type { ConnectRouter } from "@connectrpc/connect";
-import { requiringIndexes } from "../../machine/database/unfinished-index.js";
+import { requiringIndexes } from "../../machine/database/indexes/unfinished-index.js";
 import { NEWEST_COMMAND_FORMAT } from "../../machine/formats.js";
 import { Machine } from "../../machine/machine.js";
 import { openMachine } from "../../machine/open-machine.js";

@@ -1,7 +1,7 @@
 // A node of a test cluster that runs a typed machine.
 
 import { readOnlyError } from "../../machine/command-machines/memory/scope.js";
-import { requiringIndexes } from "../../machine/database/unfinished-index.js";
+import { requiringIndexes } from "../../machine/database/indexes/unfinished-index.js";
 import type { Copied } from "../../machine/definition.js";
 import { NEWEST_FORMAT } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";

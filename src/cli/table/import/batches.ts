@@ -3,8 +3,8 @@
 import { countOf } from "../../../admin/diagnosis/finding.js";
 import { PlacementError } from "../../../client/error.js";
 import type { WriteRowsResponse } from "../../../gen/service_pb.js";
+import { describeViolation } from "../../../machine/database/indexes/unique-values.js";
 import { MAX_BATCH_LENGTH, MAX_BATCH_ROWS } from "../../../machine/database/operator/limits.js";
-import { describeViolation } from "../../../machine/database/unique-values.js";
 import { shownKey } from "../row-text.js";
 import type { TableClient } from "../table-client.js";
 import { BadInput, excerpt, type Place } from "./bad-input.js";

@@ -3,7 +3,7 @@
 
 import { copyValue } from "../../../protocol/values/plain-data.js";
 import { originOf } from "./proxies.js";
-import { QueryJournal } from "./views.js";
+import { QueryJournal } from "./query-wrappers.js";
 
 /** Returns a copy of the result. A query that passes the state to native code, which does not accept proxies, runs again on a copy. */
 export function runQuery<Result>(state: object, query: (state: unknown) => Result): Result {

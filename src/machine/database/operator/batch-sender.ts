@@ -9,8 +9,13 @@ import { decodeEntry } from "../../ledger/entry-format.js";
 import { fingerprintOfBytes } from "../../ledger/fingerprint.js";
 import type { CommandRoute, NodeLink } from "../../sending/command-request.js";
 import type { CommandSender } from "../../sending/command-sender.js";
-import { LocalProposal } from "../local-proposal.js";
-import { type Batch, type BatchConflict, type BatchResult, OPERATOR_COMMAND } from "../operator-command.js";
+import { LocalProposal } from "../requests/local-proposal.js";
+import {
+  type Batch,
+  type BatchConflict,
+  type BatchResult,
+  OPERATOR_COMMAND,
+} from "../requests/operator-command.js";
 
 const MAX_KEY_BYTES = 128;
 /** The input of this command is only the batch's key in `#inFlight`. The batch is attached to the entry later. */

@@ -7,7 +7,7 @@ import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
 import { abridged } from "../../../util/shown.js";
 import { messageOf } from "../../../util/thrown.js";
 import { encodeKey } from "../../tables/table-keys.js";
-import type { Batch, RowWrite } from "../operator-command.js";
+import type { Batch, RowWrite } from "../requests/operator-command.js";
 import { MAX_BATCH_LENGTH, MAX_BATCH_ROWS } from "./limits.js";
 
 /** An error message is cut to this length, because it may quote a request of any size. */

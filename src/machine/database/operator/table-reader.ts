@@ -17,7 +17,7 @@ import type { DeclaredIndexes } from "../../tables/table-definition.js";
 import { findIndex } from "../catalog.js";
 import type { Database } from "../database.js";
 import { openDatabaseTables } from "../database-table.js";
-import { orderedSpec } from "../declared-indexes.js";
+import { orderedSpec } from "../indexes/declared-indexes.js";
 import { MAX_PAGE_ROWS } from "./limits.js";
 import { parseField } from "./parse-batch.js";
 

@@ -5,10 +5,10 @@ import { decodeValue } from "../../../protocol/values/plain-data.js";
 import type { CommandContext } from "../../definition.js";
 import { fingerprintOfInput } from "../../ledger/fingerprint.js";
 import { tablePrefix } from "../../tables/table.js";
-import { nameOfUnique } from "../declared-indexes.js";
-import type { Batch, BatchResult, RowWrite } from "../operator-command.js";
+import { nameOfUnique } from "../indexes/declared-indexes.js";
+import { describeViolation } from "../indexes/unique-values.js";
+import type { Batch, BatchResult, RowWrite } from "../requests/operator-command.js";
 import type { Transaction } from "../transaction.js";
-import { describeViolation } from "../unique-values.js";
 
 /** The details of a rejection are the position of the row that conflicts, or a `BatchConflict` if it violates a unique index. */
 export function writeBatch(

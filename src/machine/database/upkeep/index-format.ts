@@ -8,7 +8,7 @@ import { encodeSetup } from "../../ledger/entry-format.js";
 import { CommandRequest, type NodeLink } from "../../sending/command-request.js";
 import { hasOptions, labelOf } from "../catalog.js";
 import type { Database } from "../database.js";
-import { specsOf } from "../declared-indexes.js";
+import { specsOf } from "../indexes/declared-indexes.js";
 import { warningOnce } from "../warning-once.js";
 import type { UpkeepParts } from "./upkeep.js";
 

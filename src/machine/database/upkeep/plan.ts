@@ -12,7 +12,7 @@ import {
   isUnique,
   type StoredIndex,
 } from "../catalog.js";
-import { specsOf } from "../declared-indexes.js";
+import { specsOf } from "../indexes/declared-indexes.js";
 import type { UpkeepCommand } from "./commands.js";
 
 export interface Situation {

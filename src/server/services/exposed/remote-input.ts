@@ -8,7 +8,7 @@ import {
   parsePlain,
   parseRequest,
   requestCodec,
-} from "../../../machine/database/request-input.js";
+} from "../../../machine/database/requests/request-input.js";
 import { DecodedInput } from "../../../machine/sending/decoded-input.js";
 import { parseJsonText, requireExactNumbers } from "../../../protocol/values/json-text.js";
 import { contentsOf, isObject, kindOf } from "../../../protocol/values/object-kinds.js";

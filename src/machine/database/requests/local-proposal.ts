@@ -1,8 +1,8 @@
 // A request that was made on the leader reaches the evaluator as the same object, so it can carry more than its bytes. Looking that
 // up in a `WeakMap` would slow down every garbage collection while requests wait.
 
-import { type AsyncContext, currentContext } from "../../util/async-context.js";
-import type { DecodedInput } from "../sending/decoded-input.js";
+import { type AsyncContext, currentContext } from "../../../util/async-context.js";
+import type { DecodedInput } from "../../sending/decoded-input.js";
 import type { Batch } from "./operator-command.js";
 
 export class LocalProposal extends Uint8Array<ArrayBufferLike> {
@@ -19,7 +19,7 @@ export class LocalProposal extends Uint8Array<ArrayBufferLike> {
 Object.setPrototypeOf(LocalProposal.prototype, Buffer.prototype);
 LocalProposal.prototype.constructor = Buffer;
 
-/** Returns a view of the entry's bytes, with the current async context. */
+/** Returns the entry's bytes without copying them, with the current async context. */
 export function localProposal(entry: Uint8Array, decoded: DecodedInput | undefined): LocalProposal {
   const proposal = new LocalProposal(entry.buffer, entry.byteOffset, entry.length);
   proposal.asyncContext = currentContext();

@@ -1,7 +1,7 @@
 // Warns of backfills that have begun and not ended, if this release does not declare them. Its handlers probably expect their results.
 
-import { delay } from "../../util/delay.js";
-import type { UpkeepParts } from "./upkeep/upkeep.js";
+import { delay } from "../../../util/delay.js";
+import type { UpkeepParts } from "./upkeep.js";
 
 const RETRY_MS = 1_000;
 

@@ -2,11 +2,11 @@
 // the text.
 
 import { create, type DescField, type DescMessage } from "@bufbuild/protobuf";
-import { withOwnDefaults } from "../../protocol/values/message-defaults.js";
-import { type Fields, isObject, kindOf } from "../../protocol/values/object-kinds.js";
-import { decodeValue, type EncodedCopy } from "../../protocol/values/plain-data.js";
-import { encodePlain, type InputCodec, type Payload, unvalidatedCodec } from "../input/input.js";
-import { encodeMessageInput } from "../input/protobuf-input.js";
+import { withOwnDefaults } from "../../../protocol/values/message-defaults.js";
+import { type Fields, isObject, kindOf } from "../../../protocol/values/object-kinds.js";
+import { decodeValue, type EncodedCopy } from "../../../protocol/values/plain-data.js";
+import { encodePlain, type InputCodec, type Payload, unvalidatedCodec } from "../../input/input.js";
+import { encodeMessageInput } from "../../input/protobuf-input.js";
 
 const OBJECT_START = '{"$":"object"';
 /** Protobuf identifies fields by number, so a message also travels in binary. Version 0.4.0 ignores that, and reads the names. */

@@ -1,6 +1,6 @@
 // A call that reads an unfinished index is retried. That holds even if its code catches the error, as its result would be wrong.
 
-import { NotYetReadable } from "../errors.js";
+import { NotYetReadable } from "../../errors.js";
 
 /** The error that was thrown to the running handler or query. They are synchronous, so one variable serves all of them. */
 let interruption: NotYetReadable | undefined;

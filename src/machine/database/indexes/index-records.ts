@@ -5,14 +5,14 @@
 // are cut alike form a run, which is sorted when it is read.
 
 import { types } from "node:util";
-import { isObject } from "../../protocol/values/object-kinds.js";
-import { decodeValue } from "../../protocol/values/plain-data.js";
-import type { Bounds } from "../../util/rows.js";
-import { SortedRows } from "../../util/sorted-rows.js";
-import { RecordKind, type StateRecord } from "../records.js";
-import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../tables/table.js";
-import { encodePart, isKeyPart } from "../tables/table-keys.js";
-import type { StoredIndex } from "./catalog.js";
+import { isObject } from "../../../protocol/values/object-kinds.js";
+import { decodeValue } from "../../../protocol/values/plain-data.js";
+import type { Bounds } from "../../../util/rows.js";
+import { SortedRows } from "../../../util/sorted-rows.js";
+import { RecordKind, type StateRecord } from "../../records.js";
+import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../../tables/table.js";
+import { encodePart, isKeyPart } from "../../tables/table-keys.js";
+import type { StoredIndex } from "../catalog.js";
 import { RangeWrites, type WriteLog } from "./range-writes.js";
 
 /** With the longest key of a row and the prefix of the index, this stays below LMDB's 1,978 bytes. */

@@ -1,10 +1,10 @@
 // Sends the commands of a database as requests: the input travels as it was passed, and the leader validates it.
 
-import { withDeletionAdvice } from "../../protocol/values/library-limits.js";
-import { encodePlain, type Payload } from "../input/input.js";
-import { Outcome } from "../ledger/entry-format.js";
-import { fingerprintOfBytes } from "../ledger/fingerprint.js";
-import type { DecodedInput } from "../sending/decoded-input.js";
+import { withDeletionAdvice } from "../../../protocol/values/library-limits.js";
+import { encodePlain, type Payload } from "../../input/input.js";
+import { Outcome } from "../../ledger/entry-format.js";
+import { fingerprintOfBytes } from "../../ledger/fingerprint.js";
+import type { DecodedInput } from "../../sending/decoded-input.js";
 import {
   type Call,
   type EncodedCommand,
@@ -13,8 +13,8 @@ import {
   type Preparation,
   type SentCommand,
   type Submitter,
-} from "../sending/submitter.js";
-import type { Database } from "./database.js";
+} from "../../sending/submitter.js";
+import type { Database } from "../database.js";
 import { localProposal } from "./local-proposal.js";
 import { OPERATOR_COMMAND } from "./operator-command.js";
 import { encodeBeginning, REQUEST_MARK } from "./proposals.js";

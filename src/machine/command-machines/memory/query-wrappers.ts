@@ -1,5 +1,5 @@
 // The proxies through which queries scan a state in memory. A journal creates a proxy for each object and lists it in a map, which
-// costs far more than reading the object. A view is created once, stays with its object, and belongs to whichever query is running.
+// costs far more than reading the object. A wrapper is created once, stays with its object, and belongs to whichever query is running.
 
 import { type Fields, isObject } from "../../../protocol/values/object-kinds.js";
 import { NEWEST_FORMAT } from "../../formats.js";
@@ -7,21 +7,21 @@ import { Budget } from "../../handlers/budget.js";
 import { Journal } from "./journal.js";
 import { ARRAY_METHODS, HANDLER, handlerOf, type ObjectHandler } from "./proxies.js";
 
-/** A view takes up to 72 bytes for as long as its object exists, so a query leaves none on the first objects that it reaches. */
-const OBJECTS_WITHOUT_VIEW = 256;
-/** From this length on, a view is small beside its array. */
+/** A wrapper takes up to 72 bytes for as long as its object exists, so a query leaves none on the first objects that it reaches. */
+const OBJECTS_WITHOUT_WRAPPER = 256;
+/** From this length on, a wrapper is small beside its array. */
 const LONG_ARRAY = 32;
 
 export class QueryJournal extends Journal {
   #reached = 0;
-  /** The handlers of the views from which the query has deleted a field. Only they know that it is gone. */
+  /** The handlers of the wrappers from which the query has deleted a field. Only they know that it is gone. */
   deleting: Map<Fields, ObjectHandler> | undefined;
 
   constructor() {
     super(NEWEST_FORMAT, Budget.UNLIMITED);
   }
 
-  /** Calls `query` while the views belong to a new journal, and rolls back its changes. */
+  /** Calls `query` while the wrappers belong to a new journal, and rolls back its changes. */
   static run<Result>(query: (journal: QueryJournal) => Result): Result {
     const outer = running;
     const journal = new QueryJournal();
@@ -37,12 +37,12 @@ export class QueryJournal extends Journal {
 
   override expose(stored: unknown): unknown {
     if (!isObject(stored)) return stored;
-    return Viewed.find(stored) ?? (this.#needsView(stored) ? Viewed.add(stored) : super.expose(stored));
+    return Wrapped.find(stored) ?? (this.#needsWrapper(stored) ? Wrapped.add(stored) : super.expose(stored));
   }
 
-  #needsView(stored: object): boolean {
+  #needsWrapper(stored: object): boolean {
     this.#reached += 1;
-    const isScan = this.#reached > OBJECTS_WITHOUT_VIEW;
+    const isScan = this.#reached > OBJECTS_WITHOUT_WRAPPER;
     const isWorthwhile = Array.isArray(stored)
       ? isScan || stored.length >= LONG_ARRAY
       : isScan && Object.getPrototypeOf(stored) === Object.prototype;
@@ -50,7 +50,7 @@ export class QueryJournal extends Journal {
   }
 }
 
-/** Between queries, this journal has ended. So a view that user code has kept cannot change the state. */
+/** Between queries, this journal has ended. So a wrapper that user code has kept cannot change the state. */
 let running = new QueryJournal();
 running.rollback();
 running.end();
@@ -63,22 +63,22 @@ function identity(object: object): object {
 const Existing = identity as typeof identity & (new (object: object) => object);
 
 /** Works like a `WeakMap` without its table, which would be slow with millions of keys. No other code can see a private field. */
-class Viewed extends Existing {
-  readonly #view: object = new Proxy<object>(this, Array.isArray(this) ? ARRAY_TRAPS : OBJECT_TRAPS);
+class Wrapped extends Existing {
+  readonly #wrapper: object = new Proxy<object>(this, Array.isArray(this) ? ARRAY_TRAPS : OBJECT_TRAPS);
 
   static find(stored: object): object | undefined {
-    return #view in stored ? stored.#view : undefined;
+    return #wrapper in stored ? stored.#wrapper : undefined;
   }
 
   static add(stored: object): object {
-    return new Viewed(stored).#view;
+    return new Wrapped(stored).#wrapper;
   }
 }
 
 const expose = (stored: unknown): unknown => running.expose(stored);
 
 function handlerFor(target: Fields): ObjectHandler {
-  return running.deleting?.get(target) ?? handlerOf(target, running, Viewed.find(target) as Fields);
+  return running.deleting?.get(target) ?? handlerOf(target, running, Wrapped.find(target) as Fields);
 }
 
 function read(target: Fields, key: string | symbol): unknown {
@@ -107,12 +107,12 @@ const OBJECT_TRAPS: ProxyHandler<Fields> = {
   preventExtensions: (target) => handlerFor(target).preventExtensions(),
 };
 
-/** Reading this property of a view returns its array. */
+/** Reading this property of a wrapper returns its array. */
 const ARRAY = Symbol("array");
 
 const ARRAY_TRAPS: ProxyHandler<Fields> = {
   ...OBJECT_TRAPS,
-  get: (target, key) => (key === ARRAY ? target : (VIEW_METHODS.get(key) ?? read(target, key))),
+  get: (target, key) => (key === ARRAY ? target : (WRAPPER_METHODS.get(key) ?? read(target, key))),
 };
 
 class ElementIterator implements Iterator<unknown> {
@@ -129,22 +129,22 @@ class ElementIterator implements Iterator<unknown> {
 Object.setPrototypeOf(ElementIterator.prototype, Object.getPrototypeOf([].values()));
 
 type Method = (this: unknown, ...args: unknown[]) => unknown;
-/** Does the work of a built-in method on the array behind a view. */
-type Shortcut = (builtIn: Method, array: unknown[], args: unknown[], view: unknown) => unknown;
+/** Does the work of a built-in method on the array behind a wrapper. */
+type Shortcut = (builtIn: Method, array: unknown[], args: unknown[], wrapper: unknown) => unknown;
 
-const visit: Shortcut = (builtIn, array, [callback, thisArg], view) =>
+const visit: Shortcut = (builtIn, array, [callback, thisArg], wrapper) =>
   builtIn.call(
     array,
     typeof callback === "function"
-      ? (item: unknown, at: number) => callback.call(thisArg, expose(item), at, view)
+      ? (item: unknown, at: number) => callback.call(thisArg, expose(item), at, wrapper)
       : callback,
   );
 
-const reduce: Shortcut = (builtIn, array, args, view) => {
+const reduce: Shortcut = (builtIn, array, args, wrapper) => {
   const [callback, initial] = args;
-  if (typeof callback !== "function" || args.length < 2) return builtIn.apply(view, args);
+  if (typeof callback !== "function" || args.length < 2) return builtIn.apply(wrapper, args);
   const step = (result: unknown, item: unknown, at: number): unknown =>
-    callback(result, expose(item), at, view);
+    callback(result, expose(item), at, wrapper);
   return builtIn.call(array, step, initial);
 };
 
@@ -162,7 +162,7 @@ function methods(names: readonly (string | symbol)[], shortcut: Shortcut): [stri
 }
 
 /** The built-in methods would call two traps for each element, with its index as a string. */
-const VIEW_METHODS: ReadonlyMap<string | symbol, unknown> = new Map([
+const WRAPPER_METHODS: ReadonlyMap<string | symbol, unknown> = new Map([
   ...ARRAY_METHODS,
   ...methods([Symbol.iterator, "values"], (_, array) => new ElementIterator(array)),
   ...methods(["every", "findIndex", "flatMap", "forEach", "map", "some"], visit),

@@ -3,9 +3,9 @@
 // the ordered index stays readable while it becomes unique.
 
 import { createHash } from "node:crypto";
-import { decodeValue } from "../../protocol/values/plain-data.js";
-import { type RecordAccess, tablePrefix } from "../tables/table.js";
-import { type Catalog, hasSameFields, type StoredIndex } from "./catalog.js";
+import { decodeValue } from "../../../protocol/values/plain-data.js";
+import { type RecordAccess, tablePrefix } from "../../tables/table.js";
+import { type Catalog, hasSameFields, type StoredIndex } from "../catalog.js";
 import { encodeFields, hasSeveralRows, indexPrefix } from "./index-records.js";
 
 /** Longer values are claimed by their hash. */

@@ -1,12 +1,12 @@
 // What nodes propose to the leader of a database: the entry that begins it, and requests, which the leader turns into writes.
 
-import { DATABASE_VERSION } from "../../protocol/machine-version.js";
-import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
-import type { AppendPosition } from "../../raft/runtime/ports.js";
-import { noSpace } from "../../raft/runtime/requests/request-errors.js";
-import { formatWith, isSupportedFormat } from "../formats.js";
-import { type CommandEntry, decodeEntry, encodeSetup, type MachineEntry } from "../ledger/entry-format.js";
-import { startsAsWrites } from "../ledger/writes-entry.js";
+import { DATABASE_VERSION } from "../../../protocol/machine-version.js";
+import { invalid, RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { AppendPosition } from "../../../raft/runtime/ports.js";
+import { noSpace } from "../../../raft/runtime/requests/request-errors.js";
+import { formatWith, isSupportedFormat } from "../../formats.js";
+import { type CommandEntry, decodeEntry, encodeSetup, type MachineEntry } from "../../ledger/entry-format.js";
+import { startsAsWrites } from "../../ledger/writes-entry.js";
 
 /** The `parsedBy` of a request, whose input no schema has parsed. It must equal a database's `since`, which `CommandSubmitter` sends. */
 export const REQUEST_MARK = DATABASE_VERSION;

@@ -1,4 +1,4 @@
-// The applied records of a database as they were when a scan began. Like a `PinnedView`, a view keeps the earlier values of the
+// The applied records of a database as they were when a scan began. Like a `MovingPin`, a cursor keeps the earlier values of the
 // changed records that it has yet to read. But the application sets its pace, so it must not hold a pin: it lays these values over the
 // live records, and ends if they need too much memory.
 
@@ -8,8 +8,8 @@ import { SortedRows } from "../../util/sorted-rows.js";
 import { type RecordChange, weightOf } from "../records.js";
 import type { RecordSource } from "./buffered-records.js";
 
-const MAX_VIEWS = 16;
-/** The limit for the earlier values of all views together. */
+const MAX_SCANS = 16;
+/** The limit for the earlier values of all scans together. */
 const MAX_EARLIER_MIB = 64;
 const PAGE_RECORDS = 256;
 
@@ -19,27 +19,27 @@ export function stoppedDuringScan(): RaftNodeError {
   });
 }
 
-export class ScanViews {
-  /** Each open view, with the function that tells its reader why it was ended. */
-  readonly #open = new Map<ScanView, (reason: Error) => void>();
+export class OpenScans {
+  /** Each open cursor, with the function that tells its reader why it was ended. */
+  readonly #open = new Map<ScanCursor, (reason: Error) => void>();
 
   constructor(private readonly records: RecordSource) {}
 
-  /** @throws RaftNodeError `inboxFull` if too many views are open */
-  open(bounds: Bounds, onEnded: (reason: Error) => void): ScanView {
-    if (this.#open.size >= MAX_VIEWS)
+  /** @throws RaftNodeError `inboxFull` if too many scans are open */
+  open(bounds: Bounds, onEnded: (reason: Error) => void): ScanCursor {
+    if (this.#open.size >= MAX_SCANS)
       throw new RaftNodeError(
         "inboxFull",
-        `${MAX_VIEWS} scans are already open on this node: read each scan to its end, leave its loop or abort its signal`,
+        `${MAX_SCANS} scans are already open on this node: read each scan to its end, leave its loop or abort its signal`,
       );
-    const view = new ScanView(this.records, bounds);
-    this.#open.set(view, onEnded);
-    return view;
+    const cursor = new ScanCursor(this.records, bounds);
+    this.#open.set(cursor, onEnded);
+    return cursor;
   }
 
-  close(view: ScanView): void {
-    this.#open.delete(view);
-    view.clear();
+  close(cursor: ScanCursor): void {
+    this.#open.delete(cursor);
+    cursor.clear();
   }
 
   /** Must be called before the records change. */
@@ -47,16 +47,16 @@ export class ScanViews {
     if (this.#open.size === 0) return;
     for (const [key] of changes) {
       let bytes = 0;
-      for (const view of this.#open.keys()) {
-        view.willChange(key);
-        bytes += view.earlierBytes;
+      for (const cursor of this.#open.keys()) {
+        cursor.willChange(key);
+        bytes += cursor.earlierBytes;
       }
       if (bytes > MAX_EARLIER_MIB * 1024 * 1024) this.#endLargest();
     }
   }
 
   endAll(reason: Error): void {
-    for (const view of this.#open.keys()) this.#end(view, reason);
+    for (const cursor of this.#open.keys()) this.#end(cursor, reason);
   }
 
   #endLargest(): void {
@@ -65,13 +65,13 @@ export class ScanViews {
     this.#end(largest, new RaftNodeError("readDropped", problem));
   }
 
-  #end(view: ScanView, reason: Error): void {
-    this.#open.get(view)?.(reason);
-    this.close(view);
+  #end(cursor: ScanCursor, reason: Error): void {
+    this.#open.get(cursor)?.(reason);
+    this.close(cursor);
   }
 }
 
-export class ScanView {
+export class ScanCursor {
   earlierBytes = 0;
   #earlier = new SortedRows<Row<string>>();
   /** The keys that have yet to be read. */
@@ -81,7 +81,7 @@ export class ScanView {
     private readonly records: RecordSource,
     bounds: Bounds,
   ) {
-    // The view ends at the last record that exists now, so appended ones cost no memory.
+    // The cursor ends at the last record that exists now, so appended ones cost no memory.
     const [last] = records.scan({ ...bounds, reverse: true }, 1);
     this.#rest = last && { start: bounds.start, end: `${last[0]}\0` };
   }

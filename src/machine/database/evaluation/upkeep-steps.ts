@@ -20,13 +20,13 @@ import {
   type StoredBackfill,
   type StoredIndex,
 } from "../catalog.js";
-import { nameOfUnique } from "../declared-indexes.js";
-import { requireNoPromise } from "../handler-rules.js";
-import { encodeFields, indexPrefix } from "../index-records.js";
-import { describeViolation } from "../unique-values.js";
-import { cursorOver, runBatch, type UpkeepContext } from "./batch.js";
-import type { UpkeepCommand } from "./commands.js";
-import { dueIndex, isDeclared, missingIndexes } from "./plan.js";
+import { nameOfUnique } from "../indexes/declared-indexes.js";
+import { encodeFields, indexPrefix } from "../indexes/index-records.js";
+import { describeViolation } from "../indexes/unique-values.js";
+import { cursorOver, runBatch, type UpkeepContext } from "../upkeep/batch.js";
+import type { UpkeepCommand } from "../upkeep/commands.js";
+import { dueIndex, isDeclared, missingIndexes } from "../upkeep/plan.js";
+import { requireNoPromise } from "./handler-rules.js";
 
 export function runUpkeep({ name, input }: UpkeepCommand, context: UpkeepContext): void {
   if (name === "(declare)") declare(input, context);

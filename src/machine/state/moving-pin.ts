@@ -1,5 +1,5 @@
 // The records of a file as they were at one moment, for a snapshot or a comparison. LMDB reuses no page while a pin is held, so the
-// file would grow with every write. A view therefore moves its pin forward after each write, and keeps the earlier values of the
+// file would grow with every write. This pin therefore moves forward after each write, and keeps the earlier values of the
 // changed records that it has yet to read.
 
 import { type StateRecord, weightOf } from "../records.js";
@@ -12,7 +12,7 @@ const MAX_EARLIER_BYTES = 32 * 1024 * 1024;
 const MAX_NEW_KEYS = 50_000;
 const PAGE_WEIGHT = 16 * 1024;
 
-export interface ViewedFile {
+export interface PinnedFile {
   /** Reads the latest value. */
   get(key: string): string | undefined;
   pin(): FilePin;
@@ -24,7 +24,7 @@ export interface FilePin {
   release(): void;
 }
 
-export class PinnedView {
+export class MovingPin {
   readonly records: PinnedRecords["records"] = this.#read();
   /** The earlier values, laid over the records of the current pin. */
   readonly #earlier = new BufferedRecords<RecordSource>({
@@ -38,7 +38,7 @@ export class PinnedView {
 
   /** @param position the lowest key that is still needed */
   constructor(
-    private readonly file: ViewedFile,
+    private readonly file: PinnedFile,
     private position: string,
   ) {
     this.#pin = file.pin();

@@ -1,8 +1,8 @@
 // Translates between the indexes that a release declares and those that the catalog stores.
 
-import type { DatabaseSchema } from "../machine.js";
-import type { DeclaredIndex } from "../tables/table-definition.js";
-import { hasSameFields, type IndexSpec, isSameIndex } from "./catalog.js";
+import type { DatabaseSchema } from "../../machine.js";
+import type { DeclaredIndex } from "../../tables/table-definition.js";
+import { hasSameFields, type IndexSpec, isSameIndex } from "../catalog.js";
 
 /** A unique index is stored as two: one orders the rows, and the other has their claims. */
 export function specsOf({ tables }: DatabaseSchema): IndexSpec[] {

@@ -3,11 +3,11 @@
 // These entries form a chain, in which each names the one before it. Nothing here decides what is applied. If the chain is wrong,
 // its entries have no effect, and their calls run again.
 
-import type { LogIndex, Term } from "../../raft/core/types.js";
-import type { CommandEntry } from "../ledger/entry-format.js";
-import type { RecordChange } from "../records.js";
-import { BufferedRecords, type CountedSource } from "../state/buffered-records.js";
-import type { DurableBackend } from "../state/durable-backend.js";
+import type { LogIndex, Term } from "../../../raft/core/types.js";
+import type { CommandEntry } from "../../ledger/entry-format.js";
+import type { RecordChange } from "../../records.js";
+import { BufferedRecords, type CountedSource } from "../../state/buffered-records.js";
+import type { DurableBackend } from "../../state/durable-backend.js";
 
 export interface PendingEntry {
   readonly index: LogIndex;

@@ -1,12 +1,12 @@
 // What the handlers of a database may return. Only the leader runs them, so stricter rules cannot make replicas diverge.
 
 import { types } from "node:util";
-import { DATABASE_VERSION } from "../../protocol/machine-version.js";
-import { encodeValue } from "../../protocol/values/plain-data.js";
-import type { LogIndex } from "../../raft/core/types.js";
-import type { CommandContext } from "../definition.js";
-import { MAX_RESULT_LENGTH } from "../handlers/budget.js";
-import { type HandlerRules, runHandler } from "../handlers/run-handler.js";
+import { DATABASE_VERSION } from "../../../protocol/machine-version.js";
+import { encodeValue } from "../../../protocol/values/plain-data.js";
+import type { LogIndex } from "../../../raft/core/types.js";
+import type { CommandContext } from "../../definition.js";
+import { MAX_RESULT_LENGTH } from "../../handlers/budget.js";
+import { type HandlerRules, runHandler } from "../../handlers/run-handler.js";
 
 const RULES: HandlerRules = {
   encode: (result) => encodeValue(result, { maxLength: MAX_RESULT_LENGTH, acceptsDefaults: true }),
