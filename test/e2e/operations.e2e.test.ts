@@ -1,7 +1,7 @@
 // Runs the commands of the manual's pages on operations in one shell and an empty folder, with real processes.
 // Only the ports are replaced, with free ones.
 
-import { mkdirSync, symlinkSync } from "node:fs";
+import { mkdirSync, readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { PROJECT_ROOT } from "../support/source-files.js";
@@ -49,26 +49,36 @@ function rebuild(...steps: readonly string[]): string[] {
   return [STOP_ALL, moveAway, ...steps, "export CLUSTER_ID=$CLUSTER_ID-2", START_ALL, READ_ROW];
 }
 
-test("the manual's commands manage nodes with ids", async () => {
-  await run([operate("nodes-with-ids")], temporaryFolder());
-});
-
-test("the guide's database keeps its row while the manual's commands grow, restore, recover and move it", async () => {
+/** Returns a folder with the installed package and the files of the guide. */
+function guideProject(): string {
   const project = temporaryFolder();
   mkdirSync(join(project, "node_modules"));
   symlinkSync(PROJECT_ROOT, join(project, "node_modules/raft-node"));
   symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(project, "node_modules/zod"));
   saveFiles("docs/guide.md", project);
+  return project;
+}
+
+test("the manual's commands manage nodes with ids", async () => {
+  await run([operate("nodes-with-ids")], temporaryFolder());
+});
+
+test("the guide's database keeps its row while the manual's commands grow, restore, recover and move it", async () => {
+  const project = guideProject();
   // The timer stands in for the reader's own server, which also keeps the process alive.
   saveFiles("docs/database/running.md", project, (code) => `setInterval(() => {}, 60_000);\n${code}`);
 
   const steps = [
     commandsOf("docs/database/running.md"),
+    "export CLUSTER_ID=seats",
     operate("restarts"),
     operate("troubleshooting"),
     operate("disks"),
     operate("backups", "Save and verify"),
     operate("backups", "Rehearse a restore"),
+    "raft-node table put seats 12 null",
+    operate("backups", "Read a row from a backup"),
+    `${READ_ROW} | grep Ada`,
     ...rebuild(operate("backups", "Restore")),
     ...rebuild("cp -r former/2 data/1", operate("backups", "Restore from volume snapshots")),
     ...rebuild("mv former/1 data/1", operate("recovery", "Lost quorum")),
@@ -85,4 +95,32 @@ test("the guide's database keeps its row while the manual's commands grow, resto
   ];
   const output = await run(steps, project);
   expect(output.trimEnd().split("\n").at(-1)).toBe('{"name":"Ada"}');
+});
+
+test("with the manual's certificates and tokens, a worker writes and a fourth node joins", async () => {
+  const project = guideProject();
+  saveFiles("docs/database/clients.md", project, (code) =>
+    code.replace(/\["node-1\.example.*?\]/, 'process.env.ADDRESSES.split(","), deadlineMs: 60_000'),
+  );
+  const start = (id: number): string =>
+    `ADVERTISE=127.0.0.1:710${id} HTTP=127.0.0.1:710${id + 4} DATA=data/${id} CERT=node-${id} node secure-server.mjs &`;
+  const awaitReady = (id: number): string =>
+    `until curl -sf --cacert ca.crt https://127.0.0.1:710${id + 4}/readyz; do sleep 0.2; done`;
+  const steps = [
+    operate("security"),
+    commandsOf("docs/database/clients.md", "Limit what callers can do"),
+    // The test resolves no name, so this checks the one that the page's worker calls.
+    "openssl verify -CAfile ca.crt -verify_hostname node-1.example node-1.crt",
+    "export ADDRESSES=127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103",
+    ...[1, 2, 3].map(start),
+    ...[1, 2, 3].map(awaitReady),
+    "node worker.mjs",
+    operate("members", "Add a node"),
+    "ADDRESSES=$ADDRESSES,127.0.0.1:7104",
+    start(4),
+    awaitReady(4),
+    `${READ_ROW} -e 127.0.0.1:7104 --token-file me.token --tls-ca ca.crt --tls-cert me.crt --tls-key me.key > row.json`,
+  ];
+  await run(steps, project);
+  expect(JSON.parse(readFileSync(join(project, "row.json"), "utf8"))).toMatchObject({ name: "Ada" });
 });

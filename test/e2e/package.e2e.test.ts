@@ -50,7 +50,7 @@ afterAll(() => {
 });
 
 /** The example in `docs/installing.md`, which uses a node, a client and the command. */
-const MAIN_JOB = codeOf("docs/installing.md", "js").replace("7001", String(await freePorts(1)));
+const MAIN_JOB = codeOf("docs/installing.md", "js").replace("7301", String(await freePorts(1)));
 
 test("the package has the pages that its docs link to, and no build files", () => {
   const missing = packed.flatMap((path) =>

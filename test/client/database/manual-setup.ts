@@ -24,7 +24,7 @@ export async function startManualServer(origin = "", edit = (code: string): stri
   symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), path("node_modules/zod"));
   const authority = createAuthority("authority");
   writeFileSync(path("ca.crt"), authority.certificate);
-  for (const [name, commonName] of Object.entries({ node: "seats-node", worker: "worker" })) {
+  for (const [name, commonName] of Object.entries({ "node-1": "cluster-node", worker: "worker" })) {
     const { cert, key } = authority.issue(commonName);
     writeFileSync(path(`${name}.crt`), cert);
     writeFileSync(path(`${name}.key`), key);
