@@ -43,6 +43,8 @@ export interface DatabaseSchema {
   readonly tables: ReadonlyMap<string, DeclaredIndexes>;
   /** They run in this order. */
   readonly backfills: ReadonlyMap<string, CompiledBackfill>;
+  /** Whether a likely mistake fails its call, instead of causing a warning. */
+  readonly isStrict?: boolean;
 }
 
 export type Query = (state: unknown, input: unknown) => unknown;

@@ -5,6 +5,8 @@
 export interface WorkClock {
   /** The clock that this one wraps. Both share one budget. */
   readonly base?: WorkClock;
+  /** Set if no time passes during work, as in a test cluster. */
+  readonly isStopped?: boolean;
   nowMs(): number;
   /** Runs the task in a later turn of the event loop. */
   soon(task: () => void): void;

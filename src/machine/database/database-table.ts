@@ -12,6 +12,7 @@ import type { DeclaredIndex, DeclaredIndexes } from "../tables/table-definition.
 import { encodeBound, encodePrefixBound, isKeyPart, KeyTooLong } from "../tables/table-keys.js";
 import { CatalogReader, findIndex, type IndexSpec, type StoredIndex } from "./catalog.js";
 import { deleteBatch } from "./delete-batch.js";
+import { type BoundEncoding, mistakeInArguments, mistakeInBounds, type Span } from "./deletion-mistakes.js";
 import { orderedSpec } from "./indexes/declared-indexes.js";
 import {
   countInIndex,
@@ -32,12 +33,13 @@ interface UntypedIndex {
   get(values: unknown): [unknown, unknown] | undefined;
   range(options?: unknown): Rows;
   count(options?: unknown): number;
-  deleteBatch(options?: unknown): number;
+  deleteBatch(...args: unknown[]): number;
 }
 
 /** The part of an index that a range selects. */
 interface IndexSelection {
   readonly index: StoredIndex;
+  readonly encoding: Encoding;
   readonly positions: Bounds & { readonly end: string };
 }
 
@@ -85,12 +87,13 @@ class IndexedTable extends RecordTable {
     return this.#records.count(this.#keysOf(range), Math.floor(range.limit));
   }
 
-  deleteBatch(options: unknown = {}): number {
+  deleteBatch(...args: unknown[]): number {
+    const [options = {}] = args;
     const range = readStrictRangeOptions(options, "deleteBatch");
-    return deleteBatch(
-      this.#transaction,
-      this.#records.range(this.#keysOf(range), pageFor(range.limit)),
-      range.limit,
+    const prefix = tablePrefix(this.name);
+    const encoding = { prefix: encodePrefixBound, bound: encodeBound, row: this.#positionInTable.bind(this) };
+    return this.#delete(args, range, encoding, boundsOf(range, encoding), ({ start, end, reverse }, limit) =>
+      this.#records.range({ start: prefix + start, end: prefix + end, reverse }, pageFor(limit)),
     );
   }
 
@@ -105,7 +108,7 @@ class IndexedTable extends RecordTable {
         get: (values) => this.#getInIndex(name, declared, values),
         range: (options = {}) => this.#inIndex(name, declared, options),
         count: (options = {}) => this.#countInIndex(name, declared, options),
-        deleteBatch: (options = {}) => this.#deleteInIndex(name, declared, options),
+        deleteBatch: (...args) => this.#deleteInIndex(name, declared, args),
       };
     throw new TypeError(
       `table ${this.name} has no index ${shown(name)}: declare it with table().index(name, fields)`,
@@ -130,12 +133,8 @@ class IndexedTable extends RecordTable {
     const index = findIndex(this.#catalog.read(), orderedSpec(this.name, declared));
     if (index?.state !== "ready") throw unfinishedIndex(this.name, name);
     const bound = (values: unknown): string => encodeIndexBound(index, values);
-    const positions = boundsOf(range, {
-      prefix: bound,
-      bound,
-      row: (row) => this.#positionInIndex(index, row),
-    });
-    return { index, positions };
+    const encoding: Encoding = { prefix: bound, bound, row: (row) => this.#positionInIndex(index, row) };
+    return { index, encoding, positions: boundsOf(range, encoding) };
   }
 
   #getInIndex(name: string, declared: DeclaredIndex, values: unknown): [unknown, unknown] | undefined {
@@ -162,15 +161,32 @@ class IndexedTable extends RecordTable {
     return countInIndex(this.#records, index, positions, Math.floor(range.limit));
   }
 
-  #deleteInIndex(name: string, declared: DeclaredIndex, options: unknown): number {
+  #deleteInIndex(name: string, declared: DeclaredIndex, args: readonly unknown[]): number {
     const transaction = this.#transaction;
+    const [options = {}] = args;
     const range = readStrictRangeOptions(options, "deleteBatch");
-    const { index, positions } = this.#select(name, declared, range);
-    return deleteBatch(
-      transaction,
-      rowsInIndex(transaction, index, positions, undefined, pageFor(range.limit)),
-      range.limit,
+    const { index, encoding, positions } = this.#select(name, declared, range);
+    return this.#delete(args, range, encoding, positions, (span, limit) =>
+      rowsInIndex(transaction, index, span, undefined, pageFor(limit)),
     );
+  }
+
+  #delete(
+    args: readonly unknown[],
+    range: CheckedPage,
+    encoding: Encoding,
+    selected: Bounds & Span,
+    rowsIn: (span: Bounds & Span, limit: number) => Iterable<StateRecord>,
+  ): number {
+    const [transaction, table] = [this.#transaction, this.name];
+    const hasRow = (span: Span): boolean => {
+      const [row] = rowsIn(span, 1);
+      return row !== undefined;
+    };
+    const mistake = mistakeInArguments(args, range) ?? mistakeInBounds(range, encoding, selected, hasRow);
+    if (mistake !== undefined)
+      transaction.reportMistake({ table }, `deleteBatch in table ${table} ${mistake}`);
+    return deleteBatch(transaction, rowsIn(selected, range.limit), range.limit);
   }
 
   #inIndex(name: string, declared: DeclaredIndex, options: unknown): Rows {
@@ -238,9 +254,7 @@ class IndexedTable extends RecordTable {
   }
 }
 
-interface Encoding {
-  prefix(prefix: unknown): string;
-  bound(bound: unknown): string;
+interface Encoding extends BoundEncoding {
   row(row: readonly unknown[]): string;
 }
 

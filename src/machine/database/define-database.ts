@@ -40,6 +40,11 @@ export interface DatabaseOptions<
   AsyncQuery = never,
   AsyncBackfill = never,
 > {
+  /**
+   * Makes a call fail if a likely mistake would delete too many rows, admit a duplicate, or drop a field that `expose.authorize` has
+   * set. Set it in every new program. Default: false, with which the node only warns.
+   */
+  readonly strict?: boolean | undefined;
   /** The tables by name, each declared with `table<Key, Value>()`. A table that a release does not declare keeps its rows. */
   readonly tables: Tables;
   /** The commands by name. A release may add, edit, rename or remove any of them. */
@@ -68,7 +73,16 @@ export interface DatabaseOptions<
   readonly migrate?: MigrationOptions<Transaction<NoInfer<Tables>>, Previous>["migrate"] & {};
 }
 
-const OPTIONS = ["tables", "commands", "queries", "backfills", "changeHistory", "previous", "migrate"];
+const OPTIONS = [
+  "strict",
+  "tables",
+  "commands",
+  "queries",
+  "backfills",
+  "changeHistory",
+  "previous",
+  "migrate",
+];
 
 /**
  * Defines a replicated database: ordered tables, and the commands and queries that use them. The leader runs each handler, and the
@@ -76,6 +90,7 @@ const OPTIONS = ["tables", "commands", "queries", "backfills", "changeHistory", 
  *
  * @example
  * const machine = defineDatabase({
+ *   strict: true,
  *   tables: { balances: table<string, number>() },
  *   commands: {
  *     deposit: {
@@ -124,6 +139,9 @@ export function defineDatabase<
 > {
   const tables = new Map(tablesOf(definition).map(([name, table]) => [name, checkTable(name, table)]));
   requireKnownOptions(definition, OPTIONS, "", "a database");
+  const { strict: isStrict = false } = definition;
+  if (typeof isStrict !== "boolean")
+    throw new TypeError(`strict must be true or false, but is ${shown(isStrict)}`);
   const reserved = entriesOf(definition.commands, "commands").find(([name]) => isUpkeep(name));
   if (reserved !== undefined) throw new TypeError(`the name of commands.${reserved[0]} is reserved`);
   const backfills = new Map(
@@ -132,7 +150,7 @@ export function defineDatabase<
       checkBackfill(`backfills.${name}`, backfill, tables),
     ]),
   );
-  return databaseMachine(definition, { tables, backfills });
+  return databaseMachine(definition, { tables, backfills, isStrict });
 }
 
 function checkTable(name: string, definition: unknown): DeclaredIndexes {

@@ -22,8 +22,8 @@ import {
   labelOf,
   type StoredIndex,
 } from "./catalog.js";
-import { expectsAllRows } from "./indexes/declared-indexes.js";
-import { indexRecordOf, omittingField, outOfRangeField } from "./indexes/index-records.js";
+import { declaredUniqueName, expectsAllRows } from "./indexes/declared-indexes.js";
+import { indexRecordOf, omittingField, outOfRangeField, unindexableField } from "./indexes/index-records.js";
 import { requiringIndexes } from "./indexes/unfinished-index.js";
 import { UniqueValues } from "./indexes/unique-values.js";
 import { type Warn, warningOnce } from "./warning-once.js";
@@ -62,6 +62,12 @@ export class Transaction implements RecordAccess {
   ) {
     this.warnOnce = warningOnce(logger);
   }
+
+  /** Reports a likely mistake that endangers data. @throws TypeError if the database is strict */
+  readonly reportMistake: Warn = (fields, problem) => {
+    if (this.schema.isStrict) throw new TypeError(problem);
+    this.warnOnce(fields, `${problem}. With strict: true, such a call fails`);
+  };
 
   /** @param room the size up to which batches may fill the entry with writes */
   begin(records: BufferedRecords<CountedSource>, room: number): void {
@@ -171,7 +177,10 @@ export class Transaction implements RecordAccess {
         this.uniqueValues.update(index, key, ...rows);
         continue;
       }
-      const [old, current] = [indexRecordOf(index, key, rows[0]), this.newIndexRecord(index, key, rows[1])];
+      const [old, current] = [
+        indexRecordOf(index, key, rows[0]),
+        this.newIndexRecord(index, key, rows[1], this.reportMistake),
+      ];
       if (old?.[0] === current?.[0]) continue;
       if (old !== undefined) this.write(old[0], undefined, this.get(old[0]));
       if (current !== undefined) this.write(current[0], current[1], undefined);
@@ -179,12 +188,30 @@ export class Transaction implements RecordAccess {
     this.#unfinishedWrites -= 1;
   }
 
-  /** Returns the record that a row gets in an index. It warns if a value unexpectedly keeps the row out. */
-  newIndexRecord(index: StoredIndex, key: string, row: unknown): StateRecord | undefined {
+  /**
+   * Returns the record that a row gets in an index. It warns if a value unexpectedly keeps the row out.
+   * @param reportUnchecked is told instead if the row thereby escapes a unique index
+   */
+  newIndexRecord(
+    index: StoredIndex,
+    key: string,
+    row: unknown,
+    reportUnchecked: Warn = this.warnOnce,
+  ): StateRecord | undefined {
     const record = indexRecordOf(index, key, row);
     if (record !== undefined || !isObject(row)) return record;
-    const problem = this.#unexpectedOmission(index, row);
     const { table } = index;
+    const field = unindexableField(index, row);
+    const unique = field === undefined ? undefined : declaredUniqueName(this.schema, index);
+    if (unique !== undefined) {
+      reportUnchecked(
+        { table, row: rowName(table, key) },
+        `the unique index ${unique} of table ${table} cannot compare the field ${field} of a row, so it would admit duplicates: ` +
+          'store null, a string such as bytes.toString("hex"), a boolean, a valid number or Date, or a bigint of up to 64 bits',
+      );
+      return undefined;
+    }
+    const problem = this.#unexpectedOmission(index, row);
     if (problem !== undefined)
       this.warnOnce(
         { table, row: rowName(table, key) },

@@ -3,4 +3,4 @@
 import { inMicrotask } from "../../util/microtask.js";
 import type { WorkClock } from "../../util/work.js";
 
-export const STOPPED_CLOCK: WorkClock = { nowMs: () => 0, soon: inMicrotask };
+export const STOPPED_CLOCK: WorkClock = { isStopped: true, nowMs: () => 0, soon: inMicrotask };

@@ -2,7 +2,7 @@
 
 import type { DatabaseSchema } from "../../machine.js";
 import type { DeclaredIndex } from "../../tables/table-definition.js";
-import { hasSameFields, type IndexSpec, isSameIndex } from "../catalog.js";
+import { hasSameFields, type IndexSpec, isSameIndex, labelOf } from "../catalog.js";
 
 /** A unique index is stored as two: one orders the rows, and the other has their claims. */
 export function specsOf({ tables }: DatabaseSchema): IndexSpec[] {
@@ -20,13 +20,16 @@ export function orderedSpec(table: string, { fields, nulls }: DeclaredIndex): In
 }
 
 /** Returns this release's name for a unique index, or else the one under which it was created. */
-export function nameOfUnique({ tables }: DatabaseSchema, spec: IndexSpec): string {
-  const { table, unique: storedName = "" } = spec;
-  const [name = storedName] =
-    Object.entries(tables.get(table) ?? {}).find(
-      ([, { fields, unique }]) => unique && hasSameFields({ table, fields }, spec),
-    ) ?? [];
-  return name;
+export function nameOfUnique(schema: DatabaseSchema, spec: IndexSpec): string {
+  return declaredUniqueName(schema, spec) ?? spec.unique ?? labelOf(spec);
+}
+
+/** Returns undefined unless this release declares a unique index with these fields. */
+export function declaredUniqueName({ tables }: DatabaseSchema, spec: IndexSpec): string | undefined {
+  const { table } = spec;
+  return Object.entries(tables.get(table) ?? {}).find(
+    ([, { fields, unique }]) => unique && hasSameFields({ table, fields }, spec),
+  )?.[0];
 }
 
 /** Whether this release declares the index, and does not say that it is meant to omit rows. */

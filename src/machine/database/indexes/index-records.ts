@@ -78,6 +78,11 @@ export function outOfRangeField({ fields }: Index, row: unknown): string | undef
   });
 }
 
+/** Returns an indexed field whose value is neither null nor one that an index can hold. */
+export function unindexableField({ fields }: Index, row: object): string | undefined {
+  return fields.find((field) => encodeIndexValue(Reflect.get(row, field) ?? null, "first") === undefined);
+}
+
 /** Returns the field that keeps a row out of an index, unless the row lacks the first field, which is usually intended. */
 export function omittingField({ fields, nulls }: Index, row: unknown): string | undefined {
   if (!isObject(row)) return undefined;

@@ -16,6 +16,7 @@ import type { TokenTable } from "../access/access-tokens.js";
 import { tokenOf } from "../access/authenticator.js";
 import { lazyContextOf } from "../leader/lazy-call-context.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
+import { DroppedFields, type InputParser } from "./dropped-fields.js";
 import type { RemoteCall } from "./remote-call.js";
 import { refusal } from "./remote-output.js";
 
@@ -45,42 +46,59 @@ export interface AllowedCall {
 }
 
 export class Authorizer {
+  readonly #droppedFields: DroppedFields | undefined;
+
   constructor(
     private readonly hook: AuthorizeHook,
     private readonly replica: AuthorizingReplica,
-  ) {}
+    isStrict: boolean | undefined,
+  ) {
+    this.#droppedFields = isStrict === undefined ? undefined : new DroppedFields(isStrict, replica.logger);
+  }
 
-  /** Authorizes a command or a query. @throws ConnectError */
-  async allow(action: Action, context: HandlerContext): Promise<AllowedCall> {
-    const { verdicts, deadlineMs } = await this.#ask([action], context);
-    const [verdict] = verdicts;
-    if (verdict === true) return { input: action.input, deadlineMs };
-    // A further field, as in `{ allow: false, input }`, suggests that the hook means something else.
-    if (isObject(verdict) && "input" in verdict && Object.keys(verdict).length === 1)
-      return { input: verdict.input, deadlineMs };
-    throw denied(`this caller may not run the ${action.kind} ${action.name}`);
+  /** Authorizes a call with an input. @param parser must keep the fields that the hook sets @throws ConnectError */
+  async allow(
+    action: Action,
+    context: HandlerContext,
+    parser: InputParser | undefined,
+  ): Promise<AllowedCall> {
+    const subject = `${action.kind} ${action.name}`;
+    const check = parser && this.#droppedFields?.watch(subject, parser, action.input);
+    const { verdicts, deadlineMs } = await this.#ask([action], context, async (given) => {
+      const verdict = given === true ? { input: action.input } : given;
+      // A further field, as in `{ allow: false, input }`, suggests that the hook means something else.
+      if (!isObject(verdict) || !("input" in verdict) || Object.keys(verdict).length !== 1)
+        throw denied(`this caller may not run the ${subject}`);
+      const { input } = verdict;
+      const problem = await check?.(input);
+      if (problem !== undefined) throw denied(problem);
+      return { input };
+    });
+    return { input: verdicts[0]?.input, deadlineMs };
   }
 
   /** Returns those tables whose changes the caller may follow. @throws ConnectError if there are none */
   async allowedTables(tables: ReadonlySet<string>, context: HandlerContext): Promise<ReadonlySet<string>> {
     const actions = [...tables].map((name): Action => ({ kind: "changes", name, input: undefined }));
-    const { verdicts } = await this.#ask(actions, context);
     // A hook that returns `{ input }` wants to restrict its caller, but a feed would show every row.
-    const allowed = [...tables].filter((_, at) => verdicts[at] === true);
+    const { verdicts } = await this.#ask(actions, context, (result) => result === true);
+    const allowed = [...tables].filter((_, at) => verdicts[at]);
     if (allowed.length === 0) throw denied("this caller may not follow the changes of any table");
     return new Set(allowed);
   }
 
-  #ask(
+  /** @param interpret gets each result of the hook, and shares its deadline */
+  #ask<Verdict>(
     actions: readonly Action[],
     context: HandlerContext,
-  ): Promise<{ readonly verdicts: readonly unknown[]; readonly deadlineMs: number }> {
+    interpret: (result: unknown) => Verdict | Promise<Verdict>,
+  ): Promise<{ readonly verdicts: readonly Verdict[]; readonly deadlineMs: number }> {
     const { replica } = this;
     return replica.calls.own(context, async ({ deadlineMs: limitMs = 0 }) => {
       const startedMs = clock.nowMs();
       const headers = context.requestHeader;
       const origin: CallOrigin = { caller: this.#callerOf(headers), headers, group: replica.groupId };
-      const asked = actions.map((action) => this.#verdictOf({ ...origin, ...action }));
+      const asked = actions.map((action) => this.#verdictOf({ ...origin, ...action }).then(interpret));
       const settled = Promise.allSettled(asked);
       const hasDecided = await endsWithin(clock, limitMs, settled);
       const deadlineMs = startedMs + limitMs - clock.nowMs();

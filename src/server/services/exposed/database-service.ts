@@ -92,7 +92,7 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
     () => new RaftNodeError("inboxFull", `this replica already serves ${MAX_FEEDS} feeds: use another node`),
   );
   const shared = new SharedResponses();
-  const authorizer = exposure.authorize && new Authorizer(exposure.authorize, replica);
+  const authorizer = exposure.authorize && new Authorizer(exposure.authorize, replica, exposure.isStrict);
   const parts: ServiceParts = { ...options, authorizer };
   return (router) =>
     router.service(DatabaseService, {
@@ -140,7 +140,7 @@ async function runCommand(
   const allowed =
     authorizer &&
     (await authorizer
-      .allow({ kind: "command", name, input: input.value }, context)
+      .allow({ kind: "command", name, input: input.value }, context, command)
       .catch((error: unknown) => {
         throw mindingRetries(ConnectError.from(error), replica, clientId, idempotencyKey);
       }));
@@ -197,7 +197,7 @@ async function runQuery(
     isForHook: authorizer !== undefined,
   });
   const allowed =
-    authorizer && (await authorizer.allow({ kind: "query", name, input: input.value }, context));
+    authorizer && (await authorizer.allow({ kind: "query", name, input: input.value }, context, query));
   try {
     const parsed = await queryArgument(name, query, allowed ? allowed.input : input.value);
     const options = queryOptions(request, context, allowed?.deadlineMs ?? deadlineOf(context));

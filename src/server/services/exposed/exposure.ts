@@ -14,6 +14,7 @@ import { plainOptions } from "../../../raft/core/plain-options.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import { shown } from "../../../util/shown.js";
 import type { AuthorizeHook } from "./authorizer.js";
+import type { InputParser } from "./dropped-fields.js";
 import type { Authorization, RemoteCall, TableName } from "./remote-call.js";
 
 /**
@@ -71,12 +72,14 @@ export interface QuerySchema {
 
 /** A checked `expose`. Callers choose the names, so they are looked up only in maps and sets. */
 export interface Exposure {
-  readonly commands: ReadonlyMap<string, { readonly message?: DescMessage | undefined }>;
+  readonly commands: ReadonlyMap<string, InputParser>;
   /** A query without a schema takes no argument. */
   readonly queries: ReadonlyMap<string, QuerySchema | undefined>;
   readonly tables: ReadonlySet<string>;
   readonly rowsOnly: boolean;
   readonly authorize: AuthorizeHook | undefined;
+  /** It is undefined unless the machine is a database. */
+  readonly isStrict: boolean | undefined;
 }
 
 const CHANGES_EXAMPLE = '{ tables: ["seats"], rowsOnly: true }';
@@ -112,6 +115,7 @@ export function checkExposure(expose: unknown, machine: Machine): Exposure {
     queries: new Map(Object.entries(queries).map(([name, query]) => [name, querySchema(name, query)])),
     ...checkChanges(changes, tables),
     authorize: authorize?.bind(expose),
+    isStrict: machine.storage.database?.isStrict,
   };
 }
 

@@ -1,0 +1,129 @@
+// Notices that `expose.authorize` has set a field which the input's schema drops, so that it restricts nobody. Schemas cannot be
+// inspected in general. The schema therefore runs on a copy of the input, whose getters record which of the hook's fields it reads.
+
+import { isDeepStrictEqual } from "node:util";
+import type { CompiledCommand } from "../../../machine/machine.js";
+import { type Fields, isObject, setField } from "../../../protocol/values/object-kinds.js";
+import { type EncodedCopy, encodeValue } from "../../../protocol/values/plain-data.js";
+import type { Logger } from "../../../raft/runtime/ports.js";
+import { abridged } from "../../../util/shown.js";
+
+export type InputParser = Pick<CompiledCommand, "schema" | "message">;
+
+/** Takes the input that the hook has allowed. Resolves with the reason if the call must fail. */
+export type FieldCheck = (allowed: unknown) => Promise<string | undefined>;
+
+interface HookField {
+  readonly path: readonly string[];
+  value: unknown;
+  isRead: boolean;
+}
+
+/** Each object of a caller's input with its original fields, because a hook may also change them in place. */
+type Originals = Map<unknown, Fields>;
+
+/** A hook may derive the names of fields from its caller's data. */
+const MAX_NAMES_LENGTH = 300;
+const MAX_CHECKED = 1_000;
+
+export class DroppedFields {
+  /** Without `strict`, each combination of a subject and the hook's fields costs only one more run of the schema. */
+  readonly #checked = new Set<string>();
+  readonly #warned = new Set<string>();
+
+  constructor(
+    private readonly isStrict: boolean,
+    private readonly logger: Logger,
+  ) {}
+
+  /** Call it before the hook sees the input. @param subject names the call, as in "command book" */
+  watch(subject: string, parser: InputParser, sent: unknown): FieldCheck {
+    const originals = originalsOf(sent, new Map());
+    return async (allowed) => {
+      // If the schema refuses the input, the call reports that itself.
+      const problem = this.#check(subject, parser, allowed, sent, originals).catch(() => undefined);
+      return this.isStrict ? problem : undefined;
+    };
+  }
+
+  async #check(
+    subject: string,
+    { schema, message }: InputParser,
+    allowed: unknown,
+    sent: unknown,
+    originals: Originals,
+  ): Promise<string | undefined> {
+    const { copy, fields } = watchedCopy(allowed, sent, originals, message !== undefined);
+    if (fields.length === 0) return undefined;
+    const key = `${subject} ${abridged([...new Set(fields.map(({ path }) => path.at(-1)))].join(), MAX_NAMES_LENGTH)}`;
+    if (!this.isStrict && (this.#checked.has(key) || this.#checked.size >= MAX_CHECKED)) return undefined;
+    const output = await (schema.encodeAndCopy ?? schema.encode)(copy);
+    if (!this.isStrict) this.#checked.add(key);
+    const unread = fields.find(({ isRead }) => !isRead);
+    const field =
+      unread ?? (isObject(output) && "text" in output ? missingIn(output, fields, allowed) : undefined);
+    if (field === undefined) return undefined;
+    const name = abridged(field.path.join("."), MAX_NAMES_LENGTH);
+    const problem =
+      `expose.authorize has set the field ${name}, but the schema of ${subject} ${unread ? "drops" : "may drop"} it: ` +
+      "use the schema's name for the field, add it to the schema, or do not set it for this call";
+    if (!this.#warned.has(subject)) this.logger.warn({ call: subject, needsAction: true }, problem);
+    this.#warned.add(subject);
+    return unread && problem;
+  }
+}
+
+function hasFields(value: unknown): value is Fields {
+  if (Array.isArray(value)) return value.some(isObject);
+  return isObject(value) && Object.prototype.toString.call(value) === "[object Object]";
+}
+
+function originalsOf(value: unknown, originals: Originals): Originals {
+  if (!hasFields(value) || originals.has(value)) return originals;
+  originals.set(value, { ...value });
+  for (const item of Object.values(value)) originalsOf(item, originals);
+  return originals;
+}
+
+/** Copies the input, with a getter for each field that differs from the caller's. */
+function watchedCopy(
+  allowed: unknown,
+  sent: unknown,
+  originals: Originals,
+  isMessage: boolean,
+): { readonly copy: unknown; readonly fields: readonly HookField[] } {
+  const fields: HookField[] = [];
+  const copyOf = (value: unknown, replaced: unknown, path: readonly string[]): unknown => {
+    if (!hasFields(value)) return Array.isArray(value) ? [...value] : value;
+    const original = originals.get(value) ?? originals.get(replaced);
+    const copy: object = Array.isArray(value) ? [] : Object.create(Object.getPrototypeOf(value));
+    for (const [name, item] of Object.entries(value)) {
+      // protobuf-es takes an object with this property for complete, although the caller's release may lack a field.
+      if (isMessage && name === "$typeName") continue;
+      const field: HookField = { path: [...path, name], value: undefined, isRead: false };
+      field.value = copyOf(item, original?.[name], field.path);
+      setField(copy, name, field.value);
+      if (hasFields(item) || item === undefined || isDeepStrictEqual(item, original?.[name])) continue;
+      fields.push(field);
+      Object.defineProperty(copy, name, {
+        get() {
+          field.isRead = true;
+          return field.value;
+        },
+        set: (next: unknown) => Reflect.set(field, "value", next),
+      });
+    }
+    return copy;
+  };
+  return { copy: copyOf(allowed, sent, []), fields };
+}
+
+/** Returns the first field that the schema's output lacks, unless its value has moved to another place. */
+function missingIn(output: EncodedCopy, fields: readonly HookField[], input: unknown): HookField | undefined {
+  const missing = fields.find(
+    ({ path }) => path.reduce((value: unknown, name) => Object(value)[name], output.copy) === undefined,
+  );
+  if (missing === undefined) return undefined;
+  const timesIn = (text: string): number => text.split(encodeValue(missing.value)).length;
+  return timesIn(output.text) < timesIn(encodeValue(input)) ? missing : undefined;
+}

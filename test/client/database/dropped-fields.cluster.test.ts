@@ -1,0 +1,82 @@
+// A field that `expose.authorize` sets, and that the input's schema drops.
+
+import { UninterpretedOptionSchema } from "@bufbuild/protobuf/wkt";
+import { Code } from "@connectrpc/connect";
+import { type } from "arktype";
+import * as v from "valibot";
+import { expect, test, vi } from "vitest";
+import { z } from "zod";
+import { defineDatabase } from "../../../src/index.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
+import { startShop } from "./shop.js";
+
+const byId = z.object({ tenantId: z.string() });
+const byName = z.object({ tenant: z.string() });
+const SENT = { tenantId: "other", ofNewerClient: [{ at: new Date(0) }] };
+const PART = { namePart: "a", isExtension: false };
+const adding = (fields: object) => (input: object) => ({ input: { ...input, ...fields } });
+const addTenant = adding({ tenant: "own" });
+
+const CASES: Record<
+  string,
+  [verdict: "kept" | "unclear" | "dropped", schema: object, hook: (input: object) => unknown]
+> = {
+  zod: ["dropped", byId, addTenant],
+  valibot: ["dropped", v.object({ tenantId: v.string() }), addTenant],
+  async: ["dropped", byId.refine(async () => true), addTenant],
+  transformed: ["dropped", byId.transform(({ tenantId }) => tenantId), addTenant],
+  sameValue: ["dropped", byId, adding({ tenant: "other" })],
+  inPlace: ["dropped", byId, (input) => Reflect.set(input, "tenant", "own")],
+  nested: ["dropped", z.object({ items: z.array(byId.partial()) }), adding({ items: [{ tenant: "own" }] })],
+  protobuf: ["dropped", UninterpretedOptionSchema, addTenant],
+  nestedProtobuf: ["dropped", UninterpretedOptionSchema, adding({ name: [{ ...PART, tenant: "own" }] })],
+  copiedFirst: ["unclear", z.preprocess((input) => ({ ...Object(input) }), byId), addTenant],
+  converted: ["unclear", byName.transform(({ tenant }) => tenant.length), addTenant],
+  known: ["kept", byName, addTenant],
+  arktype: ["kept", type({ tenant: "string.upper" }), addTenant],
+  knownProtobuf: ["kept", UninterpretedOptionSchema, adding({ identifierValue: "", name: [PART] })],
+  renamed: ["kept", byName.transform(({ tenant }) => ({ tenantId: tenant })), addTenant],
+  cloned: ["kept", byName, (input) => addTenant(structuredClone(input))],
+  wrapped: ["kept", byName.extend({ data: byId }), (data) => addTenant({ data })],
+};
+
+test.each([true, false])(
+  "with strict: %s, a dropped field causes one warning, and fails only a strict call",
+  async (strict) => {
+    const [apply, warn] = [vi.fn(), vi.fn()];
+    const each = (define: (input: object) => unknown) =>
+      Object(Object.fromEntries(Object.entries(CASES).map(([name, [, input]]) => [name, define(input)])));
+    const definition = {
+      tables: {},
+      commands: each((input) => ({ input, apply })),
+      queries: each(() => apply),
+    };
+    const { db } = await startShop({
+      machine: Object(defineDatabase({ ...(strict && { strict }), ...definition })),
+      expose: {
+        commands: Object(Object.keys(CASES)),
+        queries: each((input) => ({ input })),
+        authorize: ({ name, input }) => Object(CASES[name])[2](input),
+      },
+      logger: { ...SILENT, warn },
+    });
+    for (const [name, [verdict]] of Object.entries(CASES)) {
+      apply.mockClear();
+      const fails = strict && verdict === "dropped";
+      for (const calls of [db.commands, db.queries, db.commands]) {
+        const call = Object(calls)[name](SENT);
+        if (!fails) await call;
+        else
+          await expect(call, name).rejects.toMatchObject({
+            code: Code.PermissionDenied,
+            message: expect.stringContaining("tenant, but"),
+          });
+      }
+      expect(apply, name).toHaveBeenCalledTimes(fails ? 0 : 3);
+      const warned = warn.mock.calls
+        .map(([{ call }]) => String(call))
+        .filter((call) => call.endsWith(` ${name}`));
+      expect(warned).toEqual(verdict === "kept" ? [] : [`command ${name}`, `query ${name}`]);
+    }
+  },
+);
