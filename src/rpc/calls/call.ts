@@ -60,6 +60,18 @@ export class CallSteps {
     this.#observer = this.route.options.observe?.(this.context);
   }
 
+  /** Like `admit`, but also runs the route's `requestGate`. It is called once, when the call begins. */
+  enter(requestBytes = 0): Promise<void> | undefined {
+    const pending = this.admit(requestBytes);
+    const { requestGate } = this.route.options;
+    if (requestGate === undefined) return pending;
+    return Promise.resolve(pending).then(async () => {
+      await requestGate(this.context);
+      // The permission may have been withdrawn in the meantime.
+      await this.admit(requestBytes);
+    });
+  }
+
   /**
    * Asks the guard. Returns a promise only if the guard does.
    * @param requestBytes the part of the request that is already in memory

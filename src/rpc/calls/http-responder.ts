@@ -92,7 +92,7 @@ export class HttpResponder implements StreamReceiver {
     try {
       this.#call.observe();
       const compression = this.#negotiate();
-      const pending = this.#call.admit();
+      const pending = this.#call.enter();
       if (pending === undefined) this.#admitted(compression);
       else void this.#awaitAdmission(pending, compression);
     } catch (error) {

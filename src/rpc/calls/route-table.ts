@@ -5,6 +5,7 @@ import {
   type ConnectError,
   type ConnectRouter,
   createConnectRouter,
+  type HandlerContext,
   type MethodImplSpec,
 } from "@connectrpc/connect";
 import { createMethodUrl, type UniversalHandlerOptions } from "@connectrpc/connect/protocol";
@@ -26,6 +27,8 @@ export interface MessageHandler {
 
 /** The options of connect-es's router, and some of our own. */
 export interface RouteOptions extends Partial<UniversalHandlerOptions> {
+  /** May refuse a call before its request is decoded. Only newer versions of connect-es declare this option. */
+  readonly requestGate?: (context: HandlerContext) => void | Promise<void>;
   /** Connections on which such a call is authorized use the peers' share of the memory budget. Default false. */
   readonly isPeerTraffic?: boolean;
   /** Serves a bidirectional stream in place of the method's implementation, unless the route has interceptors. */

@@ -210,7 +210,7 @@ export class Exchange {
     const fail = (error: unknown): void => done(call.errorOf(error));
     try {
       call.observe();
-      const pending = call.admit(request.length);
+      const pending = call.enter(request.length);
       if (pending === undefined) serve();
       else call.holding(request.length, pending).then(serve, fail);
     } catch (error) {

@@ -3,13 +3,16 @@
 import { once } from "node:events";
 import { connect } from "node:http2";
 import { create, toBinary } from "@bufbuild/protobuf";
-import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
+import { Code, ConnectError, type ConnectRouter, type HandlerContext } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { GetRequestSchema, KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { listenHttp2 } from "../../../src/raft/transport/listeners.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
+import type { RouteOptions } from "../../../src/rpc/calls/route-table.js";
 import { framed } from "../../../src/rpc/wire/message-frames.js";
 import { exchangeOn, onLoopback, sessionTo } from "../support/loopback.js";
+import { PROTOCOLS } from "../support/protocols.js";
+import { inMemoryNode, settle, textOf } from "./in-memory-node.js";
 
 const GET = "/raftnode.v1.KvService/Get";
 const LEADER = "/raftnode.v1.RaftMetricsService/Leader";
@@ -99,5 +102,40 @@ test.each(Object.entries(GUARDS))(
       rawMessage: "access denied",
     });
     expect(started).toEqual([]);
+  },
+);
+
+test.each(PROTOCOLS)(
+  "a route's requestGate runs once, between guard and handler: %s",
+  async (_, protocol) => {
+    for (const [refuser, expected] of [
+      ["guard", []],
+      ["gate", ["gate of KvService"]],
+      ["guard, during the gate", ["gate of KvService"]],
+      ["nobody", ["gate of KvService", "handler"]],
+    ] as const) {
+      const steps: string[] = [];
+      const requestGate = async ({ service }: HandlerContext): Promise<void> => {
+        await settle();
+        steps.push(`gate of ${service.name}`);
+        if (refuser === "gate") refuse();
+      };
+      const get = () => {
+        steps.push("handler");
+        return {};
+      };
+      async function* watch() {
+        yield get();
+      }
+      const options: RouteOptions = { requestGate };
+      const node = inMemoryNode({
+        routes: (router) => router.service(KvService, { get, watch }, options),
+        guard: () =>
+          refuser === (steps.length === 0 ? "guard" : "guard, during the gate") ? refuse() : undefined,
+      });
+      const response = textOf(await node.open(protocol).finish(protocol.body(0)));
+      expect(steps, refuser).toEqual(expected);
+      expect(response.includes("access denied"), refuser).toBe(refuser !== "nobody");
+    }
   },
 );
