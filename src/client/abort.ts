@@ -20,7 +20,7 @@ export function abortedWith(...signals: readonly (AbortSignal | undefined)[]): A
 /**
  * Wraps the generator from `run` so that `return()` ends it immediately. An ordinary generator would keep running while a caller
  * waits in `next()`. The calls in `run` must listen to the controller's signal. It also aborts when `signal` does and when
- * iteration ends, because connect-es streams stay open after their loop exits.
+ * iteration ends, because the streams of connect-es 2.1 stay open after their loop exits.
  */
 export function cancellable<T>(
   signal: AbortSignal | undefined,

@@ -42,7 +42,7 @@ const ROWS: readonly FailureRow[] = [
   { reason: "deadlineExceeded", code: Code.DeadlineExceeded },
 ];
 
-/** connect-es reports a response that ends too early as an invalid argument. Proxies end one like that when their node dies. */
+/** connect-es may report a response that ends too early as an invalid argument. Proxies end one like that when their node dies. */
 const CUT_SHORT = /^protocol error: (missing EndStreamResponse|incomplete envelope|promised \d+ bytes)/;
 /** Connect has no code for the status with which a proxy refuses a large request. */
 const CONTENT_TOO_LARGE = /^(the peer responded with )?HTTP 413\b/;

@@ -1,10 +1,9 @@
 // Connect transports to other nodes, by address, over reused HTTP/2 sessions. Distinguishes calls that never left this process
 // from calls with an unknown outcome.
 
-import type { OutgoingHttpHeaders, SecureClientSessionOptions } from "node:http2";
+import type { SecureClientSessionOptions } from "node:http2";
 import type { Transport } from "@connectrpc/connect";
 import { ConnectError } from "@connectrpc/connect";
-import { createConnectTransport } from "@connectrpc/connect-node";
 import type { Cancel, Clock } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { backgroundClock, systemClock } from "../../util/system-clock.js";
@@ -14,8 +13,8 @@ import { ExchangeClient } from "../exchange/exchange-client.js";
 import { MAX_SHARED_BYTES } from "../exchange/exchange-codec.js";
 import { callByExchange } from "../exchange/exchange-transport.js";
 import type { RpcLimits } from "../limits.js";
+import { callTransport } from "../sessions/call-transport.js";
 import { Http2Session } from "../sessions/http2-session.js";
-import { withSafeClose } from "../sessions/safe-resets.js";
 import { SessionPool } from "../sessions/session-pool.js";
 import type { StreamSource } from "../sessions/stream-source.js";
 import {
@@ -205,19 +204,11 @@ export class Http2Dialer implements PeerDialer {
 
   #plainTransport(baseUrl: string, sessions: SessionPool | Http2Session): Transport {
     const maxBytes = this.#options.maxMessageBytes;
-    return createConnectTransport({
+    return callTransport("connect", {
       baseUrl,
-      httpVersion: "2",
-      sessionManager: {
-        authority: new URL(baseUrl).origin,
-        request: (method: string, path: string, headers: OutgoingHttpHeaders, options: object) =>
-          sessions
-            .request(method, path, { ...this.#options.defaultHeaders(), ...headers }, options)
-            .then(withSafeClose, refused),
-        notifyResponseByteRead: (stream) => sessions.notifyResponseByteRead(stream),
-      },
-      // Compression shares the thread pool with the disk.
-      acceptCompression: [],
+      request: (method, path, headers) =>
+        sessions.request(method, path, { ...this.#options.defaultHeaders(), ...headers }).catch(refused),
+      notifyResponseByteRead: (stream) => sessions.notifyResponseByteRead(stream),
       readMaxBytes: maxBytes,
       writeMaxBytes: maxBytes,
     });

@@ -1,15 +1,14 @@
-// Sends unary calls to a peer that refuses a shared stream, with the transports of connect-node. Whether the peer speaks gRPC or Connect is
+// Sends unary calls to a peer that refuses a shared stream, each on a stream of its own. Whether the peer speaks gRPC or Connect is
 // detected once per connection.
 
-import type { ClientHttp2Stream, IncomingHttpHeaders, IncomingHttpStatusHeader } from "node:http2";
+import type { ClientHttp2Stream, IncomingHttpHeaders } from "node:http2";
 import { type DescMethodUnary, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { EmptySchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { CallService } from "../../gen/service_pb.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import type { Clock } from "../../util/clock.js";
-import { withSafeClose } from "../sessions/safe-resets.js";
+import { type CallProtocol, callTransport, type ResponseHead } from "../sessions/call-transport.js";
 import { noResponse, type StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
 import type { OutgoingRequest } from "./exchange-codec.js";
@@ -27,10 +26,6 @@ export interface FallbackRequest extends Omit<OutgoingRequest, "id"> {
   onAbandoned: (timedOut: boolean) => void;
 }
 
-type Protocol = keyof typeof TRANSPORTS;
-type ResponseHead = IncomingHttpHeaders & IncomingHttpStatusHeader;
-
-const TRANSPORTS = { grpc: createGrpcTransport, connect: createConnectTransport };
 /** The session determines the address, and the call the path. */
 const ANY_ORIGIN = "http://peer.invalid";
 /** Calls are already encoded. They pass through unchanged as the unknown fields of an empty message. */
@@ -54,7 +49,7 @@ export class UnaryFallback {
   /** The number of consecutive refusals before the last one. Infinite if the peer certainly serves no such stream. */
   #earlierRefusals = 0;
   #retryAtMs = 0;
-  #protocol: Protocol = "grpc";
+  #protocol: CallProtocol = "grpc";
 
   constructor(options: CallStreamOptions) {
     this.#options = options;
@@ -88,7 +83,7 @@ export class UnaryFallback {
   }
 
   /** Sets the protocol that the next call tries first. */
-  prefer(protocol: Protocol): void {
+  prefer(protocol: CallProtocol): void {
     this.#protocol = protocol;
   }
 
@@ -104,7 +99,7 @@ export class UnaryFallback {
   }
 
   /** Resolves with the response, or with the HTTP status if the peer does not know the protocol. */
-  async #send(call: FallbackRequest, protocol: Protocol): Promise<Uint8Array | number> {
+  async #send(call: FallbackRequest, protocol: CallProtocol): Promise<Uint8Array | number> {
     const { source, maxResponseBytes: readMaxBytes } = this.#options;
     const controller = new AbortController();
     let stream: ClientHttp2Stream | undefined;
@@ -122,21 +117,18 @@ export class UnaryFallback {
         grpcStatus = trailers["grpc-status"];
       });
       if (call.isOver) controller.abort();
-      return withSafeClose(stream);
+      return stream;
     };
     const notifyResponseByteRead = (read: ClientHttp2Stream): void => source.notifyResponseByteRead(read);
-    const transport = TRANSPORTS[protocol]({
+    const transport = callTransport(protocol, {
       baseUrl: ANY_ORIGIN,
-      httpVersion: "2",
-      sessionManager: { authority: ANY_ORIGIN, request, notifyResponseByteRead },
-      acceptCompression: [],
+      request,
+      notifyResponseByteRead,
       readMaxBytes,
     });
     try {
       const input = fromBinary(EmptySchema, call.body);
       const { message } = await transport.unary(ANY_METHOD, controller.signal, 0, call.headers, input);
-      // A Connect response has no end marker.
-      if (stream?.rstCode) throw noResponse(stream);
       return toBinary(EmptySchema, message);
     } catch (error) {
       if (stream === undefined) throw ConnectError.from(error).cause ?? error;
@@ -153,12 +145,12 @@ export class UnaryFallback {
 }
 
 /** A Connect server refuses a stream with 404. A gRPC server refuses the content type, or responds in gRPC. */
-export function protocolAfter(refusalStatus: number): Protocol {
+export function protocolAfter(refusalStatus: number): CallProtocol {
   return refusalStatus === 404 ? "connect" : "grpc";
 }
 
 /** The call has its own timer, so the transport gets no timeout. `grpc-timeout` allows eight digits. */
-function timeoutHeader({ timeoutMs }: FallbackRequest, protocol: Protocol): Record<string, string> {
+function timeoutHeader({ timeoutMs }: FallbackRequest, protocol: CallProtocol): Record<string, string> {
   if (timeoutMs === 0) return {};
   if (protocol === "connect") return { "connect-timeout-ms": String(timeoutMs) };
   return { "grpc-timeout": `${Math.min(timeoutMs, 99_999_999)}m` };
@@ -172,7 +164,7 @@ function isTransient(status: number): boolean {
 /** Returns false if the server does not know the protocol, and has therefore done nothing. */
 function isSupported(
   { ":status": status = 0, "content-type": type = "" }: ResponseHead,
-  protocol: Protocol,
+  protocol: CallProtocol,
 ): boolean {
   if (isTransient(status)) return true;
   if (protocol === "grpc") return status === 200 && /^application\/grpc($|[+;])/.test(type);

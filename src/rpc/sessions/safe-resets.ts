@@ -14,26 +14,10 @@ export function cancelSoon(stream: ClientHttp2Stream): void {
   setImmediate(() => stream.close(constants.NGHTTP2_CANCEL));
 }
 
-/**
- * Returns a view of the stream for connect-node, which calls `close` as soon as its call is aborted. The stream itself is not changed,
- * because Node.js calls its `close` too, and relies on the immediate effect.
- */
-export function withSafeClose(stream: ClientHttp2Stream): ClientHttp2Stream {
-  let isClosing = false;
-  const close = (code: number): void => {
-    isClosing = true;
-    setImmediate(() => {
-      // `close` ends a request before it resets it, so the server would take an unfinished one for complete, even an empty one.
-      if (stream.writableEnded) stream.close(code);
-      else addAbortSignal(AbortSignal.abort(), stream);
-    });
-  };
-  return new Proxy(stream, {
-    get(_, name): unknown {
-      if (name === "close") return close;
-      if (isClosing && (name === "write" || name === "end")) return (): void => {};
-      const value: unknown = Reflect.get(stream, name);
-      return typeof value === "function" ? value.bind(stream) : value;
-    },
-  });
+/** Resets a stream, and drops its unread data. It must be called from `setImmediate`. */
+export function resetNow(stream: ClientHttp2Stream): void {
+  if (stream.closed) stream.destroy();
+  else if (stream.writableEnded) stream.close(constants.NGHTTP2_CANCEL);
+  // `close` ends a request before it resets it, so the server would take an unfinished one for complete, even an empty one.
+  else addAbortSignal(AbortSignal.abort(), stream);
 }

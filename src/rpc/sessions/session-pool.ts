@@ -15,7 +15,6 @@ interface Pooled {
   streams: number;
 }
 
-/** Can be used as the `sessionManager` of connect-node's transports. */
 export class SessionPool {
   readonly #pooled: Pooled[];
 
@@ -27,18 +26,11 @@ export class SessionPool {
   }
 
   /** @throws TransportError as a session does, and `refused` if all sessions are full */
-  async request(
-    method: string,
-    path: string,
-    headers: OutgoingHttpHeaders,
-    options?: object,
-  ): Promise<ClientHttp2Stream> {
+  async request(method: string, path: string, headers: OutgoingHttpHeaders): Promise<ClientHttp2Stream> {
     for (let at = 0; at < MAX_SESSIONS; at += 1) {
       const pooled = this.#pooled[at] ?? { session: this.create(), streams: 0 };
       this.#pooled[at] = pooled;
-      const stream = await requestIfCapacity(pooled, () =>
-        pooled.session.request(method, path, headers, options),
-      );
+      const stream = await requestIfCapacity(pooled, () => pooled.session.request(method, path, headers));
       if (stream !== undefined) return stream;
     }
     const message = `${MAX_SESSIONS} connections to ${this.first.authority} are full of open streams: close some streams`;

@@ -332,7 +332,8 @@ describe("an established connection", () => {
     const cancelled = async (limits: Partial<TransportLimits>, count: number): Promise<boolean> => {
       const session = await openSession(await start({ http: "2", isSecure: true }, limits));
       for (let call = 0; call < count && !session.destroyed; call += 1) {
-        const stream = session.request({ ":method": "POST", ":path": "/" });
+        // Node.js 24 and later would close the connection themselves after 1,000 responses to cancelled calls.
+        const stream = session.request({ ":method": "POST", ":path": "/unanswered" });
         stream.on("error", () => undefined);
         stream.close(constants.NGHTTP2_CANCEL);
         if (call % 100 === 0) await ping(session);

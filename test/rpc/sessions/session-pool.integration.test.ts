@@ -127,12 +127,9 @@ test("a pool forwards requests and response notifications to each session", asyn
   const pool = new SessionPool(sessions[0], () => sessions[1]);
   for (const session of sessions) {
     const received = vi.spyOn(session, "notifyResponseByteRead");
-    const { here, headers } = await server.streamOf(
-      pool.request("PUT", "/a", { token: "t" }, { endStream: true }),
-    );
+    const { here, headers } = await server.streamOf(pool.request("PUT", "/a", { token: "t" }));
     expect(headers).toMatchObject({ ":method": "PUT", ":path": "/a", token: "t" });
-    const stream = { isCurrent: session.isCurrent(here), isEnded: here.writableEnded };
-    expect(stream).toEqual({ isCurrent: true, isEnded: true });
+    expect(session.isCurrent(here)).toBe(true);
     pool.notifyResponseByteRead(here);
     expect(received).toHaveBeenCalledOnce();
   }
