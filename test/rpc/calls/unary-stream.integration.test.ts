@@ -61,7 +61,7 @@ function routes(router: ConnectRouter): void {
             return { found: true };
           case "waits":
             waiting.emit("call", context.signal);
-            await once(context.signal, "abort");
+            if (!context.signal.aborted) await once(context.signal, "abort");
             throw context.signal.reason;
           case "large":
             return { value: new Uint8Array(MAX_BYTES + 1) };
