@@ -1,5 +1,6 @@
 // Cancellation for the client's calls and streams: temporarily linked signals, and iterators that can be closed at any time.
 
+import { interruptible } from "../util/interruptible.js";
 import { checkedSignal, onAbortOf } from "../util/shared-signal.js";
 import { invalidArgument } from "./error.js";
 
@@ -37,16 +38,5 @@ export function cancellable<T>(
       ending.abort();
     }
   }
-  const steps = untilReturned();
-  const end = steps.return.bind(steps);
-  steps.return = (value) => {
-    returned.abort();
-    return end(value);
-  };
-  // A stream built from an iterator calls `throw()` on it when the stream fails.
-  steps.throw = async (error) => {
-    await steps.return(undefined);
-    throw error;
-  };
-  return steps;
+  return interruptible(untilReturned(), () => returned.abort());
 }

@@ -1,8 +1,9 @@
 // The waiting watches, indexed by their keys, so that a change costs nothing for the watches of other keys.
 
 import type { Cancel } from "../../../raft/runtime/ports.js";
+import { type Interval, IntervalTree } from "../../../util/interval-tree.js";
+import { keyBytes } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
-import { WatchIntervals } from "./watch-intervals.js";
 
 /** @param revision the first revision that concerns the watch since it began to wait, or the next revision if none does */
 export type NotifyWatcher = (revision: bigint) => void;
@@ -12,10 +13,14 @@ interface Watcher {
   isChanged: boolean;
 }
 
+/** Greater than every byte. */
+const NO_END = "\u0100";
+const NOT_ASCII = /[\u0080-\uffff]/;
+
 export class KvWatchers {
   readonly #all = new Set<Watcher>();
   readonly #byKey = new Map<string, Set<Watcher>>();
-  readonly #byInterval = new WatchIntervals<Watcher>();
+  readonly #byInterval = new IntervalTree<Watcher>();
   #changed: { readonly watcher: Watcher; readonly revision: bigint }[] = [];
 
   get size(): number {
@@ -26,7 +31,9 @@ export class KvWatchers {
   add(span: KeySpan, notify: NotifyWatcher): Cancel {
     const watcher: Watcher = { notify, isChanged: false };
     const remove =
-      span.key === undefined ? this.#byInterval.add(span, watcher) : this.#addKey(span.key, watcher);
+      span.key === undefined
+        ? this.#byInterval.add(intervalOf(span), watcher)
+        : this.#addKey(span.key, watcher);
     this.#all.add(watcher);
     return () => {
       if (this.#all.delete(watcher)) remove();
@@ -39,7 +46,8 @@ export class KvWatchers {
       for (const watcher of watchers) this.#mark(watcher, revision);
     };
     markAll(this.#byKey.get(key));
-    this.#byInterval.visit(key, markAll);
+    if (!this.#byInterval.isEmpty)
+      this.#byInterval.visit(NOT_ASCII.test(key) ? keyBytes(key).toString("latin1") : key, markAll);
   }
 
   /** Notifies the watchers of the keys that have changed since the last call. */
@@ -70,4 +78,8 @@ export class KvWatchers {
       if (watchers.size === 0) this.#byKey.delete(key);
     };
   }
+}
+
+function intervalOf({ start, end }: KeySpan): Interval {
+  return { start: start.toString("latin1"), end: end?.toString("latin1") ?? NO_END };
 }

@@ -1,11 +1,8 @@
 // Finds the intervals that contain a key in logarithmic time: a treap ordered by interval, in which each node knows the highest
 // end in its subtree.
 
-import { keyBytes } from "../kv-key.js";
-import type { KeySpan } from "../kv-key-range.js";
-
 /** Each character is one byte of a key, so that strings compare as keys do. The end is exclusive. */
-interface Interval {
+export interface Interval {
   readonly start: string;
   readonly end: string;
 }
@@ -20,16 +17,15 @@ interface Node<T> extends Interval {
 
 type Tree<T> = Node<T> | undefined;
 
-/** Greater than every byte. */
-const NO_END = "\u0100";
-const NOT_ASCII = /[\u0080-\uffff]/;
-
-export class WatchIntervals<T> {
+export class IntervalTree<T> {
   #root: Tree<T>;
 
+  get isEmpty(): boolean {
+    return this.#root === undefined;
+  }
+
   /** Returns a function that removes the item. */
-  add(span: Pick<KeySpan, "start" | "end">, item: T): () => void {
-    const interval = { start: span.start.toString("latin1"), end: span.end?.toString("latin1") ?? NO_END };
+  add(interval: Interval, item: T): () => void {
     const node = this.#find(interval) ?? this.#insert(interval);
     node.items.add(item);
     return () => {
@@ -39,8 +35,7 @@ export class WatchIntervals<T> {
 
   /** Calls `visit` with the items of each interval that contains the key. */
   visit(key: string, visit: (items: ReadonlySet<T>) => void): void {
-    if (this.#root === undefined) return;
-    visitContaining(this.#root, NOT_ASCII.test(key) ? keyBytes(key).toString("latin1") : key, visit);
+    visitContaining(this.#root, key, visit);
   }
 
   #find(interval: Interval): Tree<T> {
