@@ -25,7 +25,7 @@ export {
 export { clusterTransport, connectDatabase } from "./client/cluster/node.js";
 export type { ClusterTransport, ClusterTransportOptions } from "./client/cluster/options.js";
 export { resumeStream } from "./client/cluster/resume-stream.js";
-export type { RemoteChange, RemoteDatabase } from "./client/database/remote-database.js";
+export type { RemoteChange, RemoteDatabase, RemoteViews } from "./client/database/remote-database.js";
 export { PlacementConfigInvalid } from "./client/endpoints.js";
 export { PlacementError } from "./client/error.js";
 export type { KeySelection } from "./client/key-space.js";
@@ -55,6 +55,13 @@ export { CommandRejected } from "./protocol/command-rejected.js";
 export { errorDetail } from "./protocol/connect-errors.js";
 export { rejectionOf } from "./protocol/rejections.js";
 export { ChangesCompacted, CommandFailed } from "./protocol/typed/errors.js";
+export type {
+  View,
+  ViewDifference,
+  ViewFunction,
+  ViewOptions,
+  ViewTable,
+} from "./protocol/views/view-types.js";
 export type { NodeId } from "./raft/core/types.js";
 export { RaftNodeError } from "./raft/runtime/errors.js";
 export type { WriteOutcome } from "./raft/runtime/outcomes.js";

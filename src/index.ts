@@ -12,6 +12,7 @@ export { restoreIntoCluster } from "./admin/backup/cluster/restore-into-cluster.
 export { runHostOperation } from "./admin/hosts/executor.js";
 export { Lease, Lock, PlacementClient, PlacementError } from "./client.js";
 export * from "./deprecated.js";
+export type { ViewSelection, ViewTypes } from "./machine/database/view-definition.js";
 export {
   type Change,
   ChangesCompacted,
@@ -42,6 +43,16 @@ export {
   type UniqueViolation,
   type WritableTables,
 } from "./machine/index.js";
+export type { ReplicaViewFunction, ReplicaViews } from "./machine/replica/local-views.js";
+export type {
+  View,
+  ViewDifference,
+  ViewOptions,
+  ViewRow,
+  ViewTable,
+  ViewUpdate,
+  ViewUpdatesOptions,
+} from "./protocol/views/view-types.js";
 export { type Entry, MemoryStorage, type Message, RawNode, type Ready } from "./raft/core/index.js";
 export { RaftNodeError } from "./raft/runtime/errors.js";
 export { type MemoryState, MemoryStateMachine } from "./raft/runtime/memory-state-machine.js";

@@ -6,11 +6,11 @@
 
 import type { Transport } from "@connectrpc/connect";
 import { Attempts } from "../raft/runtime/outcomes.js";
+import { abortedWith } from "../util/aborted-with.js";
 import { type Backoff, backoffMs } from "../util/backoff.js";
 import { delay } from "../util/delay.js";
 import { checkedSignal } from "../util/shared-signal.js";
 import { systemClock } from "../util/system-clock.js";
-import { abortedWith } from "./abort.js";
 import { type AttemptFailure, clientError, failureOf, invalidArgument, PlacementError } from "./error.js";
 import type { KnownNodes } from "./known-nodes.js";
 

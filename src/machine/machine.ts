@@ -41,6 +41,8 @@ export interface CompiledBackfill {
 export interface DatabaseSchema {
   /** The indexes of each table. */
   readonly tables: ReadonlyMap<string, DeclaredIndexes>;
+  /** Each function returns the selection for an input. */
+  readonly views?: ReadonlyMap<string, (input: unknown) => unknown>;
   /** They run in this order. */
   readonly backfills: ReadonlyMap<string, CompiledBackfill>;
   /** Whether a likely mistake fails its call, instead of causing a warning. */

@@ -29,6 +29,7 @@ import type { ProgramRecord } from "./program/program-record.js";
 import type { StateBackend } from "./state/backend.js";
 import { needsSetup, setupEntry } from "./state/setup-entry.js";
 import { readRecords, writeRecords } from "./state/snapshot-body.js";
+import { OpenViews } from "./views/open-views.js";
 
 type AnyEngine = Engine & { readonly database?: Database };
 
@@ -50,6 +51,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   readonly needsSnapshot: Promise<void>;
   /** @internal */
   readonly engine: Engine;
+  /** @internal Undefined unless the machine has views. */
+  readonly views: OpenViews | undefined;
   readonly #context: EngineContext;
   readonly #program: ProgramRecord;
   #hasWarnedOfKeys = false;
@@ -62,6 +65,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.#program = program;
     this.clock = context.clock;
     this.database = engine.database;
+    const schema = engine.database?.schema;
+    this.views = schema?.views?.size ? new OpenViews(schema, context.clock, context.logger) : undefined;
     this.evaluate = engine.evaluate?.bind(engine);
     this.commandFormats = engine.commandFormats;
     this.needsSnapshot = engine.status?.needsSnapshot ?? new Promise(() => {});
@@ -229,7 +234,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   }
 
   get isWatched(): boolean {
-    return this.feeds.size > 0;
+    return this.feeds.size > 0 || (this.views !== undefined && this.views.readers.size > 0);
   }
 
   get applyProgress(): number {

@@ -1,13 +1,13 @@
 // The in-memory placement center for tests.
 
 import { createRouterTransport, type Interceptor, type Transport } from "@connectrpc/connect";
-import { abortedWith } from "../client/abort.js";
 import { PlacementClient } from "../client/client.js";
 import type { ClientDialer, PlacementClientOptions } from "../client/options.js";
 import { RaftNodeError } from "../raft/runtime/errors.js";
 import { TransportError } from "../rpc/transport-errors.js";
 import { encodeInput } from "../rpc/wire/encode-input.js";
 import { LeaderCalls } from "../server/services/leader/leader-calls.js";
+import { abortedWith } from "../util/aborted-with.js";
 import { systemClock } from "../util/system-clock.js";
 import { finish } from "../util/work.js";
 import { encodeAllowFormat } from "./kv/commands/kv-command.js";

@@ -1,6 +1,6 @@
 import { getEventListeners } from "node:events";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { abortedWith } from "../../src/client/abort.js";
+import { abortedWith } from "../../src/util/aborted-with.js";
 
 test.each(["before", "after"])("a signal aborted %s linking propagates its reason", (when) => {
   const [quiet, firing] = [new AbortController(), new AbortController()];

@@ -128,8 +128,12 @@ test("every RPC that streams responses is listed", () => {
   const all = [file_service, file_etcd_rpc, file_etcd_election]
     .flatMap(({ services }) => services.flatMap(({ methods }) => methods))
     .filter(({ methodKind }) => methodKind === "server_streaming" || methodKind === "bidi_streaming");
-  // The store does not serve this one: see test/client/database.
-  const listed = new Set<object>([...UNREAD.map(({ method }) => method), DatabaseService.method.changes]);
+  // The store does not serve these: see test/client/database.
+  const listed = new Set<object>([
+    ...UNREAD.map(({ method }) => method),
+    DatabaseService.method.changes,
+    DatabaseService.method.view,
+  ]);
   expect(all.filter((method) => !listed.has(method)).map(String)).toEqual([]);
 });
 

@@ -26,14 +26,16 @@ import { RaftMetricsService } from "../../gen/service_pb.js";
 import { hasSideEffects, isIdempotent } from "../../protocol/retry-safety.js";
 import { ON_SILENCE } from "../../rpc/dialing/peer-dialer.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
+import { abortedWith } from "../../util/aborted-with.js";
+import type { Cancel } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
-import { abortedWith } from "../abort.js";
 import { type AttemptFailure, clientError, PlacementError } from "../error.js";
 import { type AttemptOptions, type CallLimits, type CallPlan, Failover } from "../failover.js";
 import type { KnownNodes } from "../known-nodes.js";
 import { withConnectionLimit } from "./browser-connections.js";
 import { mayFollowAcceptedCopy } from "./browser-resend.js";
 import { attemptFailure, callError, NotSent, statesOutcome, withoutDenial } from "./failures.js";
+import type { NodeAffinity } from "./node-affinity.js";
 import { NodeMonitor, type NodeTrouble } from "./node-monitor.js";
 import { NodeWatch } from "./node-watch.js";
 import type { StreamOrigin } from "./stream-origin.js";
@@ -46,7 +48,10 @@ export interface CallHeaders {
   readonly hasOwnKey?: boolean | undefined;
 }
 
-export interface Call extends CallLimits, CallHeaders {}
+export interface Call extends CallLimits, CallHeaders {
+  /** It is set for the calls of a view. */
+  readonly affinity?: NodeAffinity | undefined;
+}
 
 /** Starts an attempt on a node that has responded to a probe. */
 type Send<T> = (transport: Transport, options: AttemptOptions, endpoint: string) => Promise<T>;
@@ -74,7 +79,7 @@ export class CallSender {
   async unary<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
-    { signal, deadlineMs, startedMs, headers, hasOwnKey }: Call,
+    { signal, deadlineMs, startedMs, headers, hasOwnKey, affinity }: Call,
   ): Promise<UnaryResponse<I, O>> {
     const attempts = new UnaryAttempts<UnaryResponse<I, O>>(
       [signal, this.#nodes.closing],
@@ -103,7 +108,7 @@ export class CallSender {
         return sent;
       });
     try {
-      const call = { signal: attempts.signal, deadlineMs, startedMs, headers, hasOwnKey };
+      const call = { signal: attempts.signal, deadlineMs, startedMs, headers, hasOwnKey, affinity };
       return await this.#run(method, call, send, () => attempts.lateResponse);
     } catch (error) {
       throw signal?.aborted === true
@@ -125,7 +130,8 @@ export class CallSender {
       for await (const message of request.message) single.push(snapshotOf(method.input, message));
     const send: Send<StreamResponse<I, O>> = async (transport, { timeoutMs, headers }, endpoint) => {
       origin?.sending(this.#nodes);
-      const ending = this.#watchStream(endpoint, request.signal, hasOneRequest(method));
+      const ending = abortedWith(request.signal, this.#nodes.closing);
+      const stopWatching = this.#watchStream(endpoint, ending, hasOneRequest(method));
       try {
         const input = hasOneRequest(method) ? createAsyncIterable(single) : request.message;
         const response = await transport.stream(
@@ -138,6 +144,10 @@ export class CallSender {
         const messages = response.message[Symbol.asyncIterator]();
         // A refusal arrives in place of the first message.
         const first = hasOneRequest(method) ? await messages.next() : undefined;
+        if (call.affinity !== undefined) {
+          call.affinity.endpoint = endpoint;
+          stopWatching();
+        }
         return { ...response, message: this.#responses(method, endpoint, first, messages) };
       } catch (error) {
         ending.abort();
@@ -152,13 +162,13 @@ export class CallSender {
     );
   }
 
-  /** Returns the controller that ends an attempt of a stream. It follows `signal`, which aborts when the call ends. */
-  #watchStream(endpoint: string, signal: AbortSignal, mayAbandon: boolean): AbortController {
-    const ending = abortedWith(signal, this.#nodes.closing);
+  /** Watches the node of an attempt until that ends, or the returned function is called. */
+  #watchStream(endpoint: string, ending: AbortController, mayAbandon: boolean): Cancel {
     ending.signal.throwIfAborted();
     const abandon = (trouble: NodeTrouble): void => ending.abort(troubleError(endpoint, trouble));
-    onAbortOf(ending.signal, this.#watch.watch(endpoint, mayAbandon ? abandon : undefined));
-    return ending;
+    const stop = this.#watch.watch(endpoint, mayAbandon ? abandon : undefined);
+    onAbortOf(ending.signal, stop);
+    return stop;
   }
 
   async *#responses<T>(
@@ -186,7 +196,7 @@ export class CallSender {
     instead: () => Promise<T> | undefined,
   ): Promise<T> {
     this.#requireOpen();
-    const { headers, hasOwnKey = false } = call;
+    const { headers, hasOwnKey = false, affinity } = call;
     const authorization = headers?.["authorization"];
     // Probes use the credentials of the latest call, which may come from an interceptor.
     this.#nodes.credentials = authorization === undefined ? {} : { authorization };
@@ -200,7 +210,13 @@ export class CallSender {
       changes: true,
       retryUnknown: isRepeatable,
       keepsOutcome: isBuiltInWrite(method),
-      select: (candidates, remainingMs) => this.#monitor.select(candidates, remainingMs / 2),
+      select: (candidates, remainingMs) =>
+        affinity === undefined
+          ? this.#monitor.select(candidates, remainingMs / 2)
+          : this.#monitor.firstHealthy(
+              affinity.order(method, candidates, this.#nodes.random),
+              remainingMs / 2,
+            ),
       classify: (error, endpoint) => {
         const failure = this.#withKnownCause(this.#classify(method, error, endpoint), error, failures);
         const mayBeResent = this.#isBrowser && hasSideEffects(method) && !(error instanceof NotSent);
@@ -209,6 +225,7 @@ export class CallSender {
           failures.push({ ...failure, outcome: "unknown" });
         }
         failures.push(failure);
+        affinity?.noteFailure(failure, call.signal);
         // The messages that a request stream has handed over cannot be sent again.
         return hasOneRequest(method) || !wasSent ? failure : { ...failure, isTransient: false };
       },

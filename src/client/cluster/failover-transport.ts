@@ -18,9 +18,9 @@ import {
 import { createMethodUrl, runStreamingCall, runUnaryCall } from "@connectrpc/connect/protocol";
 import { ensureIdempotencyKey, mayBeRetry } from "../../protocol/retry-safety.js";
 import { GROUP_HEADER, parseGroupId } from "../../raft/transport/headers.js";
+import { abortedWith } from "../../util/aborted-with.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { MAX_DELAY_MS } from "../../util/system-clock.js";
-import { abortedWith } from "../abort.js";
 import type { StartedCall } from "../failover.js";
 import { clusterIdProblem } from "../known-cluster.js";
 import { KnownNodes, type KnownNodesOptions } from "../known-nodes.js";
@@ -28,6 +28,7 @@ import type { ClientDialer } from "../options.js";
 import { type Call, type CallHeaders, CallSender, hasOneRequest, snapshotOf } from "./call-sender.js";
 import { invalidCall } from "./failures.js";
 import { InterceptorDeadline, limitedForStream } from "./interceptor-deadline.js";
+import { NODE_AFFINITY } from "./node-affinity.js";
 import type { ClusterTransport, ClusterTransportOptions } from "./options.js";
 import { SentRequests } from "./sent-requests.js";
 import { StreamOrigin } from "./stream-origin.js";
@@ -82,7 +83,7 @@ export class FailoverTransport implements ClusterTransport {
   call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
-    limits: StartedCall,
+    limits: StartedCall & Pick<Call, "affinity">,
   ): Promise<UnaryResponse<I, O>> {
     if (this.#interceptors.length > 0) return this.#unary(requestOf(method, undefined), request, limits);
     return this.#sender.unary(method, request, limits);
@@ -106,10 +107,10 @@ export class FailoverTransport implements ClusterTransport {
   async #unary<I extends DescMessage, O extends DescMessage>(
     base: Request<DescMethodUnary<I, O>>,
     input: MessageInitShape<I>,
-    limits: StartedCall,
+    limits: StartedCall & Pick<Call, "affinity">,
   ): Promise<UnaryResponse<I, O>> {
     const { method } = base;
-    const { signal, deadlineMs, startedMs } = limits;
+    const { signal, deadlineMs, startedMs, affinity } = limits;
     const randomKey = ensureIdempotencyKey(method, base.header);
     const send = async (
       request: Pick<Request<DescMethod>, "header"> & Pick<Call, "signal"> & { message: MessageInitShape<I> },
@@ -119,6 +120,7 @@ export class FailoverTransport implements ClusterTransport {
         signal: request.signal,
         deadlineMs,
         startedMs,
+        affinity,
       });
     const own = checkedSignal(signal, invalidCall);
     if (this.#interceptors.length === 0)
@@ -166,7 +168,11 @@ export class FailoverTransport implements ClusterTransport {
         await sent.track(
           this.#sender.stream(
             request,
-            { ...limits, ...callHeaders(method, request.header, randomKey) },
+            {
+              ...limits,
+              ...callHeaders(method, request.header, randomKey),
+              affinity: values?.get(NODE_AFFINITY),
+            },
             origin,
           ),
         ),

@@ -47,9 +47,19 @@ export class NodeMonitor {
       if (this.#rank(leader) === Rank.leader) return leader;
     }
     await this.#survey(candidates, waitMs);
-    const best = candidates.reduce((a, b) => (this.#rank(b) > this.#rank(a) ? b : a));
+    const best = this.#healthiest(candidates);
     this.#leader = this.#rank(best) === Rank.leader ? best : undefined;
     return best;
+  }
+
+  /** Returns the first candidate that has a leader, or else the healthiest. The others are probed only if the first is not healthy. */
+  async firstHealthy(candidates: readonly string[], limitMs: number): Promise<string> {
+    for (const probed of [candidates.slice(0, 1), candidates]) {
+      await this.#survey(probed, Math.min(limitMs / 2, PROBE_INTERVAL_MS));
+      const healthy = probed.find((endpoint) => this.#rank(endpoint) >= Rank.follower);
+      if (healthy !== undefined) return healthy;
+    }
+    return this.#healthiest(candidates);
   }
 
   /** @throws NotSent unless the node has responded to a recent probe */
@@ -84,6 +94,10 @@ export class NodeMonitor {
     const best = await this.select(endpoints);
     if (this.#rank(endpoint) >= Rank.follower || this.#rank(best) < Rank.follower) return undefined;
     return hasResponded ? "leaderless" : "silent";
+  }
+
+  #healthiest(candidates: readonly string[]): string {
+    return candidates.reduce((a, b) => (this.#rank(b) > this.#rank(a) ? b : a));
   }
 
   #rank(endpoint: string): number {

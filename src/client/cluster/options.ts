@@ -5,6 +5,7 @@ import type { Interceptor, Transport, UnaryResponse } from "@connectrpc/connect"
 import type { GroupId } from "../../raft/core/types.js";
 import type { StartedCall } from "../failover.js";
 import type { PlacementClientOptions } from "../options.js";
+import type { NodeAffinity } from "./node-affinity.js";
 
 /** Options of `clusterTransport`. In a browser, `endpoints` lists the URLs of all nodes, and the browser handles TLS. */
 export interface ClusterTransportOptions
@@ -25,6 +26,6 @@ export interface ClusterTransport extends Transport {
   call<I extends DescMessage, O extends DescMessage>(
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
-    limits: StartedCall,
+    limits: StartedCall & { readonly affinity?: NodeAffinity },
   ): Promise<UnaryResponse<I, O>>;
 }

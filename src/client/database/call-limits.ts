@@ -2,10 +2,10 @@
 
 import type { StateCallOptions } from "../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import { abortedWith } from "../../util/aborted-with.js";
 import { delay } from "../../util/delay.js";
 import { checkedSignal } from "../../util/shared-signal.js";
 import { MAX_DELAY_MS, systemClock } from "../../util/system-clock.js";
-import { abortedWith } from "../abort.js";
 import type { StartedCall } from "../failover.js";
 
 export class CallLimits {

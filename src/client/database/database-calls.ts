@@ -1,7 +1,7 @@
 // Calls DatabaseService on a `clusterTransport`. The client numbers its commands, so the transport's retries take effect once.
 
 import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
-import { type Client, createClient } from "@connectrpc/connect";
+import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
 import {
   type DatabaseCommandRequest,
   DatabaseService,
@@ -13,10 +13,12 @@ import { CommandRejected, type RejectionParts } from "../../protocol/command-rej
 import { errorDetail } from "../../protocol/connect-errors.js";
 import { type CommandOptions, requireCommandOptions } from "../../protocol/typed/calls.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
+import type { LogIndex } from "../../raft/core/types.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import { systemClock } from "../../util/system-clock.js";
 import { DEFAULT_DEADLINE_MS } from "../cluster/failover-transport.js";
+import type { NodeAffinity } from "../cluster/node-affinity.js";
 import type { ClusterTransport } from "../cluster/options.js";
 import type { StartedCall } from "../failover.js";
 import { WriteIds } from "../write-ids.js";
@@ -40,7 +42,7 @@ const MAX_UINT32 = 0xffff_ffff;
 
 export class DatabaseCalls {
   readonly service: Client<typeof DatabaseService>;
-  #isClosed = false;
+  readonly #closing = new AbortController();
   readonly #ids = new WriteIds();
   /** When the client last learned a log index. */
   #learnedMs = Number.NEGATIVE_INFINITY;
@@ -55,11 +57,15 @@ export class DatabaseCalls {
   }
 
   get isClosed(): boolean {
-    return this.#isClosed;
+    return this.closed.aborted;
+  }
+
+  get closed(): AbortSignal {
+    return this.#closing.signal;
   }
 
   close(): void {
-    this.#isClosed = true;
+    this.#closing.abort(clientClosed());
     this.transport.close();
   }
 
@@ -91,6 +97,23 @@ export class DatabaseCalls {
     const limits = new CallLimits(options, this.deadlineMs);
     if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions), POSITION);
     return resultOf(name, await this.#read(DatabaseService.method.query, request, limits));
+  }
+
+  /** Returns the index that the stream of a view must reach, or undefined if the responding node cannot tell. */
+  async syncView(
+    streamId: Uint8Array,
+    affinity: NodeAffinity,
+    options: StateReadOptions,
+  ): Promise<LogIndex | undefined> {
+    const request = { streamId, ...levelOf(options) };
+    const limits = new CallLimits(options, this.deadlineMs);
+    try {
+      return (await this.#read(DatabaseService.method.syncView, request, limits, affinity)).index;
+    } catch (error) {
+      // A proxy may have passed the call to a node of an earlier version.
+      if (error instanceof ConnectError && error.code === Code.Unimplemented) return undefined;
+      throw error;
+    }
   }
 
   /** Returns the names that a node exposes, and its applied index. It needs no leader. */
@@ -157,8 +180,9 @@ export class DatabaseCalls {
     method: DescMethodUnary<I, O>,
     request: MessageInitShape<I>,
     limits: CallLimits,
+    affinity?: NodeAffinity,
   ): Promise<MessageShape<O>> {
-    const call = this.#next(limits);
+    const call = affinity === undefined ? this.#next(limits) : { ...this.#next(limits), affinity };
     try {
       return (await this.transport.call(method, request, call)).message;
     } catch (error) {
@@ -167,13 +191,17 @@ export class DatabaseCalls {
   }
 
   #next(limits: CallLimits): StartedCall {
-    if (!this.#isClosed) return limits.next();
-    throw new RaftNodeError("nodeStopped", "the client was closed", { outcome: "notApplied" });
+    if (!this.isClosed) return limits.next();
+    throw clientClosed();
   }
 
   #stateOf({ signal }: CallLimits, command?: string): FailedCall {
-    return { command, signal, isClosed: this.#isClosed };
+    return { command, signal, isClosed: this.isClosed };
   }
+}
+
+function clientClosed(): RaftNodeError {
+  return new RaftNodeError("nodeStopped", "the client was closed", { outcome: "notApplied" });
 }
 
 /** @throws CommandRejected */

@@ -8,19 +8,31 @@ import { CONVERSIONS, isReservedName } from "../../protocol/typed/reserved-names
 import { toJsonText } from "../../protocol/values/json-text.js";
 import { withOwnDefaults } from "../../protocol/values/message-defaults.js";
 import { copyValue } from "../../protocol/values/plain-data.js";
+import { LiveView } from "../../protocol/views/live-view.js";
+import type {
+  InputOfView,
+  TablesOfView,
+  ViewFunction,
+  ViewOptions,
+  ViewsMember,
+  ViewsOf,
+} from "../../protocol/views/view-types.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { systemClock } from "../../util/system-clock.js";
 import { messageOf } from "../../util/thrown.js";
 import type { ClusterTransport, ClusterTransportOptions } from "../cluster/options.js";
 import { type Argument, DatabaseCalls } from "./database-calls.js";
 import { remoteFeed } from "./remote-feed.js";
+import { RemoteViewSource } from "./remote-view.js";
 
 /**
  * A client of a database. Write its type as `RemoteDatabase<typeof machine>`. With `typeof expose` as the second argument, its
- * queries take what their schemas accept, and its changes respect `rowsOnly`.
+ * queries and views take what their schemas accept, and its changes respect `rowsOnly`.
  */
-export interface RemoteDatabase<M extends TypedMachine = TypedMachine, Expose = unknown> {
+export interface RemoteDatabase<M extends TypedMachine = TypedMachine, Expose = unknown>
+  extends ViewsMember<M, RemoteViews<M, Expose>> {
   /** One function for each command, as on a replica. The nodes must list it in `expose.commands`. */
   readonly commands: {
     readonly [Name in keyof M["types"]["commands"]]: CommandFunction<M["types"]["commands"][Name]>;
@@ -41,6 +53,16 @@ export interface RemoteDatabase<M extends TypedMachine = TypedMachine, Expose = 
   /** Cancels the calls in flight and closes the connections. An idle client does not keep the process alive. */
   close(): void;
 }
+
+/** The type of `db.views`. The nodes must list each view in `expose.views`. */
+export type RemoteViews<M extends TypedMachine, Expose = unknown> = {
+  readonly [Name in keyof ViewsOf<M>]: ViewFunction<
+    Expose extends { readonly views: { readonly [_ in Name]: { readonly input: Accepting<infer Input> } } }
+      ? Input
+      : InputOfView<ViewsOf<M>[Name]>,
+    TablesOfView<ViewsOf<M>[Name]>
+  >;
+};
 
 /** A query as a remote caller sees it: its argument is the input of its schema, whose output the query receives. */
 type ExposedQuery<Query, Expose, Name extends PropertyKey> = Expose extends {
@@ -86,6 +108,10 @@ export function remoteDatabase(transport: ClusterTransport, options: ClusterTran
         calls.query(name, argumentOf(`query ${name}`, input), limits),
       ),
     ),
+    views: byName((name) => async (input: unknown, limits?: ViewOptions) => {
+      const request = { name, argument: argumentOf(`view ${name}`, input) };
+      return LiveView.open(name, new RemoteViewSource(calls, request, systemClock), limits);
+    }),
     changes: (limits: ChangesOptions = {}) => remoteFeed(calls, limits),
     close: () => calls.close(),
   };

@@ -263,10 +263,16 @@ export function keysInTable(
   table: string,
   range: CheckedPage,
   row: Encoding["row"] = ([key]) => encodeBound(key),
-): Bounds {
+): Bounds & { readonly end: string } {
   const { start, end, reverse } = boundsOf(range, { prefix: encodePrefixBound, bound: encodeBound, row });
   const prefix = tablePrefix(table);
   return { start: prefix + start, end: prefix + end, reverse };
+}
+
+/** Returns the positions that a range without `after` selects in an index. */
+export function positionsInIndex(index: IndexSpec, range: CheckedPage): IndexSelection["positions"] {
+  const bound = (values: unknown): string => encodeIndexBound(index, values);
+  return boundsOf(range, { prefix: bound, bound, row: bound });
 }
 
 function boundsOf(

@@ -1,5 +1,6 @@
 // The function with which users define a database.
 
+import { CONVERSIONS, isReservedName } from "../../protocol/typed/reserved-names.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { shown } from "../../util/shown.js";
 import type { ChangeHistoryLimits, MigrationOptions, QueryDefinitions } from "../definition.js";
@@ -28,6 +29,7 @@ import type {
   UniqueViolation,
 } from "./definition.js";
 import { isUpkeep } from "./upkeep/commands.js";
+import type { ViewSelection, ViewTypes } from "./view-definition.js";
 
 /** The argument of `defineDatabase`. */
 export interface DatabaseOptions<
@@ -39,6 +41,7 @@ export interface DatabaseOptions<
   Previous extends Machine,
   AsyncQuery = never,
   AsyncBackfill = never,
+  Views = unknown,
 > {
   /**
    * Makes a call fail if a likely mistake would delete too many rows, admit a duplicate, or drop a field that `expose.authorize` has
@@ -59,6 +62,11 @@ export interface DatabaseOptions<
   readonly queries?: Queries &
     QueryDefinitions<DatabaseReadTransaction<NoInfer<Tables>, true>, AnyResult<AsyncQuery>> &
     NoInfer<NoPromise<AsyncQuery, "a query">>;
+  /**
+   * The views by name, as in `{ ofBroker: (id: number) => ({ partitions: { index: "byOwner", prefix: [id] } }) }`. Each maps its
+   * input, and nothing else, to the rows of which its reader keeps a current copy.
+   */
+  readonly views?: Views & Readonly<Record<string, (input: never) => ViewSelection<NoInfer<Tables>>>>;
   /** The backfills by name. Each runs once, in the order of declaration, when every member's release declares it. */
   readonly backfills?: {
     readonly [_ in Backfills]: Backfill<NoInfer<Tables>, DatabaseTransaction<NoInfer<Tables>, true>> & {
@@ -78,6 +86,7 @@ const OPTIONS = [
   "tables",
   "commands",
   "queries",
+  "views",
   "backfills",
   "changeHistory",
   "previous",
@@ -114,6 +123,7 @@ export function defineDatabase<
   Previous extends Machine = never,
   AsyncQuery = never,
   AsyncBackfill = never,
+  Views = unknown,
 >(
   definition: DatabaseOptions<
     Tables,
@@ -123,7 +133,8 @@ export function defineDatabase<
     Backfills,
     Previous,
     AsyncQuery,
-    AsyncBackfill
+    AsyncBackfill,
+    Views
   >,
 ): Machine<
   DatabaseTypes<
@@ -134,7 +145,8 @@ export function defineDatabase<
     Backfills,
     UniqueViolation<Tables>,
     [Previous] extends [never] ? ReadableTables<Tables> : unknown
-  >,
+  > &
+    ViewTypes<Tables, Views>,
   DatabaseReadTransaction<Tables>
 > {
   const tables = new Map(tablesOf(definition).map(([name, table]) => [name, checkTable(name, table)]));
@@ -150,13 +162,25 @@ export function defineDatabase<
       checkBackfill(`backfills.${name}`, backfill, tables),
     ]),
   );
-  return databaseMachine(definition, { tables, backfills, isStrict });
+  const views = new Map(
+    entriesOf(definition.views ?? {}, "views").map(([name, view]) => [name, checkView(name, view)]),
+  );
+  return databaseMachine(definition, { tables, views, backfills, isStrict });
 }
 
 function checkTable(name: string, definition: unknown): DeclaredIndexes {
   const indexes = indexesOf(definition);
   if (indexes !== undefined) return indexes;
   throw new TypeError(`tables.${name} must be the result of table(), but is ${shown(definition)}`);
+}
+
+function checkView(name: string, view: unknown): (input: unknown) => unknown {
+  if (isReservedName(name) || CONVERSIONS.has(name))
+    throw new TypeError(`the name of views.${name} is reserved`);
+  if (typeof view === "function" && view.constructor.name !== "AsyncFunction") return (input) => view(input);
+  throw new TypeError(
+    `views.${name} must be a function that is not async, as in (id) => ({ topics: { prefix: [id] } })`,
+  );
 }
 
 function checkBackfill(

@@ -67,7 +67,9 @@ export interface DatabaseTable<Key, Value, Indexes = unknown>
   extends ReadonlyDatabaseTable<Key, Value, Indexes>,
     Pick<Table<Key, Value>, "put" | "delete"> {}
 
-type IndexesOf<Definition> = Definition extends { readonly indexes: infer Indexes } ? Indexes : unknown;
+export type IndexesOf<Definition> = Definition extends { readonly indexes: infer Indexes }
+  ? Indexes
+  : unknown;
 
 /**
  * The tables of a handler with only their basic methods, which a test double can implement. `WritableTables` has all methods. So

@@ -1,7 +1,8 @@
-// The typed API of a machine on one node: commands, queries, the change feed and leader-only work.
+// The typed API of a machine on one node: commands, queries, views, the change feed and leader-only work.
 
 import { withIsRejection } from "../../protocol/command-rejected.js";
 import type { CommandFunction, QueryFunction } from "../../protocol/typed/calls.js";
+import type { ViewsMember } from "../../protocol/views/view-types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type BackfillWaitOptions, waitForBackfill } from "../database/database-binding.js";
 import type { MachineTypes } from "../definition.js";
@@ -11,6 +12,7 @@ import type { CommandOptions } from "../sending/command-sender.js";
 import type { ReplicaPort, ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
+import { type ReplicaViews, viewMembers } from "./local-views.js";
 import { queryFunction } from "./run-query.js";
 import { scanTable, type TableScanner } from "./table-scan.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
@@ -38,8 +40,10 @@ type RequiredOfDatabase<M extends Machine> = Pick<
   "waitForBackfill"
 >;
 
-/** The typed API of a machine on one node. Write its type as `Replica<typeof machine>`. A database also has `waitForBackfill`. */
-export interface Replica<M extends Machine = Machine> extends RequiredOfDatabase<M> {
+/** The typed API of a machine on one node. Write its type as `Replica<typeof machine>`. A database also has `waitForBackfill` and its `views`. */
+export interface Replica<M extends Machine = Machine>
+  extends RequiredOfDatabase<M>,
+    ViewsMember<M, ReplicaViews<M>> {
   /** One function for each command of the machine, as in `await replica.commands.add(5, { idempotencyKey })`. */
   readonly commands: {
     readonly [Name in keyof M["types"]["commands"]]: CommandFunction<M["types"]["commands"][Name]>;
@@ -108,6 +112,7 @@ export function routedReplica(
     whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, binding.sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
     scan: (table, options = {}) => scanTable({ stateMachine, port, stopped }, table, options),
+    ...viewMembers(stateMachine, port),
     ...binding.internals,
   };
 }

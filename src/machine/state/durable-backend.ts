@@ -18,7 +18,7 @@ import { Ledger } from "../ledger/ledger.js";
 import { inBatches, type RecordChange, RecordKind, type StateRecord } from "../records.js";
 import type { RecordAccess, RecordTable } from "../tables/table.js";
 import type { PinnedRecords, StateBackend } from "./backend.js";
-import { BufferedRecords, type CountedSource } from "./buffered-records.js";
+import { BufferedRecords, type CountedSource, type RecordSource } from "./buffered-records.js";
 import { storedContents, tableContents } from "./contents.js";
 import { OpenScans, stoppedDuringScan } from "./open-scans.js";
 import type { RecordBatches, RecordStore } from "./record-store.js";
@@ -34,6 +34,16 @@ const MAX_PAGE_LENGTH = 256 * 1024;
 const COUNT_STEP_RECORDS = 2_048;
 const HISTORY_BOUNDS: Bounds = { start: RecordKind.changes, end: RecordKind.header };
 const LEDGER_BOUNDS: Bounds = { start: RecordKind.header, end: RecordKind.state };
+
+/** Follows the applied state of a database. */
+export interface StateObserver {
+  /** Is called while `records` still has the old value. */
+  willWrite(key: string, value: string | undefined, records: RecordSource): void;
+  /** Is called after a batch of entries. */
+  advanced(): void;
+  /** Is called when a snapshot has replaced the state. */
+  replaced(): void;
+}
 
 export class DurableBackend implements StateBackend<unknown> {
   readonly ledger = new Ledger(true);
@@ -56,6 +66,13 @@ export class DurableBackend implements StateBackend<unknown> {
     },
   };
   readonly scans = new OpenScans(this.records);
+  /** The applied records, for iterations outside a command. */
+  readonly access: Pick<RecordAccess, "budget" | "get" | "range"> = {
+    budget: () => this.#budget,
+    get: (key) => this.#get(key),
+    range: (bounds, pageRecords) => this.#range(bounds, pageRecords),
+  };
+  observer: StateObserver | undefined;
   readonly #records: BufferedRecords;
   readonly #storedHistory: StoredHistory;
   /** Undefined between commands. */
@@ -135,6 +152,7 @@ export class DurableBackend implements StateBackend<unknown> {
   write(changes: readonly RecordChange[]): void {
     this.scans.willChange(changes);
     for (const [key, value] of changes) {
+      this.observer?.willWrite(key, value, this.records);
       this.#addToChecksum(key, value);
       this.#records.set(key, value);
     }
@@ -158,6 +176,7 @@ export class DurableBackend implements StateBackend<unknown> {
 
   advance(appliedIndex: LogIndex): void {
     this.appliedIndex = appliedIndex;
+    this.observer?.advanced();
     // A failure is kept in `#fault`, and the next batch of commands throws it.
     const flush = (): void => void this.#flush().catch(() => {});
     if (this.inMemory || this.#records.pendingBytes >= FLUSH_BYTES) flush();
@@ -216,6 +235,7 @@ export class DurableBackend implements StateBackend<unknown> {
         );
       }
       load();
+      this.observer?.replaced();
     });
   }
 
@@ -280,10 +300,8 @@ export class DurableBackend implements StateBackend<unknown> {
   #openTables(): void {
     const access: RecordAccess = {
       logger: this.logger,
-      budget: () => this.#budget,
-      get: (key) => this.#get(key),
+      ...this.access,
       set: (key, value, before) => this.#set(key, value, before),
-      range: (bounds, pageRecords) => this.#range(bounds, pageRecords),
       count: this.records.count,
     };
     this.state = this.openTables(access, this.ledger);

@@ -32,7 +32,7 @@ export function requireCommandOptions(options: unknown): void {
   }
 }
 
-type Arguments<Input, Options> = undefined extends Input
+export type Arguments<Input, Options> = undefined extends Input
   ? [input?: Input, options?: Options]
   : [input: Input, options?: Options];
 
@@ -67,8 +67,7 @@ type RejectionCheck<Rejected> = [Rejected] extends [never]
     };
 
 /** A parameter without a type is inferred as `never`. */
-type QueryInput<Parameters extends unknown[]> = Parameters extends []
-  ? undefined
-  : [Parameters[0]] extends [never]
-    ? Mistake<"declare the type of the query's argument, as in (state, id: string) => ...">
-    : Parameters[0];
+export type QueryInput<
+  Parameters extends unknown[],
+  Advice extends string = "declare the type of the query's argument, as in (state, id: string) => ...",
+> = Parameters extends [] ? undefined : [Parameters[0]] extends [never] ? Mistake<Advice> : Parameters[0];

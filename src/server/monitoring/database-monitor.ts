@@ -17,6 +17,7 @@ import type { Cancel } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { summaryOf } from "../../util/visible-text.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
+import { ViewMetrics } from "./view-metrics.js";
 
 const MAX_TASKS = 32;
 const MAX_SLOW_HANDLERS = 8;
@@ -30,12 +31,21 @@ interface MonitoredDatabase {
 
 export class DatabaseMonitor {
   readonly #open = new Map<GroupId, MonitoredDatabase>();
+  readonly #views = new ViewMetrics();
 
   /** Ignores other kinds of machine. Returns the function to call when the replica is closed. */
-  add(groupId: GroupId, node: MonitoredDatabase["node"], { database, machine }: TypedStateMachine): Cancel {
+  add(
+    groupId: GroupId,
+    node: MonitoredDatabase["node"],
+    { database, machine, views }: TypedStateMachine,
+  ): Cancel {
     if (database !== undefined)
       this.#open.set(groupId, { groupId, node, database, declaresPrevious: machine.previous !== undefined });
-    return () => this.#open.delete(groupId);
+    const removeViews = views && this.#views.add(views);
+    return () => {
+      this.#open.delete(groupId);
+      removeViews?.();
+    };
   }
 
   /** Whether a node is a member of a group in which this machine is a database already. It can then not go back to `previous`. */
@@ -64,6 +74,7 @@ export class DatabaseMonitor {
   writeMetrics(text: PrometheusText): void {
     const replicas = [...this.#open.values()];
     if (replicas.length === 0) return;
+    this.#views.write(text);
     const tasks = mergeTasks(replicas.flatMap(tasksOf));
     for (const { kind, state } of TASK_STATES) {
       const count = tasks

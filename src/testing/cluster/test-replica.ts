@@ -5,6 +5,7 @@ import { requiringIndexes } from "../../machine/database/indexes/unfinished-inde
 import type { Copied } from "../../machine/definition.js";
 import { NEWEST_FORMAT } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";
+import type { ReplicaViews } from "../../machine/replica/local-views.js";
 import { type DatabaseMethods, type Replica, routedReplica } from "../../machine/replica/replica.js";
 import { whenReadable } from "../../machine/replica/run-query.js";
 import type { TableScanner } from "../../machine/replica/table-scan.js";
@@ -22,6 +23,7 @@ import { messageOf } from "../../util/thrown.js";
 import type { NodeProcess } from "./node-process.js";
 import { stateCopy } from "./state-copy.js";
 import { TestNode } from "./test-node.js";
+import { testViews } from "./test-views.js";
 import type { World } from "./world.js";
 
 /** A running node with the typed API of its machine. Commands and queries advance the simulated time as far as they need. */
@@ -35,6 +37,8 @@ export class TestReplica<M extends Machine = Machine>
   readonly whileLeader: Replica<M>["whileLeader"];
   readonly waitForBackfill: DatabaseMethods<M>["waitForBackfill"];
   readonly scan: TableScanner<M>["scan"];
+  /** The views of a database. Opening one, and its `sync`, advance the simulated time. */
+  declare readonly views: ReplicaViews<M>;
   readonly #process: NodeProcess;
 
   /** @param next the release whose commands and queries the test may call, even on a node that lacks them */
@@ -53,6 +57,8 @@ export class TestReplica<M extends Machine = Machine>
     this.changes = replica.changes;
     this.waitForBackfill = (name, options) => process.call(() => replica.waitForBackfill(name, options));
     this.scan = (table, options) => process.call(() => replica.scan(table, options));
+    if (machine.views !== undefined)
+      Object.assign(this, { views: testViews(Object(replica.views), process) });
     this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));
   }
 

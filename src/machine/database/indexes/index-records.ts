@@ -12,7 +12,7 @@ import { SortedRows } from "../../../util/sorted-rows.js";
 import { RecordKind, type StateRecord } from "../../records.js";
 import { AFTER_PREFIX, type RecordAccess, tablePrefix } from "../../tables/table.js";
 import { encodePart, isKeyPart } from "../../tables/table-keys.js";
-import type { StoredIndex } from "../catalog.js";
+import type { IndexSpec, StoredIndex } from "../catalog.js";
 import { RangeWrites, type WriteLog } from "./range-writes.js";
 
 /** With the longest key of a row and the prefix of the index, this stays below LMDB's 1,978 bytes. */
@@ -36,7 +36,7 @@ export function encodeIndexValue(value: unknown, nulls?: Index["nulls"]): string
 }
 
 /** Returns undefined if the row is not in the index. */
-export function encodeFields({ fields, nulls }: Index, row: unknown): string | undefined {
+export function encodeFields({ fields, nulls }: IndexSpec, row: unknown): string | undefined {
   if (!isObject(row)) return undefined;
   let values = "";
   for (const field of fields) {
@@ -48,7 +48,7 @@ export function encodeFields({ fields, nulls }: Index, row: unknown): string | u
 }
 
 /** Returns undefined if the row is not in the index. */
-export function positionOf(index: Index, encodedKey: string, row: unknown): string | undefined {
+export function positionOf(index: IndexSpec, encodedKey: string, row: unknown): string | undefined {
   const values = encodeFields(index, row);
   return values === undefined ? undefined : values + encodedKey;
 }

@@ -22,7 +22,7 @@ import { refusal } from "./remote-output.js";
 
 /** What a caller wants to do. */
 interface Action {
-  readonly kind: RemoteCall["kind"];
+  readonly kind: RemoteCall["kind"] | "view";
   readonly name: string;
   readonly input: unknown;
 }

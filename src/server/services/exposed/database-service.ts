@@ -1,4 +1,4 @@
-// DatabaseService serves the commands, queries and changes that the option `expose` lists. It calls the replica as the application
+// DatabaseService serves the commands, queries, views and changes that the option `expose` lists. It calls the replica as the application
 // does, so a remote call has the same guarantees.
 
 import { hash } from "node:crypto";
@@ -36,9 +36,10 @@ import { explainAbort } from "../leader/rpc-request.js";
 import { StreamLimit } from "../stream-limit.js";
 import { Authorizer, type AuthorizingReplica } from "./authorizer.js";
 import { exposedChanges, type FeedSource, isReadyFor, selectedTables } from "./exposed-feed.js";
+import { ExposedViews, type ViewingReplica } from "./exposed-views.js";
 import type { Exposure } from "./exposure.js";
 import { historyIdOf } from "./history-id.js";
-import { queryArgument, remoteInput } from "./remote-input.js";
+import { readArgument, remoteInput } from "./remote-input.js";
 import {
   afterEarlierAttempt,
   handlerFailed,
@@ -52,7 +53,7 @@ import {
 import { SharedResponses } from "./shared-responses.js";
 
 /** The part of a group that this service uses. */
-export interface ExposedReplica extends FeedSource, AuthorizingReplica {
+export interface ExposedReplica extends FeedSource, AuthorizingReplica, ViewingReplica {
   readonly commands: object;
   readonly queries: object;
   readonly node: FeedSource["node"] & { readonly commit: LogIndex };
@@ -94,6 +95,7 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
   const shared = new SharedResponses();
   const authorizer = exposure.authorize && new Authorizer(exposure.authorize, replica, exposure.isStrict);
   const parts: ServiceParts = { ...options, authorizer };
+  const views = new ExposedViews(parts);
   return (router) =>
     router.service(DatabaseService, {
       command: (request, context) => runCommand(parts, request, context),
@@ -108,10 +110,16 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
             exposedChanges(replica, { ...exposure, tables }, request, { clock, signal, shared, folders }),
           );
         }),
+      view: (request, context) => calls.stream(context, (signal) => views.stream(request, context, signal)),
+      syncView: (request, context) =>
+        calls.read(context, request, () =>
+          views.sync(request) ? { index: replica.stateMachine.appliedIndex } : {},
+        ),
       describe: (request, context) =>
         calls.read(context, request, () => ({
           commands: [...exposure.commands.keys()],
           queries: [...exposure.queries.keys()],
+          views: [...exposure.views.keys()],
           tables: [...exposure.tables],
           index: replica.stateMachine.appliedIndex,
           historyId: historyIdOf(folders()),
@@ -199,7 +207,7 @@ async function runQuery(
   const allowed =
     authorizer && (await authorizer.allow({ kind: "query", name, input: input.value }, context, query));
   try {
-    const parsed = await queryArgument(name, query, allowed ? allowed.input : input.value);
+    const parsed = await readArgument("query", name, query, allowed ? allowed.input : input.value);
     const options = queryOptions(request, context, allowed?.deadlineMs ?? deadlineOf(context));
     const resultText =
       (await textVariants.get(Reflect.get(replica.queries, name))?.(parsed, options)) ??

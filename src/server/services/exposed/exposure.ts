@@ -1,4 +1,4 @@
-// The option `expose`: the commands, queries and tables that a node serves to other programs.
+// The option `expose`: the commands, queries, views and tables that a node serves to other programs.
 
 import type { DescMessage } from "@bufbuild/protobuf";
 import {
@@ -10,6 +10,7 @@ import {
 import type { StandardSchema } from "../../../machine/input/standard-schema.js";
 import type { Machine } from "../../../machine/machine.js";
 import { isObject } from "../../../protocol/values/object-kinds.js";
+import type { InputOfView, ViewsOf } from "../../../protocol/views/view-types.js";
 import { plainOptions } from "../../../raft/core/plain-options.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import { shown } from "../../../util/shown.js";
@@ -28,6 +29,14 @@ export interface ExposeConfig<M extends Machine = Machine> {
   readonly queries?:
     | { readonly [Name in keyof M["types"]["queries"]]?: ExposedQuery<M["types"]["queries"][Name]> }
     | undefined;
+  /** The views of a database by name, each with the schema of its input, as in `{ ofBroker: { input: z.number() } }`. Default: none. */
+  readonly views?:
+    | {
+        readonly [Name in keyof ViewsOf<M>]?: ExposedQuery<
+          (state: never, input: InputOfView<ViewsOf<M>[Name]>) => unknown
+        >;
+      }
+    | undefined;
   /**
    * The tables of a database whose rows the change feed shows, as in `{ tables: ["seats"], rowsOnly: true }`. Without `rowsOnly`, as
    * with a plain list of tables, every reader also sees the inputs and results of the listed commands. Default: none.
@@ -39,7 +48,8 @@ export interface ExposeConfig<M extends Machine = Machine> {
   /**
    * Decides each remote call of a listed name, after the token's role has been checked and before the schema runs. Return `true` to
    * allow the call, or `{ input }` to allow it with that input. Anything else refuses it with `PermissionDenied`. The hook may be
-   * asynchronous, and may throw a `ConnectError`. A feed asks it once for each table, and needs `true`. Default: all calls are allowed.
+   * asynchronous, and may throw a `ConnectError`. A feed asks it once for each table, and needs `true`. An open view asks it again
+   * at least once a minute. Default: all calls are allowed.
    */
   readonly authorize?: Hooks<M>["authorize"] | undefined;
 }
@@ -75,6 +85,7 @@ export interface Exposure {
   readonly commands: ReadonlyMap<string, InputParser>;
   /** A query without a schema takes no argument. */
   readonly queries: ReadonlyMap<string, QuerySchema | undefined>;
+  readonly views: Exposure["queries"];
   readonly tables: ReadonlySet<string>;
   readonly rowsOnly: boolean;
   readonly authorize: AuthorizeHook | undefined;
@@ -94,8 +105,13 @@ export function isExposeOption(expose: unknown): expose is object {
 
 /** @throws RaftNodeError `invalidArgument` */
 export function checkExposure(expose: unknown, machine: Machine): Exposure {
-  const options = optionsOf(expose, "expose", ["commands", "queries", "changes", "authorize"], EXAMPLE);
-  const { commands = [], queries = {}, changes = [], authorize } = options;
+  const options = optionsOf(
+    expose,
+    "expose",
+    ["commands", "queries", "views", "changes", "authorize"],
+    EXAMPLE,
+  );
+  const { commands = [], queries = {}, views = {}, changes = [], authorize } = options;
   if (authorize !== undefined && typeof authorize !== "function")
     throw invalid(`expose.authorize must be a function, but is ${shown(authorize)}`);
   const tables = machine.isDatabase ? (machine.storage.tables ?? []) : [];
@@ -105,14 +121,10 @@ export function checkExposure(expose: unknown, machine: Machine): Exposure {
     "command of the machine",
     machine.commands.keys(),
   );
-  if (!isObject(queries) || Array.isArray(queries))
-    throw invalid(
-      `expose.queries must give each query's schema, as in { seat: { input: z.number() }, count: {} }, but is ${shown(queries)}`,
-    );
-  namesOf(Object.keys(queries), "expose.queries", "query of the machine", machine.queries.keys());
   return {
     commands: new Map([...machine.commands].filter(([name]) => commandNames.has(name))),
-    queries: new Map(Object.entries(queries).map(([name, query]) => [name, querySchema(name, query)])),
+    queries: schemasOf(queries, "expose.queries", "query", machine.queries.keys()),
+    views: schemasOf(views, "expose.views", "view", machine.storage.database?.views?.keys() ?? []),
     ...checkChanges(changes, tables),
     authorize: authorize?.bind(expose),
     isStrict: machine.storage.database?.isStrict,
@@ -129,9 +141,24 @@ function checkChanges(changes: unknown, declared: Iterable<string>): Pick<Exposu
   return { tables: namesOf(tables, `${path}.tables`, kind, declared), rowsOnly };
 }
 
-function querySchema(name: string, query: unknown): QuerySchema | undefined {
-  const path = `expose.queries.${name}`;
-  const example = "{ input: z.number() }, or {} for a query without an argument";
+function schemasOf(
+  listed: unknown,
+  path: string,
+  kind: string,
+  declared: Iterable<string>,
+): Exposure["queries"] {
+  if (!isObject(listed) || Array.isArray(listed))
+    throw invalid(
+      `${path} must give each ${kind}'s schema, as in { seat: { input: z.number() }, count: {} }, but is ${shown(listed)}`,
+    );
+  namesOf(Object.keys(listed), path, `${kind} of the machine`, declared);
+  return new Map(
+    Object.entries(listed).map(([name, options]) => [name, schemaOf(options, `${path}.${name}`, kind, name)]),
+  );
+}
+
+function schemaOf(query: unknown, path: string, kind: string, name: string): QuerySchema | undefined {
+  const example = `{ input: z.number() }, or {} for a ${kind} without an argument`;
   if (isInputSchema(query)) throw invalid(`${path} is a schema: write { input: SCHEMA }`);
   const { input } = optionsOf(query, path, ["input"], example);
   if (input === undefined) return undefined;

@@ -2,6 +2,7 @@
 
 import type { Machine } from "../../../machine/machine.js";
 import type { Atom } from "../../../protocol/typed/machine-types.js";
+import type { InputOfView, ViewsOf } from "../../../protocol/views/view-types.js";
 import type { GroupId } from "../../../raft/core/types.js";
 import type { AccessRole } from "../access/access-policy.js";
 
@@ -16,10 +17,11 @@ export type RemoteCall<M extends Machine = Machine> = {
 } & (
   | CommandCall<M["types"]["commands"]>
   | QueryCall<M["types"]["queries"]>
+  | ViewCall<ViewsOf<M>>
   | { readonly kind: "changes"; readonly name: TableName<M["types"]>; readonly input: undefined }
 );
 
-/** The result of `expose.authorize`. `true` allows a call, and `{ input }` allows a command or query with that input. */
+/** The result of `expose.authorize`. `true` allows a call, and `{ input }` allows a command, query or view with that input. */
 export type Authorization = boolean | { readonly input: unknown } | null | undefined;
 
 export type TableName<Types> = Types extends {
@@ -47,6 +49,14 @@ type QueryCall<Queries> = unknown extends Queries
         >;
       };
     }[keyof Queries];
+
+type ViewCall<Views> = {
+  [Name in keyof Views]: {
+    readonly kind: "view";
+    readonly name: Name;
+    readonly input: Unvalidated<InputOfView<Views[Name]>>;
+  };
+}[keyof Views];
 
 /**
  * An input that no schema has checked, so it can be any value. The type allows only what is safe with every value: to compare it, to

@@ -123,15 +123,16 @@ function requireNoUnknownFields(value: unknown): void {
   for (const item of contentsOf(value, kindOf(value))) requireNoUnknownFields(item);
 }
 
-/** Validates the argument of a query as the leader does the input of a command. @throws RaftNodeError `invalidArgument` */
-export async function queryArgument(
+/** Validates the argument of a query or a view as the leader does the input of a command. @throws RaftNodeError `invalidArgument` */
+export async function readArgument(
+  kind: "query" | "view",
   name: string,
   query: QuerySchema | undefined,
   input: unknown,
 ): Promise<unknown> {
   if (query === undefined) {
     if (input === undefined) return undefined;
-    throw invalid(`query ${name} takes no input, unless the node's option expose gives it a schema`);
+    throw invalid(`${kind} ${name} takes no input, unless the node's option expose gives it a schema`);
   }
   try {
     const parsed = await parseArgument(name, query, input);
@@ -140,7 +141,7 @@ export async function queryArgument(
       : query.schema.decode(Buffer.from(parsed));
   } catch (error) {
     if (!(error instanceof RaftNodeError)) throw error;
-    throw new RaftNodeError(error.code, error.message.replace("command", "query"), { cause: error.cause });
+    throw new RaftNodeError(error.code, error.message.replace("command", kind), { cause: error.cause });
   }
 }
 

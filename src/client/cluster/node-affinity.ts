@@ -1,0 +1,29 @@
+// The streams of a view go to any healthy node instead of the leader, and notice by themselves when it fails. So their nodes are not
+// probed while they run, which would be most of the cost of an idle client.
+
+import type { DescMethod } from "@bufbuild/protobuf";
+import { createContextKey } from "@connectrpc/connect";
+import type { AttemptFailure } from "../error.js";
+
+/** The transport records here where a view's stream is, so that its other calls can follow. */
+export class NodeAffinity {
+  /** The node of the last stream that has responded. */
+  endpoint: string | undefined;
+  /** Why the last attempt has failed. */
+  problem: string | undefined;
+
+  /** Orders the nodes at random. The stream's node comes first for a call about that stream, and last for its successor. */
+  order({ methodKind }: DescMethod, candidates: readonly string[], random: () => number): string[] {
+    const ownRank = methodKind === "unary" ? -1 : 1;
+    return [...new Set(candidates)]
+      .map((endpoint) => ({ endpoint, rank: endpoint === this.endpoint ? ownRank : random() }))
+      .sort((a, b) => a.rank - b.rank)
+      .map(({ endpoint }) => endpoint);
+  }
+
+  noteFailure({ message }: AttemptFailure, signal: AbortSignal | undefined): void {
+    if (signal?.aborted !== true) this.problem = message;
+  }
+}
+
+export const NODE_AFFINITY = createContextKey<NodeAffinity | undefined>(undefined);

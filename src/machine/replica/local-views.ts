@@ -1,0 +1,134 @@
+// `replica.views`: the copies and the streams of views in the program of a node.
+
+import type { Arguments } from "../../protocol/typed/calls.js";
+import { LiveView, type ViewSource } from "../../protocol/views/live-view.js";
+import { checkedOptions } from "../../protocol/views/view-options.js";
+import type {
+  AnyTables,
+  InputOfView,
+  TablesOfView,
+  ViewFunction,
+  ViewOptions,
+  ViewRow,
+  ViewsOf,
+  ViewUpdate,
+  ViewUpdatesOptions,
+} from "../../protocol/views/view-types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { REASONS } from "../../raft/runtime/outcomes.js";
+import { abortedWith } from "../../util/aborted-with.js";
+import { interruptible } from "../../util/interruptible.js";
+import type { Machine } from "../machine.js";
+import type { ReplicaServices } from "../sending/replica-port.js";
+import type { TypedStateMachine } from "../typed-state-machine.js";
+import type { Selection } from "../views/selection.js";
+import type { StoredRow } from "../views/stored-row.js";
+import type { ViewReader } from "../views/view-reader.js";
+import { VIEW_STREAMS, ViewStreams } from "./view-streams.js";
+
+/** A member of `replica.views`. */
+export interface ReplicaViewFunction<Input, Tables> extends ViewFunction<Input, Tables> {
+  /**
+   * Iterates over the updates from which a copy is made, without holding one. Leaving the loop ends the stream.
+   * @throws RaftNodeError during iteration: any error of a query, `readDropped` if this node no longer follows its leader, or
+   *   `nodeStopped`. The caller of your service should then try another node.
+   */
+  updates(...args: Arguments<Input, ViewUpdatesOptions>): AsyncIterableIterator<ViewUpdate<Tables>>;
+}
+
+/** The type of `replica.views`. */
+export type ReplicaViews<M extends Machine> = {
+  readonly [Name in keyof ViewsOf<M>]: ReplicaViewFunction<
+    InputOfView<ViewsOf<M>[Name]>,
+    TablesOfView<ViewsOf<M>[Name]>
+  >;
+};
+
+/** Returns the members that a replica has only if its machine has views. */
+export function viewMembers(stateMachine: TypedStateMachine, port: ReplicaServices): object {
+  const { views } = stateMachine;
+  if (views?.schema.views === undefined) return {};
+  const streams = new ViewStreams(views, stateMachine, port);
+  const functions = [...views.schema.views.keys()].map((name) => [name, viewFunction(streams, name)]);
+  return { views: Object.fromEntries(functions), [VIEW_STREAMS]: streams };
+}
+
+function viewFunction(streams: ViewStreams, name: string): ReplicaViewFunction<unknown, AnyTables> {
+  return Object.assign(
+    async (input?: unknown, options?: ViewOptions) =>
+      LiveView.open(name, localSource(streams, streams.select(name, input)), options),
+    {
+      updates(input?: unknown, options: ViewUpdatesOptions = {}): AsyncGenerator<ViewUpdate> {
+        const checked = checkedOptions(options, ["signal", "deadlineMs"]);
+        const left = new AbortController();
+        return interruptible(updatesOf(streams, streams.select(name, input), checked, left.signal), () =>
+          left.abort(),
+        );
+      },
+    },
+  );
+}
+
+async function* updatesOf(
+  streams: ViewStreams,
+  selection: Selection,
+  { signal, deadlineMs }: ViewUpdatesOptions,
+  left: AbortSignal,
+): AsyncGenerator<ViewUpdate> {
+  const ending = abortedWith(signal, left);
+  try {
+    const reader = await streams.open(selection, { signal: ending.signal, deadlineMs });
+    let wasComplete = false;
+    for (let update = await reader.next(); update !== undefined; update = await reader.next()) {
+      const { reset, rows, index, isComplete } = update;
+      if (reset || rows.length > 0 || isComplete !== wasComplete)
+        yield { reset, rows: rows.map(publicRow), index, isComplete };
+      wasComplete = isComplete;
+    }
+  } catch (error) {
+    if (!ending.signal.aborted) throw error;
+  } finally {
+    ending.abort();
+  }
+}
+
+function publicRow({ decoded: { table, key, value, deleted } }: StoredRow): ViewRow {
+  return deleted ? { table, key, value: undefined, deleted } : { table, key, value, deleted };
+}
+
+function localSource(streams: ViewStreams, selection: Selection): ViewSource {
+  const { port, stateMachine, stopped } = streams;
+  let reader: ViewReader | undefined;
+  let problem: string | undefined;
+  return {
+    clock: port.clock,
+    deadlineMs: port.defaultDeadlineMs,
+    stopped,
+    get problem() {
+      return problem;
+    },
+    random: () => port.random(),
+    async follow(receive, signal, deadlineMs) {
+      try {
+        reader = await streams.open(selection, { signal, deadlineMs });
+        problem = undefined;
+        for (let update = await reader.next(); update !== undefined; update = await reader.next())
+          receive({ ...update, rows: update.rows.map(({ decoded }) => decoded) });
+      } catch (error) {
+        // The first opening fails as a query does, which has already waited for whatever can pass.
+        if (
+          reader === undefined ||
+          !(error instanceof RaftNodeError) ||
+          REASONS[error.code].retry === "never"
+        )
+          throw error;
+        problem = error.message;
+      }
+    },
+    sync: (options) =>
+      port.read(() => {
+        reader?.requestProgress();
+        return stateMachine.appliedIndex;
+      }, options),
+  };
+}

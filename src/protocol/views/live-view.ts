@@ -1,0 +1,263 @@
+// Keeps a copy current. It has one rule for every interruption: open a new stream, which loads again behind the old copy.
+
+import { plainOptions } from "../../raft/core/plain-options.js";
+import type { LogIndex } from "../../raft/core/types.js";
+import type { StateReadOptions } from "../../raft/routing/local-client.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { abortedWith } from "../../util/aborted-with.js";
+import { type Backoff, backoffMs, fullBackoffMs } from "../../util/backoff.js";
+import type { Clock } from "../../util/clock.js";
+import { delay } from "../../util/delay.js";
+import { interruptible } from "../../util/interruptible.js";
+import { onAbortOf } from "../../util/shared-signal.js";
+import { toError } from "../../util/thrown.js";
+import { Backlog, idOf, ViewCopy } from "./view-copy.js";
+import { checkedOptions } from "./view-options.js";
+import { type CopiedRow, type StreamUpdate, VIEW_PROGRESS_MS } from "./view-stream.js";
+import type { View, ViewDifference, ViewOptions, ViewTable } from "./view-types.js";
+
+/** The streams of one view, from a replica or over the network. */
+export interface ViewSource {
+  readonly clock: Clock;
+  readonly deadlineMs: number;
+  /** Aborts with the final error when the node stops or the client is closed. */
+  readonly stopped: AbortSignal;
+  /** Why the last attempt to open or to read a stream has failed. */
+  readonly problem: string | undefined;
+  random(): number;
+  /** Reads one stream until it ends or the signal aborts. It rejects if another stream would not help. */
+  follow(
+    receive: (update: StreamUpdate<CopiedRow>) => void,
+    signal: AbortSignal,
+    deadlineMs: number,
+  ): Promise<void>;
+  /** Asks the current stream for an update, and returns the index that it must reach. Returns undefined if that is worth a retry. */
+  sync(options: StateReadOptions): Promise<LogIndex | undefined>;
+}
+
+const DEFAULT_MAX_BYTES = 256 * 1024 * 1024;
+const REOPENING: Backoff = { firstMs: 200, longestMs: 4_000 };
+/** A proxy may pass the request of `sync` to another node than that of the stream, so it is repeated. */
+const REMINDING: Backoff = { firstMs: 50, longestMs: 1_000 };
+
+export class LiveView implements View {
+  readonly #copy: ViewCopy;
+  readonly #name: string;
+  readonly #source: ViewSource;
+  /** Aborts when the view is closed or has failed. */
+  readonly #ending: AbortController;
+  #failure: Error | undefined;
+  #tables: View["tables"] | undefined;
+  /** The current stream, once the copy has had a complete update from it. The signal aborts when the stream ends. */
+  #stream: AbortSignal | undefined;
+  #isLoading = false;
+  /** They are called after each complete update, and when a stream ends. */
+  readonly #listeners = new Set<() => void>();
+
+  /** Resolves once the copy is complete. */
+  static async open(name: string, source: ViewSource, given: ViewOptions = {}): Promise<View> {
+    const options = checkedOptions(given, ["signal", "deadlineMs", "maxBytes"]);
+    const { signal, deadlineMs = source.deadlineMs } = options;
+    source.stopped.throwIfAborted();
+    const view = new LiveView(name, source, options);
+    view.#follow(deadlineMs).catch((error: unknown) => view.#fail(toError(error)));
+    const ended = view.#ending.signal;
+    await view.#until(() => view.#tables !== undefined, ended, deadlineMs);
+    // A load may take as long as its size requires.
+    await view.#until(() => view.#tables !== undefined || !view.#isLoading, ended);
+    if (view.#tables === undefined) view.#fail(view.#timeout("open", deadlineMs));
+    view.#requireOpen(signal);
+    return view;
+  }
+
+  private constructor(
+    name: string,
+    source: ViewSource,
+    { signal, maxBytes = DEFAULT_MAX_BYTES }: ViewOptions,
+  ) {
+    this.#name = name;
+    this.#source = source;
+    this.#copy = new ViewCopy(name, maxBytes);
+    this.#ending = abortedWith(signal);
+  }
+
+  get tables(): View["tables"] {
+    this.#requireIntact();
+    return this.#tables ?? {};
+  }
+
+  get index(): LogIndex {
+    return this.#copy.index;
+  }
+
+  get isConnected(): boolean {
+    return this.#stream?.aborted === false && !this.#isLoading;
+  }
+
+  async sync(options: StateReadOptions = {}): Promise<void> {
+    const { clock } = this.#source;
+    const { signal, deadlineMs = this.#source.deadlineMs } = checkedOptions(options);
+    const endMs = clock.nowMs() + deadlineMs;
+    const call = abortedWith(signal, this.#ending.signal);
+    const cancelTimer = clock.after(deadlineMs, () => call.abort());
+    try {
+      while (await this.#until(() => this.#stream?.aborted === false, call.signal)) {
+        // An index says nothing about a later stream, which may come from a restored cluster.
+        const attempt = abortedWith(call.signal, this.#stream);
+        const isCurrent = await this.#catchUp(plainOptions(options), endMs, attempt.signal).finally(() =>
+          attempt.abort(),
+        );
+        if (isCurrent) return;
+      }
+    } finally {
+      cancelTimer();
+      call.abort();
+    }
+    this.#requireOpen(signal);
+    throw this.#timeout("catch up", deadlineMs);
+  }
+
+  close(): void {
+    this.#ending.abort();
+  }
+
+  [Symbol.asyncIterator](): AsyncIterableIterator<ViewDifference> {
+    const left = new AbortController();
+    return interruptible(this.#differences(left.signal), () => left.abort());
+  }
+
+  async *#differences(left: AbortSignal): AsyncGenerator<ViewDifference> {
+    const [copy, backlog] = [this.#copy, new Backlog()];
+    const loop = abortedWith(left, this.#ending.signal);
+    copy.backlogs.add(backlog);
+    try {
+      if (!loop.signal.aborted) yield { rows: copy.allRows(), index: copy.index };
+      while (await this.#until(() => !backlog.isEmpty, loop.signal))
+        if (!backlog.isEmpty) yield { rows: backlog.take(), index: copy.index };
+      if (!left.aborted) this.#requireIntact();
+    } finally {
+      copy.backlogs.delete(backlog);
+      loop.abort();
+    }
+  }
+
+  async #follow(firstDeadlineMs: number): Promise<void> {
+    const [source, ended] = [this.#source, this.#ending.signal];
+    const { clock, stopped } = source;
+    if (!ended.aborted)
+      onAbortOf(
+        ended,
+        onAbortOf(stopped, () => this.#fail(stopped.reason)),
+      );
+    for (let failures = 0; !ended.aborted; failures += 1) {
+      const [stream, startedMs] = [abortedWith(ended), clock.nowMs()];
+      const deadlineMs = this.#tables === undefined ? firstDeadlineMs : source.deadlineMs;
+      await source.follow((update) => this.#receive(update, stream.signal), stream.signal, deadlineMs);
+      stream.abort();
+      this.#isLoading = false;
+      this.#notify();
+      // Streams that end right after their load must not keep the nodes loading.
+      if (this.#stream === stream.signal && clock.nowMs() - startedMs > VIEW_PROGRESS_MS) failures = 0;
+      await delay(
+        clock,
+        backoffMs(REOPENING, failures, () => source.random()),
+        ended,
+      );
+    }
+  }
+
+  #receive(update: StreamUpdate<CopiedRow>, stream: AbortSignal): void {
+    if (stream.aborted) return;
+    try {
+      this.#copy.apply(update);
+    } catch (error) {
+      this.#fail(toError(error));
+    }
+    this.#isLoading ||= update.reset;
+    if (!update.isComplete) return;
+    if (this.#isLoading) {
+      // A table stays, without rows, if a new release no longer selects it.
+      const tables = [...this.#copy.tables.keys()].map((name) => [name, this.#tableNamed(name)]);
+      this.#tables = Object.freeze({ ...Object.fromEntries(tables), ...this.#tables });
+    }
+    [this.#stream, this.#isLoading] = [stream, false];
+    this.#notify();
+  }
+
+  /** The table remains valid across loads, so a program may keep it. */
+  #tableNamed(name: string): ViewTable<unknown, unknown> {
+    const rows = (): ReadonlyMap<string, CopiedRow> => {
+      this.#requireIntact();
+      return this.#copy.tables.get(name) ?? new Map();
+    };
+    return {
+      get: (key) => rows().get(idOf(key))?.value,
+      has: (key) => rows().has(idOf(key)),
+      get size() {
+        return rows().size;
+      },
+      *[Symbol.iterator]() {
+        for (const { key, value } of rows().values()) yield [key, value];
+      },
+    };
+  }
+
+  /** Resolves with true when the current stream has delivered what `sync` needs, and with false when the signal aborts. */
+  async #catchUp(options: StateReadOptions, endMs: number, signal: AbortSignal): Promise<boolean> {
+    let target: LogIndex | undefined;
+    const isReached = (): boolean => target !== undefined && this.index >= target;
+    for (let round = 0; !signal.aborted; round += 1) {
+      const deadlineMs = Math.max(1, endMs - this.#source.clock.nowMs());
+      const index = await this.#source
+        .sync({ ...options, signal, deadlineMs })
+        .catch((error: unknown) => (signal.aborted ? undefined : Promise.reject(error)));
+      target ??= index;
+      if (await this.#until(isReached, signal, fullBackoffMs(REMINDING, round))) return true;
+    }
+    return false;
+  }
+
+  /** Resolves with true when the condition holds, and with false when the signal aborts or the time has passed. */
+  #until(condition: () => boolean, signal: AbortSignal, limitMs?: number): boolean | Promise<boolean> {
+    if (signal.aborted || condition()) return !signal.aborted;
+    return new Promise((resolve) => {
+      const end = (holds: boolean): void => {
+        this.#listeners.delete(listener);
+        unlink();
+        cancelTimer?.();
+        resolve(holds);
+      };
+      const listener = (): void => void (condition() && end(true));
+      const unlink = onAbortOf(signal, () => end(false));
+      const cancelTimer =
+        limitMs === undefined ? undefined : this.#source.clock.after(limitMs, () => end(false));
+      this.#listeners.add(listener);
+    });
+  }
+
+  #notify(): void {
+    for (const listener of this.#listeners) listener();
+  }
+
+  #fail(error: Error): void {
+    if (!this.#ending.signal.aborted) this.#failure = error;
+    this.close();
+  }
+
+  #requireIntact(): void {
+    if (this.#failure !== undefined) throw this.#failure;
+  }
+
+  #requireOpen(signal: AbortSignal | undefined): void {
+    this.#requireIntact();
+    if (signal?.aborted !== true && !this.#ending.signal.aborted) return;
+    const problem = signal?.aborted === true ? "the call was cancelled" : `view ${this.#name} was closed`;
+    throw new RaftNodeError("aborted", problem, { cause: signal?.reason, outcome: "notApplied" });
+  }
+
+  #timeout(action: string, deadlineMs: number): RaftNodeError {
+    const { problem } = this.#source;
+    const message = `view ${this.#name} did not ${action} within ${deadlineMs} ms${problem === undefined ? "" : `: ${problem}`}`;
+    return new RaftNodeError("deadlineExceeded", message, { outcome: "notApplied" });
+  }
+}

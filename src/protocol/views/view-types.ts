@@ -1,0 +1,122 @@
+// The types of a view, which are the same on a replica and on a remote client.
+
+import type { LogIndex } from "../../raft/core/types.js";
+import type { StateReadOptions } from "../../raft/routing/local-client.js";
+import type { Arguments } from "../typed/calls.js";
+import type { TypedMachine } from "../typed/machine-types.js";
+
+/** Options of `replica.views.NAME.updates`. */
+export interface ViewUpdatesOptions {
+  /** Cancels the opening. Later, it closes the view, and ends its loops without an error. */
+  readonly signal?: AbortSignal | undefined;
+  /** How long to wait for a linearizable state and for its indexes. It does not limit the load. Default: as for a query. */
+  readonly deadlineMs?: number | undefined;
+}
+
+/** Options of `views.NAME`. */
+export interface ViewOptions extends ViewUpdatesOptions {
+  /** The view fails with `tooLarge` if its copy exceeds this size. A row counts as its JSON plus 128 bytes. Default 256 MiB. */
+  readonly maxBytes?: number | undefined;
+}
+
+/** Maps the name of each table of a view to the `[key, value]` type of its rows. */
+export type AnyTables = Readonly<Record<string, readonly [key: unknown, value: unknown]>>;
+
+type KeyIn<Row> = Row extends readonly [infer Key, unknown] ? Key : never;
+type ValueIn<Row> = Row extends readonly [unknown, infer Value] ? Value : never;
+
+/** The rows that a view has of one table. Iteration has no order, and sees one state unless the loop awaits. */
+export interface ViewTable<Key, Value> extends Iterable<[Key, Value]> {
+  /** Returns the value of a row, which must not be changed. */
+  get(key: Key): Value | undefined;
+  has(key: Key): boolean;
+  /** The number of rows. */
+  readonly size: number;
+}
+
+/** A row that has entered a selection, changed in it, or left it. Comparing `table` narrows the types of `key` and `value`. */
+export type ViewRow<Tables = AnyTables> = {
+  [Name in keyof Tables]-?: { readonly table: Name; readonly key: KeyIn<Tables[Name]> } & (
+    | { readonly deleted: false; readonly value: ValueIn<Tables[Name]> }
+    | { readonly deleted: true; readonly value: undefined }
+  );
+}[keyof Tables];
+
+/** One step of a loop over a view. */
+export interface ViewDifference<Tables = AnyTables> {
+  /** The rows that differ from the loop's last step, each once. `previous` is the value that the row had in that step. */
+  readonly rows: readonly {
+    [Name in keyof Tables]-?: { readonly table: Name; readonly key: KeyIn<Tables[Name]> } & (
+      | {
+          readonly deleted: false;
+          readonly value: ValueIn<Tables[Name]>;
+          readonly previous: ValueIn<Tables[Name]> | undefined;
+        }
+      | { readonly deleted: true; readonly value: undefined; readonly previous: ValueIn<Tables[Name]> }
+    );
+  }[keyof Tables][];
+  /** The log index of the state to which the rows lead. */
+  readonly index: LogIndex;
+}
+
+/** One step of the stream below a view. */
+export interface ViewUpdate<Tables = AnyTables> {
+  /** Whether a load begins. Its rows replace all earlier ones. */
+  readonly reset: boolean;
+  /** The rows to put or to delete, each once. A deletion may name a row that the stream has not had. */
+  readonly rows: readonly ViewRow<Tables>[];
+  /** With `isComplete`, this is the log index of the state. */
+  readonly index: LogIndex;
+  /** Whether the rows since the last reset are one state of the database. */
+  readonly isComplete: boolean;
+}
+
+/**
+ * A copy of some rows of a database that keeps itself current. A loop over it first gets all rows, and then differences, which are
+ * merged if the loop is slow. Leaving a loop does not close the view.
+ */
+export interface View<Tables = AnyTables> extends AsyncIterable<ViewDifference<Tables>> {
+  /** The selected rows of one state that the database has had. After a final error, reading them throws that error. */
+  readonly tables: { readonly [Name in keyof Tables]: ViewTable<KeyIn<Tables[Name]>, ValueIn<Tables[Name]>> };
+  /** The log index of that state. */
+  readonly index: LogIndex;
+  /** Whether the copy follows the database. It takes up to 10 seconds to notice a frozen or cut-off node. */
+  readonly isConnected: boolean;
+  /**
+   * Resolves when the copy has every command that was acknowledged before this call.
+   * @throws RaftNodeError as a query does, or `aborted` if the view is closed
+   */
+  sync(options?: StateReadOptions): Promise<void>;
+  /** Stops following, and ends the loops without an error. The copy keeps its last state. */
+  close(): void;
+}
+
+/** A member of `db.views`. It resolves once the copy is complete. */
+export type ViewFunction<Input, Tables> = (...args: Arguments<Input, ViewOptions>) => Promise<View<Tables>>;
+
+/** Maps the name of each view to the types of its `input` and its `tables`. */
+export type ViewsOf<M extends TypedMachine> = M["types"] extends { readonly views: infer Views }
+  ? Views
+  : unknown;
+export type InputOfView<Types> = Types extends { readonly input: infer Input } ? Input : never;
+export type TablesOfView<Types> = Types extends { readonly tables: infer Tables } ? Tables : never;
+
+/**
+ * Gives an interface the member `views` only if the machine has views, because programs implement these interfaces. An interface
+ * cannot extend a conditional type. But without views the two halves contradict each other, and so add no member.
+ */
+export type ViewsMember<M extends TypedMachine, Functions> = ViewsOr<M, Functions, 0> &
+  ViewsOr<M, Functions, 1>;
+
+/** The last branch makes the member optional while `M` is a type parameter. */
+type ViewsOr<M extends TypedMachine, Functions, Otherwise> = Pick<
+  M["types"] extends { readonly views: unknown }
+    ? {
+        /** One function for each view of the database, as in `await views.ofBroker(7)`. */
+        readonly views: Functions;
+      }
+    : M["types"] extends object
+      ? { readonly views: Otherwise }
+      : { readonly views?: unknown },
+  "views"
+>;

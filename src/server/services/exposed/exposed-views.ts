@@ -1,0 +1,146 @@
+// Serves the views that the option `expose` lists. A stream may last for months, so its caller is authorized again and again.
+
+import { randomBytes } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
+import type { MessageInitShape } from "@bufbuild/protobuf";
+import type { HandlerContext } from "@connectrpc/connect";
+import type {
+  DatabaseViewRequest,
+  DatabaseViewResponseSchema,
+  DatabaseViewRowSchema,
+  SyncDatabaseViewRequest,
+} from "../../../gen/service_pb.js";
+import { VIEW_STREAMS, type ViewStreams } from "../../../machine/replica/view-streams.js";
+import type { Selection } from "../../../machine/views/selection.js";
+import type { ViewReader } from "../../../machine/views/view-reader.js";
+import type { FolderRecords } from "../../../protocol/folder-records.js";
+import { rowsToText, type TextRow } from "../../../protocol/views/view-stream.js";
+import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import type { Clock, Logger } from "../../../raft/runtime/ports.js";
+import type { Authorizer } from "./authorizer.js";
+import type { Exposure } from "./exposure.js";
+import { historyIdOf, isSameHistory } from "./history-id.js";
+import { readArgument, remoteInput } from "./remote-input.js";
+import { handlerFailed, notExposed, toValue, withIssues } from "./remote-output.js";
+
+/** The part of a group that serves views. */
+export interface ViewingReplica {
+  readonly logger: Logger;
+  readonly [VIEW_STREAMS]?: ViewStreams;
+}
+
+interface ViewParts {
+  readonly replica: ViewingReplica;
+  readonly exposure: Exposure;
+  readonly authorizer: Authorizer | undefined;
+  readonly maxInputBytes: number;
+  readonly clock: Clock;
+  readonly folders: () => FolderRecords;
+}
+
+/** Together with the time that the hook gets, this is less than a minute. */
+const AUTHORIZATION_INTERVAL_MS = 50_000;
+const AUTHORIZATION_DEADLINE_MS = 9_000;
+/** The id of a stream has this many random bytes, followed by the id of its history. */
+const RANDOM_ID_BYTES = 12;
+
+export class ExposedViews {
+  /** The open streams, by the random part of their ids. */
+  readonly #readers = new Map<string, ViewReader>();
+
+  constructor(private readonly parts: ViewParts) {}
+
+  async *stream(
+    request: DatabaseViewRequest,
+    context: HandlerContext,
+    signal: AbortSignal,
+  ): AsyncGenerator<MessageInitShape<typeof DatabaseViewResponseSchema>> {
+    const { replica, exposure, authorizer, clock, folders } = this.parts;
+    const streams = replica[VIEW_STREAMS];
+    if (streams === undefined || !exposure.views.has(request.name)) throw notExposed("view", request.name);
+    const selection = await this.#select(streams, request, context);
+    const reader = await streams.open(selection, { signal });
+    const streamId = Buffer.concat([randomBytes(RANDOM_ID_BYTES), historyIdOf(folders())]);
+    this.#readers.set(keyOf(streamId), reader);
+    const cancelTimer =
+      authorizer &&
+      clock.every(AUTHORIZATION_INTERVAL_MS, () =>
+        this.#requireSame(reader, selection, this.#select(streams, request, context)),
+      );
+    try {
+      for (let update = await reader.next(); update !== undefined; update = await reader.next()) {
+        const { reset, tables, rows, index, isComplete } = update;
+        const response = request.asText
+          ? { index, isComplete, rowsText: rowsToText(rows) }
+          : { index, isComplete, rows: rows.map(rowMessage) };
+        yield reset ? { ...response, reset, tables: [...tables], streamId } : response;
+      }
+    } finally {
+      cancelTimer?.();
+      this.#readers.delete(keyOf(streamId));
+      reader.end();
+    }
+  }
+
+  /** Asks the stream for an update, if it is on this node. Returns whether this node's log indexes are those of the stream. */
+  sync({ streamId }: SyncDatabaseViewRequest): boolean {
+    const reader = this.#readers.get(keyOf(streamId));
+    reader?.requestProgress();
+    return reader !== undefined || isSameHistory(streamId.subarray(RANDOM_ID_BYTES), this.parts.folders());
+  }
+
+  /** It decodes the input each time, because the hook may change it in place. */
+  async #select(
+    streams: ViewStreams,
+    { name, argument }: DatabaseViewRequest,
+    context: HandlerContext,
+  ): Promise<Selection> {
+    const { replica, exposure, authorizer, maxInputBytes: maxLength } = this.parts;
+    const schema = exposure.views.get(name);
+    const subject = `view ${name}`;
+    const { value: input } = remoteInput(argument, {
+      subject,
+      message: schema?.message,
+      maxLength,
+      isForHook: authorizer !== undefined,
+    });
+    const allowed =
+      authorizer === undefined
+        ? { input }
+        : await authorizer.allow({ kind: "view", name, input }, context, schema);
+    try {
+      return streams.select(name, await readArgument("view", name, schema, allowed.input));
+    } catch (error) {
+      if (error instanceof RaftNodeError) throw withIssues(error, "read");
+      replica.logger.error({ view: name, error }, "a view of a remote caller threw");
+      throw handlerFailed(subject);
+    }
+  }
+
+  /** The error is retryable, because the stream has the headers of its opening, and the client may have newer credentials. */
+  #requireSame(reader: ViewReader, selection: Selection, current: Promise<Selection>): void {
+    const end = (): void =>
+      reader.end(
+        new RaftNodeError(
+          "readDropped",
+          "expose.authorize no longer allows this selection: open the view again",
+        ),
+      );
+    const cancelTimer = this.parts.clock.after(AUTHORIZATION_DEADLINE_MS, end);
+    current.finally(cancelTimer).then((allowed) => isDeepStrictEqual(allowed, selection) || end(), end);
+  }
+}
+
+function keyOf(streamId: Uint8Array): string {
+  return String.fromCharCode(...streamId.subarray(0, RANDOM_ID_BYTES));
+}
+
+function rowMessage({ table, keyText, valueText }: TextRow): MessageInitShape<typeof DatabaseViewRowSchema> {
+  const refuse = (problem: string): Error => new RaftNodeError("tooLarge", problem);
+  return {
+    table,
+    key: toValue(keyText, refuse),
+    value: toValue(valueText ?? "", refuse),
+    deleted: valueText === undefined,
+  };
+}

@@ -1,0 +1,36 @@
+// The views of a node in a test cluster. Whatever waits for the leader advances the simulated time, as a query does.
+
+import type { ReplicaViewFunction } from "../../machine/replica/local-views.js";
+import type { AnyTables, View, ViewUpdate } from "../../protocol/views/view-types.js";
+import type { NodeProcess } from "./node-process.js";
+
+type AnyView = ReplicaViewFunction<unknown, AnyTables>;
+
+export function testViews(
+  views: Readonly<Record<string, AnyView>>,
+  process: NodeProcess,
+): Record<string, AnyView> {
+  return Object.fromEntries(
+    Object.entries(views).map(([name, view]) => [name, advancingTime(view, process)]),
+  );
+}
+
+function advancingTime(original: AnyView, process: NodeProcess): AnyView {
+  const open = async (...args: Parameters<AnyView>): Promise<View> => {
+    const view = await process.call(() => original(...args));
+    const sync = view.sync.bind(view);
+    view.sync = (options) => process.call(() => sync(options));
+    return view;
+  };
+  const updates = (...args: Parameters<AnyView["updates"]>): AsyncIterableIterator<ViewUpdate> => {
+    const stream = original.updates(...args);
+    const next = stream.next.bind(stream);
+    // Only the first step has a deadline. A later one would advance the time until a row changes.
+    stream.next = () => {
+      stream.next = next;
+      return process.call(next);
+    };
+    return stream;
+  };
+  return Object.assign(open, { updates });
+}
