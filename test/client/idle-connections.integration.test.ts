@@ -1,10 +1,15 @@
-// A client closes its connections to a node only if they were unused between two idle checks.
+// A client closes its connections to a node only if they were unused between two idle checks, and a view saves it most PINGs.
 
-import { createClient } from "@connectrpc/connect";
+import { once } from "node:events";
+import { createServer } from "node:http2";
+import { type ConnectRouter, createClient, createContextValues } from "@connectrpc/connect";
+import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { clientDialer } from "../../src/client/client-dialer.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import type { Clock } from "../../src/raft/runtime/ports.js";
+import { REPORTS_PROGRESS } from "../../src/rpc/dialing/peer-dialer.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { systemClock } from "../../src/util/system-clock.js";
 import { serve } from "../server/services/nodes.js";
 
@@ -82,3 +87,41 @@ test("the idle check does not keep the process alive", async () => {
   await dialer.close();
   expect(after).toEqual(before);
 });
+
+test.each([
+  { streams: ["view"], silentMs: 5_000, pings: 0 },
+  { streams: ["view"], silentMs: 6_000, pings: 1 },
+  { streams: ["view", "feed"], silentMs: 1_000, pings: 1 },
+])(
+  "a connection with $streams sends $pings PINGs in $silentMs ms of silence",
+  async ({ streams, silentMs, pings }) => {
+    const routes = (router: ConnectRouter) =>
+      router.rpc(KvService.method.watch, async function* (_, { signal }) {
+        yield {};
+        await once(signal, "abort");
+      });
+    let received = 0;
+    const server = createServer(connectNodeAdapter({ routes })).listen(0, "127.0.0.1");
+    server.on("session", (session) => session.on("ping", () => (received += 1)));
+    await once(server, "listening");
+    const [clock, ending] = [new ManualClock(), new AbortController()];
+    const dialer = clientDialer({}, { clock });
+    onTestFinished(async () => {
+      ending.abort();
+      const closed = dialer.close();
+      await clock.advance(10_000);
+      await closed;
+      server.close();
+    });
+    const client = createClient(KvService, dialer.dial(`127.0.0.1:${Object(server.address()).port}`));
+    const open = (kind: string): Promise<unknown> => {
+      const contextValues = createContextValues().set(REPORTS_PROGRESS, kind === "view");
+      return client.watch({}, { signal: ending.signal, contextValues })[Symbol.asyncIterator]().next();
+    };
+    for (const kind of streams) await open(kind);
+    await clock.advance(silentMs);
+    // This request arrives behind any PING.
+    await open("view");
+    expect(received).toBe(pings);
+  },
+);

@@ -24,7 +24,7 @@ import {
 import { createAsyncIterable } from "@connectrpc/connect/protocol";
 import { RaftMetricsService } from "../../gen/service_pb.js";
 import { hasSideEffects, isIdempotent } from "../../protocol/retry-safety.js";
-import { ON_SILENCE } from "../../rpc/dialing/peer-dialer.js";
+import { ON_SILENCE, REPORTS_PROGRESS } from "../../rpc/dialing/peer-dialer.js";
 import { encodeInput } from "../../rpc/wire/encode-input.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import type { Cancel } from "../../util/clock.js";
@@ -140,6 +140,7 @@ export class CallSender {
           call.deadlineMs && timeoutMs,
           headers,
           input,
+          call.affinity && createContextValues().set(REPORTS_PROGRESS, true),
         );
         const messages = response.message[Symbol.asyncIterator]();
         // A refusal arrives in place of the first message.

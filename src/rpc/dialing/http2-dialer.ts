@@ -25,7 +25,7 @@ import {
   TransportError,
 } from "../transport-errors.js";
 import { encodeInput } from "../wire/encode-input.js";
-import { NEEDS_RESPONSE_HEADERS, ON_SILENCE, type PeerDialer } from "./peer-dialer.js";
+import { NEEDS_RESPONSE_HEADERS, ON_SILENCE, type PeerDialer, REPORTS_PROGRESS } from "./peer-dialer.js";
 import { RpcMetrics, type RpcMetricsView } from "./rpc-metrics.js";
 
 export interface Http2DialerOptions {
@@ -61,8 +61,8 @@ interface Dialled {
   readonly uploads: Http2Session;
   readonly transport: Transport;
   readonly rpcs: ReadonlyMap<string, RpcMetrics>;
-  /** Whether the address was dialled since the last idle check, and how many streams are open. */
-  readonly usage: { isRecent: boolean; streams: number };
+  /** Whether the address was dialled since the last idle check, how many streams are open, and how many of those report progress. */
+  readonly usage: { isRecent: boolean; streams: number; reporting: number };
 }
 
 export class Http2Dialer implements PeerDialer {
@@ -140,13 +140,14 @@ export class Http2Dialer implements PeerDialer {
         slowLinkMs: this.#options.slowLinkMs,
         tls,
         carriesUploads,
+        isAtRest: () => this.#isAtRest({ usage, rpcs }),
         unref,
       });
     const session = createSession();
     const streams = new SessionPool(session, createSession);
     const maxBytes = this.#options.maxMessageBytes;
     const rpcs = new Map<string, RpcMetrics>();
-    const usage = { isRecent: true, streams: 0 };
+    const usage = { isRecent: true, streams: 0, reporting: 0 };
     const uploads = createSession(true);
     const exchangeOn = (shared: Http2Session) =>
       new ExchangeClient({ source: sourceOf(shared), clock, maxResponseBytes: maxBytes });
@@ -186,17 +187,20 @@ export class Http2Dialer implements PeerDialer {
               : { call: (call) => kept(exchange.call(call), call.body.length) };
           return callByExchange(shared, method, { signal, timeoutMs, headers: own, input });
         }),
-      stream: (method, signal, ...call) => {
+      stream: (method, signal, timeoutMs, headers, input, values) => {
         // Its errors do not pass here, so a stream that is opened again must lead to a new lookup.
         session.recheckName();
         // Every stream of a client has a signal, which aborts however the stream ends.
         if (signal?.aborted === false && this.#options.idleMs !== undefined) {
+          const reporting = Number(values?.get(REPORTS_PROGRESS) === true);
           usage.streams += 1;
+          usage.reporting += reporting;
           onAbortOf(signal, () => {
             usage.streams -= 1;
+            usage.reporting -= reporting;
           });
         }
-        return measure(method.name, () => plain.stream(method, signal, ...call));
+        return measure(method.name, () => plain.stream(method, signal, timeoutMs, headers, input, values));
       },
     };
     return { session, streams, exchange, uploads, transport, rpcs, usage };
@@ -214,13 +218,19 @@ export class Http2Dialer implements PeerDialer {
     });
   }
 
+  /** Whether the client follows a view on some node, and waits for nothing else at this address. */
+  #isAtRest({ usage, rpcs }: Pick<Dialled, "usage" | "rpcs">): boolean {
+    if (usage.streams > usage.reporting) return false;
+    return [...this.#dialled.values()].some((any) => any.usage.reporting > 0) && !hasCalls(rpcs);
+  }
+
   #scheduleIdleCheck(): Cancel | undefined {
     const { idleMs, clock = backgroundClock } = this.#options;
     if (idleMs === undefined || this.#dialled.size === 0) return undefined;
     return clock.after(idleMs, () => {
       for (const [address, dialled] of this.#dialled) {
         const { usage, rpcs } = dialled;
-        const isBusy = usage.streams > 0 || [...rpcs.values()].some((rpc) => rpc.view().inFlight > 0);
+        const isBusy = usage.streams > 0 || hasCalls(rpcs);
         if (!usage.isRecent && !isBusy) {
           this.#dialled.delete(address);
           this.#close(dialled);
@@ -246,6 +256,10 @@ export class Http2Dialer implements PeerDialer {
     const closing = closed.finally(() => this.#closing.delete(closing));
     this.#closing.add(closing);
   }
+}
+
+function hasCalls(rpcs: Dialled["rpcs"]): boolean {
+  return [...rpcs.values()].some(({ inFlight }) => inFlight > 0);
 }
 
 function sourceOf(session: Http2Session): StreamSource {

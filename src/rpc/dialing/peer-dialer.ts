@@ -20,3 +20,6 @@ export const NEEDS_RESPONSE_HEADERS = createContextKey(false, { description: "ne
 export const ON_SILENCE = createContextKey<SilenceListener | undefined>(undefined, {
   description: "on silence",
 });
+
+/** @internal Set on a stream whose server sends something every few seconds, so that it needs no frequent PINGs. */
+export const REPORTS_PROGRESS = createContextKey(false, { description: "reports progress" });

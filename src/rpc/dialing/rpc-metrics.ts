@@ -43,6 +43,10 @@ export class RpcMetrics {
     private readonly classify: (error: unknown) => FailureClass = classifyFailure,
   ) {}
 
+  get inFlight(): number {
+    return this.#inFlight;
+  }
+
   /** Measures a call, and settles like it. */
   measure<T>(call: () => Promise<T>, onError?: (error: unknown) => void): Promise<T> {
     const startedAtMs = this.clock.nowMs();

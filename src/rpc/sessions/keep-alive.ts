@@ -10,7 +10,12 @@ export interface KeepAliveOptions {
   readonly limits: Pick<RpcLimits, "pingIntervalMs" | "pingTimeoutMs" | "streamWindowBytes">;
   /** Extends the PING timeout by the time that a slow link needs for the data sent before the PING. Default false. */
   readonly carriesUploads?: boolean | undefined;
+  /** While it returns true, nothing depends on a quick detection, and the session may be silent for longer before a PING. */
+  readonly isAtRest?: (() => boolean) | undefined;
 }
+
+/** This outlasts the interval of a view's progress, so a thousand idle brokers send no PINGs to their nodes. */
+const RESTING_INTERVALS = 6;
 
 /** The slowest link that uploads allow for: 1 Mbit/s. */
 const SLOW_LINK_BYTES_PER_MS = 125;
@@ -42,13 +47,14 @@ export class KeepAlive {
   }
 
   #pingIfSilent(): void {
-    const { clock, limits, carriesUploads } = this.options;
+    const { clock, limits, carriesUploads, isAtRest } = this.options;
     if (this.#cancelTimeout !== undefined) return;
     if (this.session.destroyed) {
       this.onSilence(limits.pingTimeoutMs);
       return;
     }
-    if (clock.nowMs() - this.#receivedAtMs < limits.pingIntervalMs) return;
+    const intervals = isAtRest?.() === true ? RESTING_INTERVALS : 1;
+    if (clock.nowMs() - this.#receivedAtMs < intervals * limits.pingIntervalMs) return;
     const writtenBytes = carriesUploads === true ? this.session.socket.bytesWritten : 0;
     // Flow control limits how much of an upload can be in flight.
     const aheadBytes = Math.min(writtenBytes - this.#deliveredBytes, limits.streamWindowBytes);
