@@ -29,6 +29,7 @@ import { encodeInput } from "../../rpc/wire/encode-input.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import type { Cancel } from "../../util/clock.js";
 import { onAbortOf } from "../../util/shared-signal.js";
+import { systemClock } from "../../util/system-clock.js";
 import { type AttemptFailure, clientError, PlacementError } from "../error.js";
 import { type AttemptOptions, type CallLimits, type CallPlan, Failover } from "../failover.js";
 import type { KnownNodes } from "../known-nodes.js";
@@ -131,7 +132,10 @@ export class CallSender {
     const send: Send<StreamResponse<I, O>> = async (transport, { timeoutMs, headers }, endpoint) => {
       origin?.sending(this.#nodes);
       const ending = abortedWith(request.signal, this.#nodes.closing);
-      const stopWatching = this.#watchStream(endpoint, ending, hasOneRequest(method));
+      ending.signal.throwIfAborted();
+      const watch = (): Cancel => this.#watchStream(endpoint, ending, hasOneRequest(method));
+      const stopWatching = this.#needsProbe(call) ? watch() : delayed(timeoutMs / 4, watch);
+      onAbortOf(ending.signal, stopWatching);
       try {
         const input = hasOneRequest(method) ? createAsyncIterable(single) : request.message;
         const response = await transport.stream(
@@ -163,13 +167,10 @@ export class CallSender {
     );
   }
 
-  /** Watches the node of an attempt until that ends, or the returned function is called. */
+  /** Watches the node of an attempt until the returned function is called. */
   #watchStream(endpoint: string, ending: AbortController, mayAbandon: boolean): Cancel {
-    ending.signal.throwIfAborted();
     const abandon = (trouble: NodeTrouble): void => ending.abort(troubleError(endpoint, trouble));
-    const stop = this.#watch.watch(endpoint, mayAbandon ? abandon : undefined);
-    onAbortOf(ending.signal, stop);
-    return stop;
+    return this.#watch.watch(endpoint, mayAbandon ? abandon : undefined);
   }
 
   async *#responses<T>(
@@ -211,13 +212,7 @@ export class CallSender {
       changes: true,
       retryUnknown: isRepeatable,
       keepsOutcome: isBuiltInWrite(method),
-      select: (candidates, remainingMs) =>
-        affinity === undefined
-          ? this.#monitor.select(candidates, remainingMs / 2)
-          : this.#monitor.firstHealthy(
-              affinity.order(method, candidates, this.#nodes.random),
-              remainingMs / 2,
-            ),
+      select: (candidates, remainingMs) => this.#select(method, call, candidates, remainingMs / 2),
       classify: (error, endpoint) => {
         const failure = this.#withKnownCause(this.#classify(method, error, endpoint), error, failures);
         const mayBeResent = this.#isBrowser && hasSideEffects(method) && !(error instanceof NotSent);
@@ -235,7 +230,7 @@ export class CallSender {
       return await this.#failover.run(plan, call, (transport, attempt, endpoint) => {
         const result = instead();
         if (result !== undefined) return result;
-        this.#monitor.requireReachable(endpoint);
+        if (this.#needsProbe(call)) this.#monitor.requireReachable(endpoint);
         this.#nodes.refreshWhenDue(endpoint, endpoint !== this.#lastEndpoint);
         this.#lastEndpoint = endpoint;
         wasSent = true;
@@ -249,6 +244,23 @@ export class CallSender {
         ? callError(method, error, failures, hasHiddenCopy || hasOwnKey)
         : error;
     }
+  }
+
+  #select(method: DescMethod, call: Call, candidates: readonly string[], limitMs: number): Promise<string> {
+    if (call.affinity === undefined) return this.#monitor.select(candidates, limitMs);
+    const ordered = call.affinity.order(method, candidates, this.#nodes.random);
+    const [first] = ordered;
+    return first === undefined || this.#needsProbe(call)
+      ? this.#monitor.firstHealthy(ordered, limitMs)
+      : Promise.resolve(first);
+  }
+
+  /**
+   * When a thousand views open at once, probes are late, and each client would then connect to every node. A view can do without,
+   * unless it is in a browser, whose connections do not reveal a frozen node.
+   */
+  #needsProbe({ affinity }: Call): boolean {
+    return affinity === undefined || this.#isBrowser;
   }
 
   #classify(method: DescMethod, error: unknown, endpoint: string): AttemptFailure {
@@ -276,6 +288,13 @@ export class CallSender {
   #requireOpen(): void {
     if (this.#nodes.isClosed) throw new ConnectError("the transport was closed", Code.Canceled);
   }
+}
+
+function delayed(delayMs: number, start: () => Cancel): Cancel {
+  let cancel = systemClock.after(delayMs, () => {
+    cancel = start();
+  });
+  return () => cancel();
 }
 
 function isBuiltInWrite(method: DescMethod): boolean {

@@ -15,6 +15,7 @@ import type { Selection } from "../../../machine/views/selection.js";
 import type { ViewReader } from "../../../machine/views/view-reader.js";
 import type { FolderRecords } from "../../../protocol/folder-records.js";
 import { rowsToText, type TextRow } from "../../../protocol/views/view-stream.js";
+import type { NodeId } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import type { Authorizer } from "./authorizer.js";
@@ -26,6 +27,7 @@ import { handlerFailed, notExposed, toValue, withIssues } from "./remote-output.
 /** The part of a group that serves views. */
 export interface ViewingReplica {
   readonly logger: Logger;
+  readonly node: { readonly leaderId: NodeId | undefined };
   readonly [VIEW_STREAMS]?: ViewStreams;
 }
 
@@ -41,6 +43,8 @@ interface ViewParts {
 /** Together with the time that the hook gets, this is less than a minute. */
 const AUTHORIZATION_INTERVAL_MS = 50_000;
 const AUTHORIZATION_DEADLINE_MS = 9_000;
+/** A client picks its node without a probe, so one that is cut off must soon let it try the next. */
+const LEADERLESS_DEADLINE_MS = 1_000;
 /** The id of a stream has this many random bytes, followed by the id of its history. */
 const RANDOM_ID_BYTES = 12;
 
@@ -59,7 +63,10 @@ export class ExposedViews {
     const streams = replica[VIEW_STREAMS];
     if (streams === undefined || !exposure.views.has(request.name)) throw notExposed("view", request.name);
     const selection = await this.#select(streams, request, context);
-    const reader = await streams.open(selection, { signal });
+    const reader = await streams.open(selection, {
+      signal,
+      deadlineMs: replica.node.leaderId === undefined ? LEADERLESS_DEADLINE_MS : undefined,
+    });
     const streamId = Buffer.concat([randomBytes(RANDOM_ID_BYTES), historyIdOf(folders())]);
     this.#readers.set(keyOf(streamId), reader);
     const cancelTimer =
