@@ -17,6 +17,7 @@ import { storage } from "./storage.js";
 import { store } from "./store.js";
 import { tables } from "./tables.js";
 import { transport } from "./transport.js";
+import { views } from "./views.js";
 import { zones } from "./zones.js";
 
 // Entry points of the processes that benchmarks start from this bundle.
@@ -37,6 +38,9 @@ export { runStorageOpen } from "./storage.js";
 export { runStoreNode } from "./store/child.js";
 export { runTableNode } from "./tables/child.js";
 export { runUnaryServer } from "./transport.js";
+export { runViewsNode } from "./views/node.js";
+export { runViewsReaders } from "./views/readers.js";
+export { runViewsWriter } from "./views/writer.js";
 
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   core,
@@ -44,6 +48,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   node,
   service,
   tables,
+  views,
   overload,
   groups,
   resize,

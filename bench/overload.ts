@@ -1,7 +1,6 @@
 // Measures what three nodes still complete when they are offered a multiple of their capacity, while a follower serves queries.
 
-import { spawnSync } from "node:child_process";
-import { Cluster, type Product } from "./etcd/cluster.js";
+import { Cluster, hasEtcd, type Product } from "./etcd/cluster.js";
 import type { OverloadCalls } from "./overload/child.js";
 import { EtcdCaller, PUTS_PER_TRANSACTION } from "./overload/etcd-caller.js";
 import {
@@ -51,12 +50,6 @@ export const overload: Benchmark = {
     }
   },
 };
-
-function hasEtcd(note: (text: string) => void): boolean {
-  const { error, stdout } = spawnSync("etcd", ["--version"], { encoding: "utf8" });
-  note(error === undefined ? (stdout.split("\n")[0] ?? "") : "etcd was not measured: put it on the PATH");
-  return error === undefined;
-}
 
 function overloadService(params: ServiceCase, countedMs: number, report: Report): Promise<void> {
   const { caller, handlerMs, factor } = params;

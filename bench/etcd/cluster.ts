@@ -1,6 +1,6 @@
 // Runs a cluster of etcd or of the placement center with default settings, and calls it through etcd's API.
 
-import { type ChildProcess, spawn } from "node:child_process";
+import { type ChildProcess, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -40,6 +40,13 @@ export interface Member {
   /** The address that its peers connect to. */
   readonly advertised: string;
   process?: ChildProcess;
+}
+
+/** Notes the version of etcd, or that it is missing. */
+export function hasEtcd(note: (text: string) => void): boolean {
+  const { error, stdout } = spawnSync("etcd", ["--version"], { encoding: "utf8" });
+  note(error === undefined ? (stdout.split("\n")[0] ?? "") : "etcd was not measured: put it on the PATH");
+  return error === undefined;
 }
 
 export class Cluster {
@@ -109,14 +116,15 @@ export class Cluster {
     await this.#retry(member, (transport) => createClient(KV, transport).range({ key: KEY }));
   }
 
+  async status(member: Member): Promise<{ isLeader: boolean; term: number }> {
+    await this.read(member);
+    const status = await this.#retry(member, (transport) => createClient(Maintenance, transport).status({}));
+    return { isLeader: status.leader === status.header?.memberId, term: Number(status.raftTerm) };
+  }
+
   async find(role: "leader" | "follower"): Promise<Member> {
-    for (const member of this.members) {
-      await this.read(member);
-      const status = await this.#retry(member, (transport) =>
-        createClient(Maintenance, transport).status({}),
-      );
-      if ((status.leader === status.header?.memberId) === (role === "leader")) return member;
-    }
+    for (const member of this.members)
+      if ((await this.status(member)).isLeader === (role === "leader")) return member;
     throw new Error(`the cluster has no ${role}`);
   }
 

@@ -70,11 +70,16 @@ export class Processes {
     return this.#start(run, settings);
   }
 
-  /** Starts a cluster of etcd, and a process of the service for each of its nodes. */
-  async onEtcd(): Promise<Deployment> {
+  async etcd(): Promise<Cluster> {
     const etcd = await Cluster.start("etcd", { size: NODES });
     this.#cleanups.push(() => etcd.close());
     await etcd.write();
+    return etcd;
+  }
+
+  /** Starts a cluster of etcd, and a process of the service for each of its nodes. */
+  async onEtcd(): Promise<Deployment> {
+    const etcd = await this.etcd();
     const settings = etcd.members.map(({ id, endpoint }) => ({ id, port: Number(endpoint.split(":")[1]) }));
     return { nodes: await this.#start("runServiceOnEtcd", settings), serverPids: etcd.pids };
   }
@@ -102,16 +107,18 @@ export class Processes {
     };
   }
 
+  async child<Calls extends CallMap>(run: string, settings: ProcessSettings): Promise<BenchProcess<Calls>> {
+    const child = await BenchProcess.start<Calls>(run, settings);
+    this.#cleanups.push(() => child.kill());
+    return child;
+  }
+
   async #start<Calls extends CallMap>(
     run: string,
     all: readonly ProcessSettings[],
   ): Promise<BenchProcess<Calls>[]> {
     const started: BenchProcess<Calls>[] = [];
-    for (const settings of all) {
-      const child = await BenchProcess.start<Calls>(run, settings);
-      this.#cleanups.push(() => child.kill());
-      started.push(child);
-    }
+    for (const settings of all) started.push(await this.child(run, settings));
     return started;
   }
 }
