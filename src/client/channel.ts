@@ -188,7 +188,8 @@ export class ClientChannel {
       if (error instanceof SnapshotStreamInvalid) {
         throw new PlacementError(error.message, "snapshotDamaged", "notApplied", endpoint, error);
       }
-      throw clientError("", failureOf(error, endpoint, false, this.nodes.neverSent), "notApplied");
+      const failure = failureOf(error, endpoint, false, this.nodes.neverSent);
+      throw clientError("", this.nodes.withAdvice(failure), "notApplied");
     }
   }
 }

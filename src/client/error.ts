@@ -70,10 +70,7 @@ export function failureOf(
     return {
       endpoint,
       reason,
-      message:
-        reason === "otherCluster"
-          ? `${message}; to use the cluster at ${endpoint}, create a new client with its clusterId`
-          : message,
+      message,
       outcome: changes ? outcomeOfAttempt(reason, statedOutcome(detail) ?? "unknown") : "notApplied",
       isTransient: row !== undefined && row.retry !== "never",
       isPermanentThere: row?.isPermanentThere === true,

@@ -107,7 +107,7 @@ export class Failover {
           plan.classify?.(error, endpoint) ?? failureOf(error, endpoint, plan.changes, nodes.neverSent);
         nodes.noteFailure(failure.reason);
         retries ??= new Retries(nodes, plan, { deadlineMs, deadlineAtMs, signal });
-        endpoint = await retries.next(failure, timeoutMs, performance.now() - sentMs);
+        endpoint = await retries.next(nodes.withAdvice(failure), timeoutMs, performance.now() - sentMs);
       }
     }
   }

@@ -8,6 +8,7 @@ import type { GroupId } from "../raft/core/types.js";
 import { GROUP_HEADER } from "../raft/transport/headers.js";
 import { callUnary } from "../rpc/dialing/unary.js";
 import { EXPECTED_CLUSTER_HEADER } from "../rpc/wire/headers.js";
+import type { AttemptFailure } from "./error.js";
 import {
   expectationOf,
   type KnownCluster,
@@ -158,6 +159,17 @@ export class KnownNodes {
     if (reason !== "otherCluster" || own === undefined || !this.#isDue("all", REFRESH_AFTER_FAILURE_MS))
       return;
     this.#refresh("all", () => this.#findCluster(own));
+  }
+
+  /** Adds what to do about another cluster's rejection, which depends on whether this client may still switch to that cluster. */
+  withAdvice(failure: AttemptFailure): AttemptFailure {
+    const { reason, isTransient, endpoint, message } = failure;
+    if (reason !== "otherCluster" || !isTransient) return failure;
+    const maySwitch = this.#options.clusterId === undefined && this.#displacedMs === undefined;
+    const advice = maySwitch
+      ? `if the cluster at ${endpoint} has replaced the client's own, later calls switch to it by themselves`
+      : `to use another cluster at ${endpoint}, create a new client with its clusterId`;
+    return { ...failure, message: `${message}; ${advice}` };
   }
 
   async #findCluster(own: KnownCluster): Promise<void> {

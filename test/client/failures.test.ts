@@ -99,11 +99,6 @@ test.each(["missing EndStreamResponse", "incomplete envelope", "promised 9 bytes
   },
 );
 
-test("a rejection by another cluster says how to use that cluster", () => {
-  const { message } = failureOf(failsWith("otherCluster"), "a:1", true, () => false);
-  expect(message).toContain("to use the cluster at a:1, create a new client");
-});
-
 test("an unrecognized reason is not retried, and a missing outcome counts as unknown", async () => {
   const value = { reason: "tooHot", requestId: "17" };
   const cause = new ConnectError("internal failure", Code.Unavailable, undefined, [

@@ -1,6 +1,6 @@
 // Which cluster a client moves on to when its endpoints reject it.
 
-import { create } from "@bufbuild/protobuf";
+import { create, toJson } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../src/client/client.js";
 import { clusterTransport } from "../../src/client/cluster/node.js";
@@ -92,6 +92,32 @@ test.each<[string, KnownCluster, string[]]>([
     await vi.advanceTimersByTimeAsync(3_600_000);
   }
   expect(warn.mock.calls.map(([message]) => message)).toEqual(warnings);
+});
+
+test.each<[string, KnownCluster, { clusterId?: string }, boolean]>([
+  ["switches to a restored cluster", RESTORED, {}, false],
+  ["is pinned to the former cluster", RESTORED, { clusterId: "shop" }, true],
+  ["finds a rehearsal", REHEARSAL, {}, true],
+])("a client that %s asks for a new client only if it stays behind", async (_, other, options, stays) => {
+  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+  onTestFinished(() => warn.mockRestore());
+  let current = OWN;
+  const { client } = scriptedClient(({ method, headers }) => {
+    const { clusterId, identity = expect.fail() } = current;
+    const isExpected = headers.get(EXPECTED_CLUSTER_HEADER)?.startsWith(identity.folders) ?? true;
+    if (current !== OWN && !isExpected) return failsWith("otherCluster");
+    const membership = { members: [{ address: "a:1" }] };
+    if (method === "Members")
+      return { clusterId, identity: toJson(NodeIdentitySchema, identity), membership };
+    return current === OWN ? {} : "silence";
+  }, options);
+  await endOf(client.get("key"));
+  await vi.advanceTimersByTimeAsync(3_600_000);
+  current = other;
+  const error = await endOf(client.get("key"));
+  expect(error).toMatchObject({ reason: "otherCluster" });
+  expect(String(error).includes("create a new client")).toBe(stays);
+  expect(warn).toHaveBeenCalledTimes(stays ? 0 : 1);
 });
 
 test.each<[object, string[]]>([
