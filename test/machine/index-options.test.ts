@@ -171,7 +171,10 @@ describe("a unique index", () => {
     const node = await cluster.upgrade(1);
     const failure = () => node.machine.database?.catalog.backfills[1]?.failure;
     await cluster.until(() => failure() !== undefined);
-    expect(failure()).toEqual({ row: "2", error: expect.stringContaining(VIOLATION.message) });
+    expect(failure()).toEqual({
+      row: "2",
+      error: expect.stringContaining(`${VIOLATION.message} (its key is 1)`),
+    });
     expect(guaranteeOn(node)?.state).toBe("ready");
     expect(node.state.users.get(2)).toEqual(user("a2"));
   });

@@ -53,6 +53,9 @@ export function importCommand(output: Output): Command {
     )
     .option("--replace", "replace existing rows that have another value")
     .addOption(
+      new Option("--if-absent", "add only the missing rows, and keep all existing ones").conflicts("replace"),
+    )
+    .addOption(
       new Option(
         "--escapes <kind>",
         "copy if PostgreSQL's COPY or the mysql client has doubled the backslashes, or else json (default: stop if that is unclear)",

@@ -1,5 +1,7 @@
 // The keys and rows of a table on a command line and in the output.
 
+import type { WriteRowsResponse } from "../../gen/service_pb.js";
+import { describeConflict } from "../../machine/database/indexes/conflicting-row.js";
 import { keyText, parseKey } from "../../machine/tables/key-text.js";
 import { encodeKey } from "../../machine/tables/table-keys.js";
 import { parseJsonText, requireExactNumbers, storedToJsonText } from "../../protocol/values/json-text.js";
@@ -25,6 +27,11 @@ export function rowLine(key: string, value: string): string {
 /** Returns the JSON text of a key as people type it. */
 export function shownKey(key: string): string {
   return keyText(parseJsonText(key));
+}
+
+/** Says why a unique index has refused a row. */
+export function shownViolation(table: string, { uniqueIndex, otherKey }: WriteRowsResponse): string {
+  return describeConflict(table, uniqueIndex, otherKey === "" ? undefined : parseJsonText(otherKey));
 }
 
 /** @throws CommandError if the argument is not a key */

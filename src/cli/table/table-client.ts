@@ -17,6 +17,12 @@ import { withChannel } from "../client-session.js";
 
 export type RowWrite = MessageInitShape<typeof RowWriteSchema>;
 
+/** What becomes of an existing row with another value. By default, it is a conflict. */
+export interface WriteMode {
+  readonly replace?: boolean;
+  readonly ifAbsent?: boolean;
+}
+
 type Selection = Pick<ScanRowsRequest, "table"> &
   Partial<Pick<ScanRowsRequest, "index" | "prefix" | "start" | "end" | "reverse">>;
 
@@ -59,9 +65,9 @@ export class TableClient {
   async write(
     table: string,
     rows: readonly RowWrite[],
-    { replace }: { readonly replace: boolean },
+    { replace = false, ifAbsent = false }: WriteMode,
   ): Promise<WriteRowsResponse> {
-    const request = { table, rows: [...rows], replace, idempotencyKey: randomUUID() };
+    const request = { table, rows: [...rows], replace, ifAbsent, idempotencyKey: randomUUID() };
     const { message } = await this.channel.failover.run(
       { changes: true, retryUnknown: true },
       undefined,

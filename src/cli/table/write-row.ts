@@ -2,7 +2,6 @@
 
 import { isUtf8 } from "node:buffer";
 import type { WriteRowsResponse } from "../../gen/service_pb.js";
-import { describeViolation } from "../../machine/database/indexes/unique-values.js";
 import { keyText } from "../../machine/tables/key-text.js";
 import { parseJsonText, toJsonText } from "../../protocol/values/json-text.js";
 import type { ClientOptions } from "../arguments.js";
@@ -10,7 +9,7 @@ import { ExitStatus, usage } from "../exit-status.js";
 import type { Output } from "../output.js";
 import { readValue } from "../read-value.js";
 import { keyAdvice } from "./key-advice.js";
-import { asUsage, parseKeyArgument } from "./row-text.js";
+import { asUsage, parseKeyArgument, shownViolation } from "./row-text.js";
 import { withTables } from "./table-client.js";
 
 export interface DeleteOptions extends ClientOptions {
@@ -45,7 +44,7 @@ export async function putRow(
     const result = resultOf(response, replace ? "unchanged" : "refused");
     const { uniqueIndex } = response;
     const unexpected = replace ? NOT_AS_READ : "the row exists";
-    const refusal = uniqueIndex === "" ? unexpected : describeViolation(table, uniqueIndex);
+    const refusal = uniqueIndex === "" ? unexpected : shownViolation(table, response);
     return report({ table, key, result, index: response.index, refusal, advice }, options, output);
   });
 }

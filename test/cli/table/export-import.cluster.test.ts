@@ -10,6 +10,7 @@ import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { type Output, OutputClosed } from "../../../src/cli/output.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { defineDatabase, embedRaftNode, startRaftHost, table } from "../../../src/index.js";
+import { batchSenderOf } from "../../../src/machine/database/operator/batch-sender.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { newBackup } from "../../admin/backup/backup-files.js";
@@ -215,6 +216,37 @@ test("an import stops at a bad or conflicting row, with all rows before it impor
   expect((await run(`table import user input --key id ${cluster}`)).stderr).toMatch(
     /no table "user".*Nothing was imported/,
   );
+});
+
+test("an import with --if-absent adds the missing rows, and keeps all others", async () => {
+  const { node, importRows } = await startNode();
+  await importRows('{"id":0,"name":"newer"}{"id":600,"name":"newer"}');
+  const text = `${lines(700)}{"id":699,"name":"repeated"}`;
+  expect((await importRows(text)).stderr).toContain("--if-absent");
+  expect((await importRows(text, "--key id --if-absent --replace")).status).toBe(ExitStatus.usage);
+  expect(await importRows(text, "--key id --if-absent")).toMatchObject({
+    status: ExitStatus.ok,
+    stdout: expect.stringContaining("698 created, 0 replaced, 3 unchanged"),
+  });
+  expect(await node.queries.all()).toEqual(
+    ids(700).map((id) => [id, id % 600 === 0 ? { id, name: "newer" } : { id }]),
+  );
+});
+
+test("an import with --if-absent stops at an existing row if the leader does not know the flag", async () => {
+  const { node, importRows } = await startNode();
+  await importRows('{"id":1,"name":"newer"}');
+  const sender = batchSenderOf(node) ?? expect.fail();
+  const send = sender.send.bind(sender);
+  sender.send = ({ table, replace, rows }, ...rest) => send({ table, replace, rows }, ...rest);
+  expect(await importRows(lines(3), "--key id --if-absent")).toMatchObject({
+    status: ExitStatus.failed,
+    stderr: expect.stringMatching(/line 2: .*0\.7\.0 or earlier/),
+  });
+  expect(await node.queries.all()).toEqual([
+    [0, { id: 0 }],
+    [1, { id: 1, name: "newer" }],
+  ]);
 });
 
 test("an import is not called safe to repeat if the correction changes the type of its keys", async () => {

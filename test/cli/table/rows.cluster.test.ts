@@ -109,18 +109,51 @@ async function three(options: object = {}) {
 const put = (key: string, value: string) => ({ key, change: { case: "value", value } as const });
 const keysIn = (lines: readonly string[]): string[] => lines.map((line) => line.split("\t")[0] ?? "");
 
-test("put and import refuse a row that a unique index does not allow", async () => {
+test("put and import refuse a row that a unique index does not allow, and name the other row", async () => {
   const tables = { jobs: table<string, Job>().index("byQueue", ["queue"], { unique: true }) };
   const { run, lines } = await single(defineDatabase({ tables, commands: {} }));
   const file = join(temporaryFolder(), "jobs.jsonl");
   const queues = Object.entries({ a: "mail", b: "print", c: "mail", d: "fax" });
   writeFileSync(file, queues.map(([key, queue]) => JSON.stringify({ key, value: { queue } })).join("\n"));
-  expect((await run("table", "import", "jobs", file)).notes).toMatch(/line 3: .*unique index byQueue/);
+  expect((await run("table", "import", "jobs", file)).notes).toMatch(
+    /line 3: the row c .*unique index byQueue \(its key is a\)/,
+  );
   expect(await run("table", "put", "jobs", "e", '{"queue":"print"}')).toMatchObject({
     status: ExitStatus.refused,
-    notes: expect.stringContaining("unique index byQueue"),
+    notes: expect.stringContaining("unique index byQueue (its key is b)"),
   });
   expect(keysIn(await lines("scan", "jobs"))).toEqual(["a", "b"]);
+});
+
+test("a conflict names the other row although the build of the unique index has not reached it", async () => {
+  const { run, lines, restart } = await single(machine);
+  for (const [key, queue] of Object.entries({ a: "mail", b: "mail", z: "fax" }))
+    await lines("put", "jobs", key, JSON.stringify({ queue }));
+  const tables = { jobs: table<string, Job>().index("byQueue", ["queue"], { unique: true }) };
+  await restart(defineDatabase({ tables, commands: {} }));
+  await expect.poll(async () => (await run("status")).lines.join()).toContain("paused");
+  expect((await run("table", "put", "jobs", "c", '{"queue":"fax"}')).notes).toContain("(its key is z)");
+});
+
+test("an import names the line and the field of a row that a strict database refuses", async () => {
+  const tables = { jobs: table<string, Job>().index("byQueue", ["queue"], { unique: true }) };
+  const { run, lines } = await single(defineDatabase({ strict: true, tables, commands: {} }));
+  const file = join(temporaryFolder(), "jobs.jsonl");
+  writeFileSync(file, '{"id":"a","queue":"mail"}\n{"id":"b","queue":[]}\n{"id":"c","queue":"fax"}');
+  expect((await run("table", "import", "jobs", file, "--key", "id")).notes).toMatch(
+    /line 2: .*the field queue/,
+  );
+  expect(keysIn(await lines("scan", "jobs"))).toEqual(["a"]);
+});
+
+test("a request with if_absent is refused if it could also change an existing row", async () => {
+  const { service } = await single(machine);
+  for (const more of [
+    { rows: [put("1", "1")], replace: true },
+    { rows: [{ ...put("1", "1"), ifValue: "2" }] },
+    { rows: [{ key: "1", change: { case: "delete", value: true } as const }] },
+  ])
+    await expect(service.writeRows({ table: "notes", ifAbsent: true, ...more })).rejects.toThrow("if_absent");
 });
 
 test("a scan of an index with nulls first does not take null for a wrong type", async () => {

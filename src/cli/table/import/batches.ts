@@ -3,10 +3,9 @@
 import { countOf } from "../../../admin/diagnosis/finding.js";
 import { PlacementError } from "../../../client/error.js";
 import type { WriteRowsResponse } from "../../../gen/service_pb.js";
-import { describeViolation } from "../../../machine/database/indexes/unique-values.js";
 import { MAX_BATCH_LENGTH, MAX_BATCH_ROWS } from "../../../machine/database/operator/limits.js";
-import { shownKey } from "../row-text.js";
-import type { TableClient } from "../table-client.js";
+import { shownKey, shownViolation } from "../row-text.js";
+import type { TableClient, WriteMode } from "../table-client.js";
 import { BadInput, excerpt, type Place } from "./bad-input.js";
 import type { ImportedRow } from "./read-rows.js";
 
@@ -41,7 +40,7 @@ export class BatchWriter {
   constructor(
     private readonly tables: TableClient,
     private readonly table: string,
-    private readonly replace: boolean,
+    private readonly mode: WriteMode,
   ) {}
 
   get rows(): number {
@@ -59,7 +58,7 @@ export class BatchWriter {
     const writes = batch.map(({ key, value }) => ({ key, change: { case: "value", value } }) as const);
     let response: WriteRowsResponse;
     try {
-      response = await this.tables.write(this.table, writes, { replace: this.replace });
+      response = await this.tables.write(this.table, writes, this.mode);
     } catch (error) {
       // Only the leader knows how much the indexes add to a batch.
       if (batch.length > 1 && error instanceof PlacementError && error.reason === "tooLarge")
@@ -67,21 +66,25 @@ export class BatchWriter {
       this.failedAt = batch[0]?.place;
       throw error;
     }
-    const { conflict, uniqueIndex, created, replaced, unchanged } = response;
+    const { conflict, created, replaced, unchanged } = response;
     const refused = conflict === undefined ? undefined : batch[conflict];
     if (refused !== undefined) {
       if (conflict !== 0) await this.write(batch.slice(0, conflict));
-      const key = excerpt(shownKey(refused.key));
-      throw new Conflict(
-        uniqueIndex === ""
-          ? `the key ${key} already has another value, in the table or earlier in the file: pass --replace to let the last one win`
-          : `the row ${key} is refused, because ${describeViolation(this.table, uniqueIndex)}: correct one of them`,
-        refused.place,
-      );
+      throw new Conflict(this.#refusal(excerpt(shownKey(refused.key)), response), refused.place);
     }
     this.counts.created += created;
     this.counts.replaced += replaced;
     this.counts.unchanged += unchanged;
+  }
+
+  #refusal(key: string, response: WriteRowsResponse): string {
+    if (response.uniqueIndex !== "")
+      return `the row ${key} is refused, because ${shownViolation(this.table, response)}: correct one of them`;
+    const advice =
+      this.mode.ifAbsent === true
+        ? "the leader cannot skip it, because it runs raft-node 0.7.0 or earlier. Upgrade the leader, or remove this row from the file"
+        : "pass --if-absent to keep the existing rows, or --replace to overwrite them, even if they are newer";
+    return `the key ${key} already has another value, in the table or earlier in the file: ${advice}`;
   }
 
   async #writeHalves(batch: readonly ImportedRow[]): Promise<void> {

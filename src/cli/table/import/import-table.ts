@@ -12,16 +12,15 @@ import { type Output, toJsonLine } from "../../output.js";
 import { progressOn } from "../../progress.js";
 import { interruptible } from "../interruptible.js";
 import { keyAdvice } from "../key-advice.js";
-import { type TableClient, withTables } from "../table-client.js";
+import { type TableClient, type WriteMode, withTables } from "../table-client.js";
 import { BadInput, placeText, RoundedKey } from "./bad-input.js";
 import { BatchWriter, Conflict, inBatches } from "./batches.js";
 import type { Escapes } from "./copy-escapes.js";
 import { PG_ARCHIVE } from "./other-formats.js";
 import { readRows } from "./read-rows.js";
 
-export interface ImportOptions extends ClientOptions {
+export interface ImportOptions extends ClientOptions, WriteMode {
   readonly key?: readonly string[];
-  readonly replace?: boolean;
   readonly escapes?: Escapes;
 }
 
@@ -37,7 +36,7 @@ export function importTable(
     output.note(`warning: ${text}`);
   };
   const run = async (tables: TableClient, signal: AbortSignal): Promise<void> => {
-    const writer = new BatchWriter(tables, table, options.replace === true);
+    const writer = new BatchWriter(tables, table, options);
     const rows = readRows(chunksOf(file, signal), { keyFields: options.key, escapes: options.escapes, warn });
     try {
       for await (const batch of inBatches(rows)) {

@@ -20,9 +20,9 @@ import {
   type StoredBackfill,
   type StoredIndex,
 } from "../catalog.js";
+import { conflictingKey, describeConflict } from "../indexes/conflicting-row.js";
 import { nameOfUnique } from "../indexes/declared-indexes.js";
 import { encodeFields, indexPrefix } from "../indexes/index-records.js";
-import { describeViolation } from "../indexes/unique-values.js";
 import { cursorOver, runBatch, type UpkeepContext } from "../upkeep/batch.js";
 import type { UpkeepCommand } from "../upkeep/commands.js";
 import { dueIndex, isDeclared, missingIndexes } from "../upkeep/plan.js";
@@ -143,9 +143,13 @@ function continueBackfill(name: string, context: UpkeepContext): void {
     // Booleans and falsy values are accepted, because `=> table.delete(key)` and `=> condition && table.put(key, row)` return them.
     if (result && result !== true)
       throw new TypeError("apply returned a value, which has no effect: put the row instead");
-    const violated = transaction.uniqueValues.settle()?.index;
-    if (violated !== undefined)
-      throw new Error(describeViolation(violated.table, nameOfUnique(database.schema, violated)));
+    const violation = transaction.uniqueValues.settle();
+    if (violation !== undefined) {
+      const unique = nameOfUnique(database.schema, violation.index);
+      throw new Error(
+        describeConflict(violation.index.table, unique, conflictingKey(transaction, violation)),
+      );
+    }
     const writes = transaction.writesSince(savepoint);
     if (hasLostChange(row[1], [key, text], writes))
       transaction.warnOnce(

@@ -54,7 +54,10 @@ export class BatchSender {
     this.#sender ??= this.createSender(this.#attempt);
     // The prefix keeps the key apart from the application's idempotency keys, which are in the same ledger.
     const idempotencyKey = key === "" ? undefined : `${OPERATOR_COMMAND} ${key}`;
-    const fingerprint = idempotencyKey && fingerprintOfBytes(OPERATOR_COMMAND, JSON.stringify(batch));
+    // A retry must match on a leader of 0.7.0, which does not know `ifAbsent`.
+    const fingerprint =
+      idempotencyKey &&
+      fingerprintOfBytes(OPERATOR_COMMAND, JSON.stringify({ ...batch, ifAbsent: undefined }));
     this.#sent += 1;
     const number = this.#sent;
     this.#inFlight.set(number, batch);
@@ -66,7 +69,7 @@ export class BatchSender {
         return error.code === "alreadyExists"
           ? (error.details as BatchConflict)
           : { conflict: Number(error.details) };
-      // The rows were validated before, so the command can fail only because its entry is too large.
+      // The entry is too large, or a strict database refuses a row. In both cases, this reason makes an import split the batch to find the row.
       throw error instanceof CommandFailed ? new RaftNodeError("tooLarge", error.message) : error;
     } finally {
       this.#inFlight.delete(number);

@@ -14,8 +14,10 @@ import { MAX_BATCH_LENGTH, MAX_BATCH_ROWS } from "./limits.js";
 const MAX_PROBLEM_LENGTH = 500;
 
 /** @throws RaftNodeError `invalidArgument` or `tooLarge` */
-export function parseBatch({ table, replace, rows }: WriteRowsRequest): Batch {
+export function parseBatch({ table, replace, ifAbsent, rows }: WriteRowsRequest): Batch {
   if (rows.length === 0) throw invalid("rows is empty: give at least one");
+  if (ifAbsent && (replace || rows.some((row) => row.change.case === "delete" || row.ifValue !== undefined)))
+    throw invalid("if_absent only creates rows: use it without replace, delete and if_value");
   const length = rows.reduce((sum, row) => sum + lengthOf(row), 0);
   if (rows.length > MAX_BATCH_ROWS || (rows.length > 1 && length > MAX_BATCH_LENGTH)) {
     throw new RaftNodeError(
@@ -23,7 +25,12 @@ export function parseBatch({ table, replace, rows }: WriteRowsRequest): Batch {
       `the batch has ${rows.length} rows and ${length} characters, but may have ${MAX_BATCH_ROWS} and ${MAX_BATCH_LENGTH}: split it`,
     );
   }
-  return { table, replace, rows: rows.map((row, at) => parseField(`rows[${at}]`, () => parseRow(row))) };
+  return {
+    table,
+    replace,
+    ifAbsent,
+    rows: rows.map((row, at) => parseField(`rows[${at}]`, () => parseRow(row))),
+  };
 }
 
 /** @throws RaftNodeError `invalidArgument` if `parse` throws */

@@ -1,10 +1,12 @@
 // Runs an operator's batch on the leader.
 
 import type { Rejection } from "../../../protocol/typed/errors.js";
+import { toJsonText } from "../../../protocol/values/json-text.js";
 import { decodeValue } from "../../../protocol/values/plain-data.js";
 import type { CommandContext } from "../../definition.js";
 import { fingerprintOfInput } from "../../ledger/fingerprint.js";
 import { tablePrefix } from "../../tables/table.js";
+import { conflictingKey } from "../indexes/conflicting-row.js";
 import { nameOfUnique } from "../indexes/declared-indexes.js";
 import { describeViolation } from "../indexes/unique-values.js";
 import type { Batch, BatchResult, RowWrite } from "../requests/operator-command.js";
@@ -12,7 +14,7 @@ import type { Transaction } from "../transaction.js";
 
 /** The details of a rejection are the position of the row that conflicts, or a `BatchConflict` if it violates a unique index. */
 export function writeBatch(
-  { table, replace, rows }: Batch,
+  { table, replace, ifAbsent, rows }: Batch,
   transaction: Transaction,
   { index, reject }: CommandContext,
 ): BatchResult | Rejection {
@@ -20,7 +22,7 @@ export function writeBatch(
   for (const [position, row] of rows.entries()) {
     const key = tablePrefix(table) + row.key;
     const before = transaction.get(key);
-    const effect = effectOf(row, before, replace);
+    const effect = ifAbsent === true && before !== undefined ? "unchanged" : effectOf(row, before, replace);
     if (effect === "conflict") return reject(effect, "a row is not as expected", position);
     if (effect !== "unchanged") transaction.set(key, row.value, before, decodeValue(row.value ?? ""));
     result[effect] += 1;
@@ -29,7 +31,9 @@ export function writeBatch(
   if (violation === undefined) return result;
   const uniqueIndex = nameOfUnique(transaction.schema, violation.index);
   const conflict = rows.findLastIndex(({ key }) => tablePrefix(table) + key === violation.rowKey);
-  return reject("alreadyExists", describeViolation(table, uniqueIndex), { conflict, uniqueIndex });
+  const other = conflictingKey(transaction, violation);
+  const otherKey = other === undefined ? "" : toJsonText(other);
+  return reject("alreadyExists", describeViolation(table, uniqueIndex), { conflict, uniqueIndex, otherKey });
 }
 
 function effectOf(

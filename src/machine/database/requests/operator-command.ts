@@ -13,6 +13,7 @@ export interface RowWrite {
 export interface Batch {
   readonly table: string;
   readonly replace: boolean;
+  readonly ifAbsent?: boolean;
   readonly rows: readonly RowWrite[];
 }
 
@@ -29,4 +30,5 @@ export interface BatchResult {
 export interface BatchConflict {
   readonly conflict: number;
   readonly uniqueIndex?: string;
+  readonly otherKey?: string;
 }
