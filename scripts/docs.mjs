@@ -28,8 +28,14 @@ const TABLES = {
   "examples/database/names.ts": listing,
   "examples/database/new-shape.ts": listing,
   "examples/database/pages.ts": listing,
+  "examples/database/references.ts": listing,
   "examples/database/request-ids.ts": listing,
   "examples/database/search.ts": listing,
+  "examples/database/several-files/machine.ts": listing,
+  "examples/database/several-files/stock.ts": listing,
+  "examples/database/several-files/tables.ts": listing,
+  "examples/database/soft-delete.ts": listing,
+  "examples/database/tenants.test.ts": listing,
   "examples/database/tenants.ts": listing,
 };
 /** The only page that may link to the repository's code. The package leaves it out, so no page may link to it either. */

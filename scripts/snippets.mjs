@@ -11,7 +11,7 @@ import { exportedNames } from "./exports.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const SNIPPET =
-  /(?:<!-- (?<mark>fragment)\b:?(?<given>(?:(?!-->).)*)-->\s*|\sas\s+`(?<file>[\w.-]+\.m[jt]s)`[^\n]*\n\n)?^ *```(?<language>ts|typescript|js|javascript)\b[^\n]*\n(?<code>.*?)^ *```/dgms;
+  /(?:<!-- (?<mark>fragment)\b:?(?<given>(?:(?!-->).)*)-->\s*|\/(?<example>[\w.-]+\.ts): npm run fix -->\n|\sas\s+`(?<file>[\w.-]+\.m[jt]s)`[^\n]*\n\n)?^ *```(?<language>ts|typescript|js|javascript)\b[^\n]*\n(?<code>.*?)^ *```/dgms;
 
 const COMPILER_OPTIONS = {
   target: "es2023",
@@ -68,7 +68,7 @@ function modulesOf(text, scope) {
   for (const { groups, indices, index } of text.matchAll(SNIPPET)) {
     const isFragment = groups.mark !== undefined;
     if (isFragment) add(`${index}-given.ts`, indices.groups.given, true);
-    add(groups.file ?? `${index}.${groups.language[0]}s`, indices.groups.code, isFragment);
+    add(groups.file ?? groups.example ?? `${index}.${groups.language[0]}s`, indices.groups.code, isFragment);
   }
   // A page can continue with a file of another page in its folder.
   for (const [, file, page] of text.matchAll(/\[`([\w.-]+\.mjs)`\]\(([\w./-]+\.md)/g))

@@ -1,21 +1,21 @@
-import { type DatabaseTransaction, defineDatabase, table } from "raft-node";
+import { defineDatabase, type Table, table } from "raft-node";
 import { z } from "zod";
 
+const plain = table<string, { email: string }>();
+const unique = plain.index("byEmail", ["email"], { unique: true });
+
 // The deployed release has only the table `users`, which is to become `accounts`.
-const tables = { users: table<string, number>(), accounts: table<string, number>() };
-type Tables = DatabaseTransaction<typeof tables>;
-type Name = keyof Tables;
+type Name = "users" | "accounts";
+type Tables = Record<Name, Table<string, { email: string }>>;
 
 /** The commands and queries, which read one table and write one or both. */
 function using(source: Name, targets: readonly Name[]) {
   return {
-    tables,
     commands: {
-      deposit: {
-        input: z.string(),
-        apply(state: Tables, name: string) {
-          const balance = (state[source].get(name) ?? 0) + 1;
-          for (const target of targets) state[target].put(name, balance);
+      save: {
+        input: z.object({ name: z.string(), email: z.string() }),
+        apply(state: Tables, { name, email }: { name: string; email: string }) {
+          for (const target of targets) state[target].put(name, { email });
         },
       },
       close: {
@@ -30,9 +30,11 @@ function using(source: Name, targets: readonly Name[]) {
 }
 
 export const first = defineDatabase({
+  // `accounts` has outdated rows until the backfills end, so a unique index on it would refuse current ones.
+  tables: { users: unique, accounts: plain },
   ...using("users", ["users", "accounts"]),
   backfills: {
-    copyUsers: { table: "users", apply: ({ accounts }, [name, balance]) => accounts.put(name, balance) },
+    copyUsers: { table: "users", apply: ({ accounts }, [name, user]) => accounts.put(name, user) },
     // While releases were mixed, the deployed one has deleted rows only from `users`.
     pruneAccounts: {
       table: "accounts",
@@ -42,10 +44,20 @@ export const first = defineDatabase({
 });
 
 /** Deploy it when both backfills are complete. */
-export const second = defineDatabase(using("accounts", ["users", "accounts"]));
+export const second = defineDatabase({
+  tables: { users: unique, accounts: unique },
+  ...using("accounts", ["users", "accounts"]),
+});
 
-/** Deploy it when every member runs the second release. */
+/** Only a table with a unique index needs this release. Deploy it when every member runs the second, and that index of `accounts` is ready. */
+export const withoutOldIndex = defineDatabase({
+  tables: { users: plain, accounts: unique },
+  ...using("accounts", ["users", "accounts"]),
+});
+
+/** Deploy it when every member runs the release before it, and `users` has no unique index any more. */
 export const third = defineDatabase({
+  tables: { users: plain, accounts: unique },
   ...using("accounts", ["accounts"]),
   backfills: { dropUsers: { table: "users", apply: ({ users }, [name]) => users.delete(name) } },
 });

@@ -1,6 +1,6 @@
 // Tenants keep notes that no other tenant can reach, and a worker follows and removes those of all tenants.
 
-import { defineDatabase, type ExposeConfig, reject, table } from "raft-node";
+import { defineDatabase, type ExposeConfig, type RemoteCall, reject, table } from "raft-node";
 import { z } from "zod";
 
 // A client's types let it omit the tenant, but the schema refuses the call if nobody has filled it in.
@@ -26,14 +26,21 @@ export const machine = defineDatabase({
   },
 });
 
+/** The feed has the rows of all tenants, so it is not among these calls. */
+function isForTenants({ kind, name }: RemoteCall<typeof machine>): boolean {
+  if (kind === "command") return name === "write" || name === "remove";
+  return kind === "query" && name === "note";
+}
+
 export const expose = {
   commands: ["write", "remove"],
   queries: { note: { input: NoteId } },
   changes: { tables: ["notes"], rowsOnly: true },
-  authorize({ caller, kind, name, input }) {
-    if (caller?.name === "worker") return kind === "changes" || name === "remove";
-    // The feed has the rows of all tenants, so no tenant gets it.
-    if (!caller?.name.startsWith("tenant-") || kind === "changes") return false;
+  authorize(call) {
+    const { caller, kind, name, input } = call;
+    if (caller?.name === "worker")
+      return (kind === "changes" && name === "notes") || (kind === "command" && name === "remove");
+    if (!caller?.name.startsWith("tenant-") || !isForTenants(call)) return false;
     return { input: { ...input, tenant: caller.name } };
   },
 } satisfies ExposeConfig<typeof machine>;

@@ -75,6 +75,19 @@ test("the program in docs/library/storage.md reads a node's log with plain lmdb-
   ]);
 });
 
+test("the recipe for tenants passes the tests of its hook", () => {
+  const project = newProject();
+  buildSync({
+    entryPoints: [join(PROJECT_ROOT, "examples/database/tenants.test.ts")],
+    outfile: join(project, "tests.mjs"),
+    bundle: true,
+    format: "esm",
+    platform: "node",
+    external: ["raft-node", "zod"],
+  });
+  expect(runTests(project, "tests.mjs")).toMatch(/# pass 3\n# fail 0\n/);
+});
+
 describe("the placement center and its earlier releases", () => {
   const UPGRADE = "upgrade.test.ts";
   const PLACEMENT = "../placement-center/machine.test.ts";

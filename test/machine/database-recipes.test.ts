@@ -1,6 +1,6 @@
 // Tests the recipes in examples/database, which the manual lists.
 
-import { expect, test } from "vitest";
+import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import * as sum from "../../examples/database/backfill-sum.js";
 import * as bulk from "../../examples/database/bulk.js";
@@ -8,8 +8,11 @@ import * as tenants from "../../examples/database/delete-tenant.js";
 import * as expiry from "../../examples/database/expiry.js";
 import { first, second } from "../../examples/database/new-shape.js";
 import * as pages from "../../examples/database/pages.js";
+import * as references from "../../examples/database/references.js";
 import * as rename from "../../examples/database/rename.js";
 import * as requestIds from "../../examples/database/request-ids.js";
+import * as severalFiles from "../../examples/database/several-files/machine.js";
+import * as softDelete from "../../examples/database/soft-delete.js";
 import { defineDatabase, type Machine, table } from "../../src/index.js";
 import { SILENT } from "../../src/raft/runtime/options.js";
 import type { MachineContext } from "../../src/testing/cluster/machine-driver.js";
@@ -129,9 +132,12 @@ test("the first release can read the writes of the second", async () => {
 
 test("a table is renamed without losing a write or a deletion, whichever release leads", async () => {
   const deployed = defineDatabase({
-    tables: { users: table<string, number>() },
+    tables: { users: table<string, { email: string }>().index("byEmail", ["email"], { unique: true }) },
     commands: {
-      deposit: { input: z.string(), apply: ({ users }, name) => users.put(name, (users.get(name) ?? 0) + 1) },
+      save: {
+        input: z.object({ name: z.string(), email: z.string() }),
+        apply: ({ users }, { name, email }) => users.put(name, { email }),
+      },
       close: { input: z.string(), apply: ({ users }, name) => void users.delete(name) },
     },
     queries: { all: ({ users }) => [...users.range()] },
@@ -142,24 +148,32 @@ test("a table is renamed without losing a write or a deletion, whichever release
     { next: { ...typedDriver(deployed, SILENT), open } },
     { size: 2 },
   );
-  const expected = new Map<string, number>();
+  const expected = new Map<string, { email: string }>();
   let round = 0;
-  /** Each leader adds a row, changes one, and deletes the one that the leader before it has added. */
+  /** Each leader deletes the row that the one before it has added, gives its unique value to a new row, and changes another. */
   const writeOnEachLeader = async (): Promise<void> => {
     for (const node of cluster.nodes) {
       const leader = await cluster.leader();
       if (leader.id !== node.id) await cluster.run(leader.raft.transferLeadership(node.id));
       await node.commands["close"]?.(`user ${round}`);
       expected.delete(`user ${round++}`);
-      for (const name of ["ada", `user ${round}`]) {
-        await node.commands["deposit"]?.(name);
-        expected.set(name, (expected.get(name) ?? 0) + 1);
+      for (const [name, email] of Object.entries({ ada: `ada ${round}`, [`user ${round}`]: "reused" })) {
+        await node.commands["save"]?.({ name, email });
+        expected.set(name, { email });
       }
+      await expect(node.commands["save"]?.({ name: "twin", email: "reused" })).rejects.toMatchObject({
+        code: "alreadyExists",
+      });
       for (const { queries } of cluster.nodes) expect(new Map(await Object(queries).all())).toEqual(expected);
     }
   };
   await writeOnEachLeader();
-  const steps = [[rename.first, "pruneAccounts"], [rename.second], [rename.third, "dropUsers"]] as const;
+  const steps = [
+    [rename.first, "pruneAccounts"],
+    [rename.second],
+    [rename.withoutOldIndex],
+    [rename.third, "dropUsers"],
+  ] as const;
   for (const [next, backfill] of steps) {
     release = next;
     for (const id of [1, 2]) {
@@ -167,6 +181,8 @@ test("a table is renamed without losing a write or a deletion, whichever release
       await writeOnEachLeader();
     }
     if (backfill !== undefined) await Object(cluster.node(1)).waitForBackfill(backfill);
+    // The leader builds and removes indexes meanwhile.
+    await cluster.tick(100);
   }
   expect([...Object(cluster.node(1).state).users.range()]).toEqual([]);
 });
@@ -194,4 +210,38 @@ test("bulk work stops at a failed command, and reports it", async () => {
   ]);
   await expect(bulk.setAll(replica, prices)).rejects.toMatchObject({ code: "invalidArgument" });
   expect(await replica.queries.price("product-399")).toBeUndefined();
+});
+
+test("a soft-deleted user frees the address, and cannot return while another has it", async () => {
+  await using cluster = await testCluster({ machine: softDelete.machine, size: 1 });
+  const { register, setDeleted } = cluster.node(1).commands;
+  const taken = { code: "alreadyExists", details: { index: "byEmail" } };
+  await register({ id: 1, email: "ada" });
+  await expect(register({ id: 2, email: "ada" })).rejects.toMatchObject(taken);
+  await setDeleted({ id: 1, isDeleted: true });
+  await register({ id: 2, email: "ada" });
+  await expect(setDeleted({ id: 1, isDeleted: false })).rejects.toMatchObject(taken);
+  await setDeleted({ id: 2, isDeleted: true });
+  await setDeleted({ id: 1, isDeleted: false });
+});
+
+test("no player refers to a deleted team", async () => {
+  await using cluster = await testCluster({ machine: references.machine, size: 1 });
+  const { saveTeam, join, deleteTeam } = cluster.node(1).commands;
+  for (const team of ["red", "red2"]) await saveTeam(team);
+  await join({ player: "ada", team: "red" });
+  await expect(deleteTeam("red")).rejects.toMatchObject({ code: "failedPrecondition" });
+  await join({ player: "ada", team: "red2" });
+  await deleteTeam("red");
+  await expect(join({ player: "bob", team: "red" })).rejects.toMatchObject({ code: "notFound" });
+});
+
+test("a command in a file of its own keeps the types of its result and its rejections", async () => {
+  await using cluster = await testCluster({ machine: severalFiles.machine, size: 1 });
+  const { changeStock } = cluster.node(1).commands;
+  const left = await changeStock({ product: "tea", by: 2 });
+  const error = await changeStock({ product: "tea", by: -3 }).catch((thrown: unknown) => thrown);
+  const code = changeStock.isRejection(error) ? error.code : undefined;
+  expectTypeOf({ left, code }).toEqualTypeOf<{ left: number; code: "soldOut" | undefined }>();
+  expect([left, code]).toEqual([2, "soldOut"]);
 });

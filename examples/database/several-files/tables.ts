@@ -1,0 +1,4 @@
+import { table, type WritableTables } from "raft-node";
+
+export const tables = { stock: table<string, number>() };
+export type Tables = WritableTables<typeof tables>;
