@@ -20,6 +20,7 @@ function updateTotal({ orders, totals, summed }: WritableTables<typeof tables>, 
 }
 
 export const machine = defineDatabase({
+  strict: true,
   tables,
   commands: {
     save: {

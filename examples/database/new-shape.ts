@@ -11,6 +11,7 @@ const inBothShapes = (cents: number): Old & New => ({ euros: cents / 100, cents 
 
 /** The first release reads either shape, and writes rows that the deployed release can still read. */
 export const first = defineDatabase({
+  strict: true,
   tables: { accounts: table<string, Old | New>() },
   commands: {
     deposit: {
@@ -30,6 +31,7 @@ export const first = defineDatabase({
 
 /** Deploy the second release when the backfill is complete. */
 export const second = defineDatabase({
+  strict: true,
   tables: { accounts: table<string, New>() },
   commands: {
     deposit: {

@@ -2,6 +2,7 @@ import { defineDatabase, table } from "raft-node";
 import { z } from "zod";
 
 export const machine = defineDatabase({
+  strict: true,
   tables: { cities: table<number, { name: string }>().index("byName", ["name"]) },
   commands: {
     add: {

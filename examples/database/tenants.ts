@@ -8,6 +8,7 @@ const tenant = z.string().min(1).prefault("");
 const NoteId = z.object({ tenant, title: z.string().max(100) });
 
 export const machine = defineDatabase({
+  strict: true,
   tables: { notes: table<[tenant: string, title: string], string>() },
   commands: {
     write: {
