@@ -223,12 +223,11 @@ test("doctor's advice repairs a node that was restored with the address of anoth
   const flags = ["--data", nodes.path(restored), "--cluster-id", "second", "--advertise", other];
   expect(await runInProcess("snapshot", "restore", backup, ...flags)).toMatchObject({ status: 0 });
   await nodes.start("second");
-  const update = ["member", "update", `${nodes.nodeAt(restored).id}`, restored];
+  const update = ["member", "update", `${nodes.nodeAt(restored).id}`, restored, "--endpoints", restored];
   const advice = async () =>
     (await nodes.findings()).flatMap(({ remedy }) => remedy?.options[0]?.steps ?? []);
   await expect.poll(advice).toContainEqual(expect.objectContaining({ args: update }));
-  // The command picks an endpoint at random, and the other nodes cannot reach this leader.
-  await expect.poll(async () => (await runInProcess(...update, "--endpoints", restored)).status).toBe(0);
+  await expect.poll(async () => (await runInProcess(...update)).status).toBe(0);
   await nodes.untilHealthy();
 });
 

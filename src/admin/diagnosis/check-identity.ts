@@ -186,13 +186,14 @@ export function checkAddresses(
     if (found === undefined) return [];
     const occupant = presence.occupants?.get(id);
     const there = occupant === undefined ? "nothing" : `node ${occupant}`;
+    const isSoleVoter = members.every((member) => member.id === id || member.learner);
     const says = `it runs at ${found}, but the membership names ${address}, where ${there} responds`;
     return problem(
       "address",
       `node ${id}`,
       says,
       remedyForSwap(members, presence) ??
-        (hasMajority ? remedy("updateAddress", id, found) : remedyForMajority(presence)),
+        (hasMajority ? remedy("updateAddress", id, found, isSoleVoter) : remedyForMajority(presence)),
     );
   });
 }

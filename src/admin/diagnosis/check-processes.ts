@@ -31,8 +31,11 @@ export function checkProcesses(processes: readonly ProcessReport[], views: reado
   const isStuck = views.some(
     (view) => view.leaderId === 0n && view.voters.length > 0 && !isMajorityInPlace(view, presence),
   );
+  const voters = new Set(views.flatMap((view) => view.voters));
   const update = (id: bigint, address: string): Remedy =>
-    isStuck ? remedyForMajority(presence) : remedy("updateAddress", id, address);
+    isStuck
+      ? remedyForMajority(presence)
+      : remedy("updateAddress", id, address, voters.size === 1 && voters.has(id));
   const silent = processes
     .filter(({ metrics }) => metrics === undefined)
     .map(({ id, address, problem: why, advertisedAddress }) => {

@@ -67,7 +67,7 @@ export const ADDRESS_REMEDIES = {
     see: "reference/special-cases.md#a-copied-folder",
     options: (id: Id = "ID", address = "HOST:PORT") => [
       option`if its folder is a copy, as when a developer's folder was deployed with the program, end the rollout, ${stop([id], "stop the node")}, and give it the folder that it had before, or an empty one if it is new. Keep the copy: the cluster will lack the writes that only it has`,
-      option`only if this is the cluster's real data, and the node has moved, run ${run("member", "update", id, address)}: the nodes that join then get this data`,
+      option`only if this is the cluster's real data, and the node has moved, run ${run("member", "update", id, address, "--endpoints", address)}: the nodes that join then get this data`,
     ],
   },
   sharedAddress: {

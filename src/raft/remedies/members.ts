@@ -116,7 +116,10 @@ export const MEMBER_REMEDIES = {
   updateAddress: {
     when: "a node runs at another address than its groups name",
     see: "operate/members.md#move-a-node",
-    options: (id: Id = "ID", address = "HOST:PORT") => [option`run ${run("member", "update", id, address)}`],
+    // The other nodes cannot lead the command to a sole voter that has moved.
+    options: (id: Id = "ID", address = "HOST:PORT", isSoleVoter = false) => [
+      option`run ${run("member", "update", id, address, ...(isSoleVoter ? ["--endpoints", address] : []))}`,
+    ],
   },
   swappedFolders: {
     when: "members run at each other's addresses, as after their volumes were swapped",

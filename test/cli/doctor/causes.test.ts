@@ -61,6 +61,9 @@ describe("the advice fits the cause", () => {
       expect(problems.map(({ remedy }) => remedy?.options[0]?.steps)).toEqual([
         [{ action: "stop", nodes: ["1"] }],
       ]);
+      expect(problems[0]?.remedy?.options[1]?.steps).toMatchObject([
+        { args: ["member", "update", "1", "h:7", "--endpoints", "h:7"] },
+      ]);
     },
   );
 
