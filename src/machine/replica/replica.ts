@@ -109,7 +109,7 @@ export function routedReplica(
     commands: withoutConversions(Object.fromEntries(commands)),
     queries: withoutConversions(Object.fromEntries(queries)),
     changes: (options = {}) => new ChangeFeed(stateMachine, binding, port, stopped, options),
-    whileLeader: (work) => whileLeader(port, stateMachine.leaderTasks, binding.sender, work),
+    whileLeader: (work) => whileLeader({ port, route }, stateMachine.leaderTasks, binding.sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
     scan: (table, options = {}) => scanTable({ stateMachine, port, stopped }, table, options),
     ...viewMembers(stateMachine, port),

@@ -7,8 +7,8 @@ import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { SerialQueue } from "../../util/serial-queue.js";
 import type { TaskHealth } from "../metrics/task-health.js";
+import type { NodeLink } from "../sending/command-request.js";
 import type { CommandSender } from "../sending/command-sender.js";
-import type { ReplicaPort } from "../sending/replica-port.js";
 
 /** The argument of a `whileLeader` task. */
 export interface LeaderContext {
@@ -31,7 +31,7 @@ export interface LeaderTask extends AsyncDisposable {
 /** The function that `whileLeader` runs. */
 export type LeaderWork = (context: LeaderContext) => unknown;
 
-type Port = Pick<ReplicaPort, "node" | "clock" | "logger">;
+type Link = Pick<NodeLink, "port" | "route">;
 
 const RESTART_BACKOFF: Backoff = { firstMs: 100, longestMs: 10_000 };
 
@@ -45,11 +45,11 @@ export function commandsInFlight({ signal }: LeaderContext): number {
   return senders.get(signal)?.inFlight ?? 0;
 }
 
-export function whileLeader(port: Port, health: TaskHealth, sender: Sender, work: LeaderWork): LeaderTask {
+export function whileLeader(link: Link, health: TaskHealth, sender: Sender, work: LeaderWork): LeaderTask {
   if (typeof work !== "function") {
     throw invalid("whileLeader needs a function, as in whileLeader(async ({ signal }) => { … })");
   }
-  const { node } = port;
+  const { node } = link.port;
   let current: { readonly term: Term; readonly controller: AbortController } | undefined;
   const runs = new SerialQueue();
   const asyncContext = currentContext();
@@ -68,7 +68,7 @@ export function whileLeader(port: Port, health: TaskHealth, sender: Sender, work
     // Two runs never overlap on one node, even if the previous one is slow to end.
     const { signal } = controller;
     senders.set(signal, sender);
-    void runs.add(() => runInTerm(port, health, work, term, signal).finally(() => health.ended(signal)));
+    void runs.add(() => runInTerm(link, health, work, term, signal).finally(() => health.ended(signal)));
   };
   const unsubscribe = node.on("role", () => asyncContext.runInAsyncScope(followLeadership));
   followLeadership();
@@ -82,7 +82,7 @@ export function whileLeader(port: Port, health: TaskHealth, sender: Sender, work
 }
 
 async function runInTerm(
-  { node, clock, logger }: Port,
+  { port: { node, clock, logger }, route }: Link,
   health: TaskHealth,
   work: LeaderWork,
   term: Term,
@@ -100,7 +100,8 @@ async function runInTerm(
       if (!signal.aborted) await work({ signal, term, sleep });
       return;
     } catch (error) {
-      if (signal.aborted || node.failure !== undefined) return;
+      // A node that has no successor still leads while it shuts down, but refuses calls.
+      if (signal.aborted || node.failure !== undefined || route.retrier.isDraining) return;
       const ranMs = clock.nowMs() - startedMs;
       if (ranMs > RESTART_BACKOFF.longestMs) failures = 0;
       const delayMs = fullBackoffMs(RESTART_BACKOFF, failures);

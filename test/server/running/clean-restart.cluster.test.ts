@@ -6,6 +6,7 @@ import { expect, test } from "vitest";
 import { embedRaftNode, type Machine, startRaftHost } from "../../../src/index.js";
 import { replay } from "../../../src/testing.js";
 import { first, inMemory } from "../../machine/releases.js";
+import { watchedLogger } from "../../raft/storage/support.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 import { addressesFor } from "../services/nodes.js";
@@ -43,6 +44,25 @@ test.each([
   await Promise.all(closing.map((replica) => replica.close()));
   for (const { queries } of await Promise.all(closing.map(({ node }) => start(node.id, edited))))
     expect(await queries.balance("ada")).toBe(4);
+});
+
+test("a node that is closed while its leader task sends commands logs no error", async () => {
+  const logger = watchedLogger();
+  const replica = await embedRaftNode({
+    ...HOST,
+    ...GROUP,
+    members: SELF,
+    dataDir: temporaryFolder(),
+    machine: first,
+    logger,
+  });
+  await new Promise((working) =>
+    replica.whileLeader(async ({ signal }) => {
+      for (;;) working(await replica.commands.deposit(DEPOSIT, { signal }));
+    }),
+  );
+  await replica.close();
+  expect(logger.error.mock.calls).toEqual([]);
 });
 
 test("a host saves all groups, and writes no snapshot for one without new commands", async () => {
