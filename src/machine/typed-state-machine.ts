@@ -56,6 +56,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   readonly #context: EngineContext;
   readonly #program: ProgramRecord;
   #hasWarnedOfKeys = false;
+  #onFailure: ((error: Error) => void) | undefined;
 
   /** @internal */
   constructor(machine: Machine<Types>, engine: AnyEngine, context: EngineContext, program: ProgramRecord) {
@@ -121,6 +122,8 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
           // If a later command threw, these outcomes would be lost.
           const returnsEarly = rest.length > 0 && maxResultBytes !== undefined;
           return outcome.then(async (last) => {
+            // A migration may have replaced the backend.
+            this.#backend.failure?.watch(this.#onFailure);
             this.#program.update(this.#backend.ledger);
             return [...outcomes, last, ...(returnsEarly ? [] : await this.apply(rest, appliedIndex))];
           });
@@ -159,13 +162,22 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   /** Runs a query, and returns a copy of its result. */
   runQuery<Result>(query: (state: unknown) => Result): Result {
     const backend = this.#backend;
-    return backend.runQuery === undefined ? copyResult(query(backend.state)) : backend.runQuery(query);
+    return backend.runQuery === undefined ? copyResult(this.#queryTables(query)) : backend.runQuery(query);
   }
 
   /** @internal Runs a query, and returns the stored form of its result. */
   runQueryAsText(query: (state: unknown) => unknown): string {
     const backend = this.#backend;
-    return encodeResult(backend.runQuery === undefined ? query(backend.state) : backend.runQuery(query));
+    return encodeResult(backend.runQuery === undefined ? this.#queryTables(query) : backend.runQuery(query));
+  }
+
+  #queryTables<Result>(query: (state: unknown) => Result): Result {
+    try {
+      return query(this.#backend.state);
+    } finally {
+      // The query may have caught or wrapped the error of the storage.
+      this.#backend.failure?.requireNone();
+    }
   }
 
   async snapshot(): Promise<StateMachineSnapshot> {
@@ -186,7 +198,13 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.feeds.publish();
   }
 
+  watchStateFailure(listener: (error: Error) => void): void {
+    this.#onFailure = listener;
+    this.#backend.failure?.watch(listener);
+  }
+
   #loaded(): void {
+    this.#backend.failure?.watch(this.#onFailure);
     this.#program.update(this.#backend.ledger);
     this.engine.loaded();
   }

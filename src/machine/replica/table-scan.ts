@@ -3,6 +3,7 @@
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import { explainStateFailure } from "../../raft/runtime/health/state-failure.js";
 import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
 import type { Cancel } from "../../raft/runtime/ports.js";
 import { quarantined } from "../../raft/runtime/requests/request-errors.js";
@@ -185,6 +186,8 @@ class OpenScan<Key, Value> implements TableScan<Key, Value> {
           requireOpen();
         }
       }
+    } catch (error) {
+      throw explainStateFailure(error, "read");
     } finally {
       this.#end();
     }

@@ -1,6 +1,7 @@
 // The interface between a typed state machine and the place where its state lives: memory or an ordered store.
 
 import type { LogIndex } from "../../raft/core/types.js";
+import type { StateFailure } from "../../raft/runtime/health/state-failure.js";
 import type { StateContents, StateOwner } from "../../raft/runtime/ports.js";
 import type { Work, WorkClock } from "../../util/work.js";
 import type { ChangeHistory } from "../feed/change-history.js";
@@ -24,6 +25,8 @@ export interface StateBackend<State> {
   readonly fileBytes?: number | undefined;
   /** Whether so many changes wait for the disk that the batch of commands should end. */
   readonly isFull?: boolean;
+  /** @internal Absent if the state has no storage that can fail. */
+  readonly failure?: StateFailure;
 
   /** Returns a copy of the result. Absent if `state` itself can be given to a query. */
   runQuery?<Result>(query: (state: unknown) => Result): Result;

@@ -3,7 +3,9 @@
 
 import type { LogIndex } from "../../raft/core/types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { StateFailure } from "../../raft/runtime/health/state-failure.js";
 import type { Cancel, Logger, StateContents, StateOwner } from "../../raft/runtime/ports.js";
+import { isDamage } from "../../raft/storage/storage-fault.js";
 import { hash32 } from "../../util/hash32.js";
 import type { Bounds } from "../../util/rows.js";
 import { SerialQueue } from "../../util/serial-queue.js";
@@ -47,6 +49,7 @@ export interface StateObserver {
 
 export class DurableBackend implements StateBackend<unknown> {
   readonly ledger = new Ledger(true);
+  readonly failure = new StateFailure();
   state: Readonly<Record<string, RecordTable>> = {};
   appliedIndex: LogIndex = 0n;
   changeChecksum = 0;
@@ -177,7 +180,7 @@ export class DurableBackend implements StateBackend<unknown> {
   advance(appliedIndex: LogIndex): void {
     this.appliedIndex = appliedIndex;
     this.observer?.advanced();
-    // A failure is kept in `#fault`, and the next batch of commands throws it.
+    // The node learns of an error through `failure`.
     const flush = (): void => void this.#flush().catch(() => {});
     if (this.inMemory || this.#records.pendingBytes >= FLUSH_BYTES) flush();
     else this.#cancelTimer ??= systemClock.after(FLUSH_DELAY_MS, flush);
@@ -207,7 +210,7 @@ export class DurableBackend implements StateBackend<unknown> {
   pin(start?: string): Promise<PinnedRecords> {
     return this.#tasks.add(async () => {
       await this.#writePending();
-      return this.#records.store.pin(start);
+      return this.#pinStore(start);
     });
   }
 
@@ -248,7 +251,7 @@ export class DurableBackend implements StateBackend<unknown> {
         await this.#writePending();
         const { store } = this.#records;
         if (!(await store.isWorthRebuilding())) return;
-        const { records, release } = store.pin();
+        const { records, release } = this.#pinStore();
         const batches = inBatches(records, systemClock, () => {
           if (this.#closing !== undefined)
             throw new Error("the state machine was closed during a compaction");
@@ -257,6 +260,7 @@ export class DurableBackend implements StateBackend<unknown> {
           this.#replaceStore(await store.rebuild(store.appliedIndex, batches), "keep");
         } finally {
           release();
+          if (store.fault !== undefined) this.#storageFailed(store.fault);
         }
       })
       .finally(() => {
@@ -282,6 +286,26 @@ export class DurableBackend implements StateBackend<unknown> {
 
   fail(error: unknown): void {
     this.#fault ??= toError(error);
+  }
+
+  #storageFailed(error: unknown): void {
+    this.fail(error);
+    this.failure.report(toError(error));
+  }
+
+  #pinStore(start?: string): PinnedRecords {
+    const { records, release } = this.#records.store.pin(start);
+    return { records: this.#failingOnDamage(records), release };
+  }
+
+  /** Other errors, such as that of a released pin, concern only the reader. */
+  *#failingOnDamage(records: Iterable<StateRecord>): Generator<StateRecord> {
+    try {
+      yield* records;
+    } catch (error) {
+      if (isDamage(error)) this.#storageFailed(error);
+      throw error;
+    }
   }
 
   /** Reads what is kept in memory of a store, and returns the function that switches to it. */
@@ -331,7 +355,7 @@ export class DurableBackend implements StateBackend<unknown> {
 
   /** A handler's recursion can overflow the call stack during a read, which says nothing about the storage. */
   #readFailure(error: unknown): unknown {
-    if (!(error instanceof RangeError)) this.fail(error);
+    if (!(error instanceof RangeError)) this.#storageFailed(error);
     return error;
   }
 
@@ -365,7 +389,7 @@ export class DurableBackend implements StateBackend<unknown> {
     try {
       await this.#records.flush(this.appliedIndex);
     } catch (error) {
-      this.fail(error);
+      this.#storageFailed(error);
       throw error;
     }
   }
@@ -377,7 +401,7 @@ export class DurableBackend implements StateBackend<unknown> {
     previous
       .whenUnpinned()
       .then(() => this.#tasks.add(async () => this.#retired.delete(previous) && previous.close()))
-      .catch((error: unknown) => this.fail(error));
+      .catch((error: unknown) => this.#storageFailed(error));
   }
 }
 

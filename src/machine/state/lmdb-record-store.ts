@@ -50,7 +50,7 @@ export class LmdbRecordStore implements RecordStore {
   /** The copy that this store reads after it has given up its file. */
   #standIn: string | undefined;
   /** Set if a rebuild failed after its rename, or has closed the file. Writes to this file could then be lost at the next start. */
-  #fault: StorageFault | undefined;
+  fault: StorageFault | undefined;
 
   private constructor(path: string) {
     this.#path = path;
@@ -85,7 +85,7 @@ export class LmdbRecordStore implements RecordStore {
           if (previous !== undefined) await previous.#vacate();
         }
         await swap().catch((error: unknown) => {
-          if (previous !== undefined && error instanceof StorageFault) previous.#fault = error;
+          if (previous !== undefined && error instanceof StorageFault) previous.fault = error;
           throw error;
         });
         store.#path = file;
@@ -104,7 +104,7 @@ export class LmdbRecordStore implements RecordStore {
     const original = this.#lmdb;
     this.#lmdb = new StateEnvironment(standIn, LMDB_OPTIONS);
     this.#standIn = standIn;
-    this.#fault = new StorageFault("closed", {
+    this.fault = new StorageFault("closed", {
       file: this.#path,
       problem: "the file was closed for a snapshot that could not replace it",
       remedy: "start the node again",
@@ -156,7 +156,7 @@ export class LmdbRecordStore implements RecordStore {
   }
 
   async write(changes: Iterable<RecordChange>, appliedIndex: LogIndex): Promise<void> {
-    if (this.#fault !== undefined) throw this.#fault;
+    if (this.fault !== undefined) throw this.fault;
     // Everything is encoded first, because an exception inside a batch would not undo its earlier writes.
     const encode = ([key, value]: RecordChange): [string, Buffer | undefined] => {
       for (const pin of this.#movingPins) pin.willChange(key);

@@ -19,6 +19,8 @@ export interface RecordStore {
   owner?: StateOwner | undefined;
   /** Absent if the store has no file. */
   readonly fileBytes?: number;
+  /** @internal Set if a failed rebuild has left the store unable to write. */
+  readonly fault?: Error | undefined;
   get(key: string): string | undefined;
   has(key: string): boolean;
   /** Returns up to `limit` records from the start of the bounds. It may return fewer, but none only if the bounds are empty. */

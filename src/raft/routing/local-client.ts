@@ -4,6 +4,7 @@ import { messageOf } from "../../util/thrown.js";
 import { tryAsync } from "../../util/try-async.js";
 import type { CallOptions } from "../runtime/calls/calls.js";
 import { invalid, RaftNodeError } from "../runtime/errors.js";
+import { explainStateFailure } from "../runtime/health/state-failure.js";
 import { REASONS } from "../runtime/outcomes.js";
 import type { Clock, Logger } from "../runtime/ports.js";
 import type { RaftNode } from "../runtime/raft-node.js";
@@ -97,11 +98,11 @@ class LocalWrite extends LocalRequest {
 }
 
 class LocalRead extends LocalRequest {
-  /** The errors of the caller's reader reach it unchanged. */
+  /** The reader's own errors reach the caller unchanged. */
   isReading = false;
 
   protected override toCallerError(error: unknown): unknown {
-    if (this.isReading) return error;
+    if (this.isReading) return explainStateFailure(error, "read");
     if (!(error instanceof RaftNodeError) || error.outcome === "notApplied")
       return super.toCallerError(error);
     return new RaftNodeError(error.code, error.message, { cause: error, outcome: "notApplied" });

@@ -330,6 +330,12 @@ export interface StateMachine {
   /** Called when disk space becomes short or sufficient again. The state machine may then keep less data that is not replicated. */
   spaceChanged?(state: SpaceState): void;
 
+  /**
+   * Called once, when the node starts. Call `listener` if the state becomes unusable outside of `apply`, as when a read finds damage
+   * or a write in the background fails. The node then stops at once. If this method is absent, it runs until `apply` throws.
+   */
+  watchStateFailure?(listener: (error: Error) => void): void;
+
   /** Makes all applied commands durable and closes the files. */
   close(): Promise<void>;
 }

@@ -179,6 +179,8 @@ export class Runtime implements NodeContext {
   }
 
   begin(): void {
+    // The report may come from within a cycle or a handler, which must end first.
+    this.options.stateMachine.watchStateFailure?.((error) => inMicrotask(() => this.fail(error)));
     this.peers.connect(this.#transport);
     this.bootstrapGuard.start();
     campaignIfSoleVoter(this.#node);

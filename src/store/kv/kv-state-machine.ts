@@ -14,6 +14,7 @@ import { plainOptions } from "../../raft/core/plain-options.js";
 import { type LogIndex, minOf } from "../../raft/core/types.js";
 import { ServiceError } from "../../raft/routing/errors.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { StateFailure } from "../../raft/runtime/health/state-failure.js";
 import type {
   Command,
   CommandFormats,
@@ -86,7 +87,9 @@ export class KvStateMachine implements StateMachine {
   #cleanTimer: NodeJS.Timeout | undefined;
   /** The file is being closed or replaced, so nothing more may be written to it. */
   #isStopping = false;
+  /** Also set by `close`, which is not reported. */
   #failure: Error | undefined;
+  readonly #reported = new StateFailure();
 
   private constructor(options: KvStateMachineOptions, store: KvStore) {
     this.#dir = options.dir;
@@ -106,9 +109,7 @@ export class KvStateMachine implements StateMachine {
       dir: options.dir,
       store: () => this.#openStore(),
       betweenWrites: (run) => this.#writes.betweenWrites(run),
-      replace: (replacement) => {
-        this.#store = replacement;
-      },
+      replace: (replacement) => this.#use(replacement),
       fail: (error) => this.#fail(error),
     });
     const allowed = () => this.#state.commandFormat;
@@ -368,6 +369,10 @@ export class KvStateMachine implements StateMachine {
     this.#logger?.info({ fileBytes, givenBackBytes }, "the file of the key-value store was compacted");
   }
 
+  watchStateFailure(listener: (error: Error) => void): void {
+    this.#reported.watch(listener);
+  }
+
   async close(): Promise<void> {
     this.#isStopping = true;
     clearTimeout(this.#cleanTimer);
@@ -378,8 +383,7 @@ export class KvStateMachine implements StateMachine {
       this.#writes.end();
       const store = this.#store;
       this.#store = undefined;
-      // After a failed write LMDB may never finish closing; the process is about to end anyway.
-      if (this.#failure === undefined) await store?.close();
+      await store?.close();
       this.#failure ??= new Error("the key-value store is closed");
       this.#state.history.end();
     }
@@ -438,7 +442,7 @@ export class KvStateMachine implements StateMachine {
       this.#writes.schedule();
       return results;
     } catch (error) {
-      throw this.#failure ?? this.#fail(error);
+      throw this.#fail(error);
     }
   }
 
@@ -469,7 +473,7 @@ export class KvStateMachine implements StateMachine {
       this.#writes.schedule();
       if (history.isHeld) this.#cleanLater();
     } catch (error) {
-      if (this.#failure === undefined) this.#fail(error);
+      this.#fail(error);
     } finally {
       this.#isCleaning = false;
     }
@@ -482,8 +486,13 @@ export class KvStateMachine implements StateMachine {
     }, CLEAN_RETRY_MS).unref();
   }
 
-  #adopt(store: KvStore): void {
+  #use(store: KvStore): void {
     this.#store = store;
+    store.onDamage = (fault) => this.#fail(fault);
+  }
+
+  #adopt(store: KvStore): void {
+    this.#use(store);
     this.#state.load(store, store.summary);
     this.#appliedIndex = this.#state.appliedIndex;
     this.#writes.begin();
@@ -498,7 +507,9 @@ export class KvStateMachine implements StateMachine {
   }
 
   #fail(error: unknown): Error {
+    if (this.#failure !== undefined) return this.#failure;
     this.#failure = toError(error);
+    this.#reported.report(this.#failure);
     this.#writes.end(this.#failure);
     this.#state.history.end();
     this.#logger?.error({ error: this.#failure }, "the key-value store has failed: the node stops");

@@ -155,7 +155,7 @@ export class KvWriteBehind {
   }
 
   #flushInBackground(): void {
-    // The failure is kept, and the next call throws it.
+    // The error has failed the store, which stops the node.
     this.#flushOnce().catch(() => undefined);
   }
 

@@ -223,6 +223,7 @@ export class Evaluator {
   }
 
   #failure(command: string, { index, maxBytes }: AppendPosition, thrown: unknown): string {
+    this.backend.requireIntact();
     if (thrown instanceof DatabaseFull) throw thrown;
     if (thrown instanceof NotYetReadable) throw new RaftNodeError("proposalDropped", thrown.message);
     const message = reportFailure(this.context.logger, { command, index }, thrown);

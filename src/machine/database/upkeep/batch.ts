@@ -1,5 +1,6 @@
 // A pass over many records runs in batches, each of which is one log entry.
 
+import { isStateFailure } from "../../../raft/runtime/health/state-failure.js";
 import type { AppendPosition, Logger } from "../../../raft/runtime/ports.js";
 import { Lane, type WorkClock } from "../../../util/lane.js";
 import { sizeOfChange } from "../../ledger/writes-entry.js";
@@ -73,6 +74,7 @@ export function runBatch(
           `the writes for this row have ${bytes} bytes, but an entry has room for ${room}`,
         );
     } catch (thrown) {
+      if (isStateFailure(thrown)) throw thrown;
       transaction.rollBack(savepoint);
       return { ...stopAt(key), failure: { key, thrown } };
     }

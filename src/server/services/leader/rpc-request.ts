@@ -15,6 +15,7 @@ import { ServiceError } from "../../../raft/routing/errors.js";
 import { type CallBudgetLimits, RoutedRequest } from "../../../raft/routing/request.js";
 import type { CallOptions } from "../../../raft/runtime/calls/calls.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
+import { explainStateFailure } from "../../../raft/runtime/health/state-failure.js";
 import { type Failure, isKnownReason, outcomeOfAttempt, REASONS } from "../../../raft/runtime/outcomes.js";
 import type { Clock, Logger } from "../../../raft/runtime/ports.js";
 import { isForwarded } from "./forwarding.js";
@@ -122,7 +123,8 @@ export function toClientError(
 ): ConnectError {
   // A removed node only knows a former leader, to which it must not redirect the client.
   const leader = error instanceof ServiceError && error.reason === "notMember" ? NO_LEADER : node;
-  const response = toConnectError(error, purpose, leader, givenRequestId(context) ?? newRequestId());
+  const explained = explainStateFailure(error, purpose);
+  const response = toConnectError(explained, purpose, leader, givenRequestId(context) ?? newRequestId());
   const { reason, requestId } = errorDetail(response) ?? {};
   const call = { requestId, method: `${context.service.name}/${context.method.name}`, reason };
   if (reason === "internal") logger?.error({ ...call, error }, "a call failed with an unexpected error");

@@ -40,6 +40,8 @@ export interface KvPin {
 export class KvStore implements TableFile {
   /** Stored with every write. */
   owner: StateOwner | undefined;
+  /** Called before a read throws the fault of a damaged row. */
+  onDamage: ((fault: unknown) => void) | undefined;
   readonly #lmdb: StateEnvironment;
   /** A table is created when it is first needed, so that earlier versions can open the file until then. */
   readonly #tables = new Map<TableName, StateTable>();
@@ -94,7 +96,7 @@ export class KvStore implements TableFile {
 
   get(table: TableName, key: string): Uint8Array | undefined {
     const encoded = this.getEncoded(table, key);
-    return encoded && verifiedBody(this.path, key, encoded);
+    return encoded && this.#verified(key, encoded);
   }
 
   /** Returns a row with its checksum, without verifying it. */
@@ -106,7 +108,7 @@ export class KvStore implements TableFile {
 
   scan(table: TableName, bounds: Bounds, limit: number): Chunk<Uint8Array> {
     return scanRows(this.#tables.get(table), bounds, limit, (key, stored) =>
-      verifiedBody(this.path, key, this.#copyOf(stored)),
+      this.#verified(key, this.#copyOf(stored)),
     );
   }
 
@@ -189,6 +191,15 @@ export class KvStore implements TableFile {
     };
     await this.#lmdb.commit(this.path, openAll, this.#watchdogMs, inTransaction(root));
     for (const [name, table] of opened) this.#tables.set(name, table);
+  }
+
+  #verified(key: string, encoded: Uint8Array): Uint8Array {
+    try {
+      return verifiedBody(this.path, key, encoded);
+    } catch (fault) {
+      this.onDamage?.(fault);
+      throw fault;
+    }
   }
 
   #copyOf(transient: Uint8Array): Uint8Array {
