@@ -5,7 +5,6 @@ import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
 import { parseArgs } from "node:util";
 import { z } from "zod";
-import { StorageFault } from "../../../dist/advanced.js";
 import { CommandRejected, defineDatabase, embedRaftNode, RaftNodeError, table } from "../../../dist/index.js";
 
 const revisionOf = ({ counters }) => counters.get("revision") ?? 0;
@@ -105,9 +104,6 @@ const calls = { ...replica.commands, ...replica.queries, changes };
 function failureOf(error) {
   if (error instanceof CommandRejected) return { result: { refused: true } };
   if (error instanceof RaftNodeError) return { reason: error.code, outcome: error.outcome };
-  // A read can meet the fault of a full disk before the node has stopped.
-  if (error instanceof StorageFault && error.code === "writeFailed")
-    return { reason: error.code, outcome: "unknown" };
   return { problem: String(error) };
 }
 
