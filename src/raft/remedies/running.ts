@@ -76,7 +76,7 @@ export const RUNNING_REMEDIES = {
     see: "reference/special-cases.md#a-node-that-cannot-serve",
     options: () => [
       option`${CHECK_AGAIN}: a lost state is fetched from the leader`,
-      option`if something still hangs, check the node's log and disk, then restart it`,
+      option`if it has failed, or something still hangs, check the node's log and disk, then restart it`,
     ],
   },
   freeSpace: {

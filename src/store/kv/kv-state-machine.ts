@@ -26,6 +26,7 @@ import type {
   StateOwner,
 } from "../../raft/runtime/ports.js";
 import { removeCopies } from "../../raft/storage/lmdb/copy-and-swap.js";
+import { isDamage } from "../../raft/storage/storage-fault.js";
 import { isMissing, makeFolderDurable } from "../../raft/storage/storage-files.js";
 import { delay } from "../../util/delay.js";
 import type { HistogramView } from "../../util/histogram.js";
@@ -383,7 +384,8 @@ export class KvStateMachine implements StateMachine {
       this.#writes.end();
       const store = this.#store;
       this.#store = undefined;
-      await store?.close();
+      // After a failed write LMDB may never finish closing. A damaged replica may be rebuilt while the process runs.
+      if (this.#failure === undefined || isDamage(this.#failure)) await store?.close();
       this.#failure ??= new Error("the key-value store is closed");
       this.#state.history.end();
     }

@@ -22,10 +22,12 @@ import { encodeSet } from "../../../src/store/kv/commands/kv-command.js";
 import { KvStore } from "../../../src/store/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../../src/store/server.js";
+import { runInProcess } from "../../cli/recorded-output.js";
 import { RecordingLogger } from "../../raft/transport/support/doubles.js";
 import { failEachFileOperation } from "../../support/failing-files.js";
 import { closeAfterTest } from "../../support/teardown.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
+import { addressesFor } from "../services/nodes.js";
 
 const SELF = [{ id: 1, address: "127.0.0.1:7001" }];
 const GROUP = { tickIntervalMs: 30, callBudget: { defaultDeadlineMs: 60_000 } };
@@ -172,11 +174,13 @@ async function putDurably(
   expect(node.failure).toBeUndefined();
 }
 
-async function damageRow(subject: Omit<Subject, "get">): Promise<void> {
+/** Writes the row "a", and then zeroes the block of the file in which its value begins. */
+async function damageRow(subject: Omit<Subject, "get">, blockBytes = 1): Promise<void> {
   await putDurably(subject, "a");
   const [bytes, value] = [readFileSync(subject.file), valueFor("a")];
   const file = openSync(subject.file, "r+");
-  for (let at = bytes.indexOf(value); at >= 0; at = bytes.indexOf(value, at + 1)) writeSync(file, "W", at);
+  for (let at = bytes.indexOf(value); at >= 0; at = bytes.indexOf(value, at + 1))
+    writeSync(file, Buffer.alloc(blockBytes), 0, blockBytes, at - (at % blockBytes));
   closeSync(file);
 }
 
@@ -203,6 +207,13 @@ describe.each<readonly [string, () => Promise<Subject>]>([
     await damageRow(subject);
     await expect(subject.get("a")).rejects.toMatchObject(RETRYABLE);
     await expectStopped(subject, "checksum");
+  });
+
+  test("stops when a read meets a damaged page", async () => {
+    const subject = await start();
+    await damageRow(subject, 4_096);
+    await expect(subject.get("a")).rejects.toMatchObject(RETRYABLE);
+    await subject.expectUnavailable();
   });
 
   test("stops when a flush fails", async () => {
@@ -254,6 +265,16 @@ test.each([
   await damageRow(subject);
   expect(await subject.getRemotely("a")).toBe(503);
   await expectStopped(subject, "checksum");
+});
+
+test("doctor names a node that has failed, if its program keeps running", async () => {
+  const members = await addressesFor(1);
+  const listen = members[0]?.address ?? "";
+  const replica = await embedRaftNode({ ...hostOptions(), listen, members, machine: database });
+  closeAfterTest(replica);
+  replica.node.fail(new Error("EIO"));
+  const { lines } = await runInProcess("doctor", "--endpoints", listen, "--deadline-ms", "60000");
+  expect(lines).toContainEqual(expect.stringMatching(/^problem .*node 1.* has failed/));
 });
 
 type DatabaseGroup = Awaited<ReturnType<typeof startDatabase>>["group"];

@@ -85,6 +85,7 @@ export interface MetricsRoutesOptions {
   readonly maxWatches?: number | undefined;
 }
 
+const HAS_FAILED = "it has failed and stopped, and its log names the cause and the remedy";
 const DEFAULT_INTERVAL_MS = 1_000;
 const MIN_INTERVAL_MS = 100;
 const MAX_INTERVAL_MS = 600_000;
@@ -211,7 +212,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     addressList: addressList && { ...addressList, addresses: [...addressList.addresses] },
     ...options.security?.(),
     outOfSpace: status.space !== "ok",
-    impairment: status.impairment?.message ?? "",
+    impairment: status.state === "failed" ? HAS_FAILED : (status.impairment?.message ?? ""),
     impairmentDetail: status.impairment?.detail,
     heldIndex: status.impairment?.index ?? 0n,
     ...(status.agreement && { agreement: agreementMessage(status.agreement) }),

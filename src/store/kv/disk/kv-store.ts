@@ -13,6 +13,7 @@ import {
   scanRows,
   TABLE_OPTIONS,
 } from "../../../raft/storage/state/state-table.js";
+import { isDamage, REBUILD_REMEDY, StorageFault } from "../../../raft/storage/storage-fault.js";
 import { requireSpaceFor } from "../../../raft/storage/storage-files.js";
 import { type Bounds, binaryString, type Chunk, type RowKey } from "../../../util/rows.js";
 import { encodeRecord, RecordArena } from "../tables/kv-record-codec.js";
@@ -22,6 +23,8 @@ import { checkStoreFile, StoreFileCheck, type StoreFileSummary } from "./kv-stor
 
 const INITIAL_MAP_BYTES = 256 * 1024 * 1024;
 const WATCHDOG_MS = 30_000;
+/** MDB_PAGE_NOTFOUND, MDB_CORRUPTED, and MDB_BAD_TXN, with which all reads fail after those two. */
+const DAMAGED_PAGE_CODES: readonly unknown[] = [-30_797, -30_796, -30_782];
 
 /** A row as it is stored. Copies keep its checksum. */
 export interface PinnedRow extends StoredRow {
@@ -40,7 +43,7 @@ export interface KvPin {
 export class KvStore implements TableFile {
   /** Stored with every write. */
   owner: StateOwner | undefined;
-  /** Called before a read throws the fault of a damaged row. */
+  /** Called before a read throws the fault of a damaged row or page. */
   onDamage: ((fault: unknown) => void) | undefined;
   readonly #lmdb: StateEnvironment;
   /** A table is created when it is first needed, so that earlier versions can open the file until then. */
@@ -96,24 +99,23 @@ export class KvStore implements TableFile {
 
   get(table: TableName, key: string): Uint8Array | undefined {
     const encoded = this.getEncoded(table, key);
-    return encoded && this.#verified(key, encoded);
+    return encoded && this.#read(() => verifiedBody(this.path, key, encoded));
   }
 
   /** Returns a row with its checksum, without verifying it. */
   getEncoded(table: TableName, key: RowKey): Uint8Array | undefined {
     const rows = key.length === 0 ? undefined : this.#tables.get(table);
-    const stored = rows && this.#lmdb.get(key, rows);
+    const stored = rows && this.#read(() => this.#lmdb.get(key, rows));
     return stored && this.#copyOf(stored);
   }
 
   scan(table: TableName, bounds: Bounds, limit: number): Chunk<Uint8Array> {
-    return scanRows(this.#tables.get(table), bounds, limit, (key, stored) =>
-      this.#verified(key, this.#copyOf(stored)),
-    );
+    const decode = (key: string, stored: Uint8Array) => verifiedBody(this.path, key, this.#copyOf(stored));
+    return this.#read(() => scanRows(this.#tables.get(table), bounds, limit, decode));
   }
 
   scanKeys(table: TableName, bounds: Bounds, limit: number): Chunk<true> {
-    return scanKeys(this.#tables.get(table), bounds, limit);
+    return this.#read(() => scanKeys(this.#tables.get(table), bounds, limit));
   }
 
   /**
@@ -193,11 +195,16 @@ export class KvStore implements TableFile {
     for (const [name, table] of opened) this.#tables.set(name, table);
   }
 
-  #verified(key: string, encoded: Uint8Array): Uint8Array {
+  /** Reports only damage, because a caller's key may cause other errors. */
+  #read<T>(read: () => T): T {
     try {
-      return verifiedBody(this.path, key, encoded);
-    } catch (fault) {
-      this.onDamage?.(fault);
+      return read();
+    } catch (error) {
+      const isPage = error instanceof Error && "code" in error && DAMAGED_PAGE_CODES.includes(error.code);
+      const fault = isPage
+        ? new StorageFault("corrupt", { file: this.path, problem: error.message, remedy: REBUILD_REMEDY })
+        : error;
+      if (isDamage(fault)) this.onDamage?.(fault);
       throw fault;
     }
   }
