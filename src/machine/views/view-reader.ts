@@ -2,6 +2,7 @@
 // stalled consumer nor a thousand loads delay the others.
 
 import type { StreamUpdate } from "../../protocol/views/view-stream.js";
+import { explainStateFailure } from "../../raft/runtime/health/state-failure.js";
 import type { Cancel } from "../../util/clock.js";
 import { Lane, type WorkClock } from "../../util/lane.js";
 import { Wakeup } from "../../util/wakeup.js";
@@ -62,7 +63,11 @@ export class ViewReader {
       if (this.#turn === "granted") {
         [this.#turn, this.#isSilent] = ["none", false];
         this.#owesProgress &&= cursor.isInRound;
-        return cursor.next();
+        try {
+          return cursor.next();
+        } catch (error) {
+          throw explainStateFailure(error, "read");
+        }
       }
       if (this.#turn === "none" && (this.#owesProgress || cursor.hasUpdate)) this.#requestTurn(cursor);
       // Behind thousands of other loads, a client would take the wait for a frozen node, and add another load.

@@ -53,7 +53,7 @@ const definition = {
     },
   },
 };
-const database = defineDatabase(definition);
+const database = defineDatabase({ ...definition, views: { all: () => ({ rows: {} }) } });
 const migrated = defineDurableMachine({
   ...definition,
   version: 2,
@@ -283,6 +283,7 @@ test.each<readonly [string, (group: DatabaseGroup) => Promise<unknown>]>([
   ["a query that catches the error", ({ queries }) => queries.getOrDefault("a")],
   ["a command", ({ commands }) => commands.look("a")],
   ["a scan", async ({ scan }) => (await scan("rows"))[Symbol.asyncIterator]().next()],
+  ["a view", ({ views }) => views.all.updates().next()],
   ["a snapshot", ({ node }) => node.takeSnapshot()],
   ["a comparison", ({ node }) => node.compareStates()],
 ])("a database stops when %s meets a damaged row", async (_, meet) => {
