@@ -19,7 +19,7 @@ import { entriesOf, openGroup, openGroups, usedFolder, writeOf } from "./support
 const IDENTITY = { clusterId: "test-cluster", nodeId: 1n };
 const MUTATIONS = Number(process.env["CORRUPTION_MUTATIONS"] ?? 300);
 const TIMEOUT_MS = 240_000 + 200 * MUTATIONS;
-const SEED = Number(process.env["CORRUPTION_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
+const SEED = Number(process.env["CORRUPTION_SEED"] ?? 1);
 
 test("a log truncated at any page is rejected or loses nothing", async () => {
   const dir = await usedFolder();

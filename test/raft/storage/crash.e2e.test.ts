@@ -10,11 +10,13 @@ import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
 import { beforeAll, expect, test } from "vitest";
+import { Random } from "../../../src/testing/time/random.js";
 import { temporaryFolder } from "../../support/temporary-folder.js";
 
 const KILLS = Number(process.env["CRASH_KILLS"] ?? 200);
 const SHOWS_PROGRESS = process.env["CRASH_PROGRESS"] === "1";
-const SEED = Number(process.env["CRASH_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
+const SEED = Number(process.env["CRASH_SEED"] ?? 1);
+const delays = new Random(SEED);
 const MS_PER_KILL = 1_500;
 const PROGRESS_MS = 2_000;
 /** A fresh folder is used periodically, so that log creation is interrupted too. */
@@ -136,7 +138,7 @@ async function writeUntilKilled(
   const opened = new Map<string, number>();
   const acked = new Map<string, number>();
   const kill = (withinMs: number): void => {
-    setTimeout(() => child.kill("SIGKILL"), Math.random() * withinMs);
+    setTimeout(() => child.kill("SIGKILL"), delays.float() * withinMs);
   };
   if (when === "starting") kill(WITHIN_START_MS);
   for await (const line of createInterface({ input: child.stdout })) {

@@ -30,7 +30,7 @@ import {
   writeOf,
 } from "../support.js";
 
-const SEED = Number(process.env["COMPACTION_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
+const SEED = Number(process.env["COMPACTION_SEED"] ?? 1);
 const HISTORIES = 12;
 const MIB = 1024 ** 2;
 

@@ -35,7 +35,7 @@ import {
   writeOf,
 } from "../support.js";
 
-const SEED = Number(process.env["GROUPS_SEED"] ?? Math.floor(Math.random() * 2 ** 31));
+const SEED = Number(process.env["GROUPS_SEED"] ?? 1);
 const HISTORIES = 2;
 
 describe.each([
