@@ -42,8 +42,12 @@ async function crash(args) {
 
 /** Tests corrupted files, failing disks and power cuts. */
 async function faults(args) {
-  const { values } = parseArgs({ args, options: { cuts: option(600), mutations: option(10_000) } });
+  const options = { cuts: option(600), mutations: option(10_000), seed: option(randomSeed()) };
+  const { values } = parseArgs({ args, options });
+  const seed = integer(values, "seed", 0);
   const env = {
+    POWER_CUT_SEED: seed,
+    CORRUPTION_SEED: seed,
     POWER_CUTS: integer(values, "cuts", 0),
     CORRUPTION_MUTATIONS: integer(values, "mutations", 0),
   };
@@ -65,10 +69,7 @@ async function properties(args) {
   const { values, positionals: words } = parseArgs({ args, options, allowPositionals: true });
   const totalMs = Number(values.minutes) * 60_000;
   if (!(totalMs > 0)) throw new Error("--minutes must be a number above 0");
-  const files = readdirSync(join(root, "test"), { recursive: true })
-    .map((name) => `test/${name.split(sep).join("/")}`)
-    .filter((path) => path.endsWith(".test.ts") && words.every((word) => path.includes(word)))
-    .filter((path) => readFileSync(join(root, path), "utf8").includes("propertyRuns("));
+  const files = propertyTests().filter((path) => words.every((word) => path.includes(word)));
   if (files.length === 0) throw new Error(`no property test has ${words.join(" and ")} in its path`);
 
   const end = performance.now() + totalMs;
@@ -91,6 +92,15 @@ async function properties(args) {
   }
   console.log(`${rounds} rounds, no failures`);
   return 0;
+}
+
+/** Returns the paths of the test files that have properties. */
+export function propertyTests() {
+  return readdirSync(join(root, "test"), { recursive: true })
+    .map((name) => `test/${name.split(sep).join("/")}`)
+    .filter((path) => path.endsWith(".test.ts"))
+    .filter((path) => readFileSync(join(root, path), "utf8").includes("propertyRuns("))
+    .sort();
 }
 
 function integer(values, name, least) {

@@ -49,8 +49,9 @@ export async function main(args: readonly string[]): Promise<never> {
     if (report.failure !== undefined) {
       total.failed += 1;
       console.log(
-        [...(values.trace ? [] : report.story), `FAILED with seed ${seed}: ${report.failure}\n`].join("\n"),
+        [...(values.trace ? [] : report.story), `FAILED with seed ${seed}: ${report.failure}`].join("\n"),
       );
+      console.log(`replay: npm run test:operator -- --seed ${seed} --steps ${steps}\n`);
     }
     const verdict = report.failure === undefined ? "ok" : "FAILED";
     console.log(

@@ -6,7 +6,8 @@ import { Random } from "../../../../src/testing/time/random.js";
 import { drawWorkload } from "./drawn-workloads.js";
 import { type Caller, type Ended, runWorkload, type Workload } from "./workloads.js";
 
-const SEEDS = [...Array(Number(process.env["WORKLOAD_SEEDS"] ?? 80)).keys()];
+const FIRST = Number(process.env["WORKLOAD_FIRST"] ?? 0);
+const SEEDS = Array.from({ length: Number(process.env["WORKLOAD_SEEDS"] ?? 80) }, (_, nth) => FIRST + nth);
 
 /** Two tests draw each workload, and share its run without the protection. */
 const slowestMsBySeed = new Map<number, readonly number[]>();
