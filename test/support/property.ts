@@ -3,11 +3,16 @@
 
 import fc from "fast-check";
 
-// Without this, an array with a maximum of 60 elements gets about 10, too few steps to expose a bug.
-fc.configureGlobal({ ...fc.readConfigureGlobal(), defaultSizeToMaxWhenMaxSpecified: true });
-
 const DEFAULT_SEED = 4_321;
 const DEFAULT_RUNS = 1_000;
+
+fc.configureGlobal({
+  ...fc.readConfigureGlobal(),
+  // Without this, an array with a maximum of 60 elements gets about 10, too few steps to expose a bug.
+  defaultSizeToMaxWhenMaxSpecified: true,
+  // A property without settings would draw a random seed.
+  seed: propertyRuns().seed,
+});
 
 export interface PropertyRuns {
   readonly seed: number;

@@ -66,6 +66,7 @@ describe("the exchange codec", () => {
           ...cancelled.map((each) => ({ kind: "cancelled", id: each })),
         ]);
       }),
+      propertyRuns(100),
     );
   });
 

@@ -173,6 +173,7 @@ test("fields from Node's client round-trip as headers and trailers", async () =>
       stream.resume();
       expect([headers[":status"], plain(headers), plain((await trailers)[0])]).toEqual([201, sent, sent]);
     }),
+    propertyRuns(100),
   );
   session.destroy();
   await server.close();
