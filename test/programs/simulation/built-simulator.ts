@@ -35,11 +35,12 @@ export async function expectInvariantsHold(
   theme?: string,
 ): Promise<Outcome> {
   const outcome = await simulate(seed, 40, theme);
-  expect(outcome.violation, story(outcome)).toBeUndefined();
+  expect(outcome.violation, story(outcome, theme)).toBeUndefined();
   expect(outcome.undecided).toBe(0);
   return outcome;
 }
 
-function story({ seed, violation, tail }: Outcome): string {
-  return `${violation?.invariant}: ${violation?.what}\n${tail.join("\n")}\nreplay: npm run simulate -- --seed ${seed}`;
+function story({ seed, violation, tail }: Outcome, theme: string | undefined): string {
+  const flag = theme === undefined ? "" : ` --theme "${theme}"`;
+  return `${violation?.invariant}: ${violation?.what}\n${tail.join("\n")}\nreplay: npm run simulate -- --seed ${seed}${flag}`;
 }

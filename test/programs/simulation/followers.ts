@@ -6,6 +6,7 @@ import { keySpan } from "../../../src/store/kv/kv-key-range.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { readRange } from "../../store/kv/read-at-once.js";
 import { type CallWorld, callHost } from "./calls.js";
+import { tookEffect } from "./effects.js";
 import type { Host, Up } from "./host.js";
 import { ALL, type DeliveredChanges, StoreCopy } from "./store-copy.js";
 
@@ -88,15 +89,17 @@ export class Follower {
       if (signal.aborted) return;
       this.#forgotten = 0;
       this.copy.take(response);
+      if (this.copy.revision >= fromRevision) tookEffect("watched change");
     }
   }
 
   /** Compacts the history that this client has already seen. */
   async #compactHistory(host: Host): Promise<void> {
     const revision = this.copy.revision;
-    await callHost(this.world, this.random, host, TIMEOUT_MS, ({ writer }) =>
+    const response = await callHost(this.world, this.random, host, TIMEOUT_MS, ({ writer }) =>
       writer.compact(revision, { deadlineMs: TIMEOUT_MS }),
     );
+    if (response.kind === "ok") tookEffect("compacted history");
   }
 
   async #readAll(host: Host): Promise<void> {

@@ -25,13 +25,14 @@ import { messageOf } from "../../../src/util/thrown.js";
 import { Disk, mount } from "./disk/disk.js";
 import { holds, type LogAndSnapshots, reaches } from "./disk/log-contents.js";
 import { SimulatedSnapshots } from "./disk/snapshots.js";
+import { tookEffect } from "./effects.js";
 import type { Replica } from "./hosted/replica.js";
 import type { Machine, Tenant } from "./machine.js";
 import type { Wiring } from "./network/transport.js";
 import type { Observation, Run } from "./observation.js";
 import { observedMachine } from "./observed-machine.js";
 import type { Swarm } from "./swarm.js";
-import { traceLogger } from "./trace-logger.js";
+import { traceEvent, traceLogger } from "./trace-logger.js";
 
 export interface HostWorld {
   /** Undefined if there is only one group. */
@@ -59,18 +60,6 @@ export interface Up {
 
 /** `lost`: the disk is gone or must no longer be used. `retired`: no longer a member, and shut down. */
 export type HostState = "down" | "starting" | "up" | "lost" | "retired";
-
-const TRACED = new Set<TraceEvent["type"]>([
-  "becameFollower",
-  "becamePreCandidate",
-  "becameCandidate",
-  "becameLeader",
-  "quorumLost",
-  "confChangeRefused",
-  "snapshotRestored",
-  "transferStarted",
-  "secondLeader",
-]);
 
 export const CLUSTER_ID = "simulation";
 
@@ -154,6 +143,7 @@ export class Host implements Tenant {
   runAt(rate: number): void {
     this.clockRate = rate;
     this.#clock?.setRate(rate);
+    if (this.#up !== undefined && rate !== 1) tookEffect(rate === 0 ? "stopped clock" : "skewed clock");
   }
 
   /** Runs a command that writes to the data folder before the first start. */
@@ -350,7 +340,9 @@ export class Host implements Tenant {
 
   #use(): void {
     this.usesLeft -= 1;
-    if (this.usesLeft === 0) this.crash("in the middle of a call");
+    if (this.usesLeft !== 0) return;
+    tookEffect("crash in a call");
+    this.crash("in the middle of a call");
   }
 
   async #start(run: Run, process: Process, clock: ProcessClock, begin: GroupBootstrap): Promise<void> {
@@ -439,6 +431,7 @@ export class Host implements Tenant {
     });
     if (!process.alive) return;
     running = node;
+    if (node.isStateLost) tookEffect("start without a state");
     stores.adopt(node.membership);
     if (this.damaged)
       this.world.violated("corrupted data is rejected", `node ${this.id} started on a damaged log`);
@@ -459,7 +452,9 @@ export class Host implements Tenant {
       this.retire(`was removed: ${reason}`);
     } else if (this.damaged || this.disk.hasFailed) {
       this.leave(`cannot start: ${reason}`);
-      if (this.damaged) this.state = "lost";
+      if (!this.damaged) return;
+      tookEffect("rejected log");
+      this.state = "lost";
     } else {
       this.world.violated("a healthy node starts", `node ${this.id}: ${reason}`);
     }
@@ -468,6 +463,7 @@ export class Host implements Tenant {
   #failed(process: Process, error: Error): void {
     if (!process.alive) return;
     if (this.hasLostData && error instanceof DataLossDetected) {
+      tookEffect("detected data loss");
       this.leave("it has detected its data loss");
       this.state = "lost";
       return;
@@ -480,12 +476,7 @@ export class Host implements Tenant {
 
   #traced(run: Run, log: LmdbStorage, event: TraceEvent): void {
     const { trace, observe, scheduler } = this.world;
-    if (TRACED.has(event.type)) {
-      const detail = Object.entries(event).flatMap(([name, value]) =>
-        name === "type" ? [] : [`${name}=${String(value)}`],
-      );
-      trace.add(this.#name, `${event.type} ${detail.join(" ")}`);
-    }
+    traceEvent(trace, this.#name, event);
     if (event.type === "secondLeader") {
       this.world.violated(
         "election safety",
@@ -560,7 +551,10 @@ export class Host implements Tenant {
       saveMembership: (record) => log.saveMembership(record),
       compact: (index) => {
         this.world.trace.add(this.#name, `compacts up to ${index}`);
-        return log.compact(index);
+        const firstIndex = log.storage.firstIndex();
+        const compacted = log.compact(index);
+        if (log.storage.firstIndex() > firstIndex) tookEffect("compacted log");
+        return compacted;
       },
       close: () => log.close(),
     };

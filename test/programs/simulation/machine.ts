@@ -7,6 +7,7 @@ import { ProcessClock } from "../../../src/testing/time/process-clock.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../../src/testing/time/scheduler.js";
 import { delay } from "../../../src/util/delay.js";
+import { tookEffect } from "./effects.js";
 import type { HostedProcess } from "./hosted/hosted-process.js";
 import type { Network } from "./network/network.js";
 import { MachineLiveness } from "./network/process-liveness.js";
@@ -84,6 +85,7 @@ export class Machine {
   freeze(): () => void {
     const processes = this.#processes();
     for (const process of processes) process.freeze();
+    if (processes.some(({ frozen }) => frozen)) tookEffect("frozen process");
     return () => {
       for (const process of processes) process.resume();
     };

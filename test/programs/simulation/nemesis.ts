@@ -7,6 +7,7 @@ import type { Trace } from "../../../src/testing/time/trace.js";
 import { DirectedFaults } from "./directed-faults.js";
 import { HEALTHY_DISK } from "./disk/disk.js";
 import { hasConfChangeAfter } from "./disk/log-contents.js";
+import { tookEffect } from "./effects.js";
 import type { Host } from "./host.js";
 import type { Mover } from "./hosted/mover.js";
 import { HEALTHY_NETWORK, type Network } from "./network/network.js";
@@ -117,7 +118,10 @@ export class Nemesis {
       case "stop":
         // The machine's other groups would have to stop too.
         if (swarm.groups > 1 || host.state !== "up") return false;
-        host.stop(() => this.#restartLater(host));
+        host.stop(() => {
+          tookEffect("graceful stop");
+          this.#restartLater(host);
+        });
         return true;
       case "crashInMidCall":
         host.usesLeft = this.random.int(1, 40);

@@ -3,6 +3,7 @@
 import { maxOf } from "../../../src/raft/core/types.js";
 import type { Command, StateMachine } from "../../../src/raft/runtime/ports.js";
 import type { KvStateMachine } from "../../../src/store/kv/kv-state-machine.js";
+import { tookEffect } from "./effects.js";
 import type { Observation, Run } from "./observation.js";
 import { digestAt, digestOf } from "./state-digest.js";
 
@@ -64,6 +65,7 @@ export function observedMachine(
     restore: async (appliedIndex, body) => {
       await machine.restore(appliedIndex, body);
       note(`restored ${appliedIndex}`);
+      tookEffect("restored state");
       stateIs();
     },
     spaceChanged: (state) => machine.spaceChanged(state),

@@ -17,6 +17,7 @@ import { hasFeature, NEWEST_COMMAND_FORMAT } from "../../../src/store/kv/kv-form
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Scheduler } from "../../../src/testing/time/scheduler.js";
 import type { Trace } from "../../../src/testing/time/trace.js";
+import { tookEffect } from "./effects.js";
 import { addressOf, type Host } from "./host.js";
 
 const MAX_MEMBERS = 6;
@@ -71,7 +72,10 @@ export class Operator {
     if (leader === undefined || voters.length === 0) return;
     const to = this.random.pick(voters);
     const asked = this.random.chance(0.7) ? leader : this.random.pick(this.world.hosts());
-    this.#run(asked, `transfer to ${to}`, (node) => node.transferLeadership(to, { deadlineMs: 1_000 }));
+    this.#run(asked, `transfer to ${to}`, async (node) => {
+      await node.transferLeadership(to, { deadlineMs: 1_000 });
+      if (to !== leader.id) tookEffect("transfer");
+    });
   }
 
   transferTo(leader: Host, to: bigint): void {
@@ -104,7 +108,8 @@ export class Operator {
     await scheduler.sleep(this.random.between(0, withinMs));
     for (;;) {
       const leader = this.leader();
-      if (leader?.up?.machine.commandFormats.allowed === NEWEST_COMMAND_FORMAT) return;
+      if (leader?.up?.machine.commandFormats.allowed === NEWEST_COMMAND_FORMAT)
+        return tookEffect("newest format");
       const command = encodeAllowFormat(NEWEST_COMMAND_FORMAT);
       if (leader !== undefined) this.#run(leader, "use the newest format", (node) => node.propose(command));
       await scheduler.sleep(1_000);
@@ -114,15 +119,25 @@ export class Operator {
   requestSnapshot(): void {
     const followers = this.world.hosts().filter(({ up }) => up !== undefined && !up.node.isLeader);
     if (followers.length === 0) return;
-    this.#run(this.random.pick(followers), "request a snapshot", (node) => node.requestSnapshot());
+    this.#run(this.random.pick(followers), "request a snapshot", (node) =>
+      node.requestSnapshot().then(() => tookEffect("requested snapshot")),
+    );
   }
 
   /** Takes a snapshot or compacts the log on a random node. A leader also compacts the history. */
   snapshotOrCompact(): void {
     const host = this.random.pick(this.world.hosts());
     if (this.random.chance(0.5))
-      this.#run(host, "take a snapshot", (node) => node.takeSnapshot({ deadlineMs: 1_000 }), wasOvertaken);
-    else this.#run(host, "compact the log", (node) => node.compact({ deadlineMs: 1_000 }));
+      this.#run(
+        host,
+        "take a snapshot",
+        (node) => node.takeSnapshot({ deadlineMs: 1_000 }).then(() => tookEffect("snapshot on demand")),
+        wasOvertaken,
+      );
+    else
+      this.#run(host, "compact the log", (node) =>
+        node.compact({ deadlineMs: 1_000 }).then(() => tookEffect("compaction on demand")),
+      );
     const { machine, node } = host.up ?? {};
     if (
       node?.isLeader !== true ||
@@ -206,6 +221,8 @@ export class Operator {
     this.#changing += 1;
     this.#run(leader, words, async (node) => {
       const membership = await node.changeMembership(change, { deadlineMs: CHANGE_MS, force });
+      for (const { type } of change) tookEffect(type);
+      if (change.length > 1) tookEffect("joint change");
       const missing = change.find((step) => !hasHappened(step, membership));
       if (missing === undefined) return;
       const what = `node ${leader.id} reported success, but did not apply ${missing.type} ${missing.id}`;

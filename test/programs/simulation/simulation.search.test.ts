@@ -5,19 +5,13 @@ import { expect, test, vi } from "vitest";
 import { Session } from "../../../src/web/playground/session/session.js";
 import { readStory } from "../../../src/web/playground/story/lines.js";
 import { builtSimulator, expectInvariantsHold } from "./built-simulator.js";
-import type { Outcome } from "./simulation.js";
+import { oncePerSeed } from "./once-per-seed.js";
 
 /** The large seeds once found a bug. `npm run simulate` searches further. */
 const SEEDS = [...Array.from({ length: 20 }, (_, at) => at + 1), 150, 342, 506, 102_266];
 
 const simulator = builtSimulator();
-const outcomes = new Map<number, Outcome>();
-
-async function firstRunOf(seed: number): Promise<Outcome> {
-  const outcome = outcomes.get(seed) ?? (await expectInvariantsHold(simulator(), seed));
-  outcomes.set(seed, outcome);
-  return outcome;
-}
+const firstRunOf = oncePerSeed((seed) => expectInvariantsHold(simulator(), seed));
 
 test.each(SEEDS)(
   "seed %i violates no safety property, and recovers once its faults are healed",
@@ -77,10 +71,4 @@ test("a violation is reported with the last events and a command that reproduces
   } finally {
     log.mockRestore();
   }
-});
-
-// A node only logs a failed compaction, so no invariant would notice if the simulated disk no longer supported it.
-test("the simulated nodes compact their log files", async () => {
-  const { tail } = await simulator().simulate(1, 200_000);
-  expect(tail.filter((line) => line.includes("replaces its log file"))).not.toHaveLength(0);
 });

@@ -9,6 +9,7 @@ import { ClusterLineage } from "./backups.js";
 import { stackOf } from "./calls.js";
 import { useClientTimeOf } from "./client/environment.js";
 import { unmountAll } from "./disk/disk.js";
+import { recordEffects } from "./effects.js";
 import { Group, type GroupWorld } from "./group.js";
 import { useTimeOf } from "./history-clock.js";
 import { Machine } from "./machine.js";
@@ -79,6 +80,7 @@ class Simulation {
   readonly #swarm: Swarm;
   readonly #scheduler: Scheduler;
   readonly #trace = new Trace();
+  readonly #effects = recordEffects();
   /** Includes those that have not been split off yet. */
   #allGroups: readonly Group[];
   /** Groups whose machines have been destroyed. */
@@ -171,7 +173,7 @@ class Simulation {
 
   outcome(tailLines: number): Outcome {
     const groups = [...this.#lost, ...this.#groups];
-    const outcomes = new Map<string, number>();
+    const outcomes = new Map(this.#effects);
     for (const { history } of groups) {
       for (const [what, times] of history.outcomes) outcomes.set(what, (outcomes.get(what) ?? 0) + times);
     }

@@ -304,7 +304,40 @@ const UNSURVIVABLE_THEMES: Readonly<Record<string, Theme>> = {
   "lying disks": { faults: ["lyingDisks"], needs: { voters: 3, thinkMs: 40, calmMs: 2_000 } },
 };
 
-const NAMED_THEMES = new Map<string, Theme>(Object.entries({ ...DIRECTED_THEMES, ...UNSURVIVABLE_THEMES }));
+const SHORT_RUN = { ...HOSTED, ...AWAKE, thinkMs: 200, calmMs: 400, safetyMs: 5_000, limits: {} };
+
+/** Short runs that show the effects of one fault, or of the operations. A seed follows one only if it is named. */
+function shortThemes(): [string, Theme][] {
+  const directed: readonly Theme[] = Object.values(DIRECTED_THEMES);
+  const plain: Theme = {
+    faults: FAULTS,
+    needs: { leaseReads: false, compaction: { ...SHORT_LOG, snapshots: "always" } },
+  };
+  // The later of two equal names counts, so only directed faults keep the settings of their themes.
+  const single = [...directed, plain].flatMap((theme) =>
+    theme.faults.map((fault): [string, Theme] => [
+      `only ${fault}`,
+      { ...theme, faults: [fault], needs: { ...theme.needs, ...SHORT_RUN } },
+    ]),
+  );
+  const clients = { holders: 1, followers: 2, applications: 1, transactions: true, overloads: true };
+  const upkeep = {
+    newestFormat: true,
+    keptRevisions: 5,
+    compaction: SHORT_LOG,
+    compactFileBytes: 1,
+    restores: 1,
+  };
+  return [
+    ...single,
+    ["all operations", { faults: ["crash"], needs: { ...SHORT_RUN, ...clients, ...upkeep, calmMs: 2_000 } }],
+  ];
+}
+
+const NAMED_THEMES = new Map<string, Theme>([
+  ...Object.entries({ ...DIRECTED_THEMES, ...UNSURVIVABLE_THEMES }),
+  ...shortThemes(),
+]);
 export const THEME_NAMES: readonly string[] = [...NAMED_THEMES.keys()];
 
 export interface Swarm {

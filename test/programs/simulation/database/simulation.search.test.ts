@@ -2,12 +2,20 @@
 
 import { expect, test } from "vitest";
 import { builtSimulator } from "../built-simulator.js";
+import { missingEffects } from "../effects.js";
+import { oncePerSeed } from "../once-per-seed.js";
+import { DATABASE_EFFECTS } from "./observed-world.js";
 
 const SEEDS = Array.from({ length: 24 }, (_, at) => at + 1);
 
 const simulator = builtSimulator();
+const runOf = oncePerSeed((seed: number) => simulator().simulateDatabase(seed));
 
 test.each(SEEDS)("the commands of a database are serializable under the faults of seed %i", async (seed) => {
-  const { violation, lines } = await simulator().simulateDatabase(seed);
+  const { violation, lines } = await runOf(seed);
   expect(violation, lines.join("\n")).toBeUndefined();
+});
+
+test("every fault and operation takes effect under some seed", async () => {
+  expect(await missingEffects(DATABASE_EFFECTS, runOf)).toEqual([]);
 });

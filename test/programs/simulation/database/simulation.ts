@@ -1,11 +1,11 @@
 // One seed of a database: random handlers run under the faults of the simulator for users, and the history is checked afterwards.
 
 import { isMember } from "../../../../src/raft/runtime/membership/membership.js";
-import { DEFAULT_TICK_INTERVAL_MS, SILENT } from "../../../../src/raft/runtime/options.js";
+import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { TestCluster } from "../../../../src/testing/cluster/test-cluster.js";
 import type { TestNode } from "../../../../src/testing/cluster/test-node.js";
 import { TestReplica } from "../../../../src/testing/cluster/test-replica.js";
-import { World } from "../../../../src/testing/cluster/world.js";
+import type { World } from "../../../../src/testing/cluster/world.js";
 import { Faults } from "../../../../src/testing/simulator/faults.js";
 import { Mistakes } from "../../../../src/testing/simulator/mistakes.js";
 import { delay } from "../../../../src/util/delay.js";
@@ -13,6 +13,7 @@ import { messageOf } from "../../../../src/util/thrown.js";
 import { Callers, scanOf } from "./callers.js";
 import { checkHistory } from "./checks.js";
 import { History, Violated } from "./history.js";
+import { ObservedWorld } from "./observed-world.js";
 import { changingReleases, MAX_ENTRY_BYTES } from "./releases.js";
 
 export const DATABASE_THEME = "databases";
@@ -25,20 +26,21 @@ export interface DatabaseOutcome {
   readonly violation: Violated | undefined;
   readonly traceHash: string;
   readonly simulatedMs: number;
-  /** How often each ending of a call, and each fate of an entry, has occurred. */
+  /** How often each effect of a fault, ending of a call, and fate of an entry has occurred. */
   readonly outcomes: ReadonlyMap<string, number>;
   /** One line about the run, and the report of a violation. */
   readonly lines: readonly string[];
 }
 
 export async function simulateDatabase(seed: number, tailLines = 60): Promise<DatabaseOutcome> {
-  const world = new World(seed, DEFAULT_TICK_INTERVAL_MS);
+  const world = new ObservedWorld(seed);
   const history = new History();
   const violation = await run(world, history).then(
     () => undefined,
     (error: unknown) =>
       error instanceof Violated ? error : new Violated("the cluster works", messageOf(error)),
   );
+  countEndings(world, history);
   const traceHash = world.trace.digest();
   const line =
     `seed ${seed}: ${violation === undefined ? "ok" : "FAILED"}, hash ${traceHash}, ` +
@@ -49,7 +51,7 @@ export async function simulateDatabase(seed: number, tailLines = 60): Promise<Da
     `replay: npm run simulate -- --seed ${seed} --theme ${DATABASE_THEME}`,
   ];
   const lines = [line, ...(story ?? [])];
-  return { violation, traceHash, simulatedMs: world.time.nowMs, outcomes: outcomesOf(history), lines };
+  return { violation, traceHash, simulatedMs: world.time.nowMs, outcomes: world.counts, lines };
 }
 
 async function run(world: World, history: History): Promise<void> {
@@ -116,11 +118,8 @@ function replicasOf({ nodes }: TestCluster<TestNode>): TestReplica[] {
   return nodes.filter((node) => node instanceof TestReplica);
 }
 
-function outcomesOf({ operations, entries }: History): Map<string, number> {
-  const outcomes = new Map<string, number>();
-  const count = (what: string): unknown => outcomes.set(what, (outcomes.get(what) ?? 0) + 1);
-  for (const { endings } of operations) for (const { kind } of endings) count(`database ${kind}`);
+function countEndings(world: ObservedWorld, { operations, entries }: History): void {
+  for (const { endings } of operations) for (const { kind } of endings) world.count(kind);
   for (const { committed } of entries.values())
-    if (committed?.isStale !== false) count(`database entry ${committed === undefined ? "lost" : "stale"}`);
-  return outcomes;
+    if (committed?.isStale !== false) world.count(`entry ${committed === undefined ? "lost" : "stale"}`);
 }

@@ -7,6 +7,7 @@ import type { TableName } from "../../../../src/store/kv/tables/rows.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import type { Process, Scheduler } from "../../../../src/testing/time/scheduler.js";
 import type { Trace } from "../../../../src/testing/time/trace.js";
+import { tookEffect } from "../effects.js";
 import { TableImage } from "./table-image.js";
 
 export interface LogImage {
@@ -112,6 +113,7 @@ export class Disk {
 
   /** Handles the death of the process: each write in flight is randomly kept or lost. */
   crash(): void {
+    if (this.#inFlight.size > 0) tookEffect("crash with a write in flight");
     for (const perform of this.#inFlight) if (this.random.chance(0.5)) perform();
     this.#inFlight.clear();
     this.log = this.#replacedLog ?? this.log;
@@ -125,6 +127,7 @@ export class Disk {
 
   replaceLog(): void {
     this.trace.add(this.name, "replaces its log file");
+    tookEffect("compacted log file");
     this.#replacedLog = this.log;
     this.log = this.#logCopy;
   }
@@ -165,6 +168,7 @@ export class Disk {
   }
 
   restoreStores(): void {
+    tookEffect("outdated state");
     this.stores.clear();
     for (const [path, image] of copyOf(this.#copiedStores ?? new Map())) this.stores.set(path, image);
   }
@@ -189,6 +193,7 @@ export class Disk {
             this.hasFailed = true;
             if (this.random.chance(0.5)) perform();
             this.trace.add(this.name, `disk fails to write ${what}`);
+            tookEffect(this.health.failing ? "failed write" : "write to a full disk");
             reject(new DiskError(`the disk failed to write ${what}`));
             return;
           }
@@ -213,6 +218,7 @@ export class Disk {
     if (!mayTear()) return false;
     this.trace.add(this.name, "disk tears a batch");
     tear(this.random);
+    tookEffect("torn batch");
     this.onTorn();
     return true;
   }
@@ -243,13 +249,17 @@ export class Disk {
     const at = this.random.int(0, target.length);
     target[at] = (target[at] ?? 0) ^ (1 << this.random.int(0, 8));
     this.trace.add(this.name, `disk damaged: byte ${at} of ${wantsEntry ? "an entry" : "a record"}`);
+    tookEffect("flipped bit");
     return true;
   }
 
   #finishAfter(process: Process, run: () => void, lateMs = 0): void {
     const { fastestMs, slowestMs } = this.health;
-    this.scheduler.after(this.random.skewed(fastestMs, slowestMs) + lateMs, process, () => {
+    const delayMs = this.random.skewed(fastestMs, slowestMs) + lateMs;
+    if (delayMs > HEALTHY_DISK.slowestMs) tookEffect(lateMs > 0 ? "late write" : "slow write");
+    this.scheduler.after(delayMs, process, () => {
       if (this.health.hanging) {
+        tookEffect("hanging write");
         this.hasFailed = true;
         this.scheduler.after(100, process, () => this.#finishAfter(process, run));
         return;

@@ -7,6 +7,7 @@ import {
   type InboundConnection,
 } from "../../../../src/raft/transport/liveness/crash-detector.js";
 import type { Process } from "../../../../src/testing/time/scheduler.js";
+import { tookEffect } from "../effects.js";
 import type { Network } from "./network.js";
 
 interface Endpoint {
@@ -77,8 +78,10 @@ export class CrashEvidence {
     const { network } = this;
     const report = (isRefused: boolean) => (): void =>
       network.scheduler.soon(process, () => (isRefused ? detector.refused(peer) : detector.reached(peer)));
-    if (network.isRejecting(self, peer)) report(true)();
-    else
+    if (network.isRejecting(self, peer)) {
+      tookEffect("refused connection");
+      report(true)();
+    } else
       network.carry(
         self,
         peer,

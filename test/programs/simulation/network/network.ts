@@ -3,6 +3,7 @@
 import type { Random } from "../../../../src/testing/time/random.js";
 import type { Scheduler } from "../../../../src/testing/time/scheduler.js";
 import type { Trace } from "../../../../src/testing/time/trace.js";
+import { tookEffect } from "../effects.js";
 
 export interface NetworkConditions {
   fastestMs: number;
@@ -85,15 +86,21 @@ export class Network {
   carry(from: bigint, to: bigint, arrive: () => void, lose: () => void): void {
     const { lossProbability, duplicateProbability } = this.conditions;
     if (this.isCut(from, to) || this.random.chance(lossProbability)) {
+      tookEffect(this.isCut(from, to) ? "blocked message" : "lost message");
+      if (this.isCut(from, to) && !this.isCut(to, from)) tookEffect("message blocked one way");
       lose();
       return;
     }
     this.#deliver(from, to, arrive);
-    if (this.random.chance(duplicateProbability)) this.#deliver(from, to, arrive);
+    if (!this.random.chance(duplicateProbability)) return;
+    tookEffect("repeated message");
+    this.#deliver(from, to, arrive);
   }
 
   deliversAck(): boolean {
-    return !this.random.chance(this.conditions.lostAckProbability);
+    const isLost = this.random.chance(this.conditions.lostAckProbability);
+    if (isLost) tookEffect("lost acknowledgement");
+    return !isLost;
   }
 
   note(from: bigint, to: bigint, what: string): void {
@@ -102,7 +109,10 @@ export class Network {
 
   #deliver(from: bigint, to: bigint, arrive: () => void): void {
     const { fastestMs, slowestMs } = this.conditions;
-    const delayMs = this.random.skewed(fastestMs, slowestMs) + (this.#slow.get(`${from}>${to}`) ?? 0);
+    const linkMs = this.#slow.get(`${from}>${to}`) ?? 0;
+    const delayMs = this.random.skewed(fastestMs, slowestMs) + linkMs;
+    if (delayMs > HEALTHY_NETWORK.slowestMs)
+      tookEffect(linkMs > 0 ? "message on a slow link" : "slow message");
     this.scheduler.after(delayMs, undefined, () => {
       // A cut also drops messages in flight.
       if (!this.isCut(from, to)) arrive();

@@ -51,6 +51,14 @@ export class Deployment implements PodEnvironment {
     return this.deployed.flatMap(({ run }) => run ?? []);
   }
 
+  /** The text changes whenever a pod starts, stops or gets another folder, and with the network. */
+  describe(): string {
+    return [
+      this.#networkChanges,
+      ...this.deployed.map(({ folder, run }) => `${folder.id} ${run?.startedMs}`),
+    ].join();
+  }
+
   newFolder(): Folder {
     this.#lastId += 1n;
     return { id: this.#lastId };
@@ -100,6 +108,7 @@ export class Deployment implements PodEnvironment {
       if (last === undefined || !this.mayLose(last)) return;
       last.stop();
       this.#size -= 1;
+      this.judge.count("shrunk");
     }
   }
 
@@ -111,6 +120,7 @@ export class Deployment implements PodEnvironment {
     const successor = new Pod(`task-${this.#lastId}:7001`, this);
     pods[pods.indexOf(pod)] = successor;
     await this.start(successor);
+    this.judge.count("rescheduled");
   }
 
   async startOver(): Promise<void> {
@@ -162,6 +172,7 @@ export class Deployment implements PodEnvironment {
       if (node.isLeader) node.propose(Buffer.from(text)).then(() => judge.acknowledged(run, text), ignore);
       if (node.leaderId === undefined || !this.random.chance(0.2)) continue;
       node.readIndex().then(() => {
+        judge.count("read");
         const missing = judge.missingOn(run, nowMs);
         judge.require(
           missing === undefined,

@@ -59,7 +59,11 @@ async function joinWithout(deployment: Deployment, pod: Pod, dropped: MessageTyp
   await wipe(deployment, pod);
   const { id } = pod.folder;
   deployment.changeNetwork((network) => {
-    network.filter = ({ msgType, to }) => msgType !== dropped || to !== id;
+    network.filter = ({ msgType, to }) => {
+      const isDropped = msgType === dropped && to === id;
+      if (isDropped) deployment.judge.count(`dropped ${MessageType[dropped]}`);
+      return !isDropped;
+    };
   });
   await deployment.pause(JOIN_MS);
 }
@@ -71,7 +75,12 @@ async function remove(deployment: Deployment, { run }: Pod): Promise<void> {
   // A node that has never heard from the cluster is still an empty folder, which may join.
   if (leader === undefined || run === undefined || run.node.durableTerm === 0n) return;
   judge.dismissed.add(run.node.id);
-  await world.run(leader.node.removeNode(run.node.id).catch(() => {}));
+  await world.run(
+    leader.node.removeNode(run.node.id).then(
+      () => judge.count("removed"),
+      () => {},
+    ),
+  );
   await deployment.pause(500);
   await world.run(Promise.allSettled(runs.map(({ node }) => node.takeSnapshot())));
   deployment.stopAll();

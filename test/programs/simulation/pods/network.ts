@@ -103,9 +103,13 @@ export class PodNetwork extends MemoryNetwork {
         const to = this.reach(from, address);
         if (to === undefined) {
           if (this.cutOff.size === 0) reject(new Error("connection refused"));
-          else this.#hanging.add(call);
+          else {
+            this.judge.count("blocked call");
+            this.#hanging.add(call);
+          }
           return;
         }
+        if (to.pod.address !== address) this.judge.count("misdirected call");
         const respond = (settle: () => void): void => {
           if (to.pod.run === to && this.#connects(from, to.pod)) clock.after(this.latencyMs(), settle);
         };

@@ -12,6 +12,24 @@ import { Judge } from "./judge.js";
 
 export const PODS_THEME = "pods";
 
+/** A fault is counted if it changes the deployment. The other names are counted where they take effect. */
+export const PODS_EFFECTS = [
+  ...new Set(FAULTS.map(([name]) => name)),
+  ...[
+    "formed",
+    "added",
+    "replaced",
+    "removed",
+    "shrunk",
+    "rescheduled",
+    "write",
+    "read",
+    "unlisted voter",
+    "settled",
+  ],
+  ...["dropped MsgAppend", "dropped MsgSnapshot", "blocked call", "misdirected call"],
+].map((effect) => `pods ${effect}`);
+
 const FAULTS_PER_SEED = 30;
 const SETTLE_SECONDS = 40;
 const CALL_EVERY_MS = 200;
@@ -23,7 +41,7 @@ export async function simulatePods(seed: number, tailLines = 60): Promise<Databa
   await play(deployment).catch((error: unknown) => judge.require(false, "the pods run", messageOf(error)));
   const { violation, counts } = judge;
   const traceHash = world.trace.digest();
-  const line = `seed ${seed}: ${violation === undefined ? "ok" : "FAILED"}, hash ${traceHash}, ${[...counts].map((each) => each.join(" ")).join(", ")}`;
+  const line = `seed ${seed}: ${violation === undefined ? "ok" : "FAILED"}, hash ${traceHash}, pods with ${counts.get("pods write") ?? 0} writes`;
   const story = violation && [
     ...world.trace.tail(tailLines),
     `violated: ${violation.invariant}: ${violation.message}`,
@@ -50,7 +68,9 @@ async function play(deployment: Deployment): Promise<void> {
     await deployment.pause(random.between(0, maxPauseMs) * random.float());
     const [[name, inject], pod] = [random.pick(FAULTS), random.pick(deployment.deployed)];
     world.note("fault", `${name} (${pod.address})`);
+    const before = deployment.describe();
     await inject(deployment, pod);
+    if (deployment.describe() !== before) judge.count(name);
   }
   if (judge.violation === undefined) await settle(deployment);
 }
