@@ -56,7 +56,7 @@ interface Project {
 
 /** Vitest starts with the files that were slowest last time, but has no timings in a new checkout. */
 const LONGEST =
-  /\/(memory-limit|addresses|proxies|simulate-\w+|operations|package|crash|templates|embedding|databases|memory-floods|upgrade|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|pairs)\.[^/]*test\.ts$/;
+  /\/(memory-limit|addresses|proxies|simulate-\w+|operations|package|crash|templates|embedding|databases|memory-floods|upgrade|resize|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|explore|operator|pairs)\.[^/]*test\.ts$/;
 
 class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -117,8 +117,8 @@ export default defineConfig({
       { ...BUILT, name: "browser", isolate: false, maxWorkers: 2 },
       // Slow tests with real processes and disks.
       { ...BUILT, name: "long", maxWorkers: 2 },
-      // Short runs of the searches on simulated time, and the manual's own tests. `npm run check` runs them in the background.
-      { ...BUILT, name: "search", execArgv: CHEAP_GC, maxWorkers: 1 },
+      // Short runs of the searches on simulated time, and the manual's own tests.
+      { ...BUILT, name: "search", execArgv: CHEAP_GC, maxWorkers: 2 },
     ),
   },
 });

@@ -1,234 +1,156 @@
-// `npm run check` runs all checks without changing any source. CI runs it too. Every step runs even if an earlier one
-// failed, so that one run shows everything that needs fixing. The last line gives the totals.
-// `--no-tests` leaves out the tests. If NEWEST_NODE names another Node.js executable, `npm test` is repeated with it. It
-// also runs the long tests, because the image uses it, and the searches, for which it takes a third less time.
+// `npm run check` runs all checks, or the named steps, without changing any source. CI runs it too. The steps run one at a time, and
+// also after a failure, so that one run shows everything that needs fixing. The last line gives the totals.
 
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { closeSync, existsSync, mkdtempSync, openSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, realpathSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { delimiter, dirname, join, relative } from "node:path";
-import { fileURLToPath } from "node:url";
+import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { gzipSync } from "node:zlib";
-import { checkApi } from "./api.mjs";
-import { checkDocs } from "./docs.mjs";
 import { checkLastRelease } from "./last-release.mjs";
-import { readTestReport } from "./test-report.mjs";
+import { versionsOf, withNewestConnect, withNewestNode } from "./newest.mjs";
+import { CHECKOUT, runTool } from "./run-tool.mjs";
+import { STATIC_CHECKS } from "./static-checks.mjs";
+import { REPORT_FLAGS, readTestReport } from "./test-report.mjs";
 
-const root = dirname(dirname(fileURLToPath(import.meta.url)));
-const { values: flags } = parseArgs({ options: { "no-tests": { type: "boolean" } } });
-const NEWEST_NODE = process.env.NEWEST_NODE || undefined;
-const scratch = mkdtempSync(join(tmpdir(), "raft-node-check-"));
-/** The size limit of the core's browser bundle, minified and gzipped, without the protobuf runtime. */
-const coreLimitBytes = 40_000;
 const MAX_FAILURES_SHOWN = 10;
-/** Maps each folder with a buf.gen.yaml to its output folder. */
-const GENERATED = { ".": "src/gen", "examples/placement-center": "gen" };
+const ARCHIVE_TESTS = "test/e2e/package.e2e.test.ts";
 
-/** Maps the steps that run tests to their npm scripts, and to the executable if it is not this one. */
-const TEST_SCRIPTS = {
-  tests: { script: "test" },
-  ...(NEWEST_NODE && { "tests on the newest Node.js": { script: "test", node: NEWEST_NODE } }),
-  // The searches hardly wait, so they use the CPU while the tests of the following steps wait for timers and disks.
-  searches: { script: "test:search", node: NEWEST_NODE, inBackground: true },
-  "tests of clusters": { script: "test:cluster" },
-  "end-to-end tests": { script: "test:e2e" },
-  "long tests": { script: "test:long", node: NEWEST_NODE },
-  "tests in a browser": { script: "test:browser" },
+const newestNode = lazily(() => withNewestNode(CHECKOUT, scratch));
+const newestConnect = lazily(async () => withNewestConnect(await newestNode(), scratch, flags));
+
+/** Each step runs an npm script, or only some of its `paths` and `titles`. Without `prepare`, it uses this checkout and this Node.js. */
+const TEST_STEPS = {
+  test: { script: "test" },
+  smoke: {
+    script: "test:e2e",
+    paths: [ARCHIVE_TESTS, "test/e2e/failover.e2e.test.ts"],
+    titles: ["when installed from a release archive", "when the leader is killed"],
+  },
+  rpc: { script: "test:cluster", paths: ["test/rpc/", "test/client/", "test/protocol/"] },
+  archive: { script: "test:e2e", paths: [ARCHIVE_TESTS] },
+  "test-newest": { script: "test", prepare: newestConnect },
+  cluster: { script: "test:cluster", prepare: newestConnect },
+  e2e: { script: "test:e2e", prepare: newestConnect },
+  browser: { script: "test:browser", prepare: newestConnect, mayAllSkip: !process.env.CHROMIUM },
+  // The image runs the newest Node.js with the Connect of the lock file, which the released command has bundled.
+  long: { script: "test:long", prepare: newestNode },
+  search: { script: "test:search", prepare: newestNode },
 };
 
-const testSteps = [
-  ...Object.keys(TEST_SCRIPTS).map((title) => [title, (output) => runTests(title, output)]),
-  ["users of the last release can upgrade", checkLastRelease],
+/** `run` resolves with the numbers of passed and skipped tests, and a description of each failure. */
+const STEPS = [
+  ...STATIC_CHECKS.map(([title, check]) => stepOf("static", title, check)),
+  ...Object.keys(TEST_STEPS).map((name) => ({ name, title: name, run: () => runTests(name) })),
+  stepOf("release", "release", checkLastRelease),
 ];
+const NAMES = [...new Set(STEPS.map(({ name }) => name))];
 
-/** Each step returns true if it passed, or "skipped". Otherwise it prints what is needed to fix the failure. */
-const steps = [
-  ["generated code is up to date", generatedCodeIsUpToDate],
-  ["proto files", () => runTool("@bufbuild/buf/bin/buf", ["lint"])],
-  [
-    "format and lint",
-    () => runTool("@biomejs/biome/bin/biome", ["ci", "--error-on-warnings", ...colors(), "."]),
-  ],
-  ["types", () => hasRightTypes("tsconfig.json")],
-  ["types of the browser code", () => hasRightTypes("tsconfig.pages.json")],
-  ["the core runs in a browser", coreBundlesForBrowsers],
-  ["the API report is up to date", checkApi],
-  ["documents agree with the program", checkDocs],
-  ...(flags["no-tests"] ? [] : testSteps),
-];
+const { flags, names } = parse();
+const scratch = realpathSync(mkdtempSync(join(tmpdir(), "raft-node-check-")));
+process.on("exit", () => rmSync(scratch, { recursive: true, force: true, maxRetries: 3 }));
+process.on("SIGINT", () => process.exit(130));
+process.exitCode = await runAll();
 
-try {
-  process.exitCode = await runAll();
-} finally {
-  rmSync(scratch, { recursive: true, force: true });
+function parse() {
+  try {
+    const options = {
+      "no-tests": { type: "boolean" },
+      only: { type: "string", multiple: true },
+      unpinned: { type: "boolean" },
+    };
+    const { values, positionals } = parseArgs({ options, allowPositionals: true });
+    const unknown = positionals.find((name) => !NAMES.includes(name));
+    if (unknown !== undefined) throw new Error(`there is no step named "${unknown}"`);
+    if (values["no-tests"]) return { flags: values, names: ["static"] };
+    return { flags: values, names: positionals.length > 0 ? positionals : NAMES };
+  } catch (error) {
+    console.error(error.message);
+    console.error(
+      `usage: npm run check -- [STEP...] [--only PATH]... [--unpinned]\nsteps: ${NAMES.join(", ")}`,
+    );
+    process.exit(2);
+  }
 }
 
 async function runAll() {
-  if (!existsSync(join(root, "node_modules", "typescript"))) {
+  if (!existsSync(join(CHECKOUT.folder, "node_modules", "typescript"))) {
     console.error("The dependencies are not installed: run `npm ci` first.");
     return 1;
   }
   const results = [];
-  const background = [];
-  for (const [title, run] of steps) {
-    if (TEST_SCRIPTS[title]?.inBackground) background.push([title, startInBackground(title, run)]);
-    else results.push(await report(title, () => timed(run)));
-  }
-  for (const [title, finish] of background) results.push(await report(title, finish));
+  for (const step of STEPS) if (names.includes(step.name)) results.push(await runStep(step));
   console.log("\n=== summary");
-  for (const { title, passed, seconds } of results) {
-    console.log(`${verdictOf(passed).padEnd(7)} ${title} (${seconds} s)`);
-  }
-  const outcomes = results.map(outcomeOf);
-  const failures = outcomes.flatMap((outcome) => outcome.failures);
+  for (const { title, verdict, details } of results)
+    console.log(`${verdict.padEnd(7)} ${title} (${details})`);
+  const failures = results.flatMap(({ title, failures }) =>
+    failures.map((failure) => `${title}: ${failure}`),
+  );
   // Repeats the failures at the end, because that is what people read, and all that some CI systems keep.
   for (const failure of failures.slice(0, MAX_FAILURES_SHOWN)) console.log(`\nFAILED ${failure}`);
-  const sum = (count) => outcomes.reduce((total, outcome) => total + outcome[count], 0);
+  const sum = (count) => results.reduce((total, result) => total + result[count], 0);
   const skipped = sum("skipped") > 0 ? `, ${sum("skipped")} skipped` : "";
   console.log(`\n${sum("passed")} passed, ${failures.length} failed${skipped}`);
-  return results.every((result) => result.passed) ? 0 : 1;
+  return failures.length === 0 ? 0 : 1;
 }
 
-async function timed(run) {
-  const startedAt = performance.now();
-  let passed = false;
-  try {
-    passed = await run();
-  } catch (error) {
-    console.error(error);
-  }
-  return { passed, seconds: ((performance.now() - startedAt) / 1000).toFixed(1) };
-}
-
-async function report(title, finish) {
+async function runStep({ title, run }) {
   console.log(`\n=== ${title}`);
-  const { passed, seconds } = await finish();
-  console.log(`=== ${title}: ${verdictOf(passed)} (${seconds} s)`);
-  return { title, passed, seconds };
-}
-
-/** Returns a function that waits for the step, and then prints its output. */
-function startInBackground(title, run) {
-  const path = join(scratch, `${title}.log`);
-  console.log(`\n=== ${title}: started in the background, with the output in ${path}`);
-  const output = openSync(path, "w");
-  const running = timed(() => run(output));
-  return () =>
-    running.finally(() => {
-      closeSync(output);
-      process.stdout.write(readFileSync(path));
-    });
-}
-
-function verdictOf(passed) {
-  if (passed === "skipped") return passed;
-  return passed ? "ok" : "FAILED";
-}
-
-/** The steps of `TEST_SCRIPTS` count each test. Any other step counts once if it has failed or was skipped. */
-function outcomeOf({ title, passed }) {
-  if (passed === "skipped") return { passed: 0, skipped: 1, failures: [] };
-  if (!(title in TEST_SCRIPTS)) return { passed: 0, skipped: 0, failures: passed ? [] : [title] };
-  const outcome = readTestReport(reportOf(title));
-  if (passed || outcome.failures.length > 0) return outcome;
-  return { ...outcome, failures: [`${title}: Vitest failed outside of any test; see its output above`] };
-}
-
-function reportOf(title) {
-  return join(scratch, `${title}.json`);
-}
-
-function hasRightTypes(config) {
-  return runTool("typescript/bin/tsc", ["--noEmit", "-p", config]);
-}
-
-/** Runs the command of the npm script, and adds a report for the summary. */
-function runTests(title, output) {
-  const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
-  const { script, node } = TEST_SCRIPTS[title];
-  const [, ...args] = scripts[script].split(" ");
-  const reporters = [
-    "--reporter=default",
-    "--reporter=./scripts/test-report.mjs",
-    `--outputFile=${reportOf(title)}`,
-  ];
-  return runTool("vitest/vitest.mjs", [...args, ...reporters], { node, output });
-}
-
-async function generatedCodeIsUpToDate() {
-  const fresh = join(scratch, "generated");
-  const stale = [];
-  for (const [project, folder] of Object.entries(GENERATED)) {
-    const args = ["generate", "--output", join(fresh, project)];
-    if (!(await runTool("@bufbuild/buf/bin/buf", args, { cwd: join(root, project) }))) return false;
-    const committed = readTree(join(root, project, folder));
-    const expected = readTree(join(fresh, project, folder));
-    for (const name of new Set([...committed.keys(), ...expected.keys()])) {
-      if (committed.get(name) !== expected.get(name)) stale.push(join(project, folder, name));
-    }
-  }
-  for (const path of stale) console.error(`${path} does not match its .proto file`);
-  if (stale.length > 0) console.error("Run `npm run generate` and commit the result.");
-  return stale.length === 0;
-}
-
-/**
- * Bundles `raft-node/core` for browsers. The bundler rejects Node.js built-ins, and all remaining inputs must belong to the core
- * or its generated messages.
- */
-async function coreBundlesForBrowsers() {
-  const { build } = await import("esbuild");
-  const { metafile, outputFiles } = await build({
-    absWorkingDir: root,
-    entryPoints: ["src/raft/core/index.ts"],
-    bundle: true,
-    minify: true,
-    write: false,
-    metafile: true,
-    platform: "browser",
-    format: "esm",
-    target: "es2022",
-    external: ["@bufbuild/protobuf", "@bufbuild/protobuf/*"],
-    logLevel: "error",
-  }).catch(() => ({ metafile: undefined, outputFiles: [] }));
-  if (metafile === undefined) return false;
-  const unexpected = Object.keys(metafile.inputs).filter(
-    (path) => !path.startsWith("src/raft/core/") && !path.startsWith("src/gen/"),
-  );
-  for (const path of unexpected) console.error(`the core must not import ${path}`);
-  const bytes = outputFiles[0]?.contents ?? new Uint8Array();
-  const gzippedBytes = gzipSync(bytes).length;
-  console.log(
-    `raft-node/core: ${bytes.length} bytes minified, ${gzippedBytes} gzipped, without @bufbuild/protobuf; ` +
-      `at most ${coreLimitBytes} gzipped`,
-  );
-  return unexpected.length === 0 && gzippedBytes <= coreLimitBytes;
-}
-
-function readTree(dir) {
-  if (!existsSync(dir)) return new Map();
-  return new Map(
-    readdirSync(dir, { recursive: true, withFileTypes: true })
-      .filter((entry) => entry.isFile() && !/^(\.|Thumbs\.db|desktop\.ini)/.test(entry.name))
-      .map((entry) => join(entry.parentPath, entry.name))
-      .map((path) => [relative(dir, path).replaceAll("\\", "/"), readFileSync(path, "utf8")]),
-  );
-}
-
-async function runTool(script, args, { cwd = root, node = process.execPath, output = "inherit" } = {}) {
-  const localTools = join(root, "node_modules", ".bin");
-  const child = spawn(node, [join(root, "node_modules", script), ...args], {
-    cwd,
-    stdio: ["ignore", output, output],
-    // The compiler is written in Go, and is faster if it collects garbage less often.
-    env: { GOGC: "200", ...process.env, PATH: `${localTools}${delimiter}${process.env.PATH ?? ""}` },
+  const startedAt = performance.now();
+  const outcome = await run().catch((error) => {
+    console.error(error);
+    return { passed: 0, skipped: 0, failures: [error.message] };
   });
-  const [status] = await once(child, "close");
-  return status === 0;
+  const seconds = ((performance.now() - startedAt) / 1000).toFixed(1);
+  const details = [`${seconds} s`, outcome.versions].filter(Boolean).join(", ");
+  const verdict = verdictOf(outcome);
+  console.log(`=== ${title}: ${verdict} (${details})`);
+  return { ...outcome, title, verdict, details };
 }
 
-function colors() {
-  return process.stdout.isTTY ? [] : ["--colors=off"];
+function verdictOf({ passed, skipped, failures }) {
+  if (failures.length > 0) return "FAILED";
+  return passed === 0 && skipped > 0 ? "skipped" : "ok";
+}
+
+/** `check` returns whether it has passed, or "skipped". It counts in the totals only if it has not passed. */
+function stepOf(name, title, check) {
+  const run = async () => {
+    const result = await check(scratch);
+    return {
+      passed: 0,
+      skipped: result === "skipped" ? 1 : 0,
+      failures: result ? [] : ["see its output above"],
+    };
+  };
+  return { name, title, run };
+}
+
+/** Runs the command of the step's npm script, with a report for the summary. */
+async function runTests(name) {
+  const { script, prepare, mayAllSkip, ...selection } = TEST_STEPS[name];
+  const { paths = [], titles = [] } = flags.only ? { paths: flags.only } : selection;
+  // Vitest ignores a path that matches nothing, as long as another one matches.
+  const missing = paths.find((path) => !existsSync(join(CHECKOUT.folder, path)));
+  if (missing !== undefined) throw new Error(`${missing} does not exist`);
+  const setup = (await prepare?.()) ?? CHECKOUT;
+  const { scripts } = JSON.parse(readFileSync(join(setup.folder, "package.json"), "utf8"));
+  const report = join(scratch, `${name}.json`);
+  const args = [...scripts[script].split(" ").slice(1), ...paths, ...REPORT_FLAGS, `--outputFile=${report}`];
+  if (titles.length > 0) args.push(`--testNamePattern=${titles.join("|")}`);
+  const succeeded = await runTool("vitest/vitest.mjs", args, { setup });
+  const { passed, skipped, failures } = readTestReport(report);
+  if (failures.length === 0) {
+    const least = mayAllSkip ? 0 : Math.max(titles.length, 1);
+    if (!succeeded) failures.push("Vitest failed outside of any test; see its output above");
+    else if (passed < least) failures.push(`${passed} tests ran, but the step needs at least ${least}`);
+  }
+  return { passed, skipped: titles.length > 0 ? 0 : skipped, failures, versions: versionsOf(setup) };
+}
+
+/** Returns a function that calls `create` once, and always gives its result or its error. */
+function lazily(create) {
+  let result;
+  return () => {
+    result ??= Promise.resolve().then(create);
+    return result;
+  };
 }

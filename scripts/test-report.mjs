@@ -1,19 +1,32 @@
 // A Vitest reporter that saves the totals of a run and a few lines for each failure, for the summary of `npm run check`. Vitest's own
-// JSON report omits unhandled errors, and counts a test whose worker has died as skipped.
+// JSON report omits unhandled errors, and counts a test whose worker has died as skipped. This one also fails the run if a collected
+// file or test has no result.
 
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
-import { basename } from "node:path";
+import { fileURLToPath } from "node:url";
 
 /** Enough lines of an error to show the expectation and its location. */
 const MAX_LINES = 4;
 const MAX_LINE_LENGTH = 300;
 const FOREIGN_FRAME = /node_modules|<anonymous>|node:/;
 
+/** The flags of Vitest that add this reporter. A forgotten `test.only` would leave out the other tests of its file. */
+export const REPORT_FLAGS = [
+  "--reporter=default",
+  `--reporter=${fileURLToPath(import.meta.url)}`,
+  "--allowOnly=false",
+];
+
 export default class TestReport {
   #path;
+  #collected = [];
 
   onInit({ config }) {
     this.#path = config.outputFile;
+  }
+
+  onTestRunStart(specifications) {
+    this.#collected = specifications.map(({ moduleId }) => moduleId);
   }
 
   onTestRunEnd(files, unhandledErrors) {
@@ -22,7 +35,15 @@ export default class TestReport {
     const unhandled = unhandledErrors.map((error) =>
       describe(`an unhandled error in ${error.VITEST_TEST_PATH ?? "the run"}`, [error]),
     );
-    const failures = [...files.flatMap(failuresOf), ...unhandled];
+    const reported = new Set(files.map(({ moduleId }) => moduleId));
+    const unfinished = [
+      ...this.#collected.filter((path) => !reported.has(path)).map((path) => `${path}: it did not run`),
+      ...files.flatMap(unfinishedOf),
+    ];
+    for (const failure of unfinished) console.error(failure);
+    if (unfinished.length > 0) process.exitCode = 1;
+    if (this.#path === undefined) return;
+    const failures = [...files.flatMap(failuresOf), ...unfinished, ...unhandled];
     writeFileSync(
       this.#path,
       JSON.stringify({ passed: count("passed"), skipped: count("skipped"), failures }),
@@ -32,7 +53,7 @@ export default class TestReport {
 
 export function readTestReport(path) {
   if (existsSync(path)) return JSON.parse(readFileSync(path, "utf8"));
-  return { passed: 0, skipped: 0, failures: [`${basename(path, ".json")}: Vitest exited without a report`] };
+  return { passed: 0, skipped: 0, failures: ["Vitest exited without a report"] };
 }
 
 function failuresOf(file) {
@@ -44,12 +65,18 @@ function failuresOf(file) {
     const title = suite === file ? name : `${name}: ${suite.fullName}`;
     if (suite.errors().length > 0) failures.push(describe(title, suite.errors()));
   }
-  if (["queued", "pending"].includes(file.state())) {
-    // A worker reports its progress with a delay.
-    const [test] = file.children.allTests("pending");
-    failures.push(`${name}: its worker died${test ? ` in or soon after "${test.fullName}"` : ""}`);
-  }
   return failures;
+}
+
+function unfinishedOf(file) {
+  const tests = [...file.children.allTests("pending")];
+  if (tests.length === 0 && !["queued", "pending"].includes(file.state())) return [];
+  // A worker reports its progress with a delay.
+  const where =
+    tests.length > 0
+      ? ` in or soon after "${tests[0].fullName}", and ${tests.length} of its tests have no result`
+      : "";
+  return [`${file.relativeModuleId}: its worker died${where}`];
 }
 
 function describe(title, errors) {

@@ -26,7 +26,7 @@ jobs:
           node-version: lts/*
           cache: npm
       - run: npm ci
-      - run: npm run check -- --no-tests
+      - run: npm run check -- static
 
   test:
     name: npm test (${{ matrix.os }}, Node ${{ matrix.node }})
@@ -52,32 +52,13 @@ jobs:
       - run: npm test
 
   suite:
-    name: ${{ matrix.script }} (Node ${{ matrix.node }})
+    name: ${{ matrix.steps }}
     runs-on: ubuntu-latest
     timeout-minutes: 40
     strategy:
       fail-fast: false
       matrix:
-        script: ["test:cluster", "test:e2e", "test:browser", "test:long", "test:search"]
-        # The oldest supported version, and the current LTS.
-        node: ["20", lts/*]
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: ${{ matrix.node }}
-          cache: npm
-      - run: npm ci
-      - run: npm run ${{ matrix.script }}
-        env:
-          CHROMIUM: /usr/bin/google-chrome
-
-  last-release:
-    name: Upgrade from the last release
-    runs-on: ubuntu-latest
-    timeout-minutes: 20
+        steps: [smoke rpc archive, test-newest browser, cluster, e2e, long, search, release]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -86,10 +67,13 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-node@v5
         with:
-          node-version: lts/*
+          # .ci/run installs the newest version beside the oldest.
+          node-version: "20"
           cache: npm
-      - run: npm ci
-      - run: npm run test:release
+      - run: sudo apt-get update && sudo apt-get install -y zsh fish
+      - run: .ci/run ${{ matrix.steps }}
+        env:
+          CHROMIUM: /usr/bin/google-chrome
 
   site:
     name: Site

@@ -1,0 +1,29 @@
+// Runs Vitest with the reporter of `npm run check`, on files that lose a test.
+
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { PROJECT_ROOT } from "../support/source-files.js";
+import { temporaryFolder } from "../support/temporary-folder.js";
+import { TestProcess } from "../support/test-process.js";
+
+const VITEST = join(PROJECT_ROOT, "node_modules/vitest/vitest.mjs");
+const REPORTER = join(PROJECT_ROOT, "scripts/test-report.mjs");
+
+test.each([
+  { ending: "skips itself", body: "skip()", status: 0 },
+  { ending: "kills its worker", body: 'process.kill(process.pid, "SIGKILL")', status: 1 },
+])("a run in which a test $ending has status $status", async ({ body, status }) => {
+  const cwd = temporaryFolder();
+  writeFileSync(join(cwd, "lost.test.js"), `test("first", ({ skip }) => ${body}); test("second", () => {});`);
+  // Without the last flag, Vitest would fail the run by itself.
+  const flags = [
+    "--globals",
+    `--reporter=${REPORTER}`,
+    "--outputFile=report.json",
+    "--dangerouslyIgnoreUnhandledErrors",
+  ];
+  const finished = await new TestProcess(process.execPath, [VITEST, "run", ...flags], { cwd }).finished;
+  expect(finished.status, finished.stderr).toBe(status);
+  expect(readFileSync(join(cwd, "report.json"), "utf8").includes("lost.test.js")).toBe(status === 1);
+});
