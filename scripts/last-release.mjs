@@ -5,6 +5,7 @@
 import { spawn, spawnSync } from "node:child_process";
 import {
   cpSync,
+  existsSync,
   mkdirSync,
   mkdtempSync,
   readFileSync,
@@ -17,18 +18,21 @@ import { tmpdir } from "node:os";
 import { dirname, join, relative } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { ensureBuilt } from "./ensure-built.mjs";
+import { REPORT_FLAGS } from "./test-report.mjs";
 
 /** The commit of the last release. */
-const LAST_RELEASE = "7756610d8d0ee21c89e224b274f207ce0415507a";
+const LAST_RELEASE = "84f359ed004b1cadea74eb37181641206af698c7";
 
 /** The tests of that commit that run its examples and the snippets of its manual. */
 const EXAMPLE_TESTS = [
+  "test/client/database/tenants.cluster",
+  "test/client/database/worker-setup.e2e",
   "test/e2e/embedding.e2e",
   "test/e2e/getting-started.e2e",
-  "test/e2e/package.long",
+  "test/e2e/package.e2e",
   "test/e2e/placement-example/service.e2e",
-  "test/e2e/testing-as-a-user.e2e",
-  "test/machine/database-recipes.test",
+  "test/e2e/testing-as-a-user.search",
+  "test/machine/database-recipes",
 ];
 /** Maps further tests to their examples. While those are unchanged, this checkout's own tests run the same code. */
 const TESTS_IF_CHANGED = {
@@ -44,7 +48,7 @@ const OTHER_TITLES = [
   "from git",
   "loads",
   "simulation finds",
-  "a rolling upgrade",
+  "when installed by",
   "10,000 remote commands",
 ];
 /** Like `TESTS_IF_CHANGED`, for parts of titles. */
@@ -122,9 +126,14 @@ function linkDependencies(release) {
 }
 
 function upgradesWork(release) {
-  return run(process.execPath, [VITEST, "run", "test/e2e/upgrade", "database/tenants"], root, {
-    OLDER_CHECKOUT: release,
-  });
+  return run(
+    process.execPath,
+    [VITEST, "run", "test/e2e/upgrade", "database/tenants", ...REPORT_FLAGS],
+    root,
+    {
+      OLDER_CHECKOUT: release,
+    },
+  );
 }
 
 /** Afterwards, the folder is the current package with the release's examples, manual and tests. */
@@ -158,8 +167,12 @@ function examplesRun(release) {
   const changed = Object.keys(TESTS_IF_CHANGED).filter((file) => hasChanged(TESTS_IF_CHANGED[file]));
   const repeated = Object.keys(TITLES_IF_CHANGED).filter((title) => !hasChanged(TITLES_IF_CHANGED[title]));
   const titles = `^(?!.*(${[...OTHER_TITLES, ...repeated].join("|")}))`;
-  const args = ["run", "--root", release, "--config", config, "--testNamePattern", titles, ...EXAMPLE_TESTS];
-  return run(process.execPath, [VITEST, ...args, ...changed], release);
+  const args = ["run", "--root", release, "--config", config, "--testNamePattern", titles, ...REPORT_FLAGS];
+  const files = [...EXAMPLE_TESTS, ...changed].map((name) => `${name}.test.ts`);
+  // Vitest ignores a path that matches nothing.
+  const missing = files.filter((file) => !existsSync(join(release, file)));
+  for (const file of missing) console.error(`The release has no ${file}: correct scripts/last-release.mjs.`);
+  return missing.length === 0 && run(process.execPath, [VITEST, ...args, ...files], release);
 }
 
 /** Whether more than line comments have changed since the release. */

@@ -8,6 +8,7 @@ export default {
     // The tests import from the sources what they pass to the examples.
     alias: [
       { find: /^.*\/src\/client\/(client|error)\.js$/, replacement: "raft-node/client" },
+      { find: /^.*\/src\/client\.js$/, replacement: "raft-node/client" },
       { find: /^.*\/src\/index\.js$/, replacement: "raft-node" },
       { find: /^.*\/src\/testing\.js$/, replacement: "raft-node/testing" },
     ],
