@@ -13,7 +13,7 @@ const EFFECTS_OF_FAULTS = {
   duplication: ["repeated message"],
   slowNetwork: ["slow message"],
   slowLink: ["message on a slow link"],
-  crash: ["crash with a write in flight"],
+  crash: ["crash"],
   crashInMidCall: ["crash in a call"],
   stop: ["graceful stop"],
   freeze: ["frozen process"],

@@ -113,7 +113,7 @@ export class Disk {
 
   /** Handles the death of the process: each write in flight is randomly kept or lost. */
   crash(): void {
-    if (this.#inFlight.size > 0) tookEffect("crash with a write in flight");
+    tookEffect("crash");
     for (const perform of this.#inFlight) if (this.random.chance(0.5)) perform();
     this.#inFlight.clear();
     this.log = this.#replacedLog ?? this.log;
