@@ -46,6 +46,8 @@ export class SendQueue {
   /** Sends the queued messages now or shortly. */
   flush(): void {
     const { limits, clock } = this.#options;
+    // The messages that the timer waits for may have been dropped, or moved to another queue.
+    if (this.waiting.messages === 0) this.#endSpacing();
     while (this.#canSend) {
       if (
         2 * this.#envelopes >= limits.maxEnvelopesInFlight &&
@@ -80,10 +82,14 @@ export class SendQueue {
     );
   }
 
-  #send(): void {
-    const { limits, channel, deliveries } = this.#options;
+  #endSpacing(): void {
     this.#cancelSpacing?.();
     this.#cancelSpacing = undefined;
+  }
+
+  #send(): void {
+    const { limits, channel, deliveries } = this.#options;
+    this.#endSpacing();
     const batches = this.waiting.take(limits.maxEnvelopeMessages, limits.maxEnvelopeBytes);
     for (const { group, messages, bytes } of batches) {
       this.#inFlightBytes.set(group, (this.#inFlightBytes.get(group) ?? 0) + bytes);

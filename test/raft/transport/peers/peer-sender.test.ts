@@ -256,6 +256,8 @@ describe("messages", () => {
       expect(seen.unreachable.length > 0).toBe(droppedMessages > 0);
     });
     await fc.assert(property, propertyRuns(50));
+    // With this seed, a group moves to the bulk stream while its messages wait for the spacing timer.
+    await fc.assert(property, { seed: 888_376_272, numRuns: 16 });
   });
 });
 
