@@ -47,7 +47,8 @@ async function run(command, log, signal) {
 }
 
 async function playRound(search, interrupted) {
-  const seed = search.firstSeed + search.seeds;
+  const seed = search.firstSeed + search.rounds * search.count;
+  search.rounds += 1;
   const command = search.command(seed, search.count);
   const log = join(LOGS, `${search.name}-${seed}.log`);
   console.log(`${search.name}: ${command}`);
@@ -55,7 +56,7 @@ async function playRound(search, interrupted) {
   const timeout = AbortSignal.timeout(ROUND_TIMEOUT_MINUTES * 60_000);
   const passed = await run(command, log, AbortSignal.any([interrupted, timeout]));
   search.spentMs += performance.now() - startedAt;
-  if (!interrupted.aborted) search.seeds += search.count;
+  if (!interrupted.aborted && !timeout.aborted) search.seeds += search.count;
   if (passed || interrupted.aborted) return rmSync(log);
   const output = readFileSync(log, "utf8");
   // Some searches name the one seed of the round that has failed.
@@ -96,6 +97,7 @@ async function main() {
     ...SEARCHES[name],
     name,
     firstSeed: randomInt(MAX_FIRST_SEED),
+    rounds: 0,
     seeds: 0,
     spentMs: 0,
     failures: [],
