@@ -50,6 +50,8 @@ const OTHER_TITLES = [
   "simulation finds",
   "when installed by",
   "10,000 remote commands",
+  // It runs the current machines with internal classes of the release.
+  "a table is renamed",
 ];
 /** Like `TESTS_IF_CHANGED`, for parts of titles. */
 const TITLES_IF_CHANGED = {
