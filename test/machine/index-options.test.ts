@@ -19,6 +19,7 @@ import { standalone } from "./support.js";
 
 interface User {
   readonly tenant?: string;
+  readonly team?: string;
   readonly email?: string | null;
 }
 
@@ -156,6 +157,34 @@ describe("a unique index", () => {
       expect(await node.queries.find("a")).toEqual([3 - id, user("a")]);
     },
   );
+
+  test("whose fields have changed rejects only what violates both, until the new one holds", async () => {
+    const users = plain.users.index("byEmail", ["team", "email"], { unique: true });
+    const machine = defineDatabase({ tables: { users }, commands: { write } });
+    await using cluster = await testCluster({ machine, upgradeFrom: unique, size: 1, logger: SILENT });
+    // The first two rows pause the build, and the ordered index cannot compare such long values.
+    const row = (email: string, tenant = "t", team = "x"): User => ({
+      tenant,
+      team,
+      email: email.repeat(1_000),
+    });
+    await cluster
+      .node(1)
+      .commands.write({ 1: row("a"), 2: row("a", "u"), 3: row("b"), 4: row("c"), 5: row("d") });
+    const node = await cluster.upgrade(1);
+    const states = () =>
+      indexStatuses(cluster.node(1).machine.database ?? expect.fail(), ["1"]).map(({ state }) => state);
+    await cluster.until(() => states().includes("paused"));
+    await cluster.tick(5);
+    await node.commands.write({ 4: row("c", "moved"), 5: null, 6: row("b", "t", "y"), 7: row("d") });
+    for (const duplicate of [row("b"), row("b", "t", "y"), row("c", "moved"), row("d")])
+      await expect(node.commands.write({ 8: duplicate })).rejects.toMatchObject(VIOLATION);
+    const { commit } = node.raft;
+    await cluster.tick(5);
+    expect(node.raft.commit).toBe(commit);
+    await node.commands.write({ 2: null });
+    await cluster.until(() => states().join() === "ready,ready");
+  });
 
   test("lets a backfill correct conflicts, and pauses one that would cause them", async () => {
     const machine = defineDatabase({

@@ -5,7 +5,7 @@
 import { createHash } from "node:crypto";
 import { decodeValue } from "../../../protocol/values/plain-data.js";
 import { type RecordAccess, tablePrefix } from "../../tables/table.js";
-import { type Catalog, hasSameFields, type StoredIndex } from "../catalog.js";
+import { type Catalog, hasSameFields, type StoredIndex, standsInFor } from "../catalog.js";
 import { encodeFields, hasSeveralRows, indexPrefix } from "./index-records.js";
 
 /** Longer values are claimed by their hash. */
@@ -39,7 +39,12 @@ export class UniqueValues {
   update(index: StoredIndex, rowKey: string, oldRow: unknown, newRow: unknown): void {
     const { records } = this;
     const [old, values] = [encodeFields(index, oldRow), encodeFields(index, newRow)];
-    if (old === values) return;
+    if (old === values) {
+      // The claims of a former index are not updated, so they may no longer lead to this row.
+      if (index.state !== "ready" && values !== undefined && this.#formerIndexes(index).length > 0)
+        this.claim(index, rowKey, values);
+      return;
+    }
     // During a build, a row may share its values with the one that has claimed them.
     if (old !== undefined && ownerOf(records, index, old) === rowKey)
       records.write(claimKey(index, old), undefined, keyInTable(index, rowKey));
@@ -61,9 +66,14 @@ export class UniqueValues {
   settle(): Claimant | undefined {
     if (this.isSettled) return undefined;
     return this.#deferred.splice(0).find(({ index, rowKey }) => {
-      const values = encodeFields(index, decodeValue(this.records.get(rowKey) ?? ""));
+      const row = this.#rowAt(rowKey);
+      const values = encodeFields(index, row);
       if (values === undefined) return false;
-      return this.claim(index, rowKey, values) !== rowKey || this.#hasUnvisitedRival(index, values);
+      return (
+        this.claim(index, rowKey, values) !== rowKey ||
+        this.#hasUnvisitedRival(index, values) ||
+        this.#hasFormerRival({ index, rowKey }, row, values)
+      );
     });
   }
 
@@ -78,6 +88,24 @@ export class UniqueValues {
       (other) => other.state === "ready" && hasSameFields(other, index),
     );
     return ordered !== undefined && hasSeveralRows(this.records, ordered, values);
+  }
+
+  /** Whether a row violates both this index and the one that it replaces, whose claims cover the rows ahead of the build. */
+  #hasFormerRival({ index, rowKey }: Claimant, row: unknown, values: string): boolean {
+    return this.#formerIndexes(index).some((former) => {
+      const formerValues = encodeFields(former, row);
+      const owner = formerValues === undefined ? undefined : ownerOf(this.records, former, formerValues);
+      return owner !== undefined && owner !== rowKey && encodeFields(index, this.#rowAt(owner)) === values;
+    });
+  }
+
+  #formerIndexes(index: StoredIndex): StoredIndex[] {
+    return this.records.catalog.indexes.filter((other) => standsInFor(other, index));
+  }
+
+  /** Returns undefined if the row has been deleted. */
+  #rowAt(rowKey: string): unknown {
+    return decodeValue(this.records.get(rowKey) ?? "");
   }
 
   #resume({ id }: StoredIndex): void {

@@ -11,6 +11,7 @@ import {
   isSameIndex,
   isUnique,
   type StoredIndex,
+  standsInFor,
 } from "../catalog.js";
 import { specsOf } from "../indexes/declared-indexes.js";
 import type { UpkeepCommand } from "./commands.js";
@@ -34,7 +35,7 @@ export function nextUpkeep(situation: Situation): UpkeepCommand | undefined {
   // Indexes come first, because callers may be waiting for them.
   if (
     dueIndex(catalog.indexes) !== undefined ||
-    catalog.indexes.some((index) => !isDeclared(catalog, members, index)) ||
+    catalog.indexes.some((index) => index.state !== "removing" && !isDeclared(catalog, members, index)) ||
     (situation.allowsIndexOptions && missingIndexes(catalog, members).length > 0)
   )
     return { name: "(index)", input: { members } };
@@ -49,7 +50,7 @@ export function dueIndex(indexes: readonly StoredIndex[]): StoredIndex | undefin
   return (
     building.find((index) => !isUnique(index)) ??
     building[0] ??
-    indexes.find(({ state }) => state === "removing")
+    indexes.find((old) => old.state === "removing" && !indexes.some((index) => standsInFor(old, index)))
   );
 }
 
