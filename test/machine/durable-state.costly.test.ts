@@ -127,13 +127,17 @@ test.each([
   );
 });
 
-test("ranges stay correct while many deleted records wait in the buffer", () => {
+test("ranges and counts stay correct while many deleted records wait in the buffer", () => {
   const name = (at: number): string => `t${String(at).padStart(2, "0")}`;
   const change = fc.tuple(fc.nat(40), fc.nat(12), fc.boolean(), fc.nat(40), fc.nat(40), fc.boolean());
   fc.assert(
     fc.property(fc.array(change, { maxLength: 30 }), (changes) => {
       const records = new BufferedRecords(new MemoryRecordStore());
-      const model = new Set<string>();
+      const model = new Set([3, 4, 5, 17, 30, 31].map(name));
+      void records.store.write(
+        [...model].map((key) => [key, ""]),
+        1n,
+      );
       for (const [from, count, isPut, low, high, reverse] of changes) {
         for (let at = from; at <= from + (isPut ? count % 3 : count); at += 1) {
           records.set(name(at), isPut ? "" : undefined);
@@ -141,6 +145,7 @@ test("ranges stay correct while many deleted records wait in the buffer", () => 
         }
         const [start, end] = [name(Math.min(low, high)), name(Math.max(low, high))];
         const expected = [...model].filter((key) => key >= start && key < end).sort();
+        expect(records.count({ start, end }, count)).toBe(Math.min(count, expected.length));
         const found = [...records.range({ start, end, reverse })].map(([key]) => key);
         expect((reverse ? found.reverse() : found).join()).toBe(expected.join());
       }
@@ -167,6 +172,22 @@ test.each([false, true])(
     expect(scan.mock.results.flatMap(({ value }) => value).length).toBeLessThan(50 * 2_000);
   },
 );
+
+test("counting at the head of a queue looks each deleted record up only a few times", async () => {
+  const store = new MemoryRecordStore();
+  const keys = Array.from({ length: 200 }, (_, at) => `t${1_000 + at}`);
+  await store.write(
+    keys.map((key) => [key, ""]),
+    1n,
+  );
+  const has = vi.spyOn(store, "has");
+  const records = new BufferedRecords(store);
+  for (const key of keys) {
+    expect(records.count({ start: "t", end: "u" }, 1)).toBe(1);
+    records.set(key, undefined);
+  }
+  expect(has.mock.calls.length).toBeLessThan(5 * keys.length);
+});
 
 function compareKeys(a: readonly KeyPart[], b: readonly KeyPart[]): number {
   const rank = (part: KeyPart) => ["number", "bigint", "string"].indexOf(typeof part);

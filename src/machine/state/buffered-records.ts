@@ -63,12 +63,12 @@ export class BufferedRecords<Store extends RecordSource = RecordStore> {
     const { end = END_OF_KEYS } = bounds;
     let count = 0;
     for (let start = this.#empty.skipForward(bounds.start); start < end && count < limit; ) {
-      const changes = this.#buffers.overlay(
-        NO_ROWS,
-        { start, end },
-        COUNT_STEP_CHANGES,
-        (row) => row.encoded,
-      );
+      let changes = this.#buffers.overlay(NO_ROWS, { start, end }, COUNT_STEP_CHANGES, (row) => row.encoded);
+      // Leading deletions get a step of their own, which the next count can skip if it turns out to be empty.
+      const firstPut = changes.rows.findIndex(({ value }) => value !== undefined);
+      const deletions = firstPut < 0 ? changes.rows.length : firstPut;
+      if (deletions >= MIN_SPAN_RECORDS) changes = { rows: changes.rows.slice(0, deletions), more: true };
+      const countBefore = count;
       const next = boundsAfter({ start, end }, changes)?.start ?? end;
       const stored = this.#store.count({ start, end: next }, limit - count + changes.rows.length);
       count += stored;
@@ -76,7 +76,8 @@ export class BufferedRecords<Store extends RecordSource = RecordStore> {
         if (value !== undefined) count += 1;
         if (stored > 0 && this.#store.has(key)) count -= 1;
       }
-      start = next;
+      if (deletions >= MIN_SPAN_RECORDS && count === countBefore) this.#empty.add(start, next);
+      start = this.#empty.skipForward(next);
     }
     return Math.min(count, limit);
   }
