@@ -17,6 +17,7 @@ import { orderedSpec } from "./indexes/declared-indexes.js";
 import {
   countInIndex,
   encodeIndexValue,
+  indexedRow,
   positionOf,
   positionOfRecord,
   rowsInIndex,
@@ -151,7 +152,7 @@ class IndexedTable extends RecordTable {
       return first;
     }
     const key = ownerOf(records, claims, encoded);
-    const [row] = this.decodeRows(key === undefined ? [] : [[key, records.get(key) ?? ""]], 1);
+    const [row] = this.decodeRows(key === undefined ? [] : [indexedRow(records, claims, key)], 1);
     return row;
   }
 
@@ -280,14 +281,15 @@ function boundsOf(
   encode: Encoding,
 ): Bounds & { readonly end: string } {
   const first = prefix === undefined ? "" : encode.prefix(prefix);
-  const starts = start === undefined ? [first] : [first, encode.bound(start)];
-  const ends = end === undefined ? [first + AFTER_PREFIX] : [first + AFTER_PREFIX, encode.bound(end)];
+  const starts: [string, ...string[]] = start === undefined ? [first] : [first, encode.bound(start)];
+  const ends: [string, ...string[]] =
+    end === undefined ? [first + AFTER_PREFIX] : [first + AFTER_PREFIX, encode.bound(end)];
   if (after !== undefined) {
     if (!Array.isArray(after) || after.length === 0 || after.length > 2) throw notARow(after);
     if (reverse) ends.push(encode.row(after));
     else starts.push(`${encode.row(after)}\0`);
   }
-  return { start: starts.sort().at(-1) ?? first, end: ends.sort()[0] ?? first, reverse };
+  return { start: starts.sort((a, b) => (a < b ? 1 : -1))[0], end: ends.sort()[0], reverse };
 }
 
 function encodeIndexBound({ fields, nulls }: IndexSpec, values: unknown): string {

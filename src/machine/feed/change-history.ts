@@ -87,6 +87,7 @@ class Chunk {
     };
   }
 
+  /** Every position up to `count` has an offset. This runs while entries are applied, so it must not throw. */
   #offsetAt(position: number): number {
     return this.#offsets[position] ?? 0;
   }

@@ -100,7 +100,7 @@ export class Ledger {
 
   /** The index of the latest command that was not a repetition, or 0. */
   get lastCommandIndex(): LogIndex {
-    const indexes = [...this.#sessions.names()].map((name) => this.#sessions.get(name)?.lastIndex ?? 0n);
+    const indexes = [...this.#sessions.entries()].map(([, { lastIndex }]) => lastIndex);
     return indexes.reduce((a, b) => maxOf(a, b), this.#sessions.forgottenRevision);
   }
 
@@ -200,10 +200,11 @@ export class Ledger {
 
   /** Returns all records. Later commands do not affect the result, although most records are encoded only as it is iterated. */
   records(): Iterable<StateRecord> {
-    const sessions = [...this.#sessions.names()].map((name) => RecordKind.session + name);
-    const encoded = [RecordKind.header, ...sessions].map(
-      (key): StateRecord => [key, this.#encode(key) ?? ""],
-    );
+    const encoded: StateRecord[] = [
+      [RecordKind.header, this.#encodeHeader(this.version, this.migratedTo, this.database)],
+    ];
+    for (const [name, session] of this.#sessions.entries())
+      encoded.push([RecordKind.session + name, encodeSession(session)]);
     const keyed = [...this.#keys.values()];
     return (function* (): Generator<StateRecord> {
       yield* encoded;
@@ -319,6 +320,7 @@ function encodeSession({ forgottenRevision, finishedBelow, lastIndex, results }:
   return JSON.stringify(list);
 }
 
+/** `encodeSession` has written the text, so no element is missing. */
 function decodeSession(text: string): Session<string> {
   const list = JSON.parse(text) as string[];
   const numberAt = (at: number): bigint => BigInt(list[at] ?? 0);

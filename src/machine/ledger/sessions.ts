@@ -83,8 +83,8 @@ export class Sessions<Result extends { readonly length: number }> {
     return this.#sessions.get(name);
   }
 
-  names(): Iterable<string> {
-    return this.#sessions.keys();
+  entries(): Iterable<readonly [name: string, session: Session<Result>]> {
+    return this.#sessions;
   }
 
   /** Replaces all sessions with stored ones. */
@@ -201,6 +201,7 @@ function* between(from: bigint, to: bigint): Generator<bigint> {
   for (let sequence = from; sequence < to; sequence += 1n) yield sequence;
 }
 
+/** The session is over its limits, so it has a result. */
 function lowestSequence({ results, finishedBelow }: Session<unknown>): bigint {
   if (results.has(finishedBelow)) return finishedBelow;
   let lowest: bigint | undefined;

@@ -38,6 +38,7 @@ export class GroupClock {
     return (othersMs) => {
       const receivedMs = epochMs + port.clock.nowMs();
       const offsets = othersMs.map((ms) => ms - Math.min(Math.max(ms, sentMs), receivedMs));
+      // This node's own offset is among them, so the middle values exist.
       const sorted = [0, ...offsets].sort((a, b) => a - b);
       const lower = sorted[(sorted.length - 1) >> 1] ?? 0;
       // Only a step forward expires anything. So the first command takes the later time, and the others take the earlier one

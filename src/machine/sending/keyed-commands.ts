@@ -68,6 +68,7 @@ export class KeyedCommands {
     } catch (error) {
       if (!(error instanceof RaftNodeError) || error.outcome !== "notApplied") throw error;
       const deadlineMs = Math.max(1, deadlineAtMs - port.clock.nowMs());
+      // Only commands with a key are sent through this class.
       const key = pendingKey ?? options.idempotencyKey ?? "";
       const first = await this.#findFirst(passed, key, { ...plainOptions(options), deadlineMs }).catch(() =>
         Promise.reject(uncertain(error, UNCHECKED)),

@@ -10,15 +10,15 @@ import type { RecordBatches, RecordStore } from "./record-store.js";
 export class MemoryRecordStore implements RecordStore {
   readonly inMemory = true;
   appliedIndex: LogIndex = 0n;
-  readonly #values = new Map<string, string>();
-  readonly #keys = new SortedRows<{ readonly key: string }>();
+  readonly #records = new Map<string, { readonly key: string; value: string }>();
+  readonly #keys = new SortedRows<{ readonly key: string; readonly value: string }>();
 
   get(key: string): string | undefined {
-    return this.#values.get(key);
+    return this.#records.get(key)?.value;
   }
 
   has(key: string): boolean {
-    return this.#values.has(key);
+    return this.#records.has(key);
   }
 
   count(bounds: Bounds, limit: number): number {
@@ -30,17 +30,19 @@ export class MemoryRecordStore implements RecordStore {
   }
 
   scan(bounds: Bounds, limit: number): StateRecord[] {
-    return this.#keys.first(bounds, limit).map(({ key }) => [key, this.#values.get(key) ?? ""]);
+    return this.#keys.first(bounds, limit).map(({ key, value }) => [key, value]);
   }
 
   async write(changes: Iterable<RecordChange>, appliedIndex: LogIndex): Promise<void> {
     for (const [key, value] of changes) {
       if (value === undefined) {
-        if (this.#values.delete(key)) this.#keys.remove(key);
+        if (this.#records.delete(key)) this.#keys.remove(key);
         continue;
       }
-      if (!this.#values.has(key)) this.#keys.insert({ key });
-      this.#values.set(key, value);
+      const record = this.#records.get(key) ?? { key, value };
+      if (!this.#records.has(key)) this.#keys.insert(record);
+      record.value = value;
+      this.#records.set(key, record);
     }
     this.appliedIndex = appliedIndex;
   }

@@ -77,13 +77,14 @@ export class PendingWrites {
       this.#restart([]);
       return;
     }
-    if (count === 0) return;
+    const last = entries.at(-1);
+    if (last === undefined || count === 0) return;
     this.#root = ledger.lastWrites;
     for (const { callNames } of entries.splice(0, count))
       for (const name of callNames) this.#callNames.delete(name);
     if (this.#older !== undefined && this.#older.lastIndex > appliedIndex) return;
     this.#older?.drop();
-    this.#older = { lastIndex: entries.at(-1)?.index ?? 0n, drop: this.records.closeBatch().written };
+    this.#older = { lastIndex: last.index, drop: this.records.closeBatch().written };
   }
 
   #restart(entries: readonly PendingEntry[]): void {

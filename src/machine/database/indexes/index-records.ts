@@ -123,8 +123,7 @@ export function* rowsInIndex(
         run = record[0].slice(0, prefix.length + MAX_POSITION_BYTES);
         break;
       }
-      const rowKey = rowKeyOf(index, record);
-      yield [rowKey, records.get(rowKey) ?? ""];
+      yield indexedRow(records, index, rowKeyOf(index, record));
     }
     if (run === undefined) return;
     yield* rowsInRun(records, index, run, positions, log);
@@ -185,6 +184,15 @@ function* rowsInRun(
     for (const rowKey of writes?.take() ?? []) add(rowKey);
     rest = bounds.reverse === true ? { ...rest, end: next.key } : { ...rest, start: `${next.key}\0` };
   }
+}
+
+/** A row and its index records are written together. Only handlers and readers get here, so a violation fails one call. */
+export function indexedRow(records: Pick<Records, "get">, { table }: Index, rowKey: string): StateRecord {
+  const text = records.get(rowKey);
+  if (text !== undefined) return [rowKey, text];
+  throw new Error(
+    `an index of table ${table} refers to a row that does not exist, which is a bug in raft-node`,
+  );
 }
 
 function rowKeyOf(index: Index, [key, keyAt]: StateRecord): string {
