@@ -28,6 +28,7 @@ export {
   type HeartbeatTracker,
   type IndexOptions,
   type Machine,
+  queryTime,
   type ReadableTables,
   type ReadonlyState,
   type ReadTransaction,

@@ -35,6 +35,7 @@ export type {
   ReadonlyState,
 } from "./definition.js";
 export { ChangesCompacted, CommandFailed, type Rejection } from "./errors.js";
+export { queryTime } from "./handlers/query-time.js";
 export { reject } from "./handlers/reject.js";
 export type { InputSchema } from "./input/input.js";
 export type { Machine } from "./machine.js";

@@ -61,7 +61,9 @@ export class DatabaseBinding extends EngineBinding {
   }
 
   override runQuery<Result>(name: string, run: () => Result): Result {
-    return requiringIndexes(() => this.database.slowHandlers.time({ kind: "query", name }, run));
+    return super.runQuery(name, () =>
+      requiringIndexes(() => this.database.slowHandlers.time({ kind: "query", name }, run)),
+    );
   }
 
   override decodeChange(machine: Machine, applied: AppliedCommand): Change {

@@ -31,7 +31,7 @@ export class EngineBinding {
   }
 
   runQuery<Result>(_name: string, run: () => Result): Result {
-    return run();
+    return this.setup.runWithTime(run);
   }
 
   decodeChange(machine: Machine, { index, now, data, outcome }: AppliedCommand): Change {

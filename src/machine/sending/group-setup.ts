@@ -8,6 +8,9 @@
 import type { RoutedRequest } from "../../raft/routing/request.js";
 import { factsOf, withFacts } from "../../raft/runtime/error-facts.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import { NotYetReadable } from "../errors.js";
+import { withQueryTime } from "../handlers/query-time.js";
+import { timeAfter } from "../ledger/ledger.js";
 import { CommandRequest, type CommandRoute, type NodeLink } from "./command-request.js";
 import { GroupClock } from "./group-clock.js";
 import type { MemberReport, ReplicaServices } from "./replica-port.js";
@@ -26,6 +29,9 @@ export class GroupSetup {
   /** The write of a setup entry, while it is in flight. */
   #write: RoutedRequest | undefined;
   #repeatAtMs = 0;
+  /** When a query next compares the clocks, and whether such a comparison has ever ended. */
+  #compareAtMs = 0;
+  #hasTriedToCompare = false;
 
   constructor(
     private readonly stateMachine: NodeLink["stateMachine"],
@@ -38,6 +44,34 @@ export class GroupSetup {
 
   nowMs(): number {
     return this.#clock.nowMs();
+  }
+
+  /** Runs a query, which may call `queryTime`. @throws NotYetReadable if it does so before the clocks have been compared */
+  runWithTime<Result>(query: () => Result): Result {
+    let nowMs: number | undefined;
+    const time = (): number => {
+      nowMs ??= timeAfter(this.stateMachine.ledger.nowMs, this.nowMs());
+      return nowMs;
+    };
+    try {
+      return withQueryTime(time, query);
+    } finally {
+      if (nowMs !== undefined) this.#compareForQuery();
+    }
+  }
+
+  /** A node may serve only queries. They wait for one attempt at most, because a stale read must work without the other members. */
+  #compareForQuery(): void {
+    const nowMs = this.port.clock.nowMs();
+    if (nowMs >= this.#compareAtMs) {
+      this.#compareAtMs = nowMs + (this.#clock.isCompared ? REPEAT_MS : RETRY_MS);
+      const end = (): void => {
+        this.#hasTriedToCompare = true;
+      };
+      this.#survey(false).then(end, end);
+    }
+    if (!this.#hasTriedToCompare && !this.#clock.isCompared)
+      throw new NotYetReadable("this node is comparing its clock with those of the other members");
   }
 
   /** Returns a promise if a command has to wait. Concurrent commands share it, and continue in their order. */
