@@ -43,6 +43,8 @@ const MAX_UINT32 = 0xffff_ffff;
 export class DatabaseCalls {
   readonly service: Client<typeof DatabaseService>;
   readonly #closing = new AbortController();
+  /** The tables of the node that has last described itself. */
+  listedTables: readonly string[] = [];
   readonly #ids = new WriteIds();
   /** When the client last learned a log index. */
   #learnedMs = Number.NEGATIVE_INFINITY;
@@ -171,6 +173,7 @@ export class DatabaseCalls {
 
   async #describe(limits: CallLimits, consistency: ReadConsistency): Promise<DescribeDatabaseResponse> {
     const response = await this.#read(DatabaseService.method.describe, { consistency }, limits);
+    this.listedTables = response.tables;
     this.#ids.learnRevision(response.index);
     this.#learnedMs = systemClock.nowMs();
     return response;

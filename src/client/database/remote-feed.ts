@@ -1,9 +1,11 @@
 // Follows the change feed of a cluster, and continues on another node from the last position that it has received.
 
+import { Code, ConnectError } from "@connectrpc/connect";
 import type { DatabaseChangesResponse } from "../../gen/service_pb.js";
 import {
   type ChangesOptions,
   checkedPosition,
+  checkedTables,
   checkUntil,
   type FeedPosition,
 } from "../../protocol/typed/changes.js";
@@ -14,6 +16,7 @@ import { checkedSignal } from "../../util/shared-signal.js";
 import { systemClock } from "../../util/system-clock.js";
 import { cancellable } from "../abort.js";
 import { resumeStream } from "../cluster/resume-stream.js";
+import { warnOnce } from "../warn-once.js";
 import type { DatabaseCalls } from "./database-calls.js";
 import { type ChangesRequest, FeedStreams } from "./feed-streams.js";
 import { feedError } from "./remote-errors.js";
@@ -29,6 +32,7 @@ export function remoteFeed(
 ): AsyncGenerator<object> {
   const { after, until } = options;
   checkUntil(until);
+  const tables = checkedTables(options, warnOnce);
   const signal = checkedSignal(options.signal, invalid);
   // "From now on" means the time of this call, so the position is fixed before the first iteration.
   const start: Promise<Position> =
@@ -37,7 +41,7 @@ export function remoteFeed(
   return cancellable(signal, async function* (ending) {
     try {
       const streams = new FeedStreams(calls, after === undefined, timers);
-      yield* follow(calls, streams, await start, until, ending.signal);
+      yield* follow(calls, streams, await start, { until, tables }, ending.signal);
     } catch (error) {
       if (!ending.signal.aborted) throw error;
     }
@@ -48,11 +52,18 @@ async function* follow(
   calls: DatabaseCalls,
   streams: FeedStreams,
   start: Position,
-  until: bigint | undefined,
+  { until, tables: selected }: ChangesOptions,
   signal: AbortSignal,
 ): AsyncGenerator<object> {
   let { index } = start;
-  let tables: string[] = [];
+  let tables = [...(selected ?? [])];
+  const compareTables = (): void => {
+    const missing = calls.listedTables.filter((name) => !tables.includes(name));
+    if (missing.length > 0 && !signal.aborted)
+      warnOnce(
+        `a node lists tables that a feed does not have and will not gain (${missing.join(", ")}): name those that you need, as in changes({ tables })`,
+      );
+  };
   let historyId = start.historyId ?? new Uint8Array();
   const resume = (last: Position): ChangesRequest => ({
     after: last.index,
@@ -65,7 +76,11 @@ async function* follow(
     ({ index } = response);
     // A position with `now` needs no id, so that clears it. If a node of an earlier version sends neither, the last id stays.
     if (response.historyId.length > 0 || response.now !== undefined) ({ historyId } = response);
-    if (response.tables.length > 0) ({ tables } = response);
+    if (response.tables.length > 0) {
+      // A feed reconnects during a deployment, which may have added tables.
+      if (selected === undefined && tables.length > 0) calls.describe(signal).then(compareTables, () => {});
+      ({ tables } = response);
+    }
     return resume(response);
   };
   try {
@@ -74,8 +89,20 @@ async function* follow(
     })) {
       if (signal.aborted) return;
       if (changeText !== "") yield { index, now, ...Object(decodeValue(changeText)) };
+      else if (selected === undefined) compareTables();
+      else requireAllowed(selected, tables);
     }
   } catch (error) {
     throw feedError(error, index, calls.isClosed);
   }
+}
+
+/** A node leaves out the tables that `expose.authorize` refuses, but a caller that has named one relies on it. */
+function requireAllowed(selected: readonly string[], served: readonly string[]): void {
+  const refused = selected.find((name) => !served.includes(name));
+  if (refused !== undefined)
+    throw new ConnectError(
+      `this caller may not follow the changes of table ${refused}`,
+      Code.PermissionDenied,
+    );
 }

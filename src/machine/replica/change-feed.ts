@@ -4,6 +4,7 @@ import {
   type Change,
   type ChangesOptions,
   checkedPosition,
+  checkedTables,
   checkUntil,
 } from "../../protocol/typed/changes.js";
 import type { LogIndex } from "../../raft/core/types.js";
@@ -12,6 +13,9 @@ import type { Cancel } from "../../raft/runtime/ports.js";
 import { quarantined } from "../../raft/runtime/requests/request-errors.js";
 import { Lane } from "../../util/lane.js";
 import { checkedSignal, onAbortOf } from "../../util/shared-signal.js";
+import { shown } from "../../util/shown.js";
+import type { Row } from "../database/changes.js";
+import type { Warn } from "../database/warning-once.js";
 import { ChangesCompacted } from "../errors.js";
 import type { AppliedCommand } from "../feed/change-history.js";
 import type { OpenFeed } from "../feed/open-feeds.js";
@@ -42,6 +46,7 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   #wokenAtMs: number | undefined;
   readonly #lane: Lane;
   readonly #commands: Lane;
+  readonly #tables: readonly string[] | undefined;
   readonly #until: LogIndex | undefined;
   readonly #signal: AbortSignal | undefined;
 
@@ -51,8 +56,16 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     private readonly binding: EngineBinding,
     private readonly port: Pick<ReplicaServices, "node" | "wasRecovered">,
     private readonly stopped: AbortSignal,
-    { after = stateMachine.appliedIndex, until, signal }: ChangesOptions,
+    options: ChangesOptions,
+    warn: Warn,
   ) {
+    const { after = stateMachine.appliedIndex, until, signal } = options;
+    this.#tables = checkedTables(options, (message) => warn({}, message));
+    const { database } = stateMachine;
+    if (this.#tables && !database) warn({}, "changes ignores the option tables, which needs a database");
+    const unknown = database && this.#tables?.find((name) => !database.schema.tables.has(name));
+    if (unknown !== undefined)
+      throw invalid(`tables has ${shown(unknown)}, which this release does not declare`);
     const { index, now } = checkedPosition(after);
     checkUntil(until);
     this.#progress = { after: index, isAsking: false, isDelayed: false, onChange: this.#onChange };
@@ -84,7 +97,9 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
           progress.isDelayed = false;
         } else if (this.#mayYield()) {
           progress.after = applied.index;
-          return { done: false, value: this.binding.decodeChange(this.stateMachine.machine, applied) };
+          const value = this.#selectedIn(this.binding.decodeChange(this.stateMachine.machine, applied));
+          if (value === undefined) continue;
+          return { done: false, value };
         }
         this.#pause();
         await new Promise<void>((resolve) => this.#waiting.push(resolve));
@@ -102,6 +117,14 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
   async return(): Promise<IteratorResult<Change, undefined>> {
     this.#end();
     return DONE;
+  }
+
+  /** A change of `previous` has no rows, but may have written any table, so it is kept. */
+  #selectedIn(change: Change & { readonly rows?: readonly Row[] }): typeof change | undefined {
+    const tables = this.#tables;
+    if (tables === undefined || change.rows === undefined) return change;
+    const rows = change.rows.filter(({ table }) => tables.includes(table));
+    return rows.length === 0 ? undefined : { ...change, rows };
   }
 
   /** The entry at `until` need not be a change, so the applied index can end the feed too. */

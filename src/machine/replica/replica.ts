@@ -5,6 +5,7 @@ import type { CommandFunction, QueryFunction } from "../../protocol/typed/calls.
 import type { ViewsMember } from "../../protocol/views/view-types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type BackfillWaitOptions, waitForBackfill } from "../database/database-binding.js";
+import { warningOnce } from "../database/warning-once.js";
 import type { MachineTypes } from "../definition.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { type CommandRoute, routeOf } from "../sending/command-request.js";
@@ -95,6 +96,7 @@ export function routedReplica(
   stateMachine.feeds.isUrgent = () => port.node.hasUrgentCalls === true;
   const stopped = stopSignal(port.node);
   const binding = engine.connect({ stateMachine, port, route, stopped });
+  const warn = warningOnce(port.logger);
   const commandFunction = (command: CompiledCommand): unknown => {
     const send = (input: unknown, options?: CommandOptions): Promise<unknown> =>
       binding.send(command, input, options);
@@ -108,7 +110,7 @@ export function routedReplica(
   return {
     commands: withoutConversions(Object.fromEntries(commands)),
     queries: withoutConversions(Object.fromEntries(queries)),
-    changes: (options = {}) => new ChangeFeed(stateMachine, binding, port, stopped, options),
+    changes: (options = {}) => new ChangeFeed(stateMachine, binding, port, stopped, options, warn),
     whileLeader: (work) => whileLeader({ port, route }, stateMachine.leaderTasks, binding.sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
     scan: (table, options = {}) => scanTable({ stateMachine, port, stopped }, table, options),

@@ -54,6 +54,11 @@ export interface ChangesOptions {
   readonly after?: LogIndex | { readonly index: LogIndex; readonly now: number } | undefined;
   /** Ends the iteration once all changes up to and including this log index have been yielded. Default: no end. */
   readonly until?: LogIndex | undefined;
+  /**
+   * Selects the rows of these tables of a database, and leaves out the changes that have none. A remote feed then uses only nodes that
+   * list them all. Default: all tables, which for a remote feed are those that its first node lists.
+   */
+  readonly tables?: readonly string[] | undefined;
   /** Ends the iteration without an error. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -82,4 +87,23 @@ export function checkedPosition(after: NonNullable<ChangesOptions["after"]>): Fe
 export function checkUntil(until: ChangesOptions["until"]): void {
   if (until !== undefined && (typeof until !== "bigint" || until < 0n))
     throw invalid(`until must be a log index (a bigint such as 12n), but is ${shown(until)}`);
+}
+
+/** Other unknown names are accepted in silence, because programs pass objects such as the context of `whileLeader`. */
+const SELECTING_OPTIONS = ["prefix", "start", "end", "key", "index", "limit", "reverse", "table", "filter"];
+
+/** Returns the option `tables`, and warns of options that only seem to select something. @throws RaftNodeError `invalidArgument` */
+export function checkedTables(
+  options: ChangesOptions,
+  warn: (message: string) => void,
+): string[] | undefined {
+  for (const name of SELECTING_OPTIONS.filter((name) => name in Object(options)))
+    warn(
+      `changes has no option ${name}, and ignores it: select tables with { tables }, and filter the rows in your loop`,
+    );
+  const { tables } = options;
+  if (tables === undefined) return undefined;
+  if (Array.isArray(tables) && tables.length > 0 && tables.every((name) => typeof name === "string"))
+    return [...tables];
+  throw invalid(`tables must list the names of one or more tables, but is ${shown(tables)}`);
 }

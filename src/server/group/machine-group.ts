@@ -87,6 +87,7 @@ export function resolveMachine<Options extends object>(
   }
   const plain = plainOptions(options, GROUP_OPTION_NAMES);
   const exposure = isExposeOption(plain.expose) ? checkExposure(plain.expose, machine) : undefined;
+  warnOfStrayHook(plain, logger);
   const resolved: GroupSettings<TypedStateMachine> = {
     stateMachine: (dir) => openMachine(machine, { dir, logger }),
     extend: (group, client, cluster) => {
@@ -101,6 +102,15 @@ export function resolveMachine<Options extends object>(
   if (exposure !== undefined) return { ...plain, ...resolved, routes: withExposedRoutes(plain, exposure) };
   if (plain.expose) safeLogger(logger ?? DEFAULT_LOGGER).warn({ needsAction: true }, EXPOSE_IS_IGNORED);
   return { ...plain, ...resolved };
+}
+
+function warnOfStrayHook(options: MachineGroupOptions, logger: Logger | undefined): void {
+  const { expose, authorize } = Object(options);
+  if (typeof authorize !== "function" || !expose || expose.authorize !== undefined) return;
+  safeLogger(logger ?? DEFAULT_LOGGER).warn(
+    { needsAction: true },
+    "the option authorize is ignored, so every listed call is allowed: move it into expose",
+  );
 }
 
 function withExposedRoutes(options: MachineGroupOptions, exposure: Exposure): MachineGroupOptions["routes"] {
@@ -119,12 +129,16 @@ function withExposedRoutes(options: MachineGroupOptions, exposure: Exposure): Ma
 }
 
 /** Moves the options `machine` and `expose` of a host into the options of each of its groups. */
-export function withGroupMachine(options: { readonly group?: unknown }): object {
-  const { group = () => ({}) } = options;
+export function withGroupMachine(options: {
+  readonly group?: unknown;
+  readonly logger?: Logger | undefined;
+}): object {
+  const { group = () => ({}), logger } = options;
   if (!hasMachine(options) || typeof group !== "function") return options;
   // A mistake must fail the start, although the host may have no group yet.
   if (isExposeOption(options.expose) && options.machine instanceof Machine)
     checkExposure(options.expose, options.machine);
+  warnOfStrayHook(options, logger);
   return {
     ...options,
     group: (...args: unknown[]): object => ({

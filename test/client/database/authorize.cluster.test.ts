@@ -169,6 +169,12 @@ test("a protobuf input has the hook's fields, whichever form the caller has sent
     await expect(call()).rejects.toMatchObject({ code: "invalidArgument" });
 });
 
+test("a hook beside expose causes a warning", async () => {
+  const warn = vi.fn();
+  await startShop(Object({ authorize: () => false, logger: { ...SILENT, warn } }));
+  expect(warn).toHaveBeenCalledWith(expect.anything(), expect.stringContaining("move it into expose"));
+});
+
 test("a feed has the tables that the hook allows when it opens", async () => {
   const { db, replica, client, authorize } = await startGuardedShop();
   await replica.commands.add(TEA);
@@ -179,6 +185,7 @@ test("a feed has the tables that the hook allows when it opens", async () => {
   expect(await tablesSeen()).toEqual(["stock", "notes"]);
   authorize.mockImplementation(({ name }) => name === "notes" || { input: {} });
   expect(await tablesSeen()).toEqual(["notes"]);
+  await expect(collect(db.changes({ ...range, tables: ["stock", "notes"] }))).rejects.toMatchObject(DENIED);
   await expect(collect(client.changes({ ...range, tables: ["stock"] }))).rejects.toMatchObject(DENIED);
   authorize.mockImplementation(({ name }) => name === "notes" || Promise.reject(new Error("a bug")));
   await expect(tablesSeen()).rejects.toMatchObject(DENIED);

@@ -7,6 +7,7 @@ import { connectDatabase as connectPage } from "../../../src/client/cluster/brow
 import { DatabaseService } from "../../../src/gen/service_pb.js";
 import { NO_LEADER, toConnectError } from "../../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../../src/raft/routing/errors.js";
+import { SILENT } from "../../../src/raft/runtime/options.js";
 import { outOfMemory, tooLarge } from "../../../src/rpc/calls/call.js";
 import { addressesFor, refusalOf, transportTo } from "../../server/services/nodes.js";
 import { SERVERS } from "../../support/own-servers.js";
@@ -147,5 +148,67 @@ describe("a feed that has been served", () => {
   ])("ends when, for the client's deadline, %s", async (_, error, message) => {
     // The pauses between this many streams add up to more than the deadline.
     await expect(failingWith(Array(15).fill(error), 1, 2_000)).rejects.toThrow(message);
+  });
+});
+
+describe("the tables of a feed", () => {
+  function warningsAbout(word: string) {
+    const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+    onTestFinished(() => warn.mockRestore());
+    return () => warn.mock.calls.filter(([message]) => String(message).includes(word));
+  }
+
+  test.each(["replica", "db"] as const)(
+    "can be selected on a %s, which warns once of a prefix",
+    async (side) => {
+      const warnings = warningsAbout("no option prefix");
+      const started = await startShop({
+        logger: { ...SILENT, warn: (_, message) => process.emitWarning(message) },
+      });
+      const { commands, node } = started.replica;
+      await commands.note("a");
+      await commands.add(TEA);
+      await commands.note("b");
+      const range = { after: 0n, until: node.commit, prefix: "x" };
+      const changesOf = async (tables: string[]) =>
+        collect<unknown>(started[side].changes({ ...range, tables }));
+      expect(await changesOf(["stock"])).toMatchObject([{ command: "add", rows: [{ table: "stock" }] }]);
+      await expect(changesOf(["stok"])).rejects.toThrow("stok");
+      await expect(changesOf([])).rejects.toThrow("one or more tables");
+      expect(warnings()).toHaveLength(1);
+    },
+  );
+
+  test("decide which node serves it", async () => {
+    const members = await addressesFor(2);
+    const tables = ["stock", "notes"] as const;
+    const [first] = await Promise.all(
+      members.map((at, n) => startShopNode(at, members, { expose: { changes: tables.slice(n, n + 1) } })),
+    );
+    await first?.commands.add(TEA);
+    await first?.commands.note("a");
+    const db = connectShop(members.map(({ address }) => address));
+    for (const table of tables)
+      expect((await db.changes({ after: 0n, tables: [table] }).next()).value).toMatchObject({
+        rows: [{ table }],
+      });
+  });
+
+  test("cause a warning if they were not named, and a deployment adds one", async () => {
+    const warnings = warningsAbout("secrets");
+    const [at = expect.fail()] = await addressesFor(1);
+    const dataDir = temporaryFolder();
+    const before = await startShopNode(at, [at], { dataDir });
+    await before.commands.add(TEA);
+    const feed = connectShop([at.address]).changes({ after: 0n });
+    await feed.next();
+    await before.close();
+    const after = await startShopNode(at, [at], {
+      dataDir,
+      expose: { changes: ["stock", "notes", "secrets"] },
+    });
+    await after.commands.add(TEA);
+    await feed.next();
+    await expect.poll(warnings).toHaveLength(1);
   });
 });
