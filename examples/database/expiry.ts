@@ -1,4 +1,4 @@
-import { defineDatabase, type Replica, table } from "raft-node";
+import { defineDatabase, queryTime, type Replica, table } from "raft-node";
 import { z } from "zod";
 
 export const machine = defineDatabase({
@@ -13,10 +13,17 @@ export const machine = defineDatabase({
       apply: ({ sessions }, _, { now }) => sessions.index("byExpiry").deleteBatch({ end: [now] }),
     },
   },
+  queries: {
+    isDue: ({ sessions }) => sessions.index("byExpiry").count({ end: [queryTime()], limit: 1 }) > 0,
+  },
 });
 
 export function expireSessions(replica: Replica<typeof machine>): void {
   replica.whileLeader(async ({ signal, sleep }) => {
-    for (;;) if ((await replica.commands.expire(undefined, { signal })) === 0) await sleep(1_000);
+    for (;;) {
+      if (await replica.queries.isDue(undefined, { signal }))
+        await replica.commands.expire(undefined, { signal });
+      else await sleep(1_000);
+    }
   });
 }

@@ -29,7 +29,7 @@ test("paging visits every row in order", async () => {
   expect(seen).toEqual(ids);
 });
 
-test("the leader expires the sessions that were not renewed", async () => {
+test("the leader expires the sessions that were not renewed, and writes nothing while none is due", async () => {
   await using cluster = await testCluster({
     machine: expiry.machine,
     size: 1,
@@ -37,7 +37,10 @@ test("the leader expires the sessions that were not renewed", async () => {
   });
   const node = cluster.node(1);
   await Promise.all(["ada", "bob"].map((id) => node.commands.renew(id)));
+  const { applied } = node.raft;
   await cluster.tick(300);
+  for await (const { command } of node.changes({ after: applied, until: node.raft.applied }))
+    expect(command).not.toBe("expire");
   await node.commands.renew("bob");
   await cluster.tick(320);
   expect(Array.from(node.state.sessions.range(), ([id]) => id)).toEqual(["bob"]);
