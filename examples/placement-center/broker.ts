@@ -1,10 +1,11 @@
-// A broker: it registers, sends heartbeats, and follows its partitions. The transport handles the failures of single nodes.
+// A broker: it registers, sends heartbeats, and follows its partitions. The clients handle the failures of single nodes.
 
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
-import { clusterTransport, resumeStream } from "raft-node/client";
+import { clusterTransport, connectDatabase, RaftNodeError } from "raft-node/client";
 import { PlacementService } from "./gen/placement_pb.js";
+import type { machine } from "./machine.js";
 
 const {
   ID = "1",
@@ -15,11 +16,12 @@ const {
   TOKEN,
 } = process.env;
 /** `NotFound` means that the session has expired, and that the partitions belong to other brokers. */
-const FATAL = [Code.NotFound, Code.InvalidArgument, Code.Unauthenticated, Code.PermissionDenied];
+const FATAL = [Code.NotFound, Code.InvalidArgument, Code.Unauthenticated, Code.PermissionDenied, "tooLarge"];
 
 const tls = CA_FILE ? { ca: readFileSync(CA_FILE) } : undefined;
 const options = { endpoints: ENDPOINTS, clusterId: CLUSTER_ID, tls, token: TOKEN, deadlineMs: 60_000 };
 const client = createClient(PlacementService, clusterTransport(options));
+const db = connectDatabase<typeof machine>(options);
 
 /** No session expires while the placement center is down, so the broker outlasts an outage of any length. */
 async function persist<T>(work: () => Promise<T>): Promise<T> {
@@ -27,7 +29,8 @@ async function persist<T>(work: () => Promise<T>): Promise<T> {
     try {
       return await work();
     } catch (error) {
-      if (!(error instanceof ConnectError) || FATAL.includes(error.code)) throw error;
+      if (!(error instanceof ConnectError || error instanceof RaftNodeError)) throw error;
+      if (FATAL.some((code) => code === error.code)) throw error;
       console.error(`broker ${ID} will retry: ${error.message}`);
     }
   }
@@ -44,22 +47,13 @@ async function sendHeartbeats(): Promise<never> {
   }
 }
 
-/** It begins with the first page, so it can run again after any error, even a recovery that has lost writes. */
 async function followPartitions(): Promise<void> {
-  const partitions = new Set<string>();
-  const updates = resumeStream(client.watch, { brokerId: session.id }, ({ index, cursor }) => ({
-    after: index,
-    cursor,
-  }));
-  for await (const { reset, placements, cursor } of updates) {
-    if (reset) partitions.clear();
-    for (const { topic, partition, brokerId } of placements) {
-      if (brokerId === session.id) partitions.add(`${topic}/${partition}`);
-      else partitions.delete(`${topic}/${partition}`);
-      console.log(`${topic}/${partition} is on broker ${brokerId}`);
-    }
-    if (cursor === undefined) console.log(`broker ${ID} has ${partitions.size} partitions`);
+  const view = await persist(() => db.views.ofBroker(session));
+  for await (const { rows } of view) {
+    for (const { key, deleted } of rows)
+      console.log(`${key.join("/")} ${deleted ? "has left" : "is on"} broker ${ID}`);
+    console.log(`broker ${ID} has ${view.tables.partitions.size} partitions`);
   }
 }
 
-await Promise.all([sendHeartbeats(), persist(followPartitions)]);
+await Promise.all([sendHeartbeats(), followPartitions()]);

@@ -2,17 +2,19 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { HeartbeatTracker } from "raft-node";
-import { simulate, testCluster } from "raft-node/testing";
+import { type HeartbeatTracker, RaftNodeError } from "raft-node";
+import { simulate, type TestReplica, testCluster, type WorkloadContext } from "raft-node/testing";
 import { balancePartitions, expireSilentBrokers } from "./failover.js";
-import { machine, type PlacementReplica, type Tables } from "./machine.js";
-import { type Placement, type Subscription, type Update, watch } from "./watch.js";
+import { machine, type Tables } from "./machine.js";
+import { type Update, watch } from "./watch.js";
+
+type Node = TestReplica<typeof machine>;
 
 const TIMEOUT_MS = 3_000;
 const { signal } = new AbortController();
 
-/** Starts a cluster in which two brokers have 1,500 partitions each, which is three batches or pages. */
-async function startCluster(onOpen: (node: PlacementReplica & { id: bigint }) => void = () => {}) {
+/** Starts a cluster in which two brokers have 1,500 partitions each, which is three batches. */
+async function startCluster(onOpen: (node: Node) => void = () => {}) {
   const cluster = await testCluster({ machine, onOpen });
   const leader = await cluster.leader();
   const one = await leader.commands.registerBroker({ id: 1, address: "one:9092" });
@@ -21,23 +23,17 @@ async function startCluster(onOpen: (node: PlacementReplica & { id: bigint }) =>
   return { cluster, leader, one, two };
 }
 
-/** Returns the updates up to the last page. */
-async function load(node: PlacementReplica, subscription: Subscription = {}): Promise<Update[]> {
-  const updates: Update[] = [];
-  for await (const update of watch(node, subscription, signal)) {
-    updates.push(update);
-    if (update.cursor === undefined) break;
-  }
-  return updates;
+/** Returns the placements that a stream sends until it is next complete. */
+async function receive(stream: AsyncIterator<Update>): Promise<Update["placements"]> {
+  const { placements, cursor }: Update = (await stream.next()).value;
+  return cursor === undefined ? placements : [...placements, ...(await receive(stream))];
 }
 
-/** Returns how many partitions a client sees at each address after these updates. */
-function loadsAfter(updates: { placements: Placement[] }[]): Record<string, number> {
-  const latest = new Map(
-    updates.flatMap(({ placements }) => placements).map((row) => [`${row.topic}/${row.partition}`, row]),
-  );
+/** Returns how many partitions Watch reports at each address. */
+async function loadsOn(node: Node): Promise<Record<string, number>> {
   const loads: Record<string, number> = {};
-  for (const { brokerAddress } of latest.values()) loads[brokerAddress] = (loads[brokerAddress] ?? 0) + 1;
+  for (const { brokerAddress } of await receive(watch(node, {}, signal)))
+    loads[brokerAddress] = (loads[brokerAddress] ?? 0) + 1;
   return loads;
 }
 
@@ -60,7 +56,7 @@ test("a silent broker's partitions move exactly once, even if the leader is part
   for await (const { command, rows } of leader.changes({ after, until: leader.raft.applied }))
     if (command === "moveBatch") moved.push(rows.filter(({ table }) => table === "partitions").length);
   assert.deepEqual(moved, [500, 500, 500]);
-  assert.deepEqual(loadsAfter(await load(leader)), { "one:9092": 3_000 });
+  assert.deepEqual(await loadsOn(leader), { "one:9092": 3_000 });
 });
 
 test("a new leader finishes a failover", async () => {
@@ -71,90 +67,54 @@ test("a new leader finishes a failover", async () => {
 
   for (const node of cluster.nodes) balancePartitions(node);
   await cluster.tick(50);
-  assert.deepEqual(loadsAfter(await load(await cluster.leader())), { "one:9092": 3_000 });
+  assert.deepEqual(await loadsOn(await cluster.leader()), { "one:9092": 3_000 });
 });
 
 test("a partition's epoch grows with every move, also back to an earlier owner and under a new leader", async () => {
   const { cluster, leader, one } = await startCluster(balancePartitions);
-  const after = leader.raft.applied;
-  const first = (await load(leader)).flatMap(({ placements }) => placements);
+  const before = leader.state.partitions.get(["a", 0]);
   await leader.commands.expireBroker(one);
   await cluster.tick(20);
+  const away = leader.state.partitions.get(["a", 0]);
   cluster.crash(leader.id);
   const next = await cluster.leader();
   await next.commands.registerBroker({ id: 1, address: "one:9092" });
+  await cluster.tick(20);
 
-  const epochs = new Map(first.map(({ topic, partition, epoch }) => [`${topic}/${partition}`, epoch]));
-  let moves = 0;
-  const follow = async () => {
-    for await (const { placements } of watch(next, { after }, signal)) {
-      for (const { topic, partition, epoch } of placements) {
-        assert.ok(epoch > (epochs.get(`${topic}/${partition}`) ?? epoch));
-        epochs.set(`${topic}/${partition}`, epoch);
-      }
-      moves += placements.length;
-      if (moves === 3_000) return;
-    }
-  };
-  await cluster.run(follow());
+  const back = next.state.partitions.get(["a", 0]);
+  assert.deepEqual([before?.brokerId, away?.brokerId, back?.brokerId], [1, 2, 1]);
+  assert.ok(before && away && back && before.epoch < away.epoch && away.epoch < back.epoch);
 });
 
-test("brokers that return one after the other get their share, and the others learn what they have lost", async () => {
+test("brokers that return one after the other get their share, and Watch names the new owners", async () => {
   const { cluster, leader, one, two } = await startCluster(balancePartitions);
-  const received = await load(leader, { brokerId: 1 });
-  const after = leader.raft.applied;
+  const stream = watch(leader, { brokerId: 2 }, signal);
+  await receive(stream);
   for (const session of [one, two]) await leader.commands.expireBroker(session);
   for (const id of [1, 2, 3, 4, 5, 6]) {
     await leader.commands.registerBroker({ id, address: `new-${id}:9092` });
     await cluster.tick(10);
   }
 
-  assert.deepEqual(Object.values(loadsAfter(await load(leader))), [500, 500, 500, 500, 500, 500]);
-  for await (const update of watch(leader, { brokerId: 1, after }, signal))
-    if (received.push(update) > 0 && loadsAfter(received)["new-6:9092"] !== undefined) break;
-  assert.equal(loadsAfter(received)["new-1:9092"], 500);
+  assert.deepEqual(Object.values(await loadsOn(leader)), [500, 500, 500, 500, 500, 500]);
+  const told = new Map((await receive(stream)).map((row) => [`${row.topic}/${row.partition}`, row]));
+  const { partitions } = leader.state;
+  assert.ok(told.size >= 1_500);
+  for (const { topic, partition, brokerId } of told.values())
+    assert.equal(brokerId, partitions.get([topic, partition])?.brokerId);
 });
 
-test("a watch that resumes on another node gets the partitions that have moved behind its cursor", async () => {
-  const { cluster, leader, two } = await startCluster();
-  const received = (await load(leader)).slice(0, 4);
-  await leader.commands.expireBroker(two);
-  await leader.commands.moveBatch();
-  await leader.commands.moveBatch();
-  cluster.crash(leader.id);
-
-  const rest = await load(await cluster.leader(), { cursor: received.at(-1)?.cursor });
-  assert.ok(rest.every(({ reset }) => !reset));
-  assert.deepEqual(loadsAfter([...received, ...rest]), { "one:9092": 2_500, "two:9092": 500 });
-});
-
-test("a watch that resumes between two pages without its cursor starts again", async () => {
+test("a deleted topic leaves its brokers, and has higher epochs when it is created again", async () => {
   const { leader } = await startCluster();
-  const pages = await load(leader);
-  assert.deepEqual(await load(leader, { after: pages[1]?.index }), pages);
-});
+  const stream = watch(leader, { brokerId: 1 }, signal);
+  const before = await receive(stream);
+  await leader.commands.deleteTopic({ name: "c" });
+  const told = (await receive(stream)).map(({ topic, brokerId }) => [topic, brokerId]);
+  assert.deepEqual(told, Array(500).fill(["c", 0]));
+  await assert.rejects(leader.commands.deleteTopic({ name: "c" }), { code: "notFound" });
 
-test("a watch starts again if its position is beyond the log", async () => {
-  const { leader } = await startCluster();
-  const pages = await load(leader);
-  const index = 1_000_000n;
-  assert.deepEqual(await load(leader, { cursor: { ...pages[0]?.cursor, index } }), pages);
-  assert.deepEqual(await load(leader, { after: index }), pages);
-});
-
-test("a watch starts again if its position is older than the history", async () => {
-  const { leader, two } = await startCluster();
-  const [first] = await load(leader);
-  await leader.commands.expireBroker(two);
-  await leader.commands.moveBatch();
-  // Long names fill the history quickly.
-  await leader.commands.registerBroker({ id: 1, address: "x".repeat(249) });
-  for (let topic = 0; topic < 9; topic += 1)
-    await leader.commands.createTopic({ name: `${topic}`.padEnd(249, "x"), partitions: 1_000 });
-
-  const updates = await load(leader, { brokerId: 2, cursor: first?.cursor });
-  assert.equal(updates[0]?.reset, true);
-  assert.deepEqual(loadsAfter(updates), { "two:9092": 1_000 });
+  const [again] = await leader.commands.createTopic({ name: "c", partitions: 1 });
+  assert.ok(again && before.every(({ epoch }) => epoch < again.epoch));
 });
 
 function invariant({ partitions, loads }: Tables): void {
@@ -166,19 +126,69 @@ function invariant({ partitions, loads }: Tables): void {
   assert.deepEqual(new Map(Array.from(loads.range(), ([owner, count]) => [owner.join(), count])), counted);
 }
 
-test("the loads count the partitions under all faults", async () => {
-  await simulate({
-    machine,
-    seeds: 3,
-    // No broker sends heartbeats here, so each one expires unless it registers again.
-    onOpen(node) {
-      expireSilentBrokers(node, TIMEOUT_MS);
-      balancePartitions(node);
-    },
-    workload: ({ node, random, step }) =>
-      random.chance(0.7)
-        ? node.commands.registerBroker({ id: random.int(1, 8), address: `host-${step}:9092` })
-        : node.commands.createTopic({ name: `topic-${random.int(0, 6)}`, partitions: random.int(1, 5) }),
-    invariant,
+/** Registers a broker, and follows its partitions on one node after another until it is killed. */
+function startBroker(id: number, nodes: Map<bigint, Node>, { random, sleep, step }: WorkloadContext<Node>) {
+  const [held, life] = [new Set<string>(), new AbortController()];
+  async function follow(node: Node): Promise<void> {
+    await node.commands.registerBroker({ id, address: `host-${step}:9092` });
+    for await (const { reset, placements } of watch(node, { brokerId: id }, life.signal)) {
+      if (reset) held.clear();
+      for (const { topic, partition, brokerId } of placements)
+        held[brokerId === id ? "add" : "delete"](`${topic}/${partition}`);
+    }
+  }
+  void (async () => {
+    for (; !life.signal.aborted; await sleep(500))
+      await follow(random.pick([...nodes.values()])).catch((error) =>
+        assert.ok(error instanceof RaftNodeError, error),
+      );
+  })();
+  return { held, kill: () => life.abort() };
+}
+
+for (const seed of [1, 2, 3])
+  test(`after all faults of seed ${seed}, exactly one live broker holds each partition`, async () => {
+    const steps = 70;
+    const nodes = new Map<bigint, Node>();
+    const brokers = new Map<number, ReturnType<typeof startBroker>>();
+    let stored: string[] | undefined;
+    await simulate({
+      machine,
+      seeds: [seed],
+      steps,
+      invariant,
+      onOpen(node) {
+        nodes.set(node.id, node);
+        balancePartitions(node);
+        const heartbeats = expireSilentBrokers(node, TIMEOUT_MS);
+        node.whileLeader(async ({ sleep }) => {
+          for (; ; await sleep(1_000))
+            for (const [id, { epoch }] of node.state.brokers.range())
+              if (brokers.has(id)) heartbeats.record(epoch);
+        });
+      },
+      async workload(context) {
+        const { node, random, step, sleep } = context;
+        const [id, name] = [random.int(1, 8), `topic-${random.int(0, 9)}`];
+        if (step === steps - 1) {
+          // No fault begins after the last step has, so the cluster settles during this sleep.
+          await sleep(20_000);
+          const newest = [...nodes.values()].reduce((a, b) => (b.raft.applied > a.raft.applied ? b : a));
+          // The faults have made the brokers load again, which would hide a missed move. A new broker causes some more.
+          await newest.commands.createTopic({ name: "last", partitions: 20 });
+          brokers.set(9, startBroker(9, new Map([[newest.id, newest]]), context));
+          await sleep(10_000);
+          stored = Array.from(newest.state.partitions.range(), ([key]) => key.join("/"));
+          for (const broker of brokers.values()) broker.kill();
+        } else if (random.chance(0.4))
+          await node.commands.createTopic({ name, partitions: random.int(1, 5) });
+        else if (random.chance(0.25)) await node.commands.deleteTopic({ name });
+        else if (!brokers.has(id)) brokers.set(id, startBroker(id, nodes, context));
+        else if (brokers.size > 1) {
+          brokers.get(id)?.kill();
+          brokers.delete(id);
+        }
+      },
+    });
+    assert.deepEqual([...brokers.values()].flatMap(({ held }) => [...held]).sort(), stored?.sort());
   });
-});

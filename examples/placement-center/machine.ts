@@ -11,6 +11,7 @@ import {
 import {
   BrokerSessionSchema,
   CreateTopicRequestSchema,
+  DeleteTopicRequestSchema,
   RegisterBrokerRequestSchema,
 } from "./gen/placement_pb.js";
 
@@ -31,7 +32,7 @@ const BATCH_SIZE = 500;
 
 const tables = {
   brokers: table<number, { id: number; address: string; epoch: bigint }>(),
-  /** `formerId` lets Watch tell a broker that it has lost the partition. */
+  /** Only nodes of 0.7.0 read `formerId`, to tell a broker that it has lost the partition. */
   partitions: table<[topic: string, partition: number], Assignment & { formerId?: number }>().index(
     "byOwner",
     ["brokerId", "brokerAddress"],
@@ -41,29 +42,36 @@ const tables = {
 };
 
 export type Tables = ReadableTables<typeof tables>;
+type State = WritableTables<typeof tables>;
 type Load = { owner: Owner; count: number };
 
 export const machine = defineDatabase({
+  strict: true,
   tables,
   commands: {
     registerBroker: {
       input: RegisterBrokerRequestSchema,
-      apply({ brokers }, { id, address }, { index, reject }) {
+      apply(state, { id, address }, { index, reject }) {
         if (id === 0 || !isName(address))
           return reject(
             "invalidArgument",
             `a broker needs an id, and an address of 1 to ${MAX_NAME_LENGTH} letters, digits or ._-:@/[]`,
           );
-        if (!brokers.has(id) && brokers.count() >= MAX_BROKERS)
+        const former = state.brokers.get(id);
+        if (!former && state.brokers.count() >= MAX_BROKERS)
           return reject("resourceExhausted", `the cluster already has ${MAX_BROKERS} brokers`);
-        brokers.put(id, { id, address, epoch: index });
+        if (former && former.address !== address) endSession(state, former);
+        state.brokers.put(id, { id, address, epoch: index });
         return { id, epoch: index };
       },
     },
     // The epoch makes a late or repeated expiry harmless, even if it comes from a former leader.
     expireBroker: {
       input: BrokerSessionSchema,
-      apply: ({ brokers }, { id, epoch }) => brokers.get(id)?.epoch === epoch && brokers.delete(id),
+      apply(state, { id, epoch }) {
+        const broker = state.brokers.get(id);
+        return broker?.epoch === epoch && endSession(state, broker);
+      },
     },
     createTopic: {
       input: CreateTopicRequestSchema,
@@ -75,12 +83,26 @@ export const machine = defineDatabase({
           );
         if (partitions < 1 || partitions > MAX_PARTITIONS)
           return reject("invalidArgument", `a topic needs 1 to ${MAX_PARTITIONS} partitions`);
-        if (state.partitions.has([name, 0])) return reject("alreadyExists", `topic ${name} already exists`);
+        if (state.partitions.count({ prefix: [name], limit: 1 }) > 0)
+          return reject("alreadyExists", `topic ${name} already exists`);
         const live = liveLoads(state);
         if (live.length === 0) return reject("failedPrecondition", "no broker is alive");
         const rows = Array.from({ length: partitions }, () => ({ ...pickOwner(state, live), epoch: index }));
         for (const [partition, row] of rows.entries()) state.partitions.put([name, partition], row);
         return rows;
+      },
+    },
+    // An epoch is a log index, so a topic that is created again gets higher ones without a tombstone.
+    deleteTopic: {
+      input: DeleteTopicRequestSchema,
+      apply(state, { name }, { reject }) {
+        const rows = isName(name) ? [...state.partitions.range({ prefix: [name] })] : [];
+        if (rows.length === 0) return reject("notFound", "no topic has this name");
+        for (const [key, owner] of rows) {
+          state.partitions.delete(key);
+          addLoad(state, owner, -1);
+        }
+        return { partitions: rows.length };
       },
     },
     // The tables say what is due, so a new leader continues where the old one stopped, and an extra call is harmless.
@@ -94,9 +116,11 @@ export const machine = defineDatabase({
             .index("byOwner")
             .range({ prefix: [brokerId, brokerAddress], limit: move.limit }),
         ];
-        addLoad(state, move.from, -batch.length);
         for (const [key] of batch)
           state.partitions.put(key, { ...pickOwner(state, move.to), epoch: index, formerId: brokerId });
+        addLoad(state, move.from, -batch.length);
+        // The owner has no partition left, whatever its count says.
+        if (batch.length < move.limit) state.loads.delete([brokerId, brokerAddress]);
       },
     },
   },
@@ -104,13 +128,19 @@ export const machine = defineDatabase({
     broker: ({ brokers }, id: number) => brokers.get(id),
     brokers: ({ brokers }) => Array.from(brokers.range(), ([, broker]) => broker),
     isBalanced: (state) => nextMove(state) === undefined,
+    owners: ({ partitions }, keys: (readonly [string, number])[]) =>
+      keys.map((key) => partitions.get([...key])),
+  },
+  views: {
+    ofBroker: ({ id }: { id: number }) => ({ partitions: { index: "byOwner", prefix: [id] } }),
+    all: () => ({ partitions: {} }),
   },
 });
 
 /** What a real replica and one of a test cluster have in common. */
 export type PlacementReplica = Pick<
   MachineGroup<typeof machine>,
-  "commands" | "queries" | "changes" | "whileLeader" | "read"
+  "commands" | "queries" | "views" | "whileLeader"
 >;
 
 function isName(text: string): boolean {
@@ -141,19 +171,23 @@ function nextMove(state: Tables): { from: Owner; to: Load[]; limit: number } | u
 }
 
 /** Counts one more partition for the candidate that has the fewest. */
-function pickOwner(state: WritableTables<typeof tables>, candidates: Load[]): Owner {
+function pickOwner(state: State, candidates: Load[]): Owner {
   const least = candidates.reduce((a, b) => (b.count < a.count ? b : a));
   least.count += 1;
   addLoad(state, least.owner, 1);
   return least.owner;
 }
 
-function addLoad(
-  { loads }: WritableTables<typeof tables>,
-  { brokerId, brokerAddress }: Owner,
-  change: number,
-): void {
-  const count = (loads.get([brokerId, brokerAddress]) ?? 0) + change;
-  if (count === 0) loads.delete([brokerId, brokerAddress]);
-  else loads.put([brokerId, brokerAddress], count);
+function endSession(state: State, { id, address }: { id: number; address: string }): boolean {
+  addLoad(state, { brokerId: id, brokerAddress: address }, 0);
+  return state.brokers.delete(id);
+}
+
+/** A failover finds owners by their counts. So one that has partitions gets a count, even if an operator's write has made it wrong. */
+function addLoad({ loads, partitions }: State, { brokerId, brokerAddress }: Owner, change: number): void {
+  const key: [number, string] = [brokerId, brokerAddress];
+  const sum = (loads.get(key) ?? 0) + change;
+  const count = sum > 0 ? sum : partitions.index("byOwner").count({ prefix: key, limit: 1 });
+  if (count === 0) loads.delete(key);
+  else loads.put(key, count);
 }

@@ -4,7 +4,7 @@ import { inspect } from "node:util";
 import { embedRaftNode, runUntilSignal } from "raft-node";
 import { balancePartitions } from "./failover.js";
 import { fixedIdOptions } from "./fixed-id.js";
-import { PlacementService } from "./gen/placement_pb.js";
+import { BrokerSessionSchema, PlacementService } from "./gen/placement_pb.js";
 import { machine } from "./machine.js";
 import { placementRoutes } from "./service.js";
 
@@ -32,6 +32,16 @@ const replica = await embedRaftNode({
   access: { tokensFile: TOKENS_FILE, serviceRoles: { [PlacementService.typeName]: ["client", "admin"] } },
   logger: { debug() {}, info: log("info"), warn: log("warn"), error: log("error") },
   machine,
+  expose: {
+    commands: ["deleteTopic"],
+    views: { ofBroker: { input: BrokerSessionSchema } },
+    authorize({ kind, name, caller }) {
+      if (kind === "view" && name === "ofBroker") return true;
+      return (
+        kind === "command" && name === "deleteTopic" && (!TOKENS_FILE || caller?.roles.includes("admin"))
+      );
+    },
+  },
   onOpen: balancePartitions,
   routes: (replica) => placementRoutes(replica, Number(BROKER_TIMEOUT_MS)),
 });

@@ -116,7 +116,7 @@ describe("the placement center and its earlier releases", () => {
   }
 
   test("passes its own tests", () => {
-    expect(testExample(PLACEMENT)).toMatch(/# pass 9\n# fail 0\n/);
+    expect(testExample(PLACEMENT)).toMatch(/# pass 8\n# fail 0\n/);
   });
 
   test("passes the simulation of its upgrade, unless a deployed handler has changed", () => {
@@ -151,8 +151,19 @@ describe("the placement center and its earlier releases", () => {
     const output = testExample(
       PLACEMENT,
       { "../placement-center/machine.ts": forget },
-      "--test-name-pattern=all faults",
+      "--test-name-pattern=faults of seed 1",
     );
     expect(output).toMatch(/seed \d+: the invariant is violated.*command moveBatch\(/s);
+  });
+
+  test("the simulation finds a broker that keeps a lost partition", () => {
+    const omit = (code: string): string =>
+      code.replace("= rows.map(", "= rows.filter((row) => row.value).map(");
+    const output = testExample(
+      PLACEMENT,
+      { "../placement-center/watch.ts": omit },
+      "--test-name-pattern=faults of seed 1",
+    );
+    expect(output).toMatch(/Expected values to be strictly deep-equal.*\+ +'last\/\d+'/s);
   });
 });

@@ -10,7 +10,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file placement.proto.
  */
 export const file_placement: GenFile = /*@__PURE__*/
-  fileDesc("Cg9wbGFjZW1lbnQucHJvdG8SCXBsYWNlbWVudCJnCglQbGFjZW1lbnQSDQoFdG9waWMYASABKAkSEQoJcGFydGl0aW9uGAIgASgNEhEKCWJyb2tlcl9pZBgDIAEoDRIWCg5icm9rZXJfYWRkcmVzcxgEIAEoCRINCgVlcG9jaBgFIAEoBCI0ChVSZWdpc3RlckJyb2tlclJlcXVlc3QSCgoCaWQYASABKA0SDwoHYWRkcmVzcxgCIAEoCSIqCg1Ccm9rZXJTZXNzaW9uEgoKAmlkGAEgASgNEg0KBWVwb2NoGAIgASgEIhMKEUhlYXJ0YmVhdFJlc3BvbnNlIjYKEkNyZWF0ZVRvcGljUmVxdWVzdBIMCgRuYW1lGAEgASgJEhIKCnBhcnRpdGlvbnMYAiABKA0iPwoTQ3JlYXRlVG9waWNSZXNwb25zZRIoCgpwbGFjZW1lbnRzGAEgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudCJ1CgxXYXRjaFJlcXVlc3QSEgoFYWZ0ZXIYASABKARIAIgBARIhCgZjdXJzb3IYAiABKAsyES5wbGFjZW1lbnQuQ3Vyc29yEhYKCWJyb2tlcl9pZBgDIAEoDUgBiAEBQggKBl9hZnRlckIMCgpfYnJva2VyX2lkInoKDVdhdGNoUmVzcG9uc2USDQoFaW5kZXgYASABKAQSKAoKcGxhY2VtZW50cxgCIAMoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQSIQoGY3Vyc29yGAMgASgLMhEucGxhY2VtZW50LkN1cnNvchINCgVyZXNldBgEIAEoCCI7CgZDdXJzb3ISDQoFaW5kZXgYASABKAQSIgoEbGFzdBgCIAEoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQyxQIKEFBsYWNlbWVudFNlcnZpY2USUQoOUmVnaXN0ZXJCcm9rZXISIC5wbGFjZW1lbnQuUmVnaXN0ZXJCcm9rZXJSZXF1ZXN0GhgucGxhY2VtZW50LkJyb2tlclNlc3Npb24iA5ACAhJICglIZWFydGJlYXQSGC5wbGFjZW1lbnQuQnJva2VyU2Vzc2lvbhocLnBsYWNlbWVudC5IZWFydGJlYXRSZXNwb25zZSIDkAICElEKC0NyZWF0ZVRvcGljEh0ucGxhY2VtZW50LkNyZWF0ZVRvcGljUmVxdWVzdBoeLnBsYWNlbWVudC5DcmVhdGVUb3BpY1Jlc3BvbnNlIgOQAgISQQoFV2F0Y2gSFy5wbGFjZW1lbnQuV2F0Y2hSZXF1ZXN0GhgucGxhY2VtZW50LldhdGNoUmVzcG9uc2UiA5ACATABYgZwcm90bzM");
+  fileDesc("Cg9wbGFjZW1lbnQucHJvdG8SCXBsYWNlbWVudCJnCglQbGFjZW1lbnQSDQoFdG9waWMYASABKAkSEQoJcGFydGl0aW9uGAIgASgNEhEKCWJyb2tlcl9pZBgDIAEoDRIWCg5icm9rZXJfYWRkcmVzcxgEIAEoCRINCgVlcG9jaBgFIAEoBCI0ChVSZWdpc3RlckJyb2tlclJlcXVlc3QSCgoCaWQYASABKA0SDwoHYWRkcmVzcxgCIAEoCSIqCg1Ccm9rZXJTZXNzaW9uEgoKAmlkGAEgASgNEg0KBWVwb2NoGAIgASgEIhMKEUhlYXJ0YmVhdFJlc3BvbnNlIjYKEkNyZWF0ZVRvcGljUmVxdWVzdBIMCgRuYW1lGAEgASgJEhIKCnBhcnRpdGlvbnMYAiABKA0iPwoTQ3JlYXRlVG9waWNSZXNwb25zZRIoCgpwbGFjZW1lbnRzGAEgAygLMhQucGxhY2VtZW50LlBsYWNlbWVudCIiChJEZWxldGVUb3BpY1JlcXVlc3QSDAoEbmFtZRgBIAEoCSJ1CgxXYXRjaFJlcXVlc3QSEgoFYWZ0ZXIYASABKARIAIgBARIhCgZjdXJzb3IYAiABKAsyES5wbGFjZW1lbnQuQ3Vyc29yEhYKCWJyb2tlcl9pZBgDIAEoDUgBiAEBQggKBl9hZnRlckIMCgpfYnJva2VyX2lkInoKDVdhdGNoUmVzcG9uc2USDQoFaW5kZXgYASABKAQSKAoKcGxhY2VtZW50cxgCIAMoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQSIQoGY3Vyc29yGAMgASgLMhEucGxhY2VtZW50LkN1cnNvchINCgVyZXNldBgEIAEoCCI7CgZDdXJzb3ISDQoFaW5kZXgYASABKAQSIgoEbGFzdBgCIAEoCzIULnBsYWNlbWVudC5QbGFjZW1lbnQyxQIKEFBsYWNlbWVudFNlcnZpY2USUQoOUmVnaXN0ZXJCcm9rZXISIC5wbGFjZW1lbnQuUmVnaXN0ZXJCcm9rZXJSZXF1ZXN0GhgucGxhY2VtZW50LkJyb2tlclNlc3Npb24iA5ACAhJICglIZWFydGJlYXQSGC5wbGFjZW1lbnQuQnJva2VyU2Vzc2lvbhocLnBsYWNlbWVudC5IZWFydGJlYXRSZXNwb25zZSIDkAICElEKC0NyZWF0ZVRvcGljEh0ucGxhY2VtZW50LkNyZWF0ZVRvcGljUmVxdWVzdBoeLnBsYWNlbWVudC5DcmVhdGVUb3BpY1Jlc3BvbnNlIgOQAgISQQoFV2F0Y2gSFy5wbGFjZW1lbnQuV2F0Y2hSZXF1ZXN0GhgucGxhY2VtZW50LldhdGNoUmVzcG9uc2UiA5ACATABYgZwcm90bzM");
 
 /**
  * @generated from message placement.Placement
@@ -27,6 +27,8 @@ export type Placement = Message<"placement.Placement"> & {
   partition: number;
 
   /**
+   * It is 0 if the partition was deleted.
+   *
    * @generated from field: uint32 broker_id = 3;
    */
   brokerId: number;
@@ -148,11 +150,30 @@ export const CreateTopicResponseSchema: GenMessage<CreateTopicResponse> = /*@__P
   messageDesc(file_placement, 5);
 
 /**
+ * The input of the exposed command deleteTopic.
+ *
+ * @generated from message placement.DeleteTopicRequest
+ */
+export type DeleteTopicRequest = Message<"placement.DeleteTopicRequest"> & {
+  /**
+   * @generated from field: string name = 1;
+   */
+  name: string;
+};
+
+/**
+ * Describes the message placement.DeleteTopicRequest.
+ * Use `create(DeleteTopicRequestSchema)` to create a new message.
+ */
+export const DeleteTopicRequestSchema: GenMessage<DeleteTopicRequest> = /*@__PURE__*/
+  messageDesc(file_placement, 6);
+
+/**
  * @generated from message placement.WatchRequest
  */
 export type WatchRequest = Message<"placement.WatchRequest"> & {
   /**
-   * To resume on any node, pass the `index` and the `cursor` of the last response.
+   * Only nodes of 0.7.0 resume from the `index` and the `cursor` of the last response.
    *
    * @generated from field: optional uint64 after = 1;
    */
@@ -164,7 +185,7 @@ export type WatchRequest = Message<"placement.WatchRequest"> & {
   cursor?: Cursor | undefined;
 
   /**
-   * Selects the placements on one broker, and those that leave it.
+   * Selects the placements on one broker, and the current placement of each partition that leaves it.
    *
    * @generated from field: optional uint32 broker_id = 3;
    */
@@ -176,14 +197,14 @@ export type WatchRequest = Message<"placement.WatchRequest"> & {
  * Use `create(WatchRequestSchema)` to create a new message.
  */
 export const WatchRequestSchema: GenMessage<WatchRequest> = /*@__PURE__*/
-  messageDesc(file_placement, 6);
+  messageDesc(file_placement, 7);
 
 /**
  * @generated from message placement.WatchResponse
  */
 export type WatchResponse = Message<"placement.WatchResponse"> & {
   /**
-   * The client now has all placements as of this log index. It is 0 while pages remain.
+   * The client now has all changes up to this log index. It is 0 while `cursor` is set.
    *
    * @generated from field: uint64 index = 1;
    */
@@ -195,14 +216,14 @@ export type WatchResponse = Message<"placement.WatchResponse"> & {
   placements: Placement[];
 
   /**
-   * Set while pages remain.
+   * Set while further responses belong to the same load or change.
    *
    * @generated from field: placement.Cursor cursor = 3;
    */
   cursor?: Cursor | undefined;
 
   /**
-   * Marks the first page. It and the following responses replace all that the client has received before.
+   * This response and the following ones replace all that the client has received before.
    *
    * @generated from field: bool reset = 4;
    */
@@ -214,24 +235,20 @@ export type WatchResponse = Message<"placement.WatchResponse"> & {
  * Use `create(WatchResponseSchema)` to create a new message.
  */
 export const WatchResponseSchema: GenMessage<WatchResponse> = /*@__PURE__*/
-  messageDesc(file_placement, 7);
+  messageDesc(file_placement, 8);
 
 /**
- * A position between two pages. Clients only pass it back.
+ * The position from which a node of 0.7.0 resumes.
  *
  * @generated from message placement.Cursor
  */
 export type Cursor = Message<"placement.Cursor"> & {
   /**
-   * The log index up to which the changes have been sent.
-   *
    * @generated from field: uint64 index = 1;
    */
   index: bigint;
 
   /**
-   * The last placement that has been sent in a page.
-   *
    * @generated from field: placement.Placement last = 2;
    */
   last?: Placement | undefined;
@@ -242,7 +259,7 @@ export type Cursor = Message<"placement.Cursor"> & {
  * Use `create(CursorSchema)` to create a new message.
  */
 export const CursorSchema: GenMessage<Cursor> = /*@__PURE__*/
-  messageDesc(file_placement, 8);
+  messageDesc(file_placement, 9);
 
 /**
  * Places the partitions of a message broker's topics on its brokers. Clients can call any node.
@@ -281,7 +298,7 @@ export const PlacementService: GenService<{
     output: typeof CreateTopicResponseSchema;
   },
   /**
-   * Sends the placements in pages, and every change in order. It starts again if the client's position is too old.
+   * Sends the placements, and then their changes, which it may merge. Every stream begins with a reset.
    *
    * @generated from rpc placement.PlacementService.Watch
    */

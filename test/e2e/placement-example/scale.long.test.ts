@@ -3,18 +3,23 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Client, createClient, type Transport } from "@connectrpc/connect";
-import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
 import { expect, onTestFailed, onTestFinished, test } from "vitest";
 import { type Placement, PlacementService } from "../../../examples/placement-center/gen/placement_pb.js";
-import { clusterTransport, resumeStream } from "../../../src/client.js";
+import type { machine } from "../../../examples/placement-center/machine.js";
+import { clusterTransport, connectDatabase, resumeStream } from "../../../src/client.js";
 import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { freePorts } from "../../support/ports.js";
-import { installExample, nodeVariables, run } from "./support.js";
+import type { TestProcess } from "../../support/test-process.js";
+import { connect, installExample, nodeVariables, run } from "./support.js";
 
 const PARTITIONS = Number(process.env["EXAMPLE_PARTITIONS"] ?? 12_000);
 const BROKERS = Number(process.env["EXAMPLE_BROKERS"] ?? 4);
 const PARTITIONS_PER_TOPIC = 1_000;
 const TIMEOUT_MS = 300_000 + PARTITIONS;
+/** The limit for all nodes together. Copies of half a million partitions would take more. */
+const MAX_HEAP_GROWTH_MIB = 48;
+const HEAP_PROBE = `process.on("SIGUSR2", () => { gc(); console.log("heap", String(process.memoryUsage().heapUsed)); })`;
+const NODE_ARGS = ["--expose-gc", "--import", `data:text/javascript,${HEAP_PROBE}`, "main.mjs"];
 
 type PlacementClient = Client<typeof PlacementService>;
 
@@ -62,7 +67,21 @@ class Broker {
     background.add(sendHeartbeats());
   }
 
-  async follow(onPlacement: (name: string) => void): Promise<void> {
+  async followView(endpoints: string[], onPlacement: (name: string) => void): Promise<void> {
+    const db = connectDatabase<typeof machine>({ endpoints, deadlineMs: 60_000 });
+    onTestFinished(() => db.close());
+    for await (const { rows } of await db.views.ofBroker({ id: this.id })) {
+      for (const { key, deleted } of rows) {
+        const name = key.join("/");
+        if (!deleted) {
+          this.partitions.add(name);
+          onPlacement(name);
+        } else if (this.isAlive) this.partitions.delete(name);
+      }
+    }
+  }
+
+  async followWatch(onPlacement: (name: string) => void): Promise<void> {
     const updates = resumeStream(this.client.watch, { brokerId: this.id }, ({ index, cursor }) => ({
       after: index,
       cursor,
@@ -88,12 +107,16 @@ function connectToCluster(endpoints: string[]): Transport {
   return transport;
 }
 
+/** Returns the memory that a node's heap retains after a garbage collection. */
+async function heapMib(node: TestProcess): Promise<number> {
+  node.stdout = "";
+  node.signal("SIGUSR2");
+  return Math.round(Number((await node.says(/^heap (\d+)\n/m))[1]) / 2 ** 20);
+}
+
 /** Returns the broker of each partition, as one node has stored it. */
 async function placementsOn(address: string): Promise<Map<string, number>> {
-  const baseUrl = `http://${address}`;
-  const sessionManager = new Http2SessionManager(baseUrl);
-  onTestFinished(() => sessionManager.abort());
-  const client = createClient(PlacementService, createGrpcTransport({ baseUrl, sessionManager }));
+  const client = createClient(PlacementService, connect(address));
   const stored = new Map<string, number>();
   for await (const { placements, cursor } of resumeStream(client.watch, {}, ({ cursor }) => ({ cursor }))) {
     for (const placement of placements) stored.set(nameOf(placement), placement.brokerId);
@@ -107,7 +130,7 @@ test("no write is lost, and every broker gets its partitions, while a broker die
 }, async () => {
   const [folder, ports] = await Promise.all([installExample(), freePorts(4)]);
   const [spare = "", ...endpoints] = ports.map((port) => `127.0.0.1:${port}`);
-  const start = (address: string, all: string[]) => run(folder, ["main.mjs"], nodeVariables(address, all));
+  const start = (address: string, all: string[]) => run(folder, NODE_ARGS, nodeVariables(address, all));
   const nodes = endpoints.map((address) => start(address, endpoints));
   onTestFailed(() => console.log(nodes.map(({ stdout, stderr }) => stdout + stderr).join("\n")));
   const transport = connectToCluster(endpoints);
@@ -148,6 +171,8 @@ test("no write is lost, and every broker gets its partitions, while a broker die
   };
   await Promise.all([fill(), fill(), fill()]);
 
+  const heapsBefore = await Promise.all(nodes.map(heapMib));
+  await progress(`the heaps have ${heapsBefore.join(", ")} MiB, and all brokers begin to load`);
   let isWriting = true;
   const writer = (async () => {
     for (let topic = 0; isWriting; topic += 1) {
@@ -158,16 +183,20 @@ test("no write is lost, and every broker gets its partitions, while a broker die
   background.add(writer);
   let moved = 0;
   for (const broker of brokers) {
+    const onPlacement = (name: string): void => {
+      if (broker !== dead && acknowledged.get(name) === dead.id) moved += 1;
+    };
     background.add(
-      broker.follow((name) => {
-        if (broker !== dead && acknowledged.get(name) === dead.id) moved += 1;
-      }),
+      broker.id % 2 === 0 ? broker.followWatch(onPlacement) : broker.followView(endpoints, onPlacement),
     );
   }
   const haveAll = (some: Broker[]) =>
     some.reduce((sum, { partitions }) => sum + partitions.size, 0) >= acknowledged.size;
   await background.until(() => haveAll(brokers));
-  await progress(`${BROKERS} brokers have their partitions`);
+  const heaps = await Promise.all(nodes.map(heapMib));
+  await progress(`${BROKERS} brokers have their partitions, and the heaps have ${heaps.join(", ")} MiB`);
+  const growthMib = heaps.reduce((sum, heap, at) => sum + heap - (heapsBefore[at] ?? 0), 0);
+  expect.soft(growthMib, "no node holds copies for the brokers").toBeLessThan(MAX_HEAP_GROWTH_MIB);
 
   dead.isAlive = false;
   await background.until(() => moved > 0);

@@ -1,24 +1,21 @@
 // Runs examples/placement-center as three processes, and calls it with connect-node's client and with its broker.
 
-import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Code, createClient, type Transport } from "@connectrpc/connect";
-import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
+import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { PlacementService, type WatchResponse } from "../../../examples/placement-center/gen/placement_pb.js";
+import type { machine } from "../../../examples/placement-center/machine.js";
+import { connectDatabase, resumeStream } from "../../../src/client.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { createAuthority } from "../../raft/transport/support/certificates.js";
 import { freePorts } from "../../support/ports.js";
+import { PROJECT_ROOT } from "../../support/source-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
+import { TestProcess } from "../../support/test-process.js";
 import { runOk } from "../support.js";
-import { installExample, nodeVariables, run } from "./support.js";
-
-function connect(address: string): Transport {
-  const baseUrl = `http://${address}`;
-  const sessionManager = new Http2SessionManager(baseUrl);
-  onTestFinished(() => sessionManager.abort());
-  return createGrpcTransport({ baseUrl, sessionManager });
-}
+import { connect, eventually, installExample, nodeVariables, run } from "./support.js";
 
 async function startNodes() {
   const [folder, ports] = await Promise.all([installExample(), freePorts(6)]);
@@ -51,13 +48,6 @@ async function startNodes() {
       };
     }),
   );
-}
-
-/** Repeats a call that is safe to repeat, because an election can outlast a deadline on a busy machine. */
-async function eventually<T>(call: () => Promise<T>): Promise<T> {
-  const results: T[] = [];
-  await expect.poll(async () => results.push(await call())).toBe(1);
-  return results[0] as T;
 }
 
 test("a dead broker's partitions move exactly once even if the leader is killed", async () => {
@@ -97,8 +87,11 @@ test("a dead broker's partitions move exactly once even if the leader is killed"
   expect(await eventually(() => createTopic(two, "orders"))).toEqual(orders);
   await expect(createTopic(two, "orders", "another key")).rejects.toMatchObject({ code: Code.AlreadyExists });
 
-  // The subscriber resumes on another node. The next topic marks the end of what the failure caused.
+  // The subscriber loads again on another node, before or after the move. The next topic marks the end of what the failure caused.
   const resumed = one.watch({ after: seen.index })[Symbol.asyncIterator]();
+  const loaded: WatchResponse = (await resumed.next()).value;
+  expect(loaded.reset).toBe(true);
+  const changed = loaded.placements.filter(({ epoch }) => epoch > seen.index);
   const moved = orders.placements
     .filter(({ brokerId }) => brokerId === 2)
     .map((placement) => ({
@@ -107,7 +100,7 @@ test("a dead broker's partitions move exactly once even if the leader is killed"
       brokerAddress: "broker-1:9092",
       epoch: expect.toSatisfy((epoch) => epoch > placement.epoch),
     }));
-  expect((await resumed.next()).value.placements).toEqual(moved);
+  expect(changed.length > 0 ? changed : (await resumed.next()).value.placements).toEqual(moved);
   await expect(one.heartbeat(dead ?? {})).rejects.toMatchObject({ code: Code.NotFound });
   await one.heartbeat(survivor);
   const payments = await eventually(() => createTopic(two, "payments"));
@@ -177,31 +170,73 @@ test("a node that lacks only ADDRESSES exits instead of forming a cluster of its
   expect(node.stderr).toContain("Error: ADDRESSES is missing");
 });
 
-test("a node with certificates and tokens serves only a broker that has a token", async () => {
+test("a node with certificates and tokens serves only a broker that has a token, and lets only an admin delete a topic", async () => {
   const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);
   const { cert, key, ca } = createAuthority("authority").issue("node-1");
   for (const [name, text] of Object.entries({ "tls.crt": cert, "tls.key": key, "ca.crt": ca }))
     writeFileSync(join(folder, name), text);
-  const [TOKENS_FILE, token] = [join(folder, "tokens.toml"), join(folder, "broker.token")];
-  await runOk([
-    "token",
-    "new",
-    "--name",
-    "broker",
-    "--role",
-    "client",
-    "--out",
-    token,
-    "--append-to",
-    TOKENS_FILE,
-  ]);
+  const TOKENS_FILE = join(folder, "tokens.toml");
+  const newToken = async (role: string): Promise<string> => {
+    const file = join(folder, `${role}.token`);
+    await runOk(["token", "new", "--name", role, "--role", role, "--out", file, "--append-to", TOKENS_FILE]);
+    return readFileSync(file, "utf8").trim();
+  };
+  const [TOKEN, adminToken] = [await newToken("client"), await newToken("admin")];
   const env = { ENDPOINTS: `127.0.0.1:${port}`, CA_FILE: "ca.crt" };
   await run(folder, ["main.mjs"], { ...nodeVariables(env.ENDPOINTS), TLS_DIR: folder, TOKENS_FILE }).says(
     /listens on port/,
   );
 
-  await run(folder, ["broker.mjs"], { ...env, TOKEN: readFileSync(token, "utf8").trim() }).says(
-    /has 0 partitions/,
-  );
+  await run(folder, ["broker.mjs"], { ...env, TOKEN }).says(/has 0 partitions/);
   await run(folder, ["broker.mjs"], env).says(/unauthenticated/);
+
+  const deleteWith = (token: string | undefined) => {
+    const db = connectDatabase<typeof machine>({ endpoints: env.ENDPOINTS, tls: { ca }, token });
+    return db.commands.deleteTopic({ name: "orders" }).finally(() => db.close());
+  };
+  await expect(deleteWith(undefined)).rejects.toMatchObject({ code: Code.Unauthenticated });
+  await expect(deleteWith(TOKEN)).rejects.toMatchObject({ code: Code.PermissionDenied });
+  await expect(deleteWith(adminToken)).rejects.toMatchObject({ code: "notFound" });
+});
+
+test("partitions move although an operator has made one count too high and deleted another", async () => {
+  const [folder, [port]] = await Promise.all([installExample(), freePorts(1)]);
+  const address = `127.0.0.1:${port}`;
+  const node = run(folder, ["main.mjs"], { ...nodeVariables(address), BROKER_TIMEOUT_MS: "600000" });
+  await node.says(/listens on port/);
+  const client = createClient(PlacementService, connect(address));
+  const addresses = async (): Promise<string[]> => {
+    const found: string[] = [];
+    for await (const { placements, cursor } of resumeStream(client.watch, {}, () => ({}))) {
+      found.push(...placements.map(({ brokerAddress }) => brokerAddress));
+      if (cursor === undefined) break;
+    }
+    return found;
+  };
+  await eventually(() => client.registerBroker({ id: 1, address: "first" }));
+  await client.createTopic({ name: "orders", partitions: 502 });
+
+  for (const [table, key, next] of [
+    ["partitions", '["orders",0]', "second"],
+    ["loads", '[1,"second"]', "third"],
+  ] as const) {
+    await runOk(["table", "delete", table, key, "--endpoints", address]);
+    await client.registerBroker({ id: 1, address: next });
+    await expect.poll(addresses).toEqual(Array(501).fill(next));
+  }
+  await runOk(["call", "deleteTopic", '{"name":"orders"}', "--endpoints", address]);
+  expect(await addresses()).toEqual([]);
+});
+
+test("npm run example checks its steps, and leaves no files", async () => {
+  const TMPDIR = temporaryFolder();
+  const example = new TestProcess(process.execPath, ["scripts/example.mjs"], {
+    cwd: PROJECT_ROOT,
+    env: { TMPDIR },
+    detached: true,
+  });
+  onTestFinished(() => example.kill());
+  expect(await example.finished).toMatchObject({ status: 0, stderr: "" });
+  expect(example.stdout).toMatch(/Kill the leader.*broker 2 holds orders/s);
+  expect(readdirSync(TMPDIR)).toEqual([]);
 });

@@ -1,0 +1,165 @@
+// `npm run example` runs three nodes and three brokers of examples/placement-center in a temporary folder. It kills a broker and
+// the leader, and checks after each step that the live brokers share the partitions.
+
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath, pathToFileURL } from "node:url";
+import { createClient } from "@connectrpc/connect";
+import { buildSync } from "esbuild";
+import { ensureBuilt } from "./ensure-built.mjs";
+
+const PARTITIONS = 6;
+const DEADLINE_MS = 60_000;
+
+await ensureBuilt();
+const { clusterTransport, connectDatabase } = await import("raft-node/client");
+const { RaftMetricsService } = await import("raft-node/advanced");
+
+const root = dirname(dirname(fileURLToPath(import.meta.url)));
+const folder = mkdtempSync(join(tmpdir(), "raft-node-example-"));
+const programs = [];
+const interruption = new Promise((resolve) => {
+  for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => resolve(1));
+  process.stdout.on("error", () => resolve(1));
+});
+
+/** Compiles the example into a project of its own, because Node.js 20 runs no TypeScript. */
+function install() {
+  mkdirSync(join(folder, "node_modules"));
+  symlinkSync(root, join(folder, "node_modules/raft-node"), "junction");
+  for (const scope of ["node_modules/@bufbuild", "node_modules/@connectrpc"])
+    symlinkSync(join(root, scope), join(folder, scope), "junction");
+  buildSync({
+    absWorkingDir: join(root, "examples/placement-center"),
+    entryPoints: ["./main.ts", "./broker.ts", "./gen/placement_pb.ts"],
+    outdir: folder,
+    outExtension: { ".js": ".mjs" },
+    bundle: true,
+    format: "esm",
+    packages: "external",
+    tsconfigRaw: {},
+  });
+  return import(pathToFileURL(join(folder, "gen/placement_pb.mjs")).href);
+}
+
+async function freeAddresses(length) {
+  const servers = Array.from({ length }, () => createServer().listen(0, "127.0.0.1"));
+  await Promise.all(servers.map((server) => once(server, "listening")));
+  const addresses = servers.map((server) => `127.0.0.1:${server.address().port}`);
+  await Promise.all(servers.map((server) => once(server.close(), "close")));
+  return addresses;
+}
+
+/** The program inherits no variables, because one such as LISTEN or TOKEN would configure it. */
+function start(name, file, env) {
+  const child = spawn(process.execPath, [file], { cwd: folder, env });
+  const closed = once(child, "close");
+  const kill = () => {
+    child.kill("SIGKILL");
+    return closed;
+  };
+  const program = { name, child, kill, output: "" };
+  for (const stream of [child.stdout, child.stderr])
+    stream.setEncoding("utf8").on("data", (text) => {
+      program.output += text;
+    });
+  programs.push(program);
+  return program;
+}
+
+async function until(goal, isReached) {
+  for (const endMs = performance.now() + DEADLINE_MS; ; await sleep(100)) {
+    const failed = programs.find(
+      ({ child }) => !child.killed && (child.exitCode ?? child.signalCode) !== null,
+    );
+    if (failed !== undefined) throw new Error(`${failed.name} has exited`);
+    if (await isReached()) return;
+    if (performance.now() > endMs) throw new Error(`it has waited ${DEADLINE_MS} ms for ${goal}`);
+  }
+}
+
+/** Returns the partitions that a broker holds according to its own output. */
+function heldBy({ output }) {
+  const latest = new Map(
+    Array.from(output.matchAll(/^(\S+) (is on|has left) broker/gm), (match) => match.slice(1)),
+  );
+  return [...latest.keys()].filter((name) => latest.get(name) === "is on").sort();
+}
+
+async function showPartitions(brokers, topics) {
+  const all = topics
+    .flatMap((topic) => Array.from({ length: PARTITIONS }, (_, at) => `${topic}/${at}`))
+    .sort();
+  await until("the brokers to share the partitions evenly", () => {
+    const held = brokers.map(heldBy);
+    return held.flat().sort().join() === all.join() && held.every(({ length }) => length === held[0].length);
+  });
+  for (const broker of brokers)
+    console.log(`  ${broker.name} holds ${heldBy(broker).join(" ") || "nothing"}`);
+}
+
+async function runSteps() {
+  const [{ PlacementService }, endpoints] = await Promise.all([install(), freeAddresses(3)]);
+  const options = { endpoints, clusterId: `example-${process.pid}`, deadlineMs: DEADLINE_MS };
+  const transport = clusterTransport(options);
+  const placement = createClient(PlacementService, transport);
+  const metrics = createClient(RaftMetricsService, transport);
+  const voters = async () => (await metrics.members({})).membership.members.filter(({ learner }) => !learner);
+
+  console.log("Start three nodes and three brokers.");
+  const env = {
+    CLUSTER_ID: options.clusterId,
+    ADDRESSES: endpoints.join(),
+    ENDPOINTS: endpoints.join(),
+    BROKER_TIMEOUT_MS: "6000",
+  };
+  const nodes = endpoints.map((address, at) =>
+    start(`node ${address}`, "main.mjs", { ...env, ADVERTISE: address, DATA_DIR: `data-${at}` }),
+  );
+  const brokers = ["1", "2", "3"].map((ID) => start(`broker ${ID}`, "broker.mjs", { ...env, ID }));
+  await until("the brokers to start", () =>
+    brokers.every(({ output }) => output.includes("has 0 partitions")),
+  );
+  await until("all nodes to vote", async () => (await voters()).length === nodes.length);
+  await showPartitions(brokers, []);
+
+  console.log("Create the topic orders.");
+  await placement.createTopic({ name: "orders", partitions: PARTITIONS });
+  await showPartitions(brokers, ["orders"]);
+
+  console.log("Kill broker 3, and wait until its session expires.");
+  await brokers.pop().kill();
+  await showPartitions(brokers, ["orders"]);
+
+  let leader;
+  await until("a leader", async () => {
+    const { leaderId } = await metrics.leader({});
+    leader = nodes[endpoints.indexOf((await voters()).find(({ id }) => id === leaderId)?.address)];
+    return leader !== undefined;
+  });
+  console.log(`Kill the leader, ${leader.name}, and create the topic payments.`);
+  await leader.kill();
+  await placement.createTopic({ name: "payments", partitions: PARTITIONS });
+  await showPartitions(brokers, ["orders", "payments"]);
+
+  console.log("Delete the topic orders.");
+  await connectDatabase(options).commands.deleteTopic({ name: "orders" });
+  await showPartitions(brokers, ["payments"]);
+  console.log("After each step, exactly one live broker held each partition.");
+  return 0;
+}
+
+const status = await Promise.race([runSteps(), interruption]).catch((error) => {
+  for (const { name, output } of programs) console.error(`--- ${name}\n${output}`);
+  console.error(`The example has failed: ${error.message}`);
+  return 1;
+});
+await Promise.all(programs.map(({ kill }) => kill()));
+rmSync(folder, { recursive: true, force: true });
+// After an interruption, a call may still be retrying.
+process.exit(status);

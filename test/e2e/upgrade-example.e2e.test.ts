@@ -1,0 +1,85 @@
+// Upgrades examples/placement-center node by node, under brokers of an earlier version. See upgrade.e2e.test.ts for OLDER_CHECKOUT.
+
+import { join } from "node:path";
+import { createClient } from "@connectrpc/connect";
+import { expect, onTestFinished, test } from "vitest";
+import { PlacementService, type WatchResponse } from "../../examples/placement-center/gen/placement_pb.js";
+import { clusterTransport, resumeStream } from "../../src/client.js";
+import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import { freePorts } from "../support/ports.js";
+import type { TestProcess } from "../support/test-process.js";
+import { connect, eventually, installExample, nodeVariables, run } from "./placement-example/support.js";
+import { runOk } from "./support.js";
+
+const { OLDER_CHECKOUT } = process.env;
+
+/** Returns what one node sends to broker 1 after the given responses, behind them, until the broker holds `count` partitions. */
+async function resume(address: string, earlier: WatchResponse[], count: number): Promise<WatchResponse[]> {
+  const { watch } = createClient(PlacementService, connect(address));
+  const responses = [...earlier];
+  const position = () => ({ brokerId: 1, after: responses.at(-1)?.index, cursor: responses.at(-1)?.cursor });
+  for await (const response of resumeStream(watch, position(), position, { timeoutMs: 60_000 })) {
+    responses.push(response);
+    const current = responses
+      .slice(responses.findLastIndex(({ reset }) => reset))
+      .flatMap(({ placements }) => placements);
+    const owners = new Map(current.map(({ partition, brokerId }) => [partition, brokerId]));
+    if (response.cursor === undefined && [...owners.values()].filter((id) => id === 1).length === count)
+      return responses;
+  }
+  throw new Error("the stream has ended");
+}
+
+test.skipIf(OLDER_CHECKOUT === undefined)(
+  "brokers of both versions follow their partitions through an upgrade",
+  async () => {
+    const [older, newer, ports] = await Promise.all([
+      installExample(OLDER_CHECKOUT),
+      installExample(),
+      freePorts(3),
+    ]);
+    const endpoints = ports.map((port) => `127.0.0.1:${port}`);
+    const [first = "", second = "", third = ""] = endpoints;
+    const nodes = new Map<string, TestProcess>();
+    const start = async (address: string, project: string): Promise<void> => {
+      await nodes.get(address)?.stop();
+      const node = run(older, [join(project, "main.mjs")], {
+        ...nodeVariables(address, endpoints),
+        BROKER_TIMEOUT_MS: "600000",
+      });
+      nodes.set(address, node);
+      await node.says(/listens on port/);
+    };
+    await Promise.all(endpoints.map((address) => start(address, older)));
+    const transport = clusterTransport({ endpoints, deadlineMs: 60_000 });
+    onTestFinished(() => transport.close());
+    const metrics = createClient(RaftMetricsService, transport);
+    const voters = async () =>
+      (await metrics.members({})).membership?.members.filter(({ learner }) => !learner);
+    await expect.poll(voters).toHaveLength(3);
+    const ENDPOINTS = endpoints.join();
+    const holds = (broker: TestProcess, count: number) =>
+      expect.poll(() => broker.stdout.match(/has \d+ partitions/g)?.at(-1)).toBe(`has ${count} partitions`);
+    const olderBroker = run(older, ["broker.mjs"], { ENDPOINTS });
+    await holds(olderBroker, 0);
+    await createClient(PlacementService, transport).createTopic({ name: "orders", partitions: 1_000 });
+    await holds(olderBroker, 1_000);
+
+    // A newer leader moves half of the partitions, which an older node must report from the positions of a newer one.
+    await start(first, newer);
+    const id = (await voters())?.find(({ address }) => address === first)?.id;
+    await eventually(() => runOk(["leader", "transfer", `${id}`, "--endpoints", ENDPOINTS]));
+    const [fromNewer, fromOlder] = [await resume(first, [], 1_000), await resume(third, [], 1_000)];
+    expect(fromNewer.length).toBeGreaterThan(1);
+    const newerBroker = run(newer, ["broker.mjs"], { ENDPOINTS, ID: "2" });
+    for (const broker of [olderBroker, newerBroker]) await holds(broker, 500);
+    for (const end of [1, undefined]) {
+      await resume(third, fromNewer.slice(0, end), 500);
+      await resume(first, fromOlder.slice(0, end), 500);
+    }
+
+    for (const address of [second, third]) await start(address, newer);
+    await runOk(["call", "deleteTopic", '{"name":"orders"}', "--endpoints", ENDPOINTS]);
+    for (const broker of [olderBroker, newerBroker]) await holds(broker, 0);
+  },
+);
