@@ -263,7 +263,7 @@ async function runExamples(target: NpmProject): Promise<void> {
   const database = new TestProcess(process.execPath, ["server.mjs"], { cwd: target.folder });
   onTestFinished(() => database.kill());
   await database.says(/epoch/);
-  expect(stripVTControlCharacters(target.node("client.mjs"))).toBe("2\n");
+  expect(stripVTControlCharacters(target.node("client.mjs"))).toBe("2\n{ epoch: 2 }\n");
   const [, curl = "", response] = /^(curl .*?) # (\S+)$/ms.exec(pages) ?? [];
   expect(execFileSync("sh", ["-c", curl], { encoding: "utf8", stdio: "pipe" })).toBe(response);
   for (const name of names) target.node(`${name}.js`);
