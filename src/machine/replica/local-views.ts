@@ -96,7 +96,7 @@ function publicRow({ decoded: { table, key, value, deleted } }: StoredRow): View
   return deleted ? { table, key, value: undefined, deleted } : { table, key, value, deleted };
 }
 
-function localSource(streams: ViewStreams, selection: Selection): ViewSource {
+export function localSource(streams: ViewStreams, selection: Selection): ViewSource {
   const { port, stateMachine, stopped } = streams;
   let reader: ViewReader | undefined;
   let problem: string | undefined;

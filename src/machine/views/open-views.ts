@@ -9,14 +9,11 @@ import type { RecordSource } from "../state/buffered-records.js";
 import type { DurableBackend, StateObserver } from "../state/durable-backend.js";
 import type { Selection } from "./selection.js";
 import { readyIndex } from "./selection-cursor.js";
+import { BACKLOG_CHECK_BYTES, MAX_BACKLOG_BYTES } from "./view-limits.js";
 import { ViewReader } from "./view-reader.js";
 import { WriteRouter } from "./write-router.js";
 
 const MAX_VIEWS = 10_000;
-/** A reader loads again once its oldest unread change is this far back. Readers share changes, so it bounds their total too. */
-const MAX_BACKLOG_BYTES = 64 * 1024 * 1024;
-/** Checking every reader for every write would make a write cost the views that it does not touch. */
-const BACKLOG_CHECK_BYTES = 1024 * 1024;
 
 export type LoadCause = "opening" | "snapshot" | "backlog";
 

@@ -10,13 +10,8 @@ import { unfinishedIndex } from "../database/indexes/unfinished-index.js";
 import type { DurableBackend } from "../state/durable-backend.js";
 import type { SelectedRange, Selection } from "./selection.js";
 import { StoredRow } from "./stored-row.js";
+import { READ_AHEAD_RECORDS, UPDATE_BYTES, UPDATE_CHANGES } from "./view-limits.js";
 import type { Place, WatchedRange } from "./write-router.js";
-
-/** An update ends with the row that exceeds this size. */
-const UPDATE_BYTES = 64 * 1024;
-/** Changes of the same row are merged, so the size of an update does not bound its work. */
-const UPDATE_CHANGES = 4_096;
-const READ_AHEAD_RECORDS = 128;
 
 export interface ViewedState {
   readonly catalog: CatalogReader;

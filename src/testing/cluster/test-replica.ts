@@ -128,7 +128,10 @@ function reportingErrors(work: LeaderWork, { id, world }: NodeProcess): LeaderWo
   };
 }
 
-function portOf({ world, clock, random, logger, client }: NodeProcess, node: RaftNode): ReplicaServices {
+export function portOf(
+  { world, clock, random, logger, client }: NodeProcess,
+  node: RaftNode,
+): ReplicaServices {
   return {
     node,
     clock,

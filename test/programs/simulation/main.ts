@@ -7,7 +7,8 @@ import { parseArgs } from "node:util";
 import { messageOf } from "../../../src/util/thrown.js";
 import { type CoreInput, recordCoreInputs } from "./core-inputs.js";
 import { DATABASE_MUTANTS } from "./database/mutants.js";
-import { DATABASE_THEME, simulateDatabase } from "./database/simulation.js";
+import { DATABASE_THEME, simulateDatabase, VIEWS_THEME } from "./database/simulation.js";
+import { VIEW_MUTANTS } from "./database/views/mutants.js";
 import { MUTANTS as STORE_MUTANTS } from "./mutants.js";
 import { howToOpen, playgroundStory } from "./playground-story.js";
 import { PODS_MUTANTS } from "./pods/mutants.js";
@@ -16,9 +17,9 @@ import { type Outcome, simulate } from "./simulation.js";
 import { THEME_NAMES } from "./swarm.js";
 
 export { simulate, simulateDatabase };
-export const MUTANTS = [...STORE_MUTANTS, ...DATABASE_MUTANTS, ...PODS_MUTANTS];
+export const MUTANTS = [...STORE_MUTANTS, ...DATABASE_MUTANTS, ...VIEW_MUTANTS, ...PODS_MUTANTS];
 
-const THEMES = [...THEME_NAMES, DATABASE_THEME, PODS_THEME];
+const THEMES = [...THEME_NAMES, DATABASE_THEME, VIEWS_THEME, PODS_THEME];
 
 const USAGE = `usage: npm run simulate -- [--seed N | --seeds N [--from N] | --minutes N [--from N]] [--mutants [NAME]] [--theme NAME] [--tail LINES] [--quiet] [--first]`;
 
@@ -123,9 +124,9 @@ type Run = Pick<Outcome, "simulatedMs" | "outcomes"> & {
   readonly lines: readonly string[];
 };
 
-/** Without a theme, a seed runs the key-value store, a database, and pods that manage their own members. */
+/** Without a theme, a seed runs the key-value store, a database without and with views, and pods that manage their own members. */
 async function* runsOf(seed: number, tail: number, theme: string | undefined): AsyncGenerator<Run> {
-  if (theme !== DATABASE_THEME && theme !== PODS_THEME) {
+  if (theme !== DATABASE_THEME && theme !== VIEWS_THEME && theme !== PODS_THEME) {
     const outcome = await simulate(seed, tail, theme);
     const lines = [lineOf(outcome)];
     if (outcome.violation !== undefined) lines.push(storyOf(outcome, theme));
@@ -133,6 +134,7 @@ async function* runsOf(seed: number, tail: number, theme: string | undefined): A
     yield { ...outcome, lines };
   }
   if (theme === undefined || theme === DATABASE_THEME) yield await simulateDatabase(seed, tail);
+  if (theme === undefined || theme === VIEWS_THEME) yield await simulateDatabase(seed, tail, VIEWS_THEME);
   if (theme === undefined || theme === PODS_THEME) yield await simulatePods(seed, tail);
 }
 

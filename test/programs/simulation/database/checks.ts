@@ -114,7 +114,7 @@ function checkStaleEntries({ entries, disturbedTerms }: History): void {
   }
 }
 
-function requireEqual(invariant: string, name: string, actual: unknown, expected: unknown): void {
+export function requireEqual(invariant: string, name: string, actual: unknown, expected: unknown): void {
   if (!isDeepStrictEqual(actual, expected))
     throw new Violated(invariant, `${name} has read ${show(actual)}, and the model ${show(expected)}`);
 }

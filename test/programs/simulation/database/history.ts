@@ -1,6 +1,6 @@
 // What the handlers, the callers and the log of a simulated database have seen. It is checked when the run is over.
 
-import type { LogIndex, Term } from "../../../../src/raft/core/types.js";
+import type { LogIndex, NodeId, Term } from "../../../../src/raft/core/types.js";
 import type { Fields, Program, Row } from "./programs.js";
 
 /** One run of a handler, whether or not it took effect. */
@@ -55,6 +55,8 @@ export class History {
   readonly entries = new Map<string, Evaluated>();
   /** In these terms, a handler has cancelled a call, so an evaluated entry may be missing from the log. */
   readonly disturbedTerms = new Set<Term>();
+  /** The first field of the index `sorted`, in the release that each node has last started. */
+  readonly sortedBy = new Map<NodeId, keyof Row>();
   /** The highest index that a caller has seen. */
   acknowledged: LogIndex = 0n;
 }

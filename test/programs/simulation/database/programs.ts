@@ -29,7 +29,7 @@ export interface Rows {
 export type Program = (rows: Rows, inIndex: (range: Range) => Iterable<[number, Row]>) => unknown[];
 
 /** Few keys, so that entries in flight touch the same rows. */
-const KEYS = 16;
+export const KEYS = 16;
 
 /** @param deleteShare differs between releases */
 export function programOf(seed: number, run: number, deleteShare: number): Program {

@@ -10,7 +10,7 @@ import {
 } from "../../../../src/machine/index.js";
 import { Outcome, outcomeText } from "../../../../src/machine/ledger/entry-format.js";
 import { decodeWrites } from "../../../../src/machine/ledger/writes-entry.js";
-import type { LogIndex, Term } from "../../../../src/raft/core/types.js";
+import type { LogIndex, NodeId, Term } from "../../../../src/raft/core/types.js";
 import { SILENT } from "../../../../src/raft/runtime/options.js";
 import type { StateMachine } from "../../../../src/raft/runtime/ports.js";
 import { intercept } from "../../../../src/testing/cluster/intercept.js";
@@ -38,13 +38,14 @@ export interface ReleaseParts {
   readonly world: World;
   readonly history: History;
   readonly random: Random;
+  readonly hasViews: boolean;
   /** Every handler calls it. Returns whether it has cancelled a call. */
   readonly mayCancel: (term: Term, operation: number) => boolean;
 }
 
 /** What the handlers and queries of one process know about it. */
 interface Process {
-  readonly name: string;
+  readonly id: NodeId;
   term: Term;
   appliedIndex: () => LogIndex;
 }
@@ -53,7 +54,7 @@ export function changingReleases(parts: ReleaseParts): MachineDriver<TestReplica
   return {
     ...typedDriver(defineDatabase({ tables: {}, commands: {} }), SILENT),
     open: async (context) => {
-      const process: Process = { name: `node ${context.id}`, term: 0n, appliedIndex: () => 0n };
+      const process: Process = { id: context.id, term: 0n, appliedIndex: () => 0n };
       const replica = await typedDriver(newRelease(parts, process), SILENT).open(context);
       process.appliedIndex = () => replica.stateMachine.appliedIndex;
       return { ...replica, stateMachine: observed(replica.stateMachine, parts.history, process) };
@@ -61,14 +62,20 @@ export function changingReleases(parts: ReleaseParts): MachineDriver<TestReplica
   };
 }
 
-function newRelease({ world, history, random, mayCancel }: ReleaseParts, process: Process): Machine {
+function newRelease(
+  { world, history, random, hasViews, mayCancel }: ReleaseParts,
+  process: Process,
+): Machine {
   const release = random.int(0, 2 ** 30);
   const deleteShare = random.between(0.1, 0.6);
   const fields: Fields = [random.pick(FIELDS), ...random.shuffled(FIELDS).slice(random.int(1, 4))];
   const stamped = (operation: number) => ({ operation, release });
   const accepted = z.number().refine((operation) => (operation + release) % 40 !== 0);
+  history.sortedBy.set(process.id, fields[0]);
+  const sorted = table<number, Row>().index("sorted", fields);
   const tables = {
-    rows: table<number, Row>().index("sorted", fields),
+    // A view that moves between nodes needs an index that all releases have.
+    rows: hasViews ? sorted.index("byGroup", ["group"]) : sorted,
     /** Shows which runs took effect. */
     receipts: table<number, string>(),
   };
@@ -87,7 +94,7 @@ function newRelease({ world, history, random, mayCancel }: ReleaseParts, process
     const ending = random.pick(ENDINGS);
     const hasOwnSchema = validatedBy === release;
     history.runs.push({ id, operation, index, term, hasOwnSchema, program, fields, seen, ending });
-    world.note(process.name, `run ${id} of operation ${operation} at index ${index}: ${ending}`);
+    world.note(`node ${process.id}`, `run ${id} of operation ${operation} at index ${index}: ${ending}`);
     receipts.put(id, ending === "tooManyWrites" ? "x".repeat(MAX_ENTRY_BYTES) : "");
     if (mayCancel(term, operation)) history.disturbedTerms.add(term);
     if (ending === "exception") throw new Error(`run ${id} threw`);
@@ -101,6 +108,7 @@ function newRelease({ world, history, random, mayCancel }: ReleaseParts, process
       scan: ({ rows }): Scan => ({ rows: [...rows.range()], appliedIndex: process.appliedIndex() }),
       receipts: ({ receipts }) => Array.from(receipts.range(), ([run]) => run),
     },
+    ...(hasViews && { views: { selected: (selection: object) => selection } }),
     changeHistory: { maxChanges: 10 },
   });
 }

@@ -5,7 +5,6 @@ import { SILENT } from "../../../../src/raft/runtime/options.js";
 import { TestCluster } from "../../../../src/testing/cluster/test-cluster.js";
 import type { TestNode } from "../../../../src/testing/cluster/test-node.js";
 import { TestReplica } from "../../../../src/testing/cluster/test-replica.js";
-import type { World } from "../../../../src/testing/cluster/world.js";
 import { Faults } from "../../../../src/testing/simulator/faults.js";
 import { Mistakes } from "../../../../src/testing/simulator/mistakes.js";
 import { delay } from "../../../../src/util/delay.js";
@@ -15,8 +14,11 @@ import { checkHistory } from "./checks.js";
 import { History, Violated } from "./history.js";
 import { ObservedWorld } from "./observed-world.js";
 import { changingReleases, MAX_ENTRY_BYTES } from "./releases.js";
+import { Viewers } from "./views/viewers.js";
 
 export const DATABASE_THEME = "databases";
+/** The same run with views. Their reads change the schedule, so a seed has one run of each kind. */
+export const VIEWS_THEME = "views";
 
 const CLIENTS = 3;
 const MAX_PAUSE_MS = 1_500;
@@ -32,10 +34,15 @@ export interface DatabaseOutcome {
   readonly lines: readonly string[];
 }
 
-export async function simulateDatabase(seed: number, tailLines = 60): Promise<DatabaseOutcome> {
+export async function simulateDatabase(
+  seed: number,
+  tailLines = 60,
+  theme = DATABASE_THEME,
+): Promise<DatabaseOutcome> {
   const world = new ObservedWorld(seed);
   const history = new History();
-  const violation = await run(world, history).then(
+  const viewers = theme === VIEWS_THEME ? new Viewers(world, history) : undefined;
+  const violation = await run(world, history, viewers).then(
     () => undefined,
     (error: unknown) =>
       error instanceof Violated ? error : new Violated("the cluster works", messageOf(error)),
@@ -44,23 +51,25 @@ export async function simulateDatabase(seed: number, tailLines = 60): Promise<Da
   const traceHash = world.trace.digest();
   const line =
     `seed ${seed}: ${violation === undefined ? "ok" : "FAILED"}, hash ${traceHash}, ` +
-    `a database with ${history.operations.length} operations and ${history.runs.length} runs of handlers`;
+    `a database with ${viewers ? "views, " : ""}${history.operations.length} operations and ${history.runs.length} runs of handlers`;
   const story = violation && [
     ...world.trace.tail(tailLines),
     `violated: ${violation.invariant}: ${violation.message}`,
-    `replay: npm run simulate -- --seed ${seed} --theme ${DATABASE_THEME}`,
+    `replay: npm run simulate -- --seed ${seed} --theme ${theme}`,
   ];
   const lines = [line, ...(story ?? [])];
   return { violation, traceHash, simulatedMs: world.time.nowMs, outcomes: world.counts, lines };
 }
 
-async function run(world: World, history: History): Promise<void> {
+async function run(world: ObservedWorld, history: History, viewers: Viewers | undefined): Promise<void> {
   const random = world.random.fork("database");
   const maxLatencyMs = random.pick([2, 40, 150]);
   world.network.latencyMs = () => random.skewed(0.1, maxLatencyMs);
   const callers = new Callers(world, history, random);
   const mistakes = new Mistakes(world, random);
-  const next = changingReleases({ world, history, random, mayCancel: callers.mayCancel });
+  const hasViews = viewers !== undefined;
+  const releases = changingReleases({ world, history, random, hasViews, mayCancel: callers.mayCancel });
+  const next = viewers?.links.wrap(releases) ?? releases;
   const settings = {
     size: random.pick([3, 3, 5]),
     logger: SILENT,
@@ -70,29 +79,37 @@ async function run(world: World, history: History): Promise<void> {
   } as const;
   const cluster = await TestCluster.start(mistakes.wrap({ next }), settings, world);
   try {
-    await runUnderFaults(cluster, new Faults(cluster, random, mistakes, false), async () => {
+    const send = async (): Promise<void> => {
       await cluster.run(delay(world.clock, random.skewed(0, MAX_PAUSE_MS)));
       if (cluster.nodes.length > 0) await callers.sendBurst(replicasOf(cluster));
-    });
+    };
+    await runUnderFaults(cluster, new Faults(cluster, random, mistakes, false), [
+      ...Array.from({ length: CLIENTS }, () => send),
+      ...(viewers?.steps(() => replicasOf(cluster)) ?? []),
+    ]);
+    if (hasViews) viewers.links.isCalm = true;
     await cluster.tick(50);
     const { membership } = (await cluster.leader()).raft;
     const members = replicasOf(cluster).filter(({ id }) => isMember(membership, id));
+    await viewers?.recover(members);
     callers.isCalm = true;
     for (let burst = 0; burst < CALM_BURSTS; burst += 1) await callers.sendBurst(members);
     // The entries of cancelled calls may still be in flight.
     await cluster.tick(20);
     for (const node of members) history.scans.push({ ...(await scanOf(node)), after: history.acknowledged });
-    checkHistory(history, await Object(random.pick(members).queries).receipts());
+    const receipts: number[] = await Object(random.pick(members).queries).receipts();
+    checkHistory(history, receipts);
+    await viewers?.check(members, receipts);
   } finally {
     await cluster.close();
   }
 }
 
-/** The clients repeat their step until every fault has occurred once. */
+/** Each client repeats its step until every fault has occurred once. */
 async function runUnderFaults(
   cluster: TestCluster<TestNode>,
   faults: Faults,
-  step: () => Promise<void>,
+  steps: readonly (() => Promise<void>)[],
 ): Promise<void> {
   let isOver = false;
   const [processFaults = [], networkFaults = []] = faults.lanes;
@@ -107,7 +124,7 @@ async function runUnderFaults(
         isOver = true;
       }),
     faults.run(networkFaults, () => isOver),
-    ...Array.from({ length: CLIENTS }, async () => {
+    ...steps.map(async (step) => {
       while (!isOver) await step();
     }),
   ];
