@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { expect, expectTypeOf, test } from "vitest";
 import { z } from "zod";
 import type { RemoteChange, RemoteDatabase } from "../../src/client.js";
-import type { EmbeddedReplica, ExposeConfig, ExposeOptions } from "../../src/index.js";
+import type { EmbeddedReplica, ExposeConfig, ExposeOptions, RemoteCall, View } from "../../src/index.js";
 import {
   type Backfill,
   type DatabaseReadTransaction,
@@ -40,7 +40,7 @@ function compilerErrors(program: string): string[] {
   return stdout.split(/error TS\d+: /).slice(1);
 }
 
-test("the compiler says what is wrong with an async function, an unknown option and an index on an array", () => {
+test("the compiler says what is wrong with an async function, an unknown option, an index on an array and a selection", () => {
   const errors = compilerErrors(`
     const tables = { rows: table<string, { zone: string; tags: string[] }>() };
     defineDatabase({ tables, commands: { put: { async apply() {} } } });
@@ -48,6 +48,10 @@ test("the compiler says what is wrong with an async function, an unknown option 
     defineDatabase({ tables, commands: {}, backfills: { fill: { table: "rows", async apply() {} } } });
     defineDatabase({ tables, commands: { put: { apply() {}, handler() {} } } });
     tables.rows.index("byTag", ["tags"]);
+    defineDatabase({ tables, commands: {}, views: { all: async () => ({ rows: {} }) } });
+    defineDatabase({ tables, commands: {}, views: { all: () => ({ rows: {}, others: {} }) } });
+    defineDatabase({ tables, commands: {}, views: { some: (end: string) => ({ rows: { end, limit: 1 } }) } });
+    defineDatabase({ tables, commands: {}, views: { some: (key: number) => ({ rows: { key } }) } });
   `);
   expect(errors).toEqual([
     expect.stringContaining("a handler must not be async"),
@@ -55,6 +59,10 @@ test("the compiler says what is wrong with an async function, an unknown option 
     expect.stringContaining("a backfill must not be async"),
     expect.stringContaining("a command has only the options input and apply"),
     expect.stringContaining("an index needs a top-level field that holds a string"),
+    expect.stringContaining("a view must not be async"),
+    expect.stringContaining("a view can select only declared tables"),
+    expect.stringContaining("a selection has only the options"),
+    expect.stringContaining("'number' is not assignable to type 'string'"),
   ]);
 });
 
@@ -151,6 +159,20 @@ test("generic code can follow the feed of any client", () => {
   const follow = <M extends Machine, Expose>(db: RemoteDatabase<M, Expose>): AsyncIterable<RemoteChange<M>> =>
     db.changes();
   expectTypeOf(follow).toBeFunction();
+});
+
+test("generic code need not handle the kind view, and can define and take any view", () => {
+  const kindOf = <M extends Machine>({ kind }: RemoteCall<M>): "command" | "query" | "changes" => kind;
+  expectTypeOf(kindOf).toBeFunction();
+  const storeOf = <Value>() =>
+    defineDatabase({
+      tables: { rows: table<string, Value>() },
+      commands: {},
+      views: { one: (key: string) => ({ rows: { key } }) },
+    });
+  const machine = storeOf<number>();
+  const open = (db: RemoteDatabase<typeof machine>): Promise<View> => db.views.one("a");
+  expectTypeOf(open).toBeFunction();
 });
 
 test("scan knows the names, keys and values of the tables", () => {

@@ -16,8 +16,15 @@ export { CommandRejected } from "../../protocol/command-rejected.js";
 export { errorDetail } from "../../protocol/connect-errors.js";
 export { rejectionOf } from "../../protocol/rejections.js";
 export { ChangesCompacted, CommandFailed } from "../../protocol/typed/errors.js";
+export type {
+  View,
+  ViewDifference,
+  ViewFunction,
+  ViewOptions,
+  ViewTable,
+} from "../../protocol/views/view-types.js";
 export { RaftNodeError } from "../../raft/runtime/errors.js";
-export type { RemoteChange, RemoteDatabase } from "../database/remote-database.js";
+export type { RemoteChange, RemoteDatabase, RemoteViews } from "../database/remote-database.js";
 export { resumeStream } from "./resume-stream.js";
 
 /** @throws TypeError for an invalid option */

@@ -29,7 +29,7 @@ import type {
   UniqueViolation,
 } from "./definition.js";
 import { isUpkeep } from "./upkeep/commands.js";
-import type { ViewSelection, ViewTypes } from "./view-definition.js";
+import type { CheckedViews, ViewSelection, ViewTypes } from "./view-definition.js";
 
 /** The argument of `defineDatabase`. */
 export interface DatabaseOptions<
@@ -66,7 +66,9 @@ export interface DatabaseOptions<
    * The views by name, as in `{ ofBroker: (id: number) => ({ partitions: { index: "byOwner", prefix: [id] } }) }`. Each maps its
    * input, and nothing else, to the rows of which its reader keeps a current copy.
    */
-  readonly views?: Views & Readonly<Record<string, (input: never) => ViewSelection<NoInfer<Tables>>>>;
+  readonly views?: Views &
+    NoInfer<CheckedViews<Tables, Views>> &
+    Readonly<Record<string, (input: never) => ViewSelection<NoInfer<Tables>>>>;
   /** The backfills by name. Each runs once, in the order of declaration, when every member's release declares it. */
   readonly backfills?: {
     readonly [_ in Backfills]: Backfill<NoInfer<Tables>, DatabaseTransaction<NoInfer<Tables>, true>> & {

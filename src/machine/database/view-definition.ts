@@ -34,6 +34,23 @@ export type ViewSelection<Tables> = {
   >;
 };
 
+/** The compiler does not check the result of a function for unknown properties, so this type does. */
+export type CheckedViews<Tables, Views> = {
+  readonly [Name in keyof Views]: Views[Name] extends (input: never) => infer Selected
+    ? Selected extends PromiseLike<unknown>
+      ? Mistake<"a view must not be async">
+      : [Exclude<keyof Selected, keyof Tables>] extends [never]
+        ? [UnknownOption<Selected[keyof Selected]>] extends [never]
+          ? unknown
+          : Mistake<"a selection has only the options index, prefix, start, end and key">
+        : Mistake<"a view can select only declared tables">
+    : unknown;
+};
+
+type UnknownOption<Options> = Options extends object
+  ? Exclude<keyof Options, keyof SelectedRange<never> | "index">
+  : never;
+
 /** The types that are inferred from the views of a database. It is exported because declaration files name it. */
 export type ViewTypes<Tables, Views> = unknown extends Views
   ? unknown
@@ -48,7 +65,7 @@ export type ViewTypes<Tables, Views> = unknown extends Views
               readonly tables: {
                 readonly [Table in keyof Selected]: Table extends keyof Tables
                   ? readonly [Readonly<KeyOf<Tables[Table]>>, ReadonlyState<ValueOf<Tables[Table]>>]
-                  : Mistake<"a view can select only declared tables">;
+                  : never;
               };
             }
           : never;

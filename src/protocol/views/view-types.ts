@@ -34,27 +34,39 @@ export interface ViewTable<Key, Value> extends Iterable<[Key, Value]> {
   readonly size: number;
 }
 
+/** With `ByTable[keyof ByTable]` instead, the compiler would not take a view of some tables for a `View` of any. */
+type OfAnyTable<ByTable, Common> =
+  ByTable extends Readonly<Record<string, infer Row extends Common>> ? Row : never;
+
+type WrittenRow<Name = PropertyKey, Row = AnyTables[string]> = {
+  readonly table: Name;
+  readonly key: KeyIn<Row>;
+} & (
+  | { readonly deleted: false; readonly value: ValueIn<Row> }
+  | { readonly deleted: true; readonly value: undefined }
+);
+
+type DifferingRow<Name = PropertyKey, Row = AnyTables[string]> = {
+  readonly table: Name;
+  readonly key: KeyIn<Row>;
+} & (
+  | { readonly deleted: false; readonly value: ValueIn<Row>; readonly previous: ValueIn<Row> | undefined }
+  | { readonly deleted: true; readonly value: undefined; readonly previous: ValueIn<Row> }
+);
+
 /** A row that has entered a selection, changed in it, or left it. Comparing `table` narrows the types of `key` and `value`. */
-export type ViewRow<Tables = AnyTables> = {
-  [Name in keyof Tables]-?: { readonly table: Name; readonly key: KeyIn<Tables[Name]> } & (
-    | { readonly deleted: false; readonly value: ValueIn<Tables[Name]> }
-    | { readonly deleted: true; readonly value: undefined }
-  );
-}[keyof Tables];
+export type ViewRow<Tables = AnyTables> = OfAnyTable<
+  { [Name in keyof Tables]: WrittenRow<Name, Tables[Name]> },
+  WrittenRow
+>;
 
 /** One step of a loop over a view. */
 export interface ViewDifference<Tables = AnyTables> {
   /** The rows that differ from the loop's last step, each once. `previous` is the value that the row had in that step. */
-  readonly rows: readonly {
-    [Name in keyof Tables]-?: { readonly table: Name; readonly key: KeyIn<Tables[Name]> } & (
-      | {
-          readonly deleted: false;
-          readonly value: ValueIn<Tables[Name]>;
-          readonly previous: ValueIn<Tables[Name]> | undefined;
-        }
-      | { readonly deleted: true; readonly value: undefined; readonly previous: ValueIn<Tables[Name]> }
-    );
-  }[keyof Tables][];
+  readonly rows: readonly OfAnyTable<
+    { [Name in keyof Tables]: DifferingRow<Name, Tables[Name]> },
+    DifferingRow
+  >[];
   /** The log index of the state to which the rows lead. */
   readonly index: LogIndex;
 }

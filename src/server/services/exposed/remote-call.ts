@@ -2,7 +2,7 @@
 
 import type { Machine } from "../../../machine/machine.js";
 import type { Atom } from "../../../protocol/typed/machine-types.js";
-import type { InputOfView, ViewsOf } from "../../../protocol/views/view-types.js";
+import type { InputOfView } from "../../../protocol/views/view-types.js";
 import type { GroupId } from "../../../raft/core/types.js";
 import type { AccessRole } from "../access/access-policy.js";
 
@@ -17,8 +17,8 @@ export type RemoteCall<M extends Machine = Machine> = {
 } & (
   | CommandCall<M["types"]["commands"]>
   | QueryCall<M["types"]["queries"]>
-  | ViewCall<ViewsOf<M>>
-  | { readonly kind: "changes"; readonly name: TableName<M["types"]>; readonly input: undefined }
+  | FeedCall<M["types"]>
+  | ViewCallOr<M["types"], FeedCall<M["types"]>>
 );
 
 /** The result of `expose.authorize`. `true` allows a call, and `{ input }` allows a command, query or view with that input. */
@@ -49,6 +49,17 @@ type QueryCall<Queries> = unknown extends Queries
         >;
       };
     }[keyof Queries];
+
+type FeedCall<Types> = {
+  readonly kind: "changes";
+  readonly name: TableName<Types>;
+  readonly input: undefined;
+};
+
+/** With `never` in place of `Otherwise`, code that is generic over any machine would have to handle the kind `view`. */
+type ViewCallOr<Types, Otherwise> = Types extends { readonly views: infer Views }
+  ? ViewCall<Views>
+  : Otherwise;
 
 type ViewCall<Views> = {
   [Name in keyof Views]: {
