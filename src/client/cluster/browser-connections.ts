@@ -5,7 +5,7 @@ import { errorDetail } from "../../protocol/connect-errors.js";
 import type { AttemptFailure } from "../error.js";
 
 const ALL_CONNECTIONS_BUSY =
-  "the node may be frozen or busy, or this browser's tabs may have six feeds or streams open at that address, " +
+  "the node may be frozen or busy, or this browser's tabs may have six feeds, views or streams open at that address, " +
   "which block all other requests over HTTP/1.1: in that case, close some, or use HTTP/2";
 
 /**

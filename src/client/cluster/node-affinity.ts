@@ -3,14 +3,15 @@
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import { createContextKey } from "@connectrpc/connect";
+import { errorDetail } from "../../protocol/connect-errors.js";
 import type { AttemptFailure } from "../error.js";
 
 /** The transport records here where a view's stream is, so that its other calls can follow. */
 export class NodeAffinity {
   /** The node of the last stream that has responded. */
   endpoint: string | undefined;
-  /** Why the last attempt has failed. */
-  problem: string | undefined;
+  /** Why the view has no stream. */
+  problem: { readonly message: string; readonly cause?: unknown } | undefined;
 
   /** Orders the nodes at random. The stream's node comes first for a call about that stream, and last for its successor. */
   order({ methodKind }: DescMethod, candidates: readonly string[], random: () => number): string[] {
@@ -21,8 +22,10 @@ export class NodeAffinity {
       .map(({ endpoint }) => endpoint);
   }
 
-  noteFailure({ message }: AttemptFailure, signal: AbortSignal | undefined): void {
-    if (signal?.aborted !== true) this.problem = message;
+  /** A node that lacks the view does not explain a wait, and one that is down explains less than one that has responded. */
+  noteFailure(failure: AttemptFailure, signal: AbortSignal | undefined): void {
+    if (signal?.aborted === true || failure.isPermanentThere) return;
+    if (this.problem === undefined || errorDetail(failure.cause) !== undefined) this.problem = failure;
   }
 }
 

@@ -11,10 +11,12 @@ import {
 } from "../../protocol/views/view-stream.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import type { Clock } from "../../util/clock.js";
+import { delay } from "../../util/delay.js";
 import { NODE_AFFINITY, NodeAffinity } from "../cluster/node-affinity.js";
-import { rowOf } from "../failure-table.js";
+import { endsFeed, rowOf } from "../failure-table.js";
 import type { Argument, DatabaseCalls } from "./database-calls.js";
 import { callerError } from "./remote-errors.js";
 
@@ -22,16 +24,14 @@ import { callerError } from "./remote-errors.js";
 const CHECK_MS = 1_000;
 const SILENT_CHECKS = (2 * VIEW_PROGRESS_MS) / CHECK_MS + 1;
 const MAX_SILENT_CHECKS = 16 * SILENT_CHECKS;
+/** A search tries each endpoint once. But a proxy may pick another node next time, and a new client has yet to learn the others. */
+const SEARCHES = 12;
+const SEARCH_PAUSE_MS = 50;
 const NO_RESPONSE =
   "no node has responded: the nodes may be unreachable or lack a leader, an index may be unfinished, or a proxy may buffer the stream";
 
 /** Every node would refuse an opening for these reasons again. */
-const REFUSALS: ReadonlySet<string> = new Set([
-  "unauthenticated",
-  "permissionDenied",
-  "invalidArgument",
-  HANDLER_FAILED,
-]);
+const REFUSALS: ReadonlySet<string> = new Set(["unauthenticated", "permissionDenied", HANDLER_FAILED]);
 /** These reasons pass while nodes restart, but last if the view, its group or its cluster is gone. */
 const ABSENCES: ReadonlySet<string> = new Set(["unimplemented", "unknownGroup", "notMember", "otherCluster"]);
 
@@ -56,23 +56,53 @@ export class RemoteViewSource implements ViewSource {
     this.stopped = calls.closed;
   }
 
-  get problem(): string | undefined {
-    return this.#affinity.problem ?? (this.#streamId === undefined ? NO_RESPONSE : undefined);
+  get problem(): ViewSource["problem"] {
+    const { problem } = this.#affinity;
+    if (problem === undefined) return this.#streamId === undefined ? { message: NO_RESPONSE } : undefined;
+    const error = problem.cause && callerError(problem.cause, { isClosed: false });
+    return { message: problem.message, ...(error instanceof RaftNodeError && { code: error.code }) };
   }
 
-  async follow(receive: (update: StreamUpdate<CopiedRow>) => void, signal: AbortSignal): Promise<void> {
+  async follow(
+    receive: (update: StreamUpdate<CopiedRow>) => void,
+    signal: AbortSignal,
+    deadlineMs: number,
+  ): Promise<void> {
+    for (
+      let search = 1;
+      (await this.#read(receive, signal, deadlineMs, search < SEARCHES)) === "absent";
+      search += 1
+    )
+      await delay(this.clock, SEARCH_PAUSE_MS, signal);
+  }
+
+  async sync(options: StateReadOptions): Promise<LogIndex | undefined> {
+    return this.#streamId && this.calls.syncView(this.#streamId, this.#affinity, options);
+  }
+
+  /** Reads one stream. It resolves with `absent` if it has found no node with the view, and another search may follow. */
+  async #read(
+    receive: (update: StreamUpdate<CopiedRow>) => void,
+    signal: AbortSignal,
+    deadlineMs: number,
+    maySearch: boolean,
+  ): Promise<"ended" | "absent"> {
     const ending = abortedWith(signal);
     /** Undefined until the first response. */
     let tables: readonly string[] | undefined;
     let hasLoaded = false;
-    // The transport may search for a node until its deadline.
-    let silentChecks = -Math.min(this.deadlineMs / CHECK_MS, SILENT_CHECKS);
+    let silentChecks = 0;
+    // The transport may search for a node until its deadline. This limit need not grow, because the first response is small.
+    const openingChecks = Math.min(Math.max(deadlineMs / CHECK_MS, SILENT_CHECKS), MAX_SILENT_CHECKS);
     // This timer also keeps the process alive, which the connections do not.
     const cancelChecks = this.clock.every(CHECK_MS, () => {
       silentChecks += 1;
-      if (silentChecks < this.#maxSilentChecks) return;
-      if (!hasLoaded) this.#maxSilentChecks = Math.min(2 * this.#maxSilentChecks, MAX_SILENT_CHECKS);
-      this.#affinity.problem ??= tables === undefined ? NO_RESPONSE : "the stream has fallen silent";
+      if (silentChecks < (tables === undefined ? openingChecks : this.#maxSilentChecks)) return;
+      if (tables !== undefined && !hasLoaded)
+        this.#maxSilentChecks = Math.min(2 * this.#maxSilentChecks, MAX_SILENT_CHECKS);
+      this.#affinity.problem ??= {
+        message: tables === undefined ? NO_RESPONSE : "the stream has fallen silent",
+      };
       ending.abort();
     });
     try {
@@ -91,24 +121,26 @@ export class RemoteViewSource implements ViewSource {
         receive({ reset, tables, rows: rowsFromText(response.rowsText, tables), index, isComplete });
       }
     } catch (thrown) {
-      if (ending.signal.aborted) return;
+      if (ending.signal.aborted) return "ended";
       const error = ConnectError.from(thrown);
+      const isLacking = rowOf(error).reason === "unimplemented";
+      // With `Unavailable`, only some nodes lack the view, and the failure of another one explains more.
+      if (!isLacking || error.code !== Code.Unavailable)
+        this.#affinity.problem = { message: error.rawMessage, cause: error };
+      if (maySearch && isLacking) return "absent";
       if (await this.#isFinal(error, tables !== undefined, ending.signal))
         throw callerError(error, { isClosed: false });
-      this.#affinity.problem = error.rawMessage;
     } finally {
       cancelChecks();
       ending.abort();
     }
-  }
-
-  async sync(options: StateReadOptions): Promise<LogIndex | undefined> {
-    return this.#streamId && this.calls.syncView(this.#streamId, this.#affinity, options);
+    return "ended";
   }
 
   async #isFinal(error: ConnectError, hasResponded: boolean, signal: AbortSignal): Promise<boolean> {
     const { reason } = rowOf(error);
-    if (reason === "tooLarge") return true;
+    // The code alone proves nothing, because a rate limit or a garbled response has the same one.
+    if ((reason === "tooLarge" || reason === "invalidArgument") && endsFeed(error)) return true;
     // A stream keeps the credentials with which it was opened, and the next one may have newer ones.
     if (hasResponded) return false;
     // The transport has tried every node. Before the first response, a lasting error suggests a wrong option.

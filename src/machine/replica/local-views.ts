@@ -99,7 +99,7 @@ function publicRow({ decoded: { table, key, value, deleted } }: StoredRow): View
 export function localSource(streams: ViewStreams, selection: Selection): ViewSource {
   const { port, stateMachine, stopped } = streams;
   let reader: ViewReader | undefined;
-  let problem: string | undefined;
+  let problem: RaftNodeError | undefined;
   return {
     clock: port.clock,
     deadlineMs: port.defaultDeadlineMs,
@@ -122,7 +122,7 @@ export function localSource(streams: ViewStreams, selection: Selection): ViewSou
           REASONS[error.code].retry === "never"
         )
           throw error;
-        problem = error.message;
+        problem = error;
       }
     },
     sync: (options) =>

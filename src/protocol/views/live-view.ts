@@ -4,6 +4,7 @@ import { plainOptions } from "../../raft/core/plain-options.js";
 import type { LogIndex } from "../../raft/core/types.js";
 import type { StateReadOptions } from "../../raft/routing/local-client.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
+import type { RaftNodeErrorCode } from "../../raft/runtime/outcomes.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import { type Backoff, backoffMs, fullBackoffMs } from "../../util/backoff.js";
 import type { Clock } from "../../util/clock.js";
@@ -22,8 +23,8 @@ export interface ViewSource {
   readonly deadlineMs: number;
   /** Aborts with the final error when the node stops or the client is closed. */
   readonly stopped: AbortSignal;
-  /** Why the last attempt to open or to read a stream has failed. */
-  readonly problem: string | undefined;
+  /** Why the last attempt to open or to read a stream has failed, and the code that a query would then have. */
+  readonly problem: { readonly message: string; readonly code?: RaftNodeErrorCode } | undefined;
   random(): number;
   /** Reads one stream until it ends or the signal aborts. It rejects if another stream would not help. */
   follow(
@@ -65,7 +66,7 @@ export class LiveView implements View {
     await view.#until(() => view.#tables !== undefined, ended, deadlineMs);
     // A load may take as long as its size requires.
     await view.#until(() => view.#tables !== undefined || !view.#isLoading, ended);
-    if (view.#tables === undefined) view.#fail(view.#timeout("open", deadlineMs));
+    if (view.#tables === undefined) view.#fail(view.#timeout("open", deadlineMs, source.problem?.code));
     view.#requireOpen(signal);
     return view;
   }
@@ -208,8 +209,10 @@ export class LiveView implements View {
     const isReached = (): boolean => target !== undefined && this.index >= target;
     for (let round = 0; !signal.aborted; round += 1) {
       const deadlineMs = Math.max(1, endMs - this.#source.clock.nowMs());
+      // A reminder needs no leader, so it also reaches a follower that refuses to forward.
+      const level: StateReadOptions = target === undefined ? options : { consistency: "serializable" };
       const index = await this.#source
-        .sync({ ...options, signal, deadlineMs })
+        .sync({ ...level, signal, deadlineMs })
         .catch((error: unknown) => (signal.aborted ? undefined : Promise.reject(error)));
       target ??= index;
       if (await this.#until(isReached, signal, fullBackoffMs(REMINDING, round))) return true;
@@ -255,9 +258,9 @@ export class LiveView implements View {
     throw new RaftNodeError("aborted", problem, { cause: signal?.reason, outcome: "notApplied" });
   }
 
-  #timeout(action: string, deadlineMs: number): RaftNodeError {
+  #timeout(action: string, deadlineMs: number, code: RaftNodeErrorCode = "deadlineExceeded"): RaftNodeError {
     const { problem } = this.#source;
-    const message = `view ${this.#name} did not ${action} within ${deadlineMs} ms${problem === undefined ? "" : `: ${problem}`}`;
-    return new RaftNodeError("deadlineExceeded", message, { outcome: "notApplied" });
+    const message = `view ${this.#name} did not ${action} within ${deadlineMs} ms${problem === undefined ? "" : `: ${problem.message}`}`;
+    return new RaftNodeError(code, message, { outcome: "notApplied" });
   }
 }

@@ -57,8 +57,8 @@ export class TestReplica<M extends Machine = Machine>
     this.changes = replica.changes;
     this.waitForBackfill = (name, options) => process.call(() => replica.waitForBackfill(name, options));
     this.scan = (table, options) => process.call(() => replica.scan(table, options));
-    if (machine.views !== undefined)
-      Object.assign(this, { views: testViews(Object(replica.views), process) });
+    const views = testViews(Object(replica.views), next.storage.database?.views?.keys() ?? [], process);
+    if (Object.keys(views).length > 0) Object.assign(this, { views });
     this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));
   }
 

@@ -2,17 +2,31 @@
 
 import type { ReplicaViewFunction } from "../../machine/replica/local-views.js";
 import type { AnyTables, View, ViewUpdate } from "../../protocol/views/view-types.js";
+import { RaftNodeError } from "../../raft/runtime/errors.js";
 import type { NodeProcess } from "./node-process.js";
 
 type AnyView = ReplicaViewFunction<unknown, AnyTables>;
 
+/** @param nextNames the views of the next release, which a test may also call on a node that lacks them */
 export function testViews(
   views: Readonly<Record<string, AnyView>>,
+  nextNames: Iterable<string>,
   process: NodeProcess,
 ): Record<string, AnyView> {
-  return Object.fromEntries(
-    Object.entries(views).map(([name, view]) => [name, advancingTime(view, process)]),
-  );
+  return Object.fromEntries([
+    ...Array.from(nextNames, (name) => [name, unavailable(name)]),
+    ...Object.entries(views).map(([name, view]) => [name, advancingTime(view, process)]),
+  ]);
+}
+
+function unavailable(name: string): AnyView {
+  const refuse = (): never => {
+    throw new RaftNodeError(
+      "readDropped",
+      `this node runs the earlier release, which does not define ${name}`,
+    );
+  };
+  return Object.assign(async () => refuse(), { updates: refuse });
 }
 
 function advancingTime(original: AnyView, process: NodeProcess): AnyView {

@@ -4,10 +4,14 @@ import { join } from "node:path";
 import { build } from "esbuild";
 import type { Page } from "playwright-core";
 import { expect, test } from "vitest";
+import type { View } from "../../../src/client/cluster/browser.js";
+import { oneAddress } from "../../client/database/job-nodes.js";
+import { MINE } from "../../client/database/jobs.js";
 import { startShop, startShopNode } from "../../client/database/shop.js";
 import { addressesFor } from "../../server/services/nodes.js";
 import { startWordCluster } from "../../server/services/word-cluster.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
+import { temporaryFolder } from "../../support/temporary-folder.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
 import { serveEmptyPage } from "./support/empty-page.js";
 import type { ShopPage } from "./support/shop-page.js";
@@ -44,6 +48,34 @@ test.runIf(hasBrowser)(
     await survivor?.commands.add({ item: "tea", count: 1 });
     await shop.evaluate(({ db }) => db.commands.add({ item: "tea", count: 2 }));
     expect([await nextResult(), await nextResult()]).toEqual([1, 3]);
+  },
+);
+
+test.runIf(hasBrowser)(
+  "a page's view has exact values, and yields only the difference after a restart",
+  async () => {
+    const { origin, page } = await openPage();
+    // The browser reports refused connections on its console.
+    page.removeAllListeners("console");
+    const [{ start }, { address: http }] = [await oneAddress(), await oneAddress()];
+    const options = { allowedOrigins: [origin], http, dataDir: temporaryFolder() };
+    const kept = { ...MINE, data: [new Date(5), 7n, Uint8Array.of(1, 255)] };
+    const first = await start(options);
+    await first.commands.write([
+      ["deleted", MINE],
+      ["kept", kept],
+    ]);
+    await addBundle(page, "shop-page.ts");
+    const view = await page.evaluateHandle<View>(
+      `connectDatabase({ endpoints: ["http://${http}"], deadlineMs: 60000 }).views.ofWorker(7)`,
+    );
+    const loop = await view.evaluateHandle((own) => own[Symbol.asyncIterator]());
+    const nextRows = () => loop.evaluate(async (steps) => (await steps.next()).value.rows);
+    expect(await nextRows()).toMatchObject([{ value: MINE }, { value: kept }]);
+    await first.close();
+    await (await start(options)).commands.write([["deleted"]]);
+    await view.evaluate((own) => own.sync());
+    expect(await nextRows()).toEqual([{ table: "jobs", key: "deleted", deleted: true, previous: MINE }]);
   },
 );
 

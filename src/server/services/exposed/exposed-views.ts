@@ -45,6 +45,8 @@ const AUTHORIZATION_INTERVAL_MS = 50_000;
 const AUTHORIZATION_DEADLINE_MS = 9_000;
 /** A client picks its node without a probe, so one that is cut off must soon let it try the next. */
 const LEADERLESS_DEADLINE_MS = 1_000;
+/** More rows than this follow in the second response, so that a client can tell a slow link from a frozen node. */
+const MAX_FIRST_BYTES = 32 * 1024;
 /** The id of a stream has this many random bytes, followed by the id of its history. */
 const RANDOM_ID_BYTES = 12;
 
@@ -80,7 +82,10 @@ export class ExposedViews {
         const response = request.asText
           ? { index, isComplete, rowsText: rowsToText(rows) }
           : { index, isComplete, rows: rows.map(rowMessage) };
-        yield reset ? { ...response, reset, tables: [...tables], streamId } : response;
+        const start = reset && { reset, tables: [...tables], streamId };
+        if (!start) yield response;
+        else if (rows.reduce((sum, { bytes }) => sum + bytes, 0) > MAX_FIRST_BYTES) yield* [start, response];
+        else yield { ...response, ...start };
       }
     } finally {
       cancelTimer?.();

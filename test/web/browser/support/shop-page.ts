@@ -10,4 +10,4 @@ function connectTo(endpoints: string[], deadlineMs = 60_000) {
 
 export type ShopPage = ReturnType<typeof connectTo>;
 
-Object.assign(globalThis, { connectTo });
+Object.assign(globalThis, { connectTo, connectDatabase });
