@@ -34,11 +34,8 @@ export class DatabaseMonitor {
   readonly #views = new ViewMetrics();
 
   /** Ignores other kinds of machine. Returns the function to call when the replica is closed. */
-  add(
-    groupId: GroupId,
-    node: MonitoredDatabase["node"],
-    { database, machine, views }: TypedStateMachine,
-  ): Cancel {
+  add(groupId: GroupId, node: MonitoredDatabase["node"], stateMachine: TypedStateMachine): Cancel {
+    const { database, machine, views } = stateMachine;
     if (database !== undefined)
       this.#open.set(groupId, { groupId, node, database, declaresPrevious: machine.previous !== undefined });
     const removeViews = views && this.#views.add(views);
