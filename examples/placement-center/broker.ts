@@ -3,7 +3,7 @@
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
-import { clusterTransport, connectDatabase, RaftNodeError } from "raft-node/client";
+import { clusterTransport, connectDatabase } from "raft-node/client";
 import { PlacementService } from "./gen/placement_pb.js";
 import type { machine } from "./machine.js";
 
@@ -16,7 +16,7 @@ const {
   TOKEN,
 } = process.env;
 /** `NotFound` means that the session has expired, and that the partitions belong to other brokers. */
-const FATAL = [Code.NotFound, Code.InvalidArgument, Code.Unauthenticated, Code.PermissionDenied, "tooLarge"];
+const FATAL = [Code.NotFound, Code.InvalidArgument, Code.Unauthenticated, Code.PermissionDenied];
 
 const tls = CA_FILE ? { ca: readFileSync(CA_FILE) } : undefined;
 const options = { endpoints: ENDPOINTS, clusterId: CLUSTER_ID, tls, token: TOKEN, deadlineMs: 60_000 };
@@ -29,8 +29,7 @@ async function persist<T>(work: () => Promise<T>): Promise<T> {
     try {
       return await work();
     } catch (error) {
-      if (!(error instanceof ConnectError || error instanceof RaftNodeError)) throw error;
-      if (FATAL.some((code) => code === error.code)) throw error;
+      if (!(error instanceof ConnectError) || FATAL.includes(error.code)) throw error;
       console.error(`broker ${ID} will retry: ${error.message}`);
     }
   }
@@ -48,7 +47,7 @@ async function sendHeartbeats(): Promise<never> {
 }
 
 async function followPartitions(): Promise<void> {
-  const view = await persist(() => db.views.ofBroker(session));
+  const view = await db.views.ofBroker(session, { deadlineMs: Number.POSITIVE_INFINITY });
   for await (const { rows } of view) {
     for (const { key, deleted } of rows)
       console.log(`${key.join("/")} ${deleted ? "has left" : "is on"} broker ${ID}`);

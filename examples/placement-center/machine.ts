@@ -128,8 +128,7 @@ export const machine = defineDatabase({
     broker: ({ brokers }, id: number) => brokers.get(id),
     brokers: ({ brokers }) => Array.from(brokers.range(), ([, broker]) => broker),
     isBalanced: (state) => nextMove(state) === undefined,
-    owners: ({ partitions }, keys: (readonly [string, number])[]) =>
-      keys.map((key) => partitions.get([...key])),
+    owners: ({ partitions }, keys: [string, number][]) => keys.map((key) => partitions.get(key)),
   },
   views: {
     ofBroker: ({ id }: { id: number }) => ({ partitions: { index: "byOwner", prefix: [id] } }),

@@ -64,7 +64,7 @@ export type ViewTypes<Tables, Views> = unknown extends Views
               >;
               readonly tables: {
                 readonly [Table in keyof Selected]: Table extends keyof Tables
-                  ? readonly [Readonly<KeyOf<Tables[Table]>>, ReadonlyState<ValueOf<Tables[Table]>>]
+                  ? readonly [KeyOf<Tables[Table]>, ReadonlyState<ValueOf<Tables[Table]>>]
                   : never;
               };
             }

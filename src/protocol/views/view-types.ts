@@ -28,8 +28,8 @@ type ValueIn<Row> = Row extends readonly [unknown, infer Value] ? Value : never;
 /** The rows that a view has of one table. Iteration has no order, and sees one state unless the loop awaits. */
 export interface ViewTable<Key, Value> extends Iterable<[Key, Value]> {
   /** Returns the value of a row, which must not be changed. */
-  get(key: Key): Value | undefined;
-  has(key: Key): boolean;
+  get(key: Key | Readonly<Key>): Value | undefined;
+  has(key: Key | Readonly<Key>): boolean;
   /** The number of rows. */
   readonly size: number;
 }

@@ -163,6 +163,15 @@ describe("an opening", () => {
     expect(streams()).toContain(1);
   });
 
+  test("without a deadline outlasts an outage", async () => {
+    const { cluster, connect, advance, run } = await simulatedNodes();
+    for (const id of [1, 2, 3]) cluster.crash(id);
+    const opening = connect().views.ofWorker(7, { deadlineMs: Number.POSITIVE_INFINITY });
+    await advance(MINUTE_MS / 2);
+    for (const id of [1, 2]) await cluster.restart(id);
+    expect((await run(opening)).isConnected).toBe(true);
+  });
+
   test("fails with the code of a query if the nodes are full", async () => {
     const { connect, run } = await simulatedNodes({
       expose: () => ({ authorize: () => Promise.reject(new RaftNodeError("inboxFull", "too many")) }),
