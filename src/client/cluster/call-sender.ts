@@ -257,10 +257,10 @@ export class CallSender {
 
   /**
    * When a thousand views open at once, probes are late, and each client would then connect to every node. A view can do without,
-   * unless it is in a browser, whose connections do not reveal a frozen node.
+   * unless it has a choice of nodes in a browser, whose connections do not reveal a frozen one.
    */
   #needsProbe({ affinity }: Call): boolean {
-    return affinity === undefined || this.#isBrowser;
+    return affinity === undefined || (this.#isBrowser && this.#nodes.endpoints.length > 1);
   }
 
   #classify(method: DescMethod, error: unknown, endpoint: string): AttemptFailure {

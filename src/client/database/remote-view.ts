@@ -28,7 +28,7 @@ const MAX_SILENT_CHECKS = 16 * SILENT_CHECKS;
 const SEARCHES = 12;
 const SEARCH_PAUSE_MS = 50;
 const NO_RESPONSE =
-  "no node has responded: the nodes may be unreachable or lack a leader, an index may be unfinished, or a proxy may buffer the stream";
+  "no node has responded: the nodes may be unreachable or lack a leader, an index may be unfinished, a proxy may buffer the stream, or a browser may have six streams open over HTTP/1.1";
 
 /** Every node would refuse an opening for these reasons again. */
 const REFUSALS: ReadonlySet<string> = new Set(["unauthenticated", "permissionDenied", HANDLER_FAILED]);

@@ -206,6 +206,12 @@ describe("an opening", () => {
     expect(streams()).toEqual([1, 2, 3]);
   });
 
+  test("of a page leaves the turns of a proxy to its streams", async () => {
+    const { open } = await simulatedNodes({ expose: (id) => (id === 1 ? {} : { views: {} }) });
+    let turn = 0;
+    expect((await open({ isBrowser: true, proxy: () => (turn++ % 2) + 1 })).isConnected).toBe(true);
+  });
+
   test("waits for an unfinished index", async () => {
     const upgradeFrom = defineDatabase({
       tables: { jobs: table<string, Job>() },
