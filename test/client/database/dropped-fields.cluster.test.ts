@@ -80,3 +80,40 @@ test.each([true, false])(
     }
   },
 );
+
+/** Returns a command and a query that respond with their parsed input, behind a hook that adds `tenant`. */
+async function echoes(strict: boolean, input: z.ZodType): Promise<((input: object) => Promise<unknown>)[]> {
+  const apply = (_: unknown, parsed: unknown): unknown => parsed;
+  const definition = { strict, tables: {}, commands: { echo: { input, apply } }, queries: { echo: apply } };
+  const { db } = await startShop({
+    machine: Object(defineDatabase(definition)),
+    expose: Object({
+      commands: ["echo"],
+      queries: { echo: { input } },
+      authorize: (call: { input: object }) => addTenant(call.input),
+    }),
+    logger: SILENT,
+  });
+  return [Object(db.commands).echo, Object(db.queries).echo];
+}
+
+test.each([true, false])("with strict: %s, a schema changes a value in place only once", async (strict) => {
+  const at = z.date().transform((date) => date.setTime(date.getTime() + 1));
+  for (const echo of await echoes(strict, byName.extend({ at })))
+    expect(await echo({ at: new Date(0) })).toMatchObject({ at: 1 });
+});
+
+test("without strict, a schema may accept each value only once", async () => {
+  const unused = new Set([0, 1]);
+  const calls = await echoes(
+    false,
+    byName.extend({ code: z.number().refine((code) => unused.delete(code)) }),
+  );
+  for (const [code, echo] of calls.entries()) expect(await echo({ code })).toMatchObject({ code });
+});
+
+test("a refused caller is refused again if it sends the dropped field itself", async () => {
+  for (const echo of await echoes(true, byId))
+    for (const input of [SENT, { ...SENT, tenant: "own" }])
+      await expect(echo(input)).rejects.toMatchObject({ code: Code.PermissionDenied });
+});

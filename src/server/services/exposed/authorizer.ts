@@ -43,6 +43,8 @@ export interface AllowedCall {
   readonly input: unknown;
   /** The time that the hook has left of the call's deadline. */
   readonly deadlineMs: number;
+  /** Warns of dropped fields. Call it only after the call's own run of the schema, which a schema with side effects could otherwise fail. */
+  readonly afterValidation: (() => void) | undefined;
 }
 
 export class Authorizer {
@@ -63,18 +65,20 @@ export class Authorizer {
     parser: InputParser | undefined,
   ): Promise<AllowedCall> {
     const subject = `${action.kind} ${action.name}`;
-    const check = parser && this.#droppedFields?.watch(subject, parser, action.input);
+    const checkOf = parser && this.#droppedFields?.watch(subject, parser, action.input);
     const { verdicts, deadlineMs } = await this.#ask([action], context, async (given) => {
       const verdict = given === true ? { input: action.input } : given;
       // A further field, as in `{ allow: false, input }`, suggests that the hook means something else.
       if (!isObject(verdict) || !("input" in verdict) || Object.keys(verdict).length !== 1)
         throw denied(`this caller may not run the ${subject}`);
       const { input } = verdict;
-      const problem = await check?.(input);
+      const check = checkOf?.(input);
+      if (this.#droppedFields?.isStrict !== true) return { input, check };
+      const problem = await check?.();
       if (problem !== undefined) throw denied(problem);
       return { input };
     });
-    return { input: verdicts[0]?.input, deadlineMs };
+    return { input: verdicts[0]?.input, deadlineMs, afterValidation: verdicts[0]?.check };
   }
 
   /** Returns those tables whose changes the caller may follow. @throws ConnectError if there are none */

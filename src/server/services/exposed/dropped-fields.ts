@@ -4,19 +4,26 @@
 import { isDeepStrictEqual } from "node:util";
 import type { CompiledCommand } from "../../../machine/machine.js";
 import { type Fields, isObject, setField } from "../../../protocol/values/object-kinds.js";
-import { type EncodedCopy, encodeValue } from "../../../protocol/values/plain-data.js";
+import { copyResult, type EncodedCopy, encodeValue } from "../../../protocol/values/plain-data.js";
 import type { Logger } from "../../../raft/runtime/ports.js";
 import { abridged } from "../../../util/shown.js";
 
 export type InputParser = Pick<CompiledCommand, "schema" | "message">;
 
-/** Takes the input that the hook has allowed. Resolves with the reason if the call must fail. */
-export type FieldCheck = (allowed: unknown) => Promise<string | undefined>;
+/** Runs the schema. Resolves with the reason if a strict call must fail. */
+export type FieldCheck = () => Promise<string | undefined>;
 
 interface HookField {
   readonly path: readonly string[];
+  /** Whether the caller's input lacks the field. */
+  readonly isAdded: boolean;
   value: unknown;
   isRead: boolean;
+}
+
+interface WatchedInput {
+  readonly copy: unknown;
+  readonly fields: readonly HookField[];
 }
 
 /** Each object of a caller's input with its original fields, because a hook may also change them in place. */
@@ -24,26 +31,33 @@ type Originals = Map<unknown, Fields>;
 
 /** A hook may derive the names of fields from its caller's data. */
 const MAX_NAMES_LENGTH = 300;
-const MAX_CHECKED = 1_000;
+/** Without `strict`, only the first calls of a subject pay for the copies of their input. */
+const MAX_WATCHED_CALLS = 100;
 
 export class DroppedFields {
   /** Without `strict`, each combination of a subject and the hook's fields costs only one more run of the schema. */
   readonly #checked = new Set<string>();
   readonly #warned = new Set<string>();
+  readonly #watchedCalls = new Map<string, number>();
+  /** For each subject, a field that the hook has added in vain. A caller could hide it by sending the hook's value itself. */
+  readonly #knownPaths = new Map<string, readonly string[]>();
 
   constructor(
-    private readonly isStrict: boolean,
+    readonly isStrict: boolean,
     private readonly logger: Logger,
   ) {}
 
-  /** Call it before the hook sees the input. @param subject names the call, as in "command book" */
-  watch(subject: string, parser: InputParser, sent: unknown): FieldCheck {
+  /**
+   * Call it before the hook sees the input, and call its result with the input that the hook has allowed.
+   * @param subject names the call, as in "command book"
+   */
+  watch(subject: string, parser: InputParser, sent: unknown): ((allowed: unknown) => FieldCheck) | undefined {
+    const calls = this.#watchedCalls.get(subject) ?? 0;
+    if (calls >= MAX_WATCHED_CALLS) return undefined;
+    if (!this.isStrict) this.#watchedCalls.set(subject, calls + 1);
     const originals = originalsOf(sent, new Map());
-    return async (allowed) => {
-      // If the schema refuses the input, the call reports that itself.
-      const problem = this.#check(subject, parser, allowed, sent, originals).catch(() => undefined);
-      return this.isStrict ? problem : undefined;
-    };
+    // If the schema refuses the input, the call reports that itself.
+    return (allowed) => () => this.#check(subject, parser, allowed, sent, originals).catch(() => undefined);
   }
 
   async #check(
@@ -53,13 +67,15 @@ export class DroppedFields {
     sent: unknown,
     originals: Originals,
   ): Promise<string | undefined> {
-    const { copy, fields } = watchedCopy(allowed, sent, originals, message !== undefined);
+    const knownPath = this.#knownPaths.get(subject);
+    const { copy, fields } = watchedCopy(allowed, sent, originals, message !== undefined, knownPath);
     if (fields.length === 0) return undefined;
     const key = `${subject} ${abridged([...new Set(fields.map(({ path }) => path.at(-1)))].join(), MAX_NAMES_LENGTH)}`;
-    if (!this.isStrict && (this.#checked.has(key) || this.#checked.size >= MAX_CHECKED)) return undefined;
-    const output = await (schema.encodeAndCopy ?? schema.encode)(copy);
+    if (this.#checked.has(key)) return undefined;
     if (!this.isStrict) this.#checked.add(key);
+    const output = await (schema.encodeAndCopy ?? schema.encode)(copy);
     const unread = fields.find(({ isRead }) => !isRead);
+    if (unread?.isAdded === true && knownPath === undefined) this.#knownPaths.set(subject, unread.path);
     const field =
       unread ?? (isObject(output) && "text" in output ? missingIn(output, fields, allowed) : undefined);
     if (field === undefined) return undefined;
@@ -85,25 +101,37 @@ function originalsOf(value: unknown, originals: Originals): Originals {
   return originals;
 }
 
-/** Copies the input, with a getter for each field that differs from the caller's. */
+/** A schema may change a value in place, such as a Date. Only the hook can have added one that is not plain data. */
+function copyIfPlain(value: unknown): unknown {
+  try {
+    return copyResult(value);
+  } catch {
+    return value;
+  }
+}
+
+/** Copies the input, with a getter for each field that differs from the caller's or has `knownPath`. */
 function watchedCopy(
   allowed: unknown,
   sent: unknown,
   originals: Originals,
   isMessage: boolean,
-): { readonly copy: unknown; readonly fields: readonly HookField[] } {
+  knownPath: readonly string[] | undefined,
+): WatchedInput {
   const fields: HookField[] = [];
   const copyOf = (value: unknown, replaced: unknown, path: readonly string[]): unknown => {
-    if (!hasFields(value)) return Array.isArray(value) ? [...value] : value;
+    if (!hasFields(value)) return copyIfPlain(value);
     const original = originals.get(value) ?? originals.get(replaced);
     const copy: object = Array.isArray(value) ? [] : Object.create(Object.getPrototypeOf(value));
     for (const [name, item] of Object.entries(value)) {
       // protobuf-es takes an object with this property for complete, although the caller's release may lack a field.
       if (isMessage && name === "$typeName") continue;
-      const field: HookField = { path: [...path, name], value: undefined, isRead: false };
+      const isAdded = original?.[name] === undefined;
+      const field: HookField = { path: [...path, name], isAdded, value: undefined, isRead: false };
       field.value = copyOf(item, original?.[name], field.path);
       setField(copy, name, field.value);
-      if (hasFields(item) || item === undefined || isDeepStrictEqual(item, original?.[name])) continue;
+      if (hasFields(item) || item === undefined) continue;
+      if (isDeepStrictEqual(item, original?.[name]) && !isDeepStrictEqual(field.path, knownPath)) continue;
       fields.push(field);
       Object.defineProperty(copy, name, {
         get() {

@@ -116,12 +116,11 @@ export class ExposedViews {
       maxLength,
       isForHook: authorizer !== undefined,
     });
-    const allowed =
-      authorizer === undefined
-        ? { input }
-        : await authorizer.allow({ kind: "view", name, input }, context, schema);
+    const allowed = await authorizer?.allow({ kind: "view", name, input }, context, schema);
     try {
-      return streams.select(name, await readArgument("view", name, schema, allowed.input));
+      const parsed = await readArgument("view", name, schema, allowed ? allowed.input : input);
+      allowed?.afterValidation?.();
+      return streams.select(name, parsed);
     } catch (error) {
       if (error instanceof RaftNodeError) throw withIssues(error, "read");
       replica.logger.error({ view: name, error }, "a view of a remote caller threw");
