@@ -46,6 +46,8 @@ export interface ServerConnectionOptions {
 const MAX_HEADER_LIST_BYTES = 64 * 1_024;
 /** Maximum PING and SETTINGS acknowledgements queued for a client that does not read. */
 const MAX_UNREAD_ACKS = 1_000;
+/** Our client changes its window up to 100 times a second to cancel streams (see cancellations.ts). Low limits must not refuse that. */
+const FREE_WINDOW_CHANGES = { streamResetBurst: 10, streamResetsPerSecond: 120 };
 /** How many reset streams are remembered. Frames for them may still be in flight. */
 const MAX_RESET_STREAMS = 1_000;
 const RESET_CODES: Readonly<Record<HeaderProblem, number>> = {
@@ -71,6 +73,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   readonly #output: FrameOutput;
   readonly #headers = new RequestHeaderReader(MAX_HEADER_LIST_BYTES);
   readonly #glitches: ResetLimiter;
+  readonly #windowChanges = new ResetLimiter(FREE_WINDOW_CHANGES);
   readonly #window: ReceiveWindow;
   readonly #streams = new RingMap<ServerStream>(STREAM_SLOTS);
   readonly #resetStreams = new Set<number>();
@@ -346,7 +349,6 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   #takeSettings(payload: Buffer): void {
     if (payload.length % SETTING_BYTES !== 0)
       throw frameSizeError("a SETTINGS frame ends in the middle of a setting");
-    this.#countGlitch();
     let windowBytes = this.#initialSendWindow;
     for (let at = 0; at < payload.length; at += SETTING_BYTES) {
       const value = payload.readUInt32BE(at + 2);
@@ -358,7 +360,9 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
         throw protocolError(`MAX_FRAME_SIZE cannot be ${value}`);
       }
     }
-    if (windowBytes !== this.#initialSendWindow) this.#resizeWindows(windowBytes);
+    const changesWindow = windowBytes !== this.#initialSendWindow;
+    if (!(changesWindow && this.#isReady && this.#windowChanges.admit())) this.#countGlitch();
+    if (changesWindow) this.#resizeWindows(windowBytes);
     this.#acknowledge(FrameType.settings, NO_BYTES);
     this.#send();
     if (!this.#isReady) this.#options.ready();

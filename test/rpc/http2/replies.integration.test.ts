@@ -1,6 +1,6 @@
 // Tests the frames that a connection sends in reply to its client, and how it closes.
 
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import {
   body,
   get,
@@ -108,6 +108,22 @@ describe("the reset rate limit", () => {
       await receive(cancel(id));
     }
     expect(events).toEqual([]);
+  });
+
+  test.each([
+    { what: "spares a client that pauses its responses to cancel streams", everyMs: 20, isClosed: false },
+    { what: "ends a flood of such pauses", everyMs: 1, isClosed: true },
+  ])("$what", async ({ everyMs, isClosed }) => {
+    vi.useFakeTimers({ toFake: ["performance"] });
+    onTestFinished(() => void vi.useRealTimers());
+    const { receive } = await readyConnection({ streamResetBurst: 2 });
+    const windowOf = (bytes: number) => frame(Type.settings, 0, 0, Buffer.from([0, 4, 0, 0, 0, bytes]));
+    const replies: string[] = [];
+    for (let pause = 0; pause < 50; pause += 1) {
+      replies.push(...(await receive(windowOf(0), windowOf(100))));
+      vi.advanceTimersByTime(everyMs);
+    }
+    expect(replies.some((reply) => reply.startsWith("GOAWAY"))).toBe(isClosed);
   });
 
   test("does not count the server's own resets, or PINGs whose replies are read", async () => {
