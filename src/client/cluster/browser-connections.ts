@@ -6,7 +6,8 @@ import type { AttemptFailure } from "../error.js";
 
 const ALL_CONNECTIONS_BUSY =
   "the node may be frozen or busy, or this browser's tabs may have six feeds, views or streams open at that address, " +
-  "which block all other requests over HTTP/1.1: in that case, close some, or use HTTP/2";
+  "which block all other requests over HTTP/1.1: in that case, close some, or use HTTP/2. " +
+  "Behind a load balancer, give each node its own endpoint, so that the client can avoid a frozen one";
 
 /**
  * Adds that cause to the message of an attempt that got neither a response nor a network error.

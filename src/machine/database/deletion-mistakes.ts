@@ -47,7 +47,7 @@ export function mistakeInBounds(
       if (start < selected.start) ({ start } = selected);
       if (end > selected.end) ({ end } = selected);
       if (start < end && hasRow({ start, end }))
-        return `selects a row only because its ${name} has another type: give ${name} the types of the rows, such as a number or a Date instead of a string, and an array only for tuple keys or an index`;
+        return `selects a row only because its ${name} has another type: give ${name} the types of the rows, such as a number or a Date instead of a string or a bigint, and an array only for tuple keys or an index`;
     }
   }
   return undefined;

@@ -107,7 +107,6 @@ const CLOSED: Closed = { kind: "closed" };
 // A session may close between two calls; more than a few in a row mean that the peer closes every connection.
 const MAX_DIALS_PER_CALL = 3;
 
-/** Can be used as the `sessionManager` of connect-node's transports. */
 export class Http2Session {
   readonly authority: string;
   #state: State = IDLE;
