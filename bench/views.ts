@@ -22,7 +22,7 @@ export const views: Benchmark = {
     turns: { text: "turns of each product at each workload", default: 3 },
     moves: { text: "moves in one turn at full load", default: 1_500 },
     "unrelated-writes": { text: "writes to another table in one turn", default: 5_000 },
-    "idle-seconds": { text: "duration of the idle time", default: 12 },
+    "idle-seconds": { text: "duration of one idle turn", default: 12 },
   },
   lists: { brokers: { text: "numbers of brokers, or 0 to skip them", default: [200, 1_000] } },
   async run(report, note, options, { brokers: counts = [] }) {
@@ -41,7 +41,9 @@ export const views: Benchmark = {
           await inTurn((each) => each.unrelated(writes, PACED.movesAfterUnrelated, PACED.intervalMs));
           await inTurn((each) => each.load("load"));
         }
-        await Promise.all(all.map((each) => each.idle(1_000 * idleSeconds)));
+        // A single turn may coincide with a comparison of states, or with collecting the garbage of the loads.
+        for (let turn = 0; turn < turns; turn += 1)
+          await Promise.all(all.map((each) => each.idle(1_000 * idleSeconds)));
       });
     if (readers > 0)
       await compare(
