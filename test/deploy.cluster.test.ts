@@ -177,9 +177,9 @@ describe("settings", () => {
   test("the systemd node has valid settings", async () => {
     const settings = await effective({}, fileWith(readText("deploy/systemd/node.toml")));
     expect(settings["addresses"]?.split(",")).toContain(settings["advertise"]);
-    // An operator who follows these files puts the dialled names into the certificates.
-    const names = settings["addresses"]?.replaceAll(/:\d+/g, "");
-    expect(settings["tls-peer-names"]).toBe(names);
+    // An operator who follows these files creates the certificates with the manual's commands.
+    const commonName = only(readText("docs/operate/security.md"), /issue node-\$id (\S+)/g);
+    expect(settings["tls-peer-names"]).toBe(commonName);
     expect(settings["data"]).toMatch(new RegExp(`^/var/lib/${only(unit, /^StateDirectory=(\S+)$/gm)}/`));
     expectUsualPorts(settings);
   });
