@@ -265,6 +265,8 @@ const SERVED_BY_DATABASES = [
   "DatabaseService.Command",
   "DatabaseService.Query",
   "DatabaseService.Changes",
+  "DatabaseService.View",
+  "DatabaseService.SyncView",
   "DatabaseService.Describe",
   "TableService.ListTables",
   "TableService.GetRow",
