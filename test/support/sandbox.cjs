@@ -8,7 +8,10 @@ const vm = require("node:vm");
 
 const context = vm.createContext();
 const own = new Set(vm.runInContext("Object.getOwnPropertyNames(globalThis)", context));
-const shared = Object.getOwnPropertyNames(globalThis).filter((name) => !own.has(name));
+// Reading `localStorage` prints a warning on Node.js 26.
+const shared = Object.getOwnPropertyNames(globalThis).filter(
+  (name) => !own.has(name) && name !== "localStorage",
+);
 for (const name of [...shared, "console", "Uint8Array", "ArrayBuffer"]) context[name] = globalThis[name];
 
 /** The loaded modules, by file name. */
