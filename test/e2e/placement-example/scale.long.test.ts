@@ -21,23 +21,50 @@ const MAX_HEAP_GROWTH_MIB = 48;
 const HEAP_PROBE = `process.on("SIGUSR2", () => { gc(); console.log("heap", String(process.memoryUsage().heapUsed)); })`;
 const NODE_ARGS = ["--expose-gc", "--import", `data:text/javascript,${HEAP_PROBE}`, "main.mjs"];
 
+/** Registers brokers, and exits if a session expires. It is a process, because a hundred loads block the test's event loop for seconds. */
+const HEARTBEATS = `
+import { setTimeout as sleep } from "node:timers/promises";
+import { createClient } from "@connectrpc/connect";
+import { clusterTransport } from "raft-node/client";
+import { PlacementService } from "./gen/placement_pb.mjs";
+
+let slowestMs = 0;
+
+async function sendHeartbeats(client, session) {
+  for (; ; await sleep(1_000)) {
+    const startedMs = performance.now();
+    await client.heartbeat(session);
+    const elapsedMs = Math.round(performance.now() - startedMs);
+    if (elapsedMs > slowestMs) console.log("slowest " + elapsedMs);
+    slowestMs = Math.max(slowestMs, elapsedMs);
+  }
+}
+
+for (const id of process.env.IDS.split(",").map(Number)) {
+  const transport = clusterTransport({ endpoints: process.env.ENDPOINTS, deadlineMs: 60_000 });
+  const client = createClient(PlacementService, transport);
+  void sendHeartbeats(client, await client.registerBroker({ id, address: "broker-" + id + ":9092" }));
+}
+console.log("registered");
+`;
+
 type PlacementClient = Client<typeof PlacementService>;
 
 const nameOf = ({ topic, partition }: Placement): string => `${topic}/${partition}`;
 
 /** The calls that run in the background. The first one that fails ends the test. */
 class Background {
-  readonly slowestMs = { write: 0, heartbeat: 0 };
+  slowestWriteMs = 0;
   readonly #failure = new AbortController();
 
   add(work: Promise<unknown>): void {
     work.catch((error: unknown) => this.#failure.abort(error));
   }
 
-  async time(kind: "write" | "heartbeat", call: Promise<unknown>): Promise<void> {
+  async timeWrite(call: Promise<unknown>): Promise<void> {
     const startedMs = performance.now();
     await call;
-    this.slowestMs[kind] = Math.max(this.slowestMs[kind], Math.round(performance.now() - startedMs));
+    this.slowestWriteMs = Math.max(this.slowestWriteMs, Math.round(performance.now() - startedMs));
   }
 
   async until(condition: () => boolean | Promise<boolean>, intervalMs = 10): Promise<void> {
@@ -48,7 +75,7 @@ class Background {
   }
 }
 
-/** Does what broker.ts does. A hundred processes would not fit on a small machine. */
+/** Follows its partitions as broker.ts does. A hundred processes would not fit on a small machine. */
 class Broker {
   readonly partitions = new Set<string>();
   isAlive = true;
@@ -57,15 +84,6 @@ class Broker {
     readonly id: number,
     private readonly client: PlacementClient,
   ) {}
-
-  async register(background: Background): Promise<void> {
-    const session = await this.client.registerBroker({ id: this.id, address: `broker-${this.id}:9092` });
-    const sendHeartbeats = async (): Promise<void> => {
-      for (; this.isAlive; await sleep(1_000))
-        await background.time("heartbeat", this.client.heartbeat(session));
-    };
-    background.add(sendHeartbeats());
-  }
 
   async followView(endpoints: string[], onPlacement: (name: string) => void): Promise<void> {
     const db = connectDatabase<typeof machine>({ endpoints, deadlineMs: 60_000 });
@@ -143,7 +161,7 @@ test("no write is lost, and every broker gets its partitions, while a broker die
     const { term } = await metrics.leader({});
     console.log(
       `${((performance.now() - startedMs) / 1_000).toFixed(1)} s, term ${term}: ${text}. Slowest calls in ms:`,
-      background.slowestMs,
+      { write: background.slowestWriteMs, heartbeat: Number(liveSessions.stdout.match(/\d+/g)?.at(-1)) },
     );
   };
   const voters = async () =>
@@ -156,7 +174,19 @@ test("no write is lost, and every broker gets its partitions, while a broker die
   const dead = brokerWith(BROKERS);
   const survivors = Array.from({ length: BROKERS - 1 }, (_, at) => brokerWith(at + 1));
   const brokers = [...survivors, dead];
-  for (const broker of brokers) await broker.register(background);
+  const register = async (some: Broker[]): Promise<TestProcess> => {
+    const variables = { IDS: some.map(({ id }) => id).join(), ENDPOINTS: endpoints.join() };
+    const sessions = run(folder, ["--input-type=module", "--eval", HEARTBEATS], variables);
+    await sessions.says(/registered/);
+    const requireDead = () =>
+      expect(
+        some.some(({ isAlive }) => isAlive),
+        sessions.stderr,
+      ).toBe(false);
+    background.add(sessions.finished.then(requireDead));
+    return sessions;
+  };
+  const [liveSessions, deadSession] = await Promise.all([register(survivors), register([dead])]);
   const acknowledged = new Map<string, number>();
   const createTopic = async (name: string, partitions: number): Promise<void> => {
     const { placements } = await client.createTopic({ name, partitions });
@@ -176,7 +206,7 @@ test("no write is lost, and every broker gets its partitions, while a broker die
   let isWriting = true;
   const writer = (async () => {
     for (let topic = 0; isWriting; topic += 1) {
-      await background.time("write", createTopic(`payments-${topic}`, 3));
+      await background.timeWrite(createTopic(`payments-${topic}`, 3));
       await sleep(50);
     }
   })();
@@ -199,6 +229,7 @@ test("no write is lost, and every broker gets its partitions, while a broker die
   expect.soft(growthMib, "no node holds copies for the brokers").toBeLessThan(MAX_HEAP_GROWTH_MIB);
 
   dead.isAlive = false;
+  await deadSession.kill();
   await background.until(() => moved > 0);
   const { leaderId } = await metrics.leader({});
   const leader = (await voters()).find(({ id }) => id === leaderId)?.address ?? "";
@@ -221,7 +252,6 @@ test("no write is lost, and every broker gets its partitions, while a broker die
   // The brokers have followed the surviving nodes, so the two others remain to be checked.
   const replicas = await Promise.all([leader, spare].map(placementsOn));
   await progress("the restarted node and the new one have sent their placements");
-  // The comparisons come last, because they block the heartbeats of this process.
   const held = new Map(
     survivors.flatMap(({ id, partitions }) => Array.from(partitions, (name) => [name, id])),
   );
