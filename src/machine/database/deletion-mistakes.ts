@@ -53,7 +53,10 @@ export function mistakeInBounds(
   return undefined;
 }
 
-/** For each value of a bound, yields where the rows are that equal it up to there, and are then within it by their type. */
+/**
+ * Values sort by type first, so a bound includes whole types: every number is below the string "5". This yields the spans of those
+ * types, for the bound itself and for each of its elements.
+ */
 function* spansOfOtherTypes(name: "start" | "end", bound: unknown, encode: BoundEncoding): Generator<Span> {
   const encoded = encode.bound(bound);
   const values: readonly unknown[] = Array.isArray(bound) ? bound.slice(0, encoded.length) : [];

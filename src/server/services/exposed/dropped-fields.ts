@@ -39,7 +39,7 @@ export class DroppedFields {
   readonly #checked = new Set<string>();
   readonly #warned = new Set<string>();
   readonly #watchedCalls = new Map<string, number>();
-  /** For each subject, a field that the hook has added in vain. A caller could hide it by sending the hook's value itself. */
+  /** The first dropped field of each subject. It is always checked, because a caller could hide it by sending the hook's value. */
   readonly #knownPaths = new Map<string, readonly string[]>();
 
   constructor(
