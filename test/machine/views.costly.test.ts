@@ -8,6 +8,7 @@ import {
   type EmbeddedReplica,
   type RemoteCall,
   type Replica,
+  reject,
   table,
   type ViewSelection,
   type ViewUpdate,
@@ -248,6 +249,16 @@ test("the view of a cut-off node disconnects within 10 seconds, and later yields
   expect([view.isConnected, items.has(keyOf(1))]).toEqual([true, false]);
 });
 
+test("an opening without a deadline outlasts the longest deadline of a query", async () => {
+  const { cluster, follower, isolate } = await start();
+  isolate();
+  const opening = follower.views.ofOwner(7, { deadlineMs: Number.POSITIVE_INFINITY });
+  const healAt = cluster.now + 70_000;
+  while (cluster.now < healAt) await cluster.tick(10);
+  cluster.heal();
+  expect((await opening).isConnected).toBe(true);
+});
+
 test("an election does not interrupt the stream of a follower", async () => {
   const { cluster, leader, follower } = await start();
   const updates = follower.views.ofOwner.updates(7);
@@ -331,6 +342,8 @@ test("a doubtful selection or option is refused", async () => {
     [{ items: { index: "byOwner", prefix: 7 } }, "must be an array"],
     [{ other: {} }, "declares no table"],
     [undefined, "the result must be an object"],
+    [Promise.resolve({}), "cannot await or reject"],
+    [reject("no", "no"), "cannot await or reject"],
     [{}, "a view has no option", { after: 1n }],
     [{}, "maxBytes must be a number", { maxBytes: Number.NaN }],
   ];

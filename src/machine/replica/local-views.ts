@@ -115,9 +115,9 @@ export function localSource(streams: ViewStreams, selection: Selection): ViewSou
         for (let update = await reader.next(); update !== undefined; update = await reader.next())
           receive({ ...update, rows: update.rows.map(({ decoded }) => decoded) });
       } catch (error) {
-        // The first opening fails as a query does, which has already waited for whatever can pass.
+        // The first opening fails as a query does, unless its deadline is longer than a query can wait.
         if (
-          reader === undefined ||
+          (reader === undefined && deadlineMs <= port.maxDeadlineMs) ||
           !(error instanceof RaftNodeError) ||
           REASONS[error.code].retry === "never"
         )

@@ -9,6 +9,7 @@ import { messageOf } from "../../util/thrown.js";
 import type { IndexSpec } from "../database/catalog.js";
 import { keysInTable, positionsInIndex } from "../database/database-table.js";
 import { orderedSpec } from "../database/indexes/declared-indexes.js";
+import { Rejection } from "../errors.js";
 import { type DatabaseSchema, requireKnownOptions } from "../machine.js";
 import { tablePrefix } from "../tables/table.js";
 import type { DeclaredIndexes } from "../tables/table-definition.js";
@@ -28,6 +29,11 @@ const OPTIONS = ["index", "prefix", "start", "end", "key"];
 export function selectionOf({ tables, views }: DatabaseSchema, name: string, input: unknown): Selection {
   const result = views?.get(name)?.(input);
   try {
+    if (result instanceof Rejection || result instanceof Promise) {
+      // Nobody awaits the promise, and an unhandled rejection would end the process.
+      Promise.resolve(result).catch(() => {});
+      throw new TypeError("its function cannot await or reject: check the caller in expose.authorize");
+    }
     return Object.entries(fieldsOf(result, "the result", "{ topics: { prefix: [id] } }")).map(
       ([table, options]) => {
         const indexes = tables.get(table);
