@@ -214,7 +214,9 @@ export class CallSender {
       keepsOutcome: isBuiltInWrite(method),
       select: (candidates, remainingMs) => this.#select(method, call, candidates, remainingMs / 2),
       classify: (error, endpoint) => {
-        const failure = this.#withKnownCause(this.#classify(method, error, endpoint), error, failures);
+        let failure = this.#withKnownCause(this.#classify(method, error, endpoint), error, failures);
+        if (affinity?.triesOthers(method, error))
+          failure = { ...failure, isTransient: true, isPermanentThere: true };
         const mayBeResent = this.#isBrowser && hasSideEffects(method) && !(error instanceof NotSent);
         if (mayBeResent && failure.outcome === "notApplied" && mayFollowAcceptedCopy(failure)) {
           hasHiddenCopy = true;

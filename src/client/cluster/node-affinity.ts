@@ -5,6 +5,7 @@ import type { DescMethod } from "@bufbuild/protobuf";
 import { createContextKey } from "@connectrpc/connect";
 import { errorDetail } from "../../protocol/connect-errors.js";
 import type { AttemptFailure } from "../error.js";
+import { isHookUnavailable, isRefusalOfRelease } from "../failure-table.js";
 
 /** The transport records here where a view's stream is, so that its other calls can follow. */
 export class NodeAffinity {
@@ -20,6 +21,12 @@ export class NodeAffinity {
       .map((endpoint) => ({ endpoint, rank: endpoint === this.endpoint ? ownRank : random() }))
       .sort((a, b) => a.rank - b.rank)
       .map(({ endpoint }) => endpoint);
+  }
+
+  /** Whether another node may open a stream that this one has refused. Some release has accepted the input of a view that was open. */
+  triesOthers({ methodKind }: DescMethod, error: unknown): boolean {
+    if (methodKind === "unary" || this.endpoint === undefined) return false;
+    return isRefusalOfRelease(error) || isHookUnavailable(error);
   }
 
   /** A node that lacks the view does not explain a wait, and one that is down explains less than one that has responded. */

@@ -1,7 +1,6 @@
 // Opens the streams of one remote view, leaves those that fall silent, and decides which errors are final.
 
 import { Code, ConnectError, createContextValues } from "@connectrpc/connect";
-import { HANDLER_FAILED } from "../../protocol/typed/errors.js";
 import type { ViewSource } from "../../protocol/views/live-view.js";
 import {
   type CopiedRow,
@@ -16,7 +15,7 @@ import { abortedWith } from "../../util/aborted-with.js";
 import type { Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { NODE_AFFINITY, NodeAffinity } from "../cluster/node-affinity.js";
-import { endsFeed, rowOf } from "../failure-table.js";
+import { endsFeed, isHookUnavailable, isRefusalOfRelease, rowOf } from "../failure-table.js";
 import type { Argument, DatabaseCalls } from "./database-calls.js";
 import { callerError } from "./remote-errors.js";
 
@@ -28,10 +27,10 @@ const MAX_SILENT_CHECKS = 16 * SILENT_CHECKS;
 const SEARCHES = 12;
 const SEARCH_PAUSE_MS = 50;
 const NO_RESPONSE =
-  "no node has responded: the nodes may be unreachable or lack a leader, an index may be unfinished, a proxy may buffer the stream, or a browser may have six streams open over HTTP/1.1";
+  "no node has responded: the nodes may be unreachable or lack a leader, an index may be unfinished, expose.authorize may be slow, a proxy may buffer the stream, or a browser may have six streams open over HTTP/1.1";
 
 /** Every node would refuse an opening for these reasons again. */
-const REFUSALS: ReadonlySet<string> = new Set(["unauthenticated", "permissionDenied", HANDLER_FAILED]);
+const REFUSALS: ReadonlySet<string> = new Set(["unauthenticated", "permissionDenied"]);
 /** These reasons pass while nodes restart, but last if the view, its group or its cluster is gone. */
 const ABSENCES: ReadonlySet<string> = new Set(["unimplemented", "unknownGroup", "notMember", "otherCluster"]);
 
@@ -44,7 +43,7 @@ export class RemoteViewSource implements ViewSource {
   #streamId: Uint8Array | undefined;
   /** It doubles while loads keep timing out, because a large row takes long on a slow link. */
   #maxSilentChecks = SILENT_CHECKS;
-  /** When the current series of `ABSENCES` began. */
+  /** Since when all nodes have responded that they cannot serve the view. */
   #absentSinceMs: number | undefined;
 
   constructor(
@@ -140,15 +139,15 @@ export class RemoteViewSource implements ViewSource {
   async #isFinal(error: ConnectError, hasResponded: boolean, signal: AbortSignal): Promise<boolean> {
     const { reason } = rowOf(error);
     // The code alone proves nothing, because a rate limit or a garbled response has the same one.
-    if ((reason === "tooLarge" || reason === "invalidArgument") && endsFeed(error)) return true;
+    if (reason === "tooLarge" && endsFeed(error)) return true;
     // A stream keeps the credentials with which it was opened, and the next one may have newer ones.
     if (hasResponded) return false;
     // The transport has tried every node. Before the first response, a lasting error suggests a wrong option.
-    if (REFUSALS.has(reason) || (this.#streamId === undefined && error.code !== Code.Unavailable))
-      return true;
+    if (this.#streamId === undefined && error.code !== Code.Unavailable) return true;
+    if (REFUSALS.has(reason) && !isHookUnavailable(error)) return true;
     // With `Unavailable`, a node that is down may have the view. A proxy without a node responds with 404, as an older node does.
     const isAbsent =
-      ABSENCES.has(reason) &&
+      (ABSENCES.has(reason) || isRefusalOfRelease(error)) &&
       error.code !== Code.Unavailable &&
       (reason !== "unimplemented" || (await this.calls.reachesNode(signal)));
     const nowMs = this.clock.nowMs();

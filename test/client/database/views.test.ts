@@ -236,6 +236,29 @@ describe("an opening", () => {
   });
 });
 
+test.each([
+  ["refuses its input", z.number().max(1), "invalidArgument"],
+  ["throws", z.number().transform(() => -1), Code.Internal],
+])("a view avoids the nodes whose new release %s, until all have that release", async (_, input, code) => {
+  const faulty = new Set<number>();
+  const { cluster, open, advance, run, streams } = await simulatedNodes({
+    expose: (id) => (faulty.has(id) ? { views: { ofWorker: { input } } } : {}),
+  });
+  const view = await open();
+  const [next, [sound = 0]] = [await stepsOf(view), streams()];
+  const deploy = (id: number): Promise<unknown> => {
+    faulty.add(id);
+    return cluster.restart(id);
+  };
+  for (const id of [1, 2, 3]) if (id !== sound) await deploy(id);
+  cluster.crash(sound);
+  await advance(MINUTE_MS / 2);
+  await cluster.restart(sound);
+  await run(view.sync());
+  await deploy(sound);
+  await expect(run(next())).rejects.toMatchObject({ code });
+});
+
 test("a view gets the writes of a backfill", async () => {
   const raising = jobsRelease({
     raise: { table: "jobs", apply: ({ jobs }, [id, { worker }]) => jobs.put(id, { worker: worker + 1 }) },
@@ -321,6 +344,24 @@ describe("with authorize", () => {
     workers.clear();
     await expect(run(next(), MINUTE_MS)).rejects.toMatchObject({ code: Code.PermissionDenied });
     expect(() => view.tables).toThrow("may not run the view");
+  });
+
+  test("a view gets no rows while the hook is unavailable, and then continues", async () => {
+    const { view, authorize, write, advance, run, next } = await guarded();
+    authorize.mockRejectedValue(new ConnectError("the sessions are down", Code.Unavailable));
+    await advance(MINUTE_MS);
+    await write(["new", { worker: 1 }]);
+    await expect(run(view.sync({ deadlineMs: 30_000 }))).rejects.toThrow("the sessions are down");
+    expect([view.isConnected, idsIn(view)]).toEqual([false, ["one"]]);
+    authorize.mockReturnValue({ input: 1 });
+    expect(await run(next())).toEqual(["+new"]);
+  });
+
+  test("a refusal is final even while a node is down", async () => {
+    const { cluster, workers, run, next, streams } = await guarded();
+    workers.clear();
+    cluster.crash(streams()[0] ?? 0);
+    await expect(run(next(), 5_000)).rejects.toMatchObject({ code: Code.PermissionDenied });
   });
 
   test("a stream ends within a minute if the hook hangs", async () => {
