@@ -38,6 +38,7 @@ const CASES: Record<
   renamed: ["kept", byName.transform(({ tenant }) => ({ tenantId: tenant })), addTenant],
   cloned: ["kept", byName, (input) => addTenant(structuredClone(input))],
   wrapped: ["kept", byName.extend({ data: byId }), (data) => addTenant({ data })],
+  moved: ["kept", byName.extend({ data: byId }), (data) => addTenant({ data: structuredClone(data) })],
 };
 
 test.each([true, false])(
@@ -81,8 +82,12 @@ test.each([true, false])(
   },
 );
 
-/** Returns a command and a query that respond with their parsed input, behind a hook that adds `tenant`. */
-async function echoes(strict: boolean, input: z.ZodType): Promise<((input: object) => Promise<unknown>)[]> {
+/** Returns a command and a query that respond with their parsed input, behind a hook. */
+async function echoes(
+  strict: boolean,
+  input: z.ZodType,
+  hook = addTenant,
+): Promise<((input: object) => Promise<unknown>)[]> {
   const apply = (_: unknown, parsed: unknown): unknown => parsed;
   const definition = { strict, tables: {}, commands: { echo: { input, apply } }, queries: { echo: apply } };
   const { db } = await startShop({
@@ -90,7 +95,7 @@ async function echoes(strict: boolean, input: z.ZodType): Promise<((input: objec
     expose: Object({
       commands: ["echo"],
       queries: { echo: { input } },
-      authorize: (call: { input: object }) => addTenant(call.input),
+      authorize: (call: { input: object }) => hook(call.input),
     }),
     logger: SILENT,
   });
@@ -112,8 +117,11 @@ test("without strict, a schema may accept each value only once", async () => {
   for (const [code, echo] of calls.entries()) expect(await echo({ code })).toMatchObject({ code });
 });
 
-test("a refused caller is refused again if it sends the dropped field itself", async () => {
-  for (const echo of await echoes(true, byId))
-    for (const input of [SENT, { ...SENT, tenant: "own" }])
-      await expect(echo(input)).rejects.toMatchObject({ code: Code.PermissionDenied });
+test("a refused call does not affect later ones", async () => {
+  const input = z.object({ items: z.array(z.object({})) });
+  const lowerCase = (sent: object) => ({ input: JSON.parse(JSON.stringify(sent).toLowerCase()) });
+  for (const echo of await echoes(true, input, lowerCase)) {
+    await expect(echo({ items: [{ NOTE: 1 }] })).rejects.toMatchObject({ code: Code.PermissionDenied });
+    expect(await echo({ items: [{ note: 1 }] })).toEqual({ items: [{}] });
+  }
 });

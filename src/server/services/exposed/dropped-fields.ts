@@ -1,7 +1,6 @@
 // Notices that `expose.authorize` has set a field which the input's schema drops, so that it restricts nobody. Schemas cannot be
 // inspected in general. The schema therefore runs on a copy of the input, whose getters record which of the hook's fields it reads.
 
-import { isDeepStrictEqual } from "node:util";
 import type { CompiledCommand } from "../../../machine/machine.js";
 import { type Fields, isObject, setField } from "../../../protocol/values/object-kinds.js";
 import { copyResult, type EncodedCopy, encodeValue } from "../../../protocol/values/plain-data.js";
@@ -15,8 +14,6 @@ export type FieldCheck = () => Promise<string | undefined>;
 
 interface HookField {
   readonly path: readonly string[];
-  /** Whether the caller's input lacks the field. */
-  readonly isAdded: boolean;
   value: unknown;
   isRead: boolean;
 }
@@ -26,8 +23,8 @@ interface WatchedInput {
   readonly fields: readonly HookField[];
 }
 
-/** Each object of a caller's input with its original fields, because a hook may also change them in place. */
-type Originals = Map<unknown, Fields>;
+/** The values that each name has anywhere in a caller's input, because a hook may copy, move or change its objects. */
+type Originals = Map<string, Set<unknown>>;
 
 /** A hook may derive the names of fields from its caller's data. */
 const MAX_NAMES_LENGTH = 300;
@@ -39,8 +36,6 @@ export class DroppedFields {
   readonly #checked = new Set<string>();
   readonly #warned = new Set<string>();
   readonly #watchedCalls = new Map<string, number>();
-  /** The first dropped field of each subject. It is always checked, because a caller could hide it by sending the hook's value. */
-  readonly #knownPaths = new Map<string, readonly string[]>();
 
   constructor(
     readonly isStrict: boolean,
@@ -57,25 +52,22 @@ export class DroppedFields {
     if (!this.isStrict) this.#watchedCalls.set(subject, calls + 1);
     const originals = originalsOf(sent, new Map());
     // If the schema refuses the input, the call reports that itself.
-    return (allowed) => () => this.#check(subject, parser, allowed, sent, originals).catch(() => undefined);
+    return (allowed) => () => this.#check(subject, parser, allowed, originals).catch(() => undefined);
   }
 
   async #check(
     subject: string,
     { schema, message }: InputParser,
     allowed: unknown,
-    sent: unknown,
     originals: Originals,
   ): Promise<string | undefined> {
-    const knownPath = this.#knownPaths.get(subject);
-    const { copy, fields } = watchedCopy(allowed, sent, originals, message !== undefined, knownPath);
+    const { copy, fields } = watchedCopy(allowed, originals, message !== undefined);
     if (fields.length === 0) return undefined;
     const key = `${subject} ${abridged([...new Set(fields.map(({ path }) => path.at(-1)))].join(), MAX_NAMES_LENGTH)}`;
     if (this.#checked.has(key)) return undefined;
     if (!this.isStrict) this.#checked.add(key);
     const output = await (schema.encodeAndCopy ?? schema.encode)(copy);
     const unread = fields.find(({ isRead }) => !isRead);
-    if (unread?.isAdded === true && knownPath === undefined) this.#knownPaths.set(subject, unread.path);
     const field =
       unread ?? (isObject(output) && "text" in output ? missingIn(output, fields, allowed) : undefined);
     if (field === undefined) return undefined;
@@ -95,10 +87,20 @@ function hasFields(value: unknown): value is Fields {
 }
 
 function originalsOf(value: unknown, originals: Originals): Originals {
-  if (!hasFields(value) || originals.has(value)) return originals;
-  originals.set(value, { ...value });
-  for (const item of Object.values(value)) originalsOf(item, originals);
+  for (const [name, item] of hasFields(value) ? Object.entries(value) : []) {
+    if (hasFields(item)) originalsOf(item, originals);
+    else originals.set(name, (originals.get(name) ?? new Set()).add(comparable(item)));
+  }
   return originals;
+}
+
+/** Lets a set find the copy of a value such as a Date. */
+function comparable(value: unknown): unknown {
+  try {
+    return isObject(value) ? encodeValue(value) : value;
+  } catch {
+    return value;
+  }
 }
 
 /** A schema may change a value in place, such as a Date. Only the hook can have added one that is not plain data. */
@@ -110,28 +112,19 @@ function copyIfPlain(value: unknown): unknown {
   }
 }
 
-/** Copies the input, with a getter for each field that differs from the caller's or has `knownPath`. */
-function watchedCopy(
-  allowed: unknown,
-  sent: unknown,
-  originals: Originals,
-  isMessage: boolean,
-  knownPath: readonly string[] | undefined,
-): WatchedInput {
+/** Copies the input, with a getter for each field that the caller has not sent. */
+function watchedCopy(allowed: unknown, originals: Originals, isMessage: boolean): WatchedInput {
   const fields: HookField[] = [];
-  const copyOf = (value: unknown, replaced: unknown, path: readonly string[]): unknown => {
+  const copyOf = (value: unknown, path: readonly string[]): unknown => {
     if (!hasFields(value)) return copyIfPlain(value);
-    const original = originals.get(value) ?? originals.get(replaced);
     const copy: object = Array.isArray(value) ? [] : Object.create(Object.getPrototypeOf(value));
     for (const [name, item] of Object.entries(value)) {
       // protobuf-es takes an object with this property for complete, although the caller's release may lack a field.
       if (isMessage && name === "$typeName") continue;
-      const isAdded = original?.[name] === undefined;
-      const field: HookField = { path: [...path, name], isAdded, value: undefined, isRead: false };
-      field.value = copyOf(item, original?.[name], field.path);
+      const field: HookField = { path: [...path, name], value: undefined, isRead: false };
+      field.value = copyOf(item, field.path);
       setField(copy, name, field.value);
-      if (hasFields(item) || item === undefined) continue;
-      if (isDeepStrictEqual(item, original?.[name]) && !isDeepStrictEqual(field.path, knownPath)) continue;
+      if (hasFields(item) || item === undefined || originals.get(name)?.has(comparable(item))) continue;
       fields.push(field);
       Object.defineProperty(copy, name, {
         get() {
@@ -143,7 +136,7 @@ function watchedCopy(
     }
     return copy;
   };
-  return { copy: copyOf(allowed, sent, []), fields };
+  return { copy: copyOf(allowed, []), fields };
 }
 
 /** Returns the first field that the schema's output lacks, unless its value has moved to another place. */
