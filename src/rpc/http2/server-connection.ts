@@ -73,6 +73,8 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   readonly #output: FrameOutput;
   readonly #headers = new RequestHeaderReader(MAX_HEADER_LIST_BYTES);
   readonly #glitches: ResetLimiter;
+  /** It also counts the resets that a client has gathered for a pause, so its burst is at least that of a second. */
+  readonly #allGlitches: ResetLimiter;
   readonly #windowChanges = new ResetLimiter(FREE_WINDOW_CHANGES);
   readonly #window: ReceiveWindow;
   readonly #streams = new RingMap<ServerStream>(STREAM_SLOTS);
@@ -99,6 +101,8 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
       socket.destroy();
     });
     this.#glitches = new ResetLimiter(limits);
+    const streamResetBurst = Math.max(limits.streamResetBurst, limits.streamResetsPerSecond);
+    this.#allGlitches = new ResetLimiter({ ...limits, streamResetBurst });
     this.#window = new ReceiveWindow(Math.max(limits.sessionWindowBytes, DEFAULT_WINDOW_BYTES));
     this.#output = new FrameOutput(socket, this.memory.own, () => {
       this.#unreadAcks = 0;
@@ -333,13 +337,13 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     if (streamId > this.#lastStreamId) throw protocolError(`stream ${streamId} is idle`);
     const stream = this.#streams.get(streamId);
     // Clients end a stream this way once they have what they need. It has counted against the limit of streams like any other call.
-    if (stream?.hasSentData !== true) this.#countGlitch();
+    if (stream?.hasSentData !== true) this.#countGlitch(this.#initialSendWindow === 0);
     stream?.close();
   }
 
   /** Counts a frame that costs the server more than the client. */
-  #countGlitch(): void {
-    if (this.#glitches.admit()) return;
+  #countGlitch(isGathered = false): void {
+    if (this.#allGlitches.admit() && (isGathered || this.#glitches.admit())) return;
     throw new ConnectionError(
       constants.NGHTTP2_ENHANCE_YOUR_CALM,
       "the client sends too many RST_STREAM, SETTINGS or PING frames",

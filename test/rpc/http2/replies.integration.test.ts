@@ -85,6 +85,8 @@ test("the first header block disables the table, and long blocks use CONTINUATIO
 });
 
 describe("the reset rate limit", () => {
+  const windowOf = (bytes: number) => frame(Type.settings, 0, 0, Buffer.from([0, 4, 0, 0, 0, bytes]));
+
   test.each<[string, (id: number) => Buffer[]]>([
     ["settings", () => [SETTINGS]],
     ["cancelled calls", (id) => [post(id), cancel(id)]],
@@ -117,12 +119,23 @@ describe("the reset rate limit", () => {
     vi.useFakeTimers({ toFake: ["performance"] });
     onTestFinished(() => void vi.useRealTimers());
     const { receive } = await readyConnection({ streamResetBurst: 2 });
-    const windowOf = (bytes: number) => frame(Type.settings, 0, 0, Buffer.from([0, 4, 0, 0, 0, bytes]));
     const replies: string[] = [];
     for (let pause = 0; pause < 50; pause += 1) {
       replies.push(...(await receive(windowOf(0), windowOf(100))));
       vi.advanceTimersByTime(everyMs);
     }
+    expect(replies.some((reply) => reply.startsWith("GOAWAY"))).toBe(isClosed);
+  });
+
+  test.each([
+    { what: "lets a pause gather the cancellations of a second", calls: 19, isClosed: false },
+    { what: "ends a flood of cancellations in a pause", calls: 21, isClosed: true },
+  ])("$what", async ({ calls, isClosed }) => {
+    vi.useFakeTimers({ toFake: ["performance"] });
+    onTestFinished(() => void vi.useRealTimers());
+    const { receive } = await readyConnection({ streamResetBurst: 2, streamResetsPerSecond: 20 });
+    const cancelled = Array.from({ length: calls }, (_, n) => [post(2 * n + 1), cancel(2 * n + 1)]);
+    const replies = await receive(windowOf(0), ...cancelled.flat());
     expect(replies.some((reply) => reply.startsWith("GOAWAY"))).toBe(isClosed);
   });
 
