@@ -61,7 +61,7 @@ async function* follow(
     const missing = calls.listedTables.filter((name) => !tables.includes(name));
     if (missing.length > 0 && !signal.aborted)
       warnOnce(
-        `a node lists tables that a feed does not have and will not gain (${missing.join(", ")}): name those that you need, as in changes({ tables })`,
+        `a node lists tables that a feed does not have and will not gain (${missing.join(", ")}), because they are new or expose.authorize refuses them: name those that you need, as in changes({ tables })`,
       );
   };
   let historyId = start.historyId ?? new Uint8Array();

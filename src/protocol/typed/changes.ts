@@ -102,8 +102,12 @@ export function checkedTables(
       `changes has no option ${name}, and ignores it: select tables with { tables }, and filter the rows in your loop`,
     );
   const { tables } = options;
-  if (tables === undefined) return undefined;
-  if (Array.isArray(tables) && tables.length > 0 && tables.every((name) => typeof name === "string"))
-    return [...tables];
+  if (!Array.isArray(tables)) {
+    // The object of an earlier program may have its own property with this name.
+    if (tables !== undefined)
+      warn('changes ignores the option tables unless it is a list, as in { tables: ["seats"] }');
+    return undefined;
+  }
+  if (tables.length > 0 && tables.every((name) => typeof name === "string")) return [...tables];
   throw invalid(`tables must list the names of one or more tables, but is ${shown(tables)}`);
 }

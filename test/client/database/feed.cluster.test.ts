@@ -175,6 +175,7 @@ describe("the tables of a feed", () => {
       expect(await changesOf(["stock"])).toMatchObject([{ command: "add", rows: [{ table: "stock" }] }]);
       await expect(changesOf(["stok"])).rejects.toThrow("stok");
       await expect(changesOf([])).rejects.toThrow("one or more tables");
+      expect(await changesOf(Object(new Set(["stock"])))).toHaveLength(3);
       expect(warnings()).toHaveLength(1);
     },
   );
