@@ -2,7 +2,7 @@
 // clocks of its process, so it runs in one of its own.
 
 import { fileURLToPath } from "node:url";
-import { beforeAll, expect, test } from "vitest";
+import { beforeAll, expect, onTestFinished, test } from "vitest";
 import { TestProcess } from "../../support/test-process.js";
 
 const PROGRAM = fileURLToPath(new URL("../../../scripts/test-program.mjs", import.meta.url));
@@ -35,3 +35,10 @@ test.each(SEEDS)(
     expect(await outcomeOf(seed), search.stdout).toMatch(/^ok, 12 steps, [1-9]\d* acknowledged writes$/);
   },
 );
+
+test("a node catches up although all other members of its sleeping group were replaced while it was down", async () => {
+  const replay = new TestProcess(process.execPath, [PROGRAM, "operator", "--seed=796746862"]);
+  onTestFinished(() => replay.kill());
+  const [, outcome] = await replay.says(/^seed \d+: (\w+),/m, TIMEOUT_MS);
+  expect(outcome, replay.stdout).toBe("ok");
+});

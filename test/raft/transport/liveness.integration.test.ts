@@ -129,6 +129,23 @@ describe("a peer process", () => {
     expect(notifications).toEqual(["2 alive"]);
   });
 
+  it.each([
+    ["counts as alive ever more rarely if it returns and only responds", "refused", 4],
+    ["stays lost if it only stops sending", undefined, 0],
+    ["stays lost if another node responds at its address", "rejected", 0],
+  ] as const)("%s", async (_, failure, returns) => {
+    const { clock, notifications, peer, liveness, watch } = setUp();
+    watch();
+    await clock.advance(1_010);
+    Object.assign(peer, { sends: false, responds: failure === undefined });
+    if (failure !== undefined) liveness.failed(2n, "refused");
+    await clock.advance(2_000);
+    if (failure === "rejected") clock.every(250, () => liveness.failed(2n, failure));
+    else peer.responds = true;
+    await clock.advance(60_000);
+    expect(notifications).toEqual(Array.from({ length: 1 + returns }, () => ["2 alive", "2 lost"]).flat());
+  });
+
   it("is reported as lost and then alive after a restart", async () => {
     const { clock, notifications, liveness, watch } = setUp();
     watch();
@@ -284,7 +301,7 @@ describe("random events with two peers", () => {
     often(1, fc.record({ does: fc.constant("members" as const), ids: fc.subarray([2n, 3n]) })),
     often(1, fc.record({ does: fc.constant("watch" as const) })),
   );
-  type Observation = "tick" | "received" | "responded" | "refused";
+  type Observation = "tick" | "received" | "responded" | "refused" | "rejected" | "introduced";
 
   /** Returns whether both directions worked within the last four ticks, with no refused connection since the last response. */
   function expectedAlive(history: readonly Observation[] = []): boolean {
@@ -293,7 +310,18 @@ describe("random events with two peers", () => {
       return at >= 0 && history.slice(at).filter((each) => each === "tick").length <= 4;
     };
     const isRefused = history.lastIndexOf("refused") > history.lastIndexOf("responded");
-    return isRecent("received") && isRecent("responded") && !isRefused;
+    return (isRecent("received") || isRecent("introduced")) && isRecent("responded") && !isRefused;
+  }
+
+  /** Returns for how many ticks a peer has only responded since it was last silent, or 0 if it has sent a request since. */
+  function ticksUnacquainted(history: readonly Observation[]): number {
+    const since = history.slice(
+      history.findLastIndex(
+        (sign, at) => sign === "tick" && !expectedAlive([...history.slice(0, at + 1), "received"]),
+      ),
+    );
+    if (since.includes("received")) return 0;
+    return since.slice(since.lastIndexOf("rejected") + 1).filter((sign) => sign === "tick").length;
   }
 
   it("peers are alive while both directions work, and are probed on every tick", async () => {
@@ -316,7 +344,9 @@ describe("random events with two peers", () => {
         for (const known of histories.keys()) if (!members.includes(known)) histories.delete(known);
         for (const known of [...inFlight]) if (!members.includes(known)) inFlight.delete(known);
         for (const member of members) {
-          histories.set(member, [...(histories.get(member) ?? []), "tick"]);
+          const history: Observation[] = [...(histories.get(member) ?? []), "tick"];
+          if ([16, 32].includes(ticksUnacquainted(history))) history.push("introduced");
+          histories.set(member, history);
           expect(inFlight.has(member), "the member is probed").toBe(true);
         }
       };
@@ -343,6 +373,7 @@ describe("random events with two peers", () => {
           if (sign === "responded" || action.does === "failed") inFlight.delete(id);
           if (sign === "disconnected" && expectedAlive(history)) inFlight.delete(id);
           if (sign === "received" || sign === "responded" || sign === "refused") history?.push(sign);
+          if (action.does === "failed" && action.failure === "rejected") history?.push("rejected");
           if (action.does === "failed") liveness.failed(id, action.failure);
           else liveness[action.does](id);
         }
@@ -350,6 +381,13 @@ describe("random events with two peers", () => {
         expect([2n, 3n].map((id) => liveness.isAlive(id))).toEqual(expected);
       }
     });
-    await fc.assert(property, { ...propertyRuns(60), endOnFailure: true });
+    const onlyResponding = Array(40)
+      .fill([{ does: "responded", id: 2n }, { does: "tick" }])
+      .flat();
+    await fc.assert(property, {
+      ...propertyRuns(60),
+      endOnFailure: true,
+      examples: [[[{ does: "watch" }, ...onlyResponding]]],
+    });
   });
 });

@@ -8,6 +8,7 @@
 // | its connection ended, and a new one exists | no change |
 // | it responds late, or reports that it has no capacity | no change: it is busy |
 // | it has a new incarnation | lost, then alive |
+// | since its return, it has only responded | alive for one election timeout, after 4, 8, 16 and so on |
 //
 // Time is counted in ticks of this process, so a local stall does not count.
 
@@ -30,6 +31,8 @@ interface PeerState {
   /** Ticks since the last traffic in each direction. */
   ticksSinceRequest: number;
   ticksSinceResponse: number;
+  /** Ticks since it began to respond. Undefined once it has also sent a request. */
+  ticksUnacquainted: number | undefined;
   /** Whether a heartbeat is in flight. */
   isProbing: boolean;
   /** Whether an unscheduled heartbeat was sent since the last tick. */
@@ -37,6 +40,8 @@ interface PeerState {
 }
 
 const TICKS_PER_TIMEOUT = 4;
+/** A process that knows this one sends a request sooner, even while it starts. */
+const FIRST_INTRODUCTION_TICKS = 4 * TICKS_PER_TIMEOUT;
 
 export class ProcessLiveness implements PeerLiveness {
   readonly queue: GroupQueue;
@@ -85,6 +90,7 @@ export class ProcessLiveness implements PeerLiveness {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
     peer.ticksSinceRequest = 0;
+    peer.ticksUnacquainted = undefined;
     // The peer may have just started.
     if (peer.ticksSinceResponse > TICKS_PER_TIMEOUT) this.#probeNow(id, peer);
     this.#update(id, peer);
@@ -103,6 +109,8 @@ export class ProcessLiveness implements PeerLiveness {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
     peer.isProbing = false;
+    // Another node may have its address.
+    if (failure === "rejected") peer.ticksUnacquainted &&= 0;
     if (failure === "busy" || failure === "tooLarge" || failure === "rejected") this.responded(id);
     else if (failure === "refused") this.#markLost(id, peer);
   }
@@ -134,11 +142,12 @@ export class ProcessLiveness implements PeerLiveness {
       let peer = this.#peers.get(id);
       if (peer === undefined) {
         const silent = { ticksSinceRequest: TICKS_PER_TIMEOUT, ticksSinceResponse: TICKS_PER_TIMEOUT };
-        peer = { ...silent, isProbing: false, hasProbedEarly: false };
+        peer = { ...silent, ticksUnacquainted: 0, isProbing: false, hasProbedEarly: false };
         this.#peers.set(id, peer);
       }
       peer.ticksSinceRequest += 1;
       peer.ticksSinceResponse += 1;
+      this.#introduceWhenDue(peer);
       this.#probe(id, peer);
       peer.hasProbedEarly = false;
     }
@@ -146,6 +155,18 @@ export class ProcessLiveness implements PeerLiveness {
     this.#options.clock.soon(() => {
       for (const [id, peer] of this.#peers) this.#update(id, peer);
     });
+  }
+
+  /**
+   * A process that was down while this one joined its groups sends nothing here, and sleeping leaders would wait for it forever. If
+   * it counts as alive for a moment, they wake and send it the membership. The pauses grow, because the link may work only one way.
+   */
+  #introduceWhenDue(peer: PeerState): void {
+    if (peer.ticksSinceResponse > TICKS_PER_TIMEOUT) peer.ticksUnacquainted = 0;
+    if (peer.ticksUnacquainted === undefined) return;
+    peer.ticksUnacquainted += 1;
+    const doublings = Math.log2(peer.ticksUnacquainted / FIRST_INTRODUCTION_TICKS);
+    if (doublings >= 0 && Number.isInteger(doublings)) peer.ticksSinceRequest = 0;
   }
 
   /** Sends an unscheduled heartbeat, at most once per tick. */
