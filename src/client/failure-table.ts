@@ -89,16 +89,3 @@ export function endsFeed(error: ConnectError): boolean {
     isTlsMismatch(error)
   );
 }
-
-/** Whether the schema or the function of a view has failed. */
-export function isRefusalOfRelease(error: unknown): boolean {
-  const reason = errorDetail(error)?.reason;
-  return reason === "invalidArgument" || reason === HANDLER_FAILED;
-}
-
-/** Whether `expose.authorize` has thrown `Unavailable`, which says nothing about the caller. */
-export function isHookUnavailable(error: unknown): boolean {
-  return (
-    errorDetail(error)?.reason === "permissionDenied" && ConnectError.from(error).code === Code.Unavailable
-  );
-}

@@ -150,7 +150,7 @@ export class CallSender {
         // A refusal arrives in place of the first message.
         const first = hasOneRequest(method) ? await messages.next() : undefined;
         if (call.affinity !== undefined) {
-          call.affinity.endpoint = endpoint;
+          call.affinity.noteStream(endpoint);
           stopWatching();
         }
         return { ...response, message: this.#responses(method, endpoint, first, messages) };
@@ -214,9 +214,7 @@ export class CallSender {
       keepsOutcome: isBuiltInWrite(method),
       select: (candidates, remainingMs) => this.#select(method, call, candidates, remainingMs / 2),
       classify: (error, endpoint) => {
-        let failure = this.#withKnownCause(this.#classify(method, error, endpoint), error, failures);
-        if (affinity?.triesOthers(method, error))
-          failure = { ...failure, isTransient: true, isPermanentThere: true };
+        const failure = this.#withKnownCause(this.#classify(method, error, endpoint), error, failures);
         const mayBeResent = this.#isBrowser && hasSideEffects(method) && !(error instanceof NotSent);
         if (mayBeResent && failure.outcome === "notApplied" && mayFollowAcceptedCopy(failure)) {
           hasHiddenCopy = true;

@@ -15,7 +15,7 @@ import { ServiceError } from "../../raft/routing/errors.js";
 import { isBuiltIn } from "../../rpc/calls/built-in.js";
 import { type AttemptFailure, failureOf, type PlacementError } from "../error.js";
 import { RetriesExhausted } from "../failover.js";
-import { isHookUnavailable, rowOf } from "../failure-table.js";
+import { rowOf } from "../failure-table.js";
 
 const { NOT_APPLIED, UNKNOWN, UNSPECIFIED } = ErrorDetail_Outcome;
 
@@ -162,7 +162,6 @@ function codeOf(
     // A stream has its own timer for the deadline of its caller.
     return method.methodKind === "unary" ? Code.DeadlineExceeded : Code.Unavailable;
   }
-  if (last?.isPermanentThere === true)
-    return isResponse(last.cause) || isHookUnavailable(last.cause) ? undefined : Code.FailedPrecondition;
+  if (last?.isPermanentThere === true) return isResponse(last.cause) ? undefined : Code.FailedPrecondition;
   return last?.isTransient === true ? Code.Unavailable : undefined;
 }

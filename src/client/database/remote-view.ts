@@ -1,6 +1,8 @@
 // Opens the streams of one remote view, leaves those that fall silent, and decides which errors are final.
 
 import { Code, ConnectError, createContextValues } from "@connectrpc/connect";
+import { errorDetail } from "../../protocol/connect-errors.js";
+import { HANDLER_FAILED } from "../../protocol/typed/errors.js";
 import type { ViewSource } from "../../protocol/views/live-view.js";
 import {
   type CopiedRow,
@@ -15,7 +17,7 @@ import { abortedWith } from "../../util/aborted-with.js";
 import type { Clock } from "../../util/clock.js";
 import { delay } from "../../util/delay.js";
 import { NODE_AFFINITY, NodeAffinity } from "../cluster/node-affinity.js";
-import { endsFeed, isHookUnavailable, isRefusalOfRelease, rowOf } from "../failure-table.js";
+import { endsFeed, rowOf } from "../failure-table.js";
 import type { Argument, DatabaseCalls } from "./database-calls.js";
 import { callerError } from "./remote-errors.js";
 
@@ -29,8 +31,9 @@ const SEARCH_PAUSE_MS = 50;
 const NO_RESPONSE =
   "no node has responded: the nodes may be unreachable or lack a leader, an index may be unfinished, expose.authorize may be slow, a proxy may buffer the stream, or a browser may have six streams open over HTTP/1.1";
 
-/** Every node would refuse an opening for these reasons again. */
-const REFUSALS: ReadonlySet<string> = new Set(["unauthenticated", "permissionDenied"]);
+/** If a view has been open, these reasons come from a new release. Other nodes may still run the old one, or it may be rolled back. */
+const RELEASE_FAULTS: ReadonlySet<string | undefined> = new Set(["invalidArgument", HANDLER_FAILED]);
+const RELEASE_FAULT_MS = 60_000;
 /** These reasons pass while nodes restart, but last if the view, its group or its cluster is gone. */
 const ABSENCES: ReadonlySet<string> = new Set(["unimplemented", "unknownGroup", "notMember", "otherCluster"]);
 
@@ -43,7 +46,7 @@ export class RemoteViewSource implements ViewSource {
   #streamId: Uint8Array | undefined;
   /** It doubles while loads keep timing out, because a large row takes long on a slow link. */
   #maxSilentChecks = SILENT_CHECKS;
-  /** Since when all nodes have responded that they cannot serve the view. */
+  /** When the current series of `ABSENCES` or `RELEASE_FAULTS` began. */
   #absentSinceMs: number | undefined;
 
   constructor(
@@ -144,14 +147,18 @@ export class RemoteViewSource implements ViewSource {
     if (hasResponded) return false;
     // The transport has tried every node. Before the first response, a lasting error suggests a wrong option.
     if (this.#streamId === undefined && error.code !== Code.Unavailable) return true;
-    if (REFUSALS.has(reason) && !isHookUnavailable(error)) return true;
+    // With `Unavailable`, `expose.authorize` says that it cannot decide now.
+    if (reason === "unauthenticated" || (reason === "permissionDenied" && error.code !== Code.Unavailable))
+      return true;
+    const isReleaseFault = RELEASE_FAULTS.has(errorDetail(error)?.reason);
     // With `Unavailable`, a node that is down may have the view. A proxy without a node responds with 404, as an older node does.
     const isAbsent =
-      (ABSENCES.has(reason) || isRefusalOfRelease(error)) &&
+      (ABSENCES.has(reason) || isReleaseFault) &&
       error.code !== Code.Unavailable &&
       (reason !== "unimplemented" || (await this.calls.reachesNode(signal)));
     const nowMs = this.clock.nowMs();
     this.#absentSinceMs = isAbsent ? (this.#absentSinceMs ?? nowMs) : undefined;
-    return this.#absentSinceMs !== undefined && nowMs - this.#absentSinceMs >= this.deadlineMs;
+    const limitMs = Math.max(this.deadlineMs, isReleaseFault ? RELEASE_FAULT_MS : 0);
+    return this.#absentSinceMs !== undefined && nowMs - this.#absentSinceMs >= limitMs;
   }
 }

@@ -99,7 +99,9 @@ function publicRow({ decoded: { table, key, value, deleted } }: StoredRow): View
 export function localSource(streams: ViewStreams, selection: Selection): ViewSource {
   const { port, stateMachine, stopped } = streams;
   let reader: ViewReader | undefined;
-  let problem: RaftNodeError | undefined;
+  let problem: ViewSource["problem"] = {
+    message: "this node may lack a leader, or an index may be unfinished",
+  };
   return {
     clock: port.clock,
     deadlineMs: port.defaultDeadlineMs,

@@ -163,6 +163,18 @@ describe("an opening", () => {
     expect(streams()).toContain(1);
   });
 
+  test("asks each node once if the hooks of some are unavailable", async () => {
+    const outage = new ConnectError("the sessions are down", Code.Unavailable);
+    const { open, calls, streams } = await simulatedNodes({
+      expose: (id) => ({ authorize: () => id === 3 || Promise.reject(outage) }),
+    });
+    for (let opening = 0; opening < 10; opening += 1) {
+      calls.length = 0;
+      (await open()).close();
+      expect(streams()).toEqual([...new Set(streams())]);
+    }
+  });
+
   test("without a deadline outlasts an outage", async () => {
     const { cluster, connect, advance, run } = await simulatedNodes();
     for (const id of [1, 2, 3]) cluster.crash(id);
@@ -256,7 +268,21 @@ test.each([
   await cluster.restart(sound);
   await run(view.sync());
   await deploy(sound);
-  await expect(run(next())).rejects.toMatchObject({ code });
+  await expect(run(next(), 2 * MINUTE_MS)).rejects.toMatchObject({ code });
+});
+
+test("a view behind a proxy outlasts a wrong release that is rolled back within a minute", async () => {
+  let input = z.number();
+  const { cluster, open, advance, run } = await simulatedNodes({
+    expose: () => ({ views: { ofWorker: { input } } }),
+  });
+  const view = await open({ proxy: () => 1 });
+  input = z.number().max(1);
+  await cluster.restart(1);
+  await advance(50_000);
+  input = z.number();
+  await cluster.restart(1);
+  await expect(run(view.sync())).resolves.toBeUndefined();
 });
 
 test("a view gets the writes of a backfill", async () => {
@@ -355,6 +381,14 @@ describe("with authorize", () => {
     expect([view.isConnected, idsIn(view)]).toEqual([false, ["one"]]);
     authorize.mockReturnValue({ input: 1 });
     expect(await run(next())).toEqual(["+new"]);
+  });
+
+  test("an unavailable hook is asked only every few seconds, also while a node is down", async () => {
+    const { cluster, authorize, advance, streams } = await guarded();
+    authorize.mockRejectedValue(new ConnectError("the sessions are down", Code.Unavailable));
+    cluster.crash(streams()[0] ?? 0);
+    await advance(20_000);
+    expect(authorize.mock.calls.length).toBeLessThan(20);
   });
 
   test("a refusal is final even while a node is down", async () => {
