@@ -12,7 +12,7 @@ import { startShop } from "./shop.js";
 
 const byId = z.object({ tenantId: z.string() });
 const byName = z.object({ tenant: z.string() });
-const SENT = { tenantId: "other", ofNewerClient: [{ at: new Date(0) }] };
+const SENT = { tenantId: "other", rows: [{ tenant: "sent" }], ofNewerClient: [{ at: new Date(0) }] };
 const PART = { namePart: "a", isExtension: false };
 const adding = (fields: object) => (input: object) => ({ input: { ...input, ...fields } });
 const addTenant = adding({ tenant: "own" });
@@ -38,7 +38,8 @@ const CASES: Record<
   renamed: ["kept", byName.transform(({ tenant }) => ({ tenantId: tenant })), addTenant],
   cloned: ["kept", byName, (input) => addTenant(structuredClone(input))],
   wrapped: ["kept", byName.extend({ data: byId }), (data) => addTenant({ data })],
-  moved: ["kept", byName.extend({ data: byId }), (data) => addTenant({ data: structuredClone(data) })],
+  shifted: ["kept", z.object({ rows: z.array(z.object({})) }), adding({ rows: [{}, ...SENT.rows] })],
+  misplaced: ["dropped", z.object({ rows: z.array(byName) }), adding({ tenant: "sent" })],
 };
 
 test.each([true, false])(

@@ -23,8 +23,12 @@ interface WatchedInput {
   readonly fields: readonly HookField[];
 }
 
-/** The values that each name has anywhere in a caller's input, because a hook may copy, move or change its objects. */
-type Originals = Map<string, Set<unknown>>;
+/** A caller's input before the hook has changed it. A place is a path without the indexes of arrays, which a hook may filter or sort. */
+interface Originals {
+  readonly valuesAt: Map<string, Set<unknown>>;
+  /** An object keeps its place if the hook moves it. */
+  readonly placeOf: Map<object, string>;
+}
 
 /** A hook may derive the names of fields from its caller's data. */
 const MAX_NAMES_LENGTH = 300;
@@ -50,7 +54,7 @@ export class DroppedFields {
     const calls = this.#watchedCalls.get(subject) ?? 0;
     if (calls >= MAX_WATCHED_CALLS) return undefined;
     if (!this.isStrict) this.#watchedCalls.set(subject, calls + 1);
-    const originals = originalsOf(sent, new Map());
+    const originals = originalsOf(sent);
     // If the schema refuses the input, the call reports that itself.
     return (allowed) => () => this.#check(subject, parser, allowed, originals).catch(() => undefined);
   }
@@ -86,12 +90,21 @@ function hasFields(value: unknown): value is Fields {
   return isObject(value) && Object.prototype.toString.call(value) === "[object Object]";
 }
 
-function originalsOf(value: unknown, originals: Originals): Originals {
-  for (const [name, item] of hasFields(value) ? Object.entries(value) : []) {
-    if (hasFields(item)) originalsOf(item, originals);
-    else originals.set(name, (originals.get(name) ?? new Set()).add(comparable(item)));
-  }
-  return originals;
+function originalsOf(sent: unknown): Originals {
+  const { valuesAt, placeOf }: Originals = { valuesAt: new Map(), placeOf: new Map() };
+  const visit = (value: unknown, place: string): void => {
+    if (hasFields(value)) {
+      placeOf.set(value, place);
+      for (const [name, item] of Object.entries(value)) visit(item, placeIn(value, place, name));
+    } else valuesAt.set(place, (valuesAt.get(place) ?? new Set()).add(comparable(value)));
+  };
+  visit(sent, "");
+  return { valuesAt, placeOf };
+}
+
+/** Only the end of a place is kept, because one long name would otherwise be repeated for every field below it. */
+function placeIn(parent: Fields, place: string, name: string): string {
+  return Array.isArray(parent) ? place : `${place}.${name}`.slice(-MAX_NAMES_LENGTH);
 }
 
 /** Lets a set find the copy of a value such as a Date. */
@@ -115,16 +128,18 @@ function copyIfPlain(value: unknown): unknown {
 /** Copies the input, with a getter for each field that the caller has not sent. */
 function watchedCopy(allowed: unknown, originals: Originals, isMessage: boolean): WatchedInput {
   const fields: HookField[] = [];
-  const copyOf = (value: unknown, path: readonly string[]): unknown => {
+  const copyOf = (value: unknown, path: readonly string[], ownPlace: string): unknown => {
     if (!hasFields(value)) return copyIfPlain(value);
     const copy: object = Array.isArray(value) ? [] : Object.create(Object.getPrototypeOf(value));
     for (const [name, item] of Object.entries(value)) {
       // protobuf-es takes an object with this property for complete, although the caller's release may lack a field.
       if (isMessage && name === "$typeName") continue;
       const field: HookField = { path: [...path, name], value: undefined, isRead: false };
-      field.value = copyOf(item, field.path);
+      const place = placeIn(value, originals.placeOf.get(value) ?? ownPlace, name);
+      field.value = copyOf(item, field.path, place);
       setField(copy, name, field.value);
-      if (hasFields(item) || item === undefined || originals.get(name)?.has(comparable(item))) continue;
+      if (hasFields(item) || item === undefined || originals.valuesAt.get(place)?.has(comparable(item)))
+        continue;
       fields.push(field);
       Object.defineProperty(copy, name, {
         get() {
@@ -136,7 +151,7 @@ function watchedCopy(allowed: unknown, originals: Originals, isMessage: boolean)
     }
     return copy;
   };
-  return { copy: copyOf(allowed, []), fields };
+  return { copy: copyOf(allowed, [], ""), fields };
 }
 
 /** Returns the first field that the schema's output lacks, unless its value has moved to another place. */
