@@ -130,11 +130,17 @@ describe("a peer process", () => {
   });
 
   it.each([
-    ["counts as alive ever more rarely if it returns and only responds", "refused", 4],
-    ["stays lost if it only stops sending", undefined, 0],
-    ["stays lost if another node responds at its address", "rejected", 0],
-  ] as const)("%s", async (_, failure, returns) => {
-    const { clock, notifications, peer, liveness, watch } = setUp();
+    ["counts as alive ever more rarely if it returns and only responds", "refused", [2n, 3n], 4],
+    ["stays lost if it only stops sending", undefined, [2n, 3n], 0],
+    ["stays lost if another node responds at its address", "rejected", [2n, 3n], 0],
+    ["stays lost if no other peer reaches this process either", "refused", [2n], 0],
+  ] as const)("%s", async (_, failure, members, returns) => {
+    const { clock, notifications, peer, liveness, watch, setMembers } = setUp();
+    setMembers(members);
+    clock.every(250, () => {
+      liveness.responded(3n);
+      liveness.received(3n);
+    });
     watch();
     await clock.advance(1_010);
     Object.assign(peer, { sends: false, responds: failure === undefined });
@@ -143,7 +149,9 @@ describe("a peer process", () => {
     if (failure === "rejected") clock.every(250, () => liveness.failed(2n, failure));
     else peer.responds = true;
     await clock.advance(60_000);
-    expect(notifications).toEqual(Array.from({ length: 1 + returns }, () => ["2 alive", "2 lost"]).flat());
+    expect(notifications.filter((each) => each !== "3 alive")).toEqual(
+      Array.from({ length: 1 + returns }, () => ["2 alive", "2 lost"]).flat(),
+    );
   });
 
   it("is reported as lost and then alive after a restart", async () => {
@@ -343,9 +351,10 @@ describe("random events with two peers", () => {
       const ticked = (): void => {
         for (const known of histories.keys()) if (!members.includes(known)) histories.delete(known);
         for (const known of [...inFlight]) if (!members.includes(known)) inFlight.delete(known);
+        const isReachable = [...histories.values()].some(expectedAlive);
         for (const member of members) {
           const history: Observation[] = [...(histories.get(member) ?? []), "tick"];
-          if ([16, 32].includes(ticksUnacquainted(history))) history.push("introduced");
+          if (isReachable && [16, 32].includes(ticksUnacquainted(history))) history.push("introduced");
           histories.set(member, history);
           expect(inFlight.has(member), "the member is probed").toBe(true);
         }
@@ -382,7 +391,12 @@ describe("random events with two peers", () => {
       }
     });
     const onlyResponding = Array(40)
-      .fill([{ does: "responded", id: 2n }, { does: "tick" }])
+      .fill([
+        { does: "responded", id: 2n },
+        { does: "responded", id: 3n },
+        { does: "received", id: 3n },
+        { does: "tick" },
+      ])
       .flat();
     await fc.assert(property, {
       ...propertyRuns(60),

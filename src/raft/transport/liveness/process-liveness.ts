@@ -8,7 +8,7 @@
 // | its connection ended, and a new one exists | no change |
 // | it responds late, or reports that it has no capacity | no change: it is busy |
 // | it has a new incarnation | lost, then alive |
-// | since its return, it has only responded | alive for one election timeout, after 4, 8, 16 and so on |
+// | since its return, it has only responded, while another peer is alive | alive for one election timeout, after 4, 8, 16 and so on |
 //
 // Time is counted in ticks of this process, so a local stall does not count.
 
@@ -166,7 +166,9 @@ export class ProcessLiveness implements PeerLiveness {
     if (peer.ticksUnacquainted === undefined) return;
     peer.ticksUnacquainted += 1;
     const doublings = Math.log2(peer.ticksUnacquainted / FIRST_INTRODUCTION_TICKS);
-    if (doublings >= 0 && Number.isInteger(doublings)) peer.ticksSinceRequest = 0;
+    if (doublings < 0 || !Number.isInteger(doublings)) return;
+    // If no peer sends requests, it is more likely that they cannot reach this process.
+    if ([...this.#peers.keys()].some((id) => this.isAlive(id))) peer.ticksSinceRequest = 0;
   }
 
   /** Sends an unscheduled heartbeat, at most once per tick. */
