@@ -131,6 +131,7 @@ export class CallSender {
       for await (const message of request.message) single.push(snapshotOf(method.input, message));
     const send: Send<StreamResponse<I, O>> = async (transport, { timeoutMs, headers }, endpoint) => {
       origin?.sending(this.#nodes);
+      call.affinity?.noteAttempt(endpoint);
       const ending = abortedWith(request.signal, this.#nodes.closing);
       ending.signal.throwIfAborted();
       const watch = (): Cancel => this.#watchStream(endpoint, ending, hasOneRequest(method));

@@ -46,8 +46,8 @@ export class RemoteViewSource implements ViewSource {
   #streamId: Uint8Array | undefined;
   /** It doubles while loads keep timing out, because a large row takes long on a slow link. */
   #maxSilentChecks = SILENT_CHECKS;
-  /** When the current series of `ABSENCES` or `RELEASE_FAULTS` began. */
-  #absentSinceMs: number | undefined;
+  /** When the current series of `ABSENCES` or `RELEASE_FAULTS` began, and how long it may last. */
+  #absence: { readonly sinceMs: number; readonly limitMs: number } | undefined;
 
   constructor(
     private readonly calls: DatabaseCalls,
@@ -116,7 +116,7 @@ export class RemoteViewSource implements ViewSource {
         const { reset, index, isComplete } = response;
         if (tables === undefined) {
           [tables, this.#streamId] = [response.tables, Uint8Array.from(response.streamId)];
-          [this.#affinity.problem, this.#absentSinceMs] = [undefined, undefined];
+          [this.#affinity.problem, this.#absence] = [undefined, undefined];
         }
         if (isComplete) [hasLoaded, this.#maxSilentChecks] = [true, SILENT_CHECKS];
         silentChecks = 0;
@@ -157,8 +157,9 @@ export class RemoteViewSource implements ViewSource {
       error.code !== Code.Unavailable &&
       (reason !== "unimplemented" || (await this.calls.reachesNode(signal)));
     const nowMs = this.clock.nowMs();
-    this.#absentSinceMs = isAbsent ? (this.#absentSinceMs ?? nowMs) : undefined;
-    const limitMs = Math.max(this.deadlineMs, isReleaseFault ? RELEASE_FAULT_MS : 0);
-    return this.#absentSinceMs !== undefined && nowMs - this.#absentSinceMs >= limitMs;
+    const { sinceMs = nowMs, limitMs: earlierMs = this.deadlineMs } = this.#absence ?? {};
+    const limitMs = Math.max(earlierMs, isReleaseFault ? RELEASE_FAULT_MS : 0);
+    this.#absence = isAbsent ? { sinceMs, limitMs } : undefined;
+    return isAbsent && nowMs - sinceMs >= limitMs;
   }
 }

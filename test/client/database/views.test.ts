@@ -271,6 +271,17 @@ test.each([
   await expect(run(next(), 2 * MINUTE_MS)).rejects.toMatchObject({ code });
 });
 
+test("a view returns to a node that has refused it while the hooks of the others hang", async () => {
+  let hookOf = (_id: number): Promise<boolean> => Promise.resolve(true);
+  const { open, advance, run } = await simulatedNodes({ expose: (id) => ({ authorize: () => hookOf(id) }) });
+  const view = await open();
+  const outage = new ConnectError("the sessions are down", Code.Unavailable);
+  hookOf = (id) => (id === 3 ? Promise.reject(outage) : new Promise(() => {}));
+  await advance(1.5 * MINUTE_MS);
+  hookOf = (id) => (id === 3 ? Promise.resolve(true) : new Promise(() => {}));
+  await expect(run(view.sync({ deadlineMs: 30_000 }))).resolves.toBeUndefined();
+});
+
 test("a view behind a proxy outlasts a wrong release that is rolled back within a minute", async () => {
   let input = z.number();
   const { cluster, open, advance, run } = await simulatedNodes({
