@@ -1,6 +1,7 @@
 // `node scripts/test-program.mjs NAME [ARGS]` runs a search or a comparison. NAME is `datadriven`, one of vitest-runs.mjs, or a
 // folder of test/programs/ whose main.ts exports `main(args, commandMain)`. Each returns its exit status.
 
+import { renameSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { build } from "esbuild";
@@ -13,9 +14,11 @@ const [name, ...args] = process.argv.slice(2);
 async function load(entry) {
   // The bundle is written inside node_modules, so that it can resolve its external packages.
   const outfile = join(root, "node_modules", ".cache", "raft-node", `${name}.mjs`);
+  // Another run of the same program must not load a half-written file.
+  const unfinished = `${outfile}.${process.pid}`;
   await build({
     entryPoints: [join(root, "test", entry)],
-    outfile,
+    outfile: unfinished,
     bundle: true,
     packages: "external",
     // The paths in tsconfig.json lead to type declarations, which cannot run.
@@ -26,6 +29,7 @@ async function load(entry) {
     sourcemap: "inline",
     logLevel: "error",
   });
+  renameSync(unfinished, outfile);
   return import(pathToFileURL(outfile).href);
 }
 
