@@ -176,6 +176,7 @@ describe("the tables of a feed", () => {
       await expect(changesOf(["stok"])).rejects.toThrow("stok");
       await expect(changesOf([])).rejects.toThrow("one or more tables");
       expect(await changesOf(Object(new Set(["stock"])))).toHaveLength(3);
+      expect(warningsAbout("unless it is a list")()).toHaveLength(1);
       expect(warnings()).toHaveLength(1);
     },
   );

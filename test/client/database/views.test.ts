@@ -400,6 +400,7 @@ describe("with authorize", () => {
     cluster.crash(streams()[0] ?? 0);
     await advance(20_000);
     expect(authorize.mock.calls.length).toBeLessThan(20);
+    expect(authorize.mock.calls.length).toBeGreaterThan(4);
   });
 
   test("a refusal is final even while a node is down", async () => {
