@@ -31,7 +31,8 @@ function requireSeparatePorts(config: AnyPlacementConfig): void {
   const checked = checkPlacementConfig(config);
   for (const [at, name] of LISTENERS.entries()) {
     for (const other of LISTENERS.slice(at + 1)) {
-      const [a, b] = [checked[name], checked[other]];
+      const a = checked[name];
+      const b = checked[other];
       if (a === undefined || a.port === 0 || a.port !== b?.port) continue;
       if (!occupies(a.host, b.host) && !occupies(b.host, a.host)) continue;
       const both = `${name} (${config[name]}) and ${other} (${config[other]})`;

@@ -183,7 +183,8 @@ class WatchPosition {
 
   /** @throws PlacementError after a recovery, or if the client has switched clusters and the store id does not match */
   responded({ storeId, clusterId }: WatchResponse, endpoint: string): void {
-    const [history, recoveries] = [this.#history, this.#recoveries];
+    const history = this.#history;
+    const recoveries = this.#recoveries;
     const isSameStore = history.ofNext === history.ofStream || (storeId !== 0n && storeId === this.storeId);
     const isRenamed = clusterId !== "" && this.#clusterId !== "" && clusterId !== this.#clusterId;
     if ((!isSameStore || isRenamed || recoveries.ofNext !== recoveries.ofStream) && this.next > 1n)

@@ -71,7 +71,8 @@ export class RingMap<T> {
   }
 
   #grow(): void {
-    const [keys, values] = [this.#keys, this.#values];
+    const keys = this.#keys;
+    const values = this.#values;
     this.#makeSlots(keys.length * GROWTH);
     for (const [at, value] of values.entries()) {
       const key = keys[at];

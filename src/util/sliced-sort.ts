@@ -14,7 +14,8 @@ export function* sortInSlices<T extends object>(
   const right = yield* sortInSlices(items.slice(middle), compare);
   const sorted: T[] = [];
   for (let inLeft = 0, inRight = 0; ; ) {
-    const [a, b] = [left[inLeft], right[inRight]];
+    const a = left[inLeft];
+    const b = right[inRight];
     if (a === undefined || b === undefined) return sorted.concat(left.slice(inLeft), right.slice(inRight));
     const isLeftNext = compare(a, b) <= 0;
     if (isLeftNext) inLeft += 1;

@@ -393,7 +393,8 @@ export function checkVersions(responses: readonly NodeResponse[]): Finding[] {
 
 export function checkClocks(responses: readonly NodeResponse[]): Finding[] {
   const byClock = responses.toSorted((a, b) => a.clockAheadMs - b.clockAheadMs);
-  const [slowest, fastest] = [byClock[0], byClock.at(-1)];
+  const slowest = byClock[0];
+  const fastest = byClock.at(-1);
   if (slowest === undefined || fastest === undefined) return [];
   const skewMs = fastest.clockAheadMs - slowest.clockAheadMs;
   if (skewMs <= MAX_SKEW_MS)

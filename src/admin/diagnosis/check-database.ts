@@ -80,7 +80,8 @@ function needOf(metrics: MetricsResponse | undefined): Need {
 function checkPrevious(nodes: readonly NodeNeed[]): Finding[] {
   if (!nodes.some(({ metrics }) => metrics?.database?.declaresPrevious === true)) return [];
   const having = (wanted: Need): bigint[] => nodes.flatMap(({ id, need }) => (need === wanted ? id : []));
-  const [needing, unknown] = [having("needed"), having("unknown")];
+  const needing = having("needed");
+  const unknown = having("unknown");
   if (needing.length + unknown.length === 0) {
     const says = "no member needs the earlier definitions any more, so the next release may delete previous";
     return [ok("previous", CLUSTER, says)];

@@ -19,7 +19,8 @@ interface NodeReport {
 
 export function inDifferentClusters(one: IdentifiedNode, other: IdentifiedNode): boolean {
   if (one.clusterId !== other.clusterId || wereFormedApart(one, other)) return true;
-  const [own, others] = [foldersOf(one), foldersOf(other)];
+  const own = foldersOf(one);
+  const others = foldersOf(other);
   if (areDifferentClusters(own, others)) return true;
   // Clusters whose nodes have different ids contradict each other about no folder.
   return own.size > 0 && others.size > 0 && !shareFolder(own, others) && haveOtherMembers(one, other);

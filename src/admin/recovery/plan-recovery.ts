@@ -144,7 +144,8 @@ type Rank = readonly (bigint | boolean)[];
 /** Returns the replica with the highest rank, compared field by field. The lower node id breaks a tie. */
 function best(replicas: readonly Replica[], rank: (replica: Replica) => Rank): Replica {
   return replicas.reduce((a, b) => {
-    const [first, second] = [rank(a), rank(b)];
+    const first = rank(a);
+    const second = rank(b);
     const at = first.findIndex((value, field) => value !== second[field]);
     if (at < 0) return a.nodeId < b.nodeId ? a : b;
     return BigInt(first[at] ?? 0) > BigInt(second[at] ?? 0) ? a : b;

@@ -85,7 +85,8 @@ async function run(
 }
 
 function kindOf(name: string, { commands, queries }: DescribeDatabaseResponse): Kind {
-  const [isCommand, isQuery] = [commands.includes(name), queries.includes(name)];
+  const isCommand = commands.includes(name);
+  const isQuery = queries.includes(name);
   if (isCommand !== isQuery) return isCommand ? "command" : "query";
   if (isCommand) throw usage(`${name} is both a command and a query: choose one with --kind`);
   const listed = `its commands are: ${commands.join(", ") || "none"}; its queries are: ${queries.join(", ") || "none"}`;

@@ -63,7 +63,8 @@ function requireOneBeginning(given: ConfiguredSettings): void {
   const hasMembers = settingValue(given, SETTINGS.members) !== undefined;
   const joins = settingValue(given, SETTINGS.join) === true;
   if (hasMembers && joins) {
-    const [from, other] = [originOf(given, SETTINGS.members.key), originOf(given, SETTINGS.join.key)];
+    const from = originOf(given, SETTINGS.members.key);
+    const other = originOf(given, SETTINGS.join.key);
     throw usage(
       `members (${from}) cannot be used with join (${other}): a node either creates a cluster or joins one`,
     );

@@ -51,14 +51,16 @@ export async function transferLeaders(
   const transfers = steps.filter((step) => "leader" in step);
   const target = to === undefined ? "another voter" : `node ${to}`;
   for (const [leader, same] of groupBy(transfers, (transfer) => transfer.leader)) {
-    const [groups, action] = [same.map(({ group }) => group), `transfer from node ${leader} to ${target}`];
+    const groups = same.map(({ group }) => group);
+    const action = `transfer from node ${leader} to ${target}`;
     if (!json) output.line(`${groupsNamed(groups)}: ${action}`);
     else if (dryRun) output.line(toJsonLine({ action, groups }));
   }
   const { leaders, failures } = await run(dryRun ? [] : transfers, to, state, options);
   const problems = [...steps.filter((step) => "problem" in step), ...failures];
   reportProblems(problems, output);
-  const [changed, remaining] = [leaders.size, steps.length - leaders.size];
+  const changed = leaders.size;
+  const remaining = steps.length - leaders.size;
   const undone = changed === 0 ? "" : "; nodes move leaders back, unless they run with balanceLeaders: false";
   output.line(
     json

@@ -52,12 +52,15 @@ export class TableClient {
   }
 
   async *pages(selection: Selection, maxRows: number): AsyncGenerator<readonly TableRow[]> {
-    for (let [pageToken, left] = ["", maxRows]; left > 0; ) {
+    let pageToken = "";
+    let left = maxRows;
+    while (left > 0) {
       const request = { ...selection, pageToken, limit: Math.min(left, MAX_PAGE_ROWS) };
       const { rows, nextPageToken } = await this.channel.read(scanRows, request, undefined);
       yield rows;
       if (nextPageToken === "") return;
-      [pageToken, left] = [nextPageToken, left - rows.length];
+      pageToken = nextPageToken;
+      left -= rows.length;
     }
   }
 

@@ -35,7 +35,8 @@ export class NodeAffinity {
   }
 
   noteStream(endpoint: string): void {
-    [this.#endpoint, this.#tried] = [endpoint, [endpoint]];
+    this.#endpoint = endpoint;
+    this.#tried = [endpoint];
   }
 
   /** A node that lacks the view does not explain a wait, and one that is down explains less than one that has responded. */

@@ -34,7 +34,8 @@ export class FeedFailures {
   /** Records the failure of a stream, and returns whether the feed should open another. */
   async mayContinue(thrown: unknown, signal: AbortSignal | undefined): Promise<boolean> {
     const error = ConnectError.from(thrown);
-    const [wasOpen, stuckSinceMs = systemClock.nowMs()] = [this.#isOpen, this.#stuckSinceMs];
+    const wasOpen = this.#isOpen;
+    const stuckSinceMs = this.#stuckSinceMs ?? systemClock.nowMs();
     this.#isOpen = false;
     this.#stuckSinceMs = undefined;
     if (error.code === Code.Unavailable) return true;

@@ -115,10 +115,15 @@ export class RemoteViewSource implements ViewSource {
       for await (const response of this.calls.service.view({ ...this.request, asText: true }, options)) {
         const { reset, index, isComplete } = response;
         if (tables === undefined) {
-          [tables, this.#streamId] = [response.tables, Uint8Array.from(response.streamId)];
-          [this.#affinity.problem, this.#absence] = [undefined, undefined];
+          tables = response.tables;
+          this.#streamId = Uint8Array.from(response.streamId);
+          this.#affinity.problem = undefined;
+          this.#absence = undefined;
         }
-        if (isComplete) [hasLoaded, this.#maxSilentChecks] = [true, SILENT_CHECKS];
+        if (isComplete) {
+          hasLoaded = true;
+          this.#maxSilentChecks = SILENT_CHECKS;
+        }
         silentChecks = 0;
         receive({ reset, tables, rows: rowsFromText(response.rowsText, tables), index, isComplete });
       }

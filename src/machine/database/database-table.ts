@@ -179,7 +179,8 @@ class IndexedTable extends RecordTable {
     selected: Bounds & Span,
     rowsIn: (span: Bounds & Span, limit: number) => Iterable<StateRecord>,
   ): number {
-    const [transaction, table] = [this.#transaction, this.name];
+    const transaction = this.#transaction;
+    const table = this.name;
     const hasRow = (span: Span): boolean => {
       const [row] = rowsIn(span, 1);
       return row !== undefined;
@@ -228,7 +229,8 @@ class IndexedTable extends RecordTable {
       throw new TypeError(
         `after must be a [key, value] row whose value has the fields ${index.fields.join(", ")}`,
       );
-    const [given, stored] = [Object(value), Object(this.get(key))];
+    const given = Object(value);
+    const stored = Object(this.get(key));
     const field = index.fields.find((name) => types.isDate(stored[name]) && isDateInJson(given[name]));
     if (field === undefined) return position;
     this.#warnOnce(

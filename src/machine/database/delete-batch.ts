@@ -23,9 +23,14 @@ export function deleteBatch(transaction: Transaction, rows: Iterable<StateRecord
   const maxBytes = Math.min(transaction.bytesLeft(), MAX_BATCH_BYTES);
   const budget = transaction.budget();
   const isOver = Lane.of(transaction.clock, "background").slice();
-  let [deleted, entryBytes, readLength, spentSteps, spentBytes] = [0, 0, 0, 0, 0];
+  let deleted = 0;
+  let entryBytes = 0;
+  let readLength = 0;
+  let spentSteps = 0;
+  let spentBytes = 0;
   for (const [key, text] of rows) {
-    const [steps, bytes] = [stepsToRead(text), Cost.change + key.length + text.length];
+    const steps = stepsToRead(text);
+    const bytes = Cost.change + key.length + text.length;
     readLength += text.length;
     spentSteps += steps;
     spentBytes += bytes;

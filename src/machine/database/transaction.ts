@@ -177,10 +177,8 @@ export class Transaction implements RecordAccess {
         this.uniqueValues.update(index, key, ...rows);
         continue;
       }
-      const [old, current] = [
-        indexRecordOf(index, key, rows[0]),
-        this.newIndexRecord(index, key, rows[1], this.reportMistake),
-      ];
+      const old = indexRecordOf(index, key, rows[0]);
+      const current = this.newIndexRecord(index, key, rows[1], this.reportMistake);
       if (old?.[0] === current?.[0]) continue;
       if (old !== undefined) this.write(old[0], undefined, this.get(old[0]));
       if (current !== undefined) this.write(current[0], current[1], undefined);

@@ -138,7 +138,8 @@ export class ChangeHistory {
   /** Whether the changes after an index exceed a multiple of the limits. */
   exceedsLimits(factor: number, after: LogIndex): boolean {
     if (!this.#exceeds(factor, this.#count, this.#bytes)) return false;
-    let [count, bytes] = [0, 0];
+    let count = 0;
+    let bytes = 0;
     for (const chunk of this.#chunks) {
       const position = chunk.positionAfter(after);
       count += chunk.count - position;

@@ -57,7 +57,8 @@ export class OpenFeeds {
   /** Drops the changes that are no longer kept, and tells the feeds about the new ones. */
   publish(): void {
     const { history } = this.state;
-    const [asking, delayed] = [this.#oldest("isAsking"), this.#oldest("isDelayed")];
+    const asking = this.#oldest("isAsking");
+    const delayed = this.#oldest("isDelayed");
     history.trim(1, delayed === undefined || (asking !== undefined && asking < delayed) ? asking : delayed);
     history.trim(MAX_DELAYED_LAG, asking);
     for (const feed of this.#feeds) feed.onChange();

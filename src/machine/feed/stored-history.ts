@@ -29,7 +29,8 @@ export class StoredHistory {
 
   /** Returns all records. Later commands do not affect the result, although it is encoded only as it is iterated. */
   records(appliedIndex: LogIndex): Iterable<StateRecord> {
-    const [range, changes] = [this.#range(appliedIndex), this.#changesAfter(0n)];
+    const range = this.#range(appliedIndex);
+    const changes = this.#changesAfter(0n);
     return (function* (): Generator<StateRecord> {
       yield range;
       yield* recordsOf(changes);

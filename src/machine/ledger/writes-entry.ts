@@ -81,7 +81,9 @@ export function decodeWrites(data: Uint8Array): WritesEntry | undefined {
     return bytes.toString(encoding, at - length, at);
   };
   // A leader marks only values as deleted. The defaults keep any other committed entry from stopping a node.
-  const [id = "", base = "", outcome = ""] = [read("latin1"), read("latin1"), read("utf8")];
+  const id = read("latin1") ?? "";
+  const base = read("latin1") ?? "";
+  const outcome = read("utf8") ?? "";
   const changes: RecordChange[] = [];
   while (at < bytes.length) changes.push([read("latin1") ?? "", read("utf8")]);
   if (command?.kind !== "command" || at > bytes.length) return undefined;

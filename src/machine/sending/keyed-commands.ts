@@ -97,7 +97,8 @@ export class KeyedCommands {
 
   async #isRetryOf(first: KeyedOutcome, passed: Call): Promise<boolean> {
     const known = first.fingerprint.split(",");
-    const [ofParsed, ofPassed] = [known[0], known.at(-1)];
+    const ofParsed = known[0];
+    const ofPassed = known.at(-1);
     return passed.fingerprint === ofPassed || this.submitter.isRetryOf({ ofParsed, ofPassed }, passed);
   }
 }

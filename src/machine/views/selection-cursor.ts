@@ -100,7 +100,8 @@ export class SelectionCursor {
 
   #nextChanges(): StoredRow[] {
     const rows = new Map<string, StoredRow>();
-    let [bytes, count] = [0, 0];
+    let bytes = 0;
+    let count = 0;
     for (const progress of this.#progress) {
       for (
         ;

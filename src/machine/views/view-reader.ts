@@ -53,7 +53,8 @@ export class ViewReader {
 
   /** Makes the stream reach the applied index, even if none of its rows has changed. */
   requestProgress(): void {
-    [this.#owesProgress, this.#isSilent] = [true, true];
+    this.#owesProgress = true;
+    this.#isSilent = true;
     this.#wakeup.wake();
   }
 
@@ -61,7 +62,8 @@ export class ViewReader {
   async next(): Promise<StreamUpdate<StoredRow> | undefined> {
     for (let cursor = this.#cursor; cursor !== undefined; cursor = this.#cursor) {
       if (this.#turn === "granted") {
-        [this.#turn, this.#isSilent] = ["none", false];
+        this.#turn = "none";
+        this.#isSilent = false;
         this.#owesProgress &&= cursor.isInRound;
         try {
           return cursor.next();
@@ -83,7 +85,8 @@ export class ViewReader {
 
   end(failure?: Error): void {
     if (this.#cursor === undefined) return;
-    [this.#cursor, this.#failure] = [undefined, failure];
+    this.#cursor = undefined;
+    this.#failure = failure;
     for (const { cancel } of this.#watches) cancel();
     this.context.onEnd();
     this.#wakeup.wake();

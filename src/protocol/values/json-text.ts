@@ -100,7 +100,8 @@ export function isRounded(number: string): boolean {
 function replaceLargeNumbers(text: string, replace: (number: string) => string): string {
   if (!LARGE_NUMBER.test(text)) return text;
   const tokens = new RegExp(QUOTE_OR_NUMBER);
-  let [result, copied] = ["", 0];
+  let result = "";
+  let copied = 0;
   for (let match = tokens.exec(text); match !== null; match = tokens.exec(text)) {
     if (match[0] === '"') {
       const end = endOfString(text, match.index);

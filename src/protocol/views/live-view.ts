@@ -128,7 +128,8 @@ export class LiveView implements View {
   }
 
   async *#differences(left: AbortSignal): AsyncGenerator<ViewDifference> {
-    const [copy, backlog] = [this.#copy, new Backlog()];
+    const copy = this.#copy;
+    const backlog = new Backlog();
     const loop = abortedWith(left, this.#ending.signal);
     copy.backlogs.add(backlog);
     try {
@@ -143,7 +144,8 @@ export class LiveView implements View {
   }
 
   async #follow(firstDeadlineMs: number): Promise<void> {
-    const [source, ended] = [this.#source, this.#ending.signal];
+    const source = this.#source;
+    const ended = this.#ending.signal;
     const { clock, stopped } = source;
     if (!ended.aborted)
       onAbortOf(
@@ -151,7 +153,8 @@ export class LiveView implements View {
         onAbortOf(stopped, () => this.#fail(stopped.reason)),
       );
     for (let failures = 0; !ended.aborted; failures += 1) {
-      const [stream, startedMs] = [abortedWith(ended), clock.nowMs()];
+      const stream = abortedWith(ended);
+      const startedMs = clock.nowMs();
       const deadlineMs = this.#tables === undefined ? firstDeadlineMs : source.deadlineMs;
       await source.follow((update) => this.#receive(update, stream.signal), stream.signal, deadlineMs);
       stream.abort();
@@ -181,7 +184,8 @@ export class LiveView implements View {
       const tables = [...this.#copy.tables.keys()].map((name) => [name, this.#tableNamed(name)]);
       this.#tables = Object.freeze({ ...Object.fromEntries(tables), ...this.#tables });
     }
-    [this.#stream, this.#isLoading] = [stream, false];
+    this.#stream = stream;
+    this.#isLoading = false;
     this.#notify();
   }
 

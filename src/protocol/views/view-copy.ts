@@ -64,7 +64,10 @@ export class ViewCopy {
 
   /** @throws RaftNodeError `tooLarge` */
   apply({ reset, tables, rows, index, isComplete }: StreamUpdate<CopiedRow>): void {
-    if (reset) [this.#loading, this.#waiting] = [new Tables(tables), []];
+    if (reset) {
+      this.#loading = new Tables(tables);
+      this.#waiting = [];
+    }
     const loading = this.#loading;
     for (const row of rows) {
       if (loading === undefined) this.#waiting.push(row);
@@ -96,7 +99,8 @@ export class ViewCopy {
 
   #switchTo(loaded: Tables): void {
     const old = this.tables;
-    [this.#current, this.#loading] = [loaded, undefined];
+    this.#current = loaded;
+    this.#loading = undefined;
     if (this.backlogs.size === 0) return;
     for (const [table, rows] of old)
       for (const [id, row] of rows)

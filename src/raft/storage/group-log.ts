@@ -219,7 +219,8 @@ export class GroupLog implements DurableLog {
     if (this.#options.snapshots !== "inline") {
       throw new InvariantViolation('saveSnapshot needs a log that was opened with snapshots: "inline"');
     }
-    const [index, data] = [toBigInt("index", applied), toBytes("data", state)];
+    const index = toBigInt("index", applied);
+    const data = toBytes("data", state);
     const { term, vote, commit } = this.#hardState;
     // A leader's snapshot has overtaken this entry, and holds all that this one would.
     if (index <= this.#view.applied && this.#view.applied < this.#view.boundary.index && index > 0n)

@@ -146,7 +146,8 @@ export class SpaceGuard implements SpaceWatch {
     }
     if (this.#stopped) return;
     const hadSpace = this.hasSpace;
-    const [used, free] = [this.#options.usedBytes(), this.#freeBytes ?? Number.POSITIVE_INFINITY];
+    const used = this.#options.usedBytes();
+    const free = this.#freeBytes ?? Number.POSITIVE_INFINITY;
     const { quotaBytes, minFreeBytes } = this.#limits;
     this.#state = this.#stateFor(used, free);
     this.#isLogLarge = used >= Math.min(quotaBytes * LARGE_LOG, Math.max(free - minFreeBytes, 0));

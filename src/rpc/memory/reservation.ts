@@ -128,9 +128,12 @@ export class Reservation implements ResponseMemory {
   }
 
   #hold(pool: ResponsePool | undefined, bytes: number, pieces = NO_PIECES): void {
-    const [former, formerBytes] = [this.#pool, this.#bytes];
+    const former = this.#pool;
+    const formerBytes = this.#bytes;
     this.#charge(-1);
-    [this.#pool, this.#bytes, this.#pieces] = [pool, bytes, pieces];
+    this.#pool = pool;
+    this.#bytes = bytes;
+    this.#pieces = pieces;
     this.#charge(1);
     this.account.cover(bytes - formerBytes);
     if (pool !== former) {

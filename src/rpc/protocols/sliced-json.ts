@@ -66,7 +66,8 @@ function* piecesOfMessage(message: ReflectMessage, options: Options): Generator<
 function* piecesOfList({ desc }: ReflectMessage, list: ReflectList, options: Options): Generator<string> {
   const field = list.field();
   for (let at = 0; at < list.size; ) {
-    const [separator, first] = [at === 0 ? "[" : ",", list.get(at)];
+    const separator = at === 0 ? "[" : ",";
+    const first = list.get(at);
     if (isReflectMessage(first) && isLarge(first)) {
       yield separator;
       yield* piecesOfMessage(first, options);

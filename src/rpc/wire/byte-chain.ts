@@ -32,7 +32,8 @@ export function* coalesced(pieces: Iterable<Uint8Array>): Generator<Uint8Array> 
     const isSmall = piece.length < SMALL_BYTES;
     if (runBytes > 0 && (!isSmall || runBytes >= JOINED_BYTES)) {
       yield Buffer.concat(run, runBytes);
-      [run, runBytes] = [[], 0];
+      run = [];
+      runBytes = 0;
     }
     if (isSmall) {
       run.push(piece);

@@ -29,7 +29,10 @@ export function compacted(piece: Uint8Array): Uint8Array {
 
 function allocate(bytes: number): Buffer {
   if (bytes >= CHUNK_BYTES / 2) return Buffer.allocUnsafeSlow(bytes);
-  if (chunkUsed + bytes > chunk.length) [chunk, chunkUsed] = [Buffer.allocUnsafeSlow(CHUNK_BYTES), 0];
+  if (chunkUsed + bytes > chunk.length) {
+    chunk = Buffer.allocUnsafeSlow(CHUNK_BYTES);
+    chunkUsed = 0;
+  }
   chunkUsed += bytes;
   return chunk.subarray(chunkUsed - bytes, chunkUsed);
 }

@@ -77,7 +77,8 @@ export class GroupDeletions {
   /** Sends the records once to each process that may lack them, including those that the responses name. Returns those that failed. */
   async #inform(): Promise<NodeId[]> {
     const { directory } = this;
-    const [called, pending] = [new Set<NodeId>(), new Set<NodeId>()];
+    const called = new Set<NodeId>();
+    const pending = new Set<NodeId>();
     for (;;) {
       const peers = this.#uninformed().filter(({ id }) => !called.has(id));
       if (peers.length === 0) return directory.peers().flatMap(({ id }) => (pending.has(id) ? id : []));

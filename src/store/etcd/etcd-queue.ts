@@ -183,10 +183,8 @@ export class EtcdQueue {
         const response = await this.holder(name, context, memory).then((found) =>
           create(LeaderResponseSchema, found),
         );
-        const [modRevision, seen] = [
-          response.kv?.modRevision ?? sentRevision,
-          response.header?.revision ?? 0n,
-        ];
+        const modRevision = response.kv?.modRevision ?? sentRevision;
+        const seen = response.header?.revision ?? 0n;
         if (modRevision !== sentRevision) yield response;
         // The value may be large, and this generator would keep it while it waits.
         else response.kv = undefined;

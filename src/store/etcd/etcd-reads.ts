@@ -79,7 +79,9 @@ export function* encodeEtcdRange(
     });
   const reader = readerAt(view, request.revision);
   const pieces = [encodeMessage(RangeResponseSchema, { header })];
-  let [entries, bytes, more] = [0, 0, false];
+  let entries = 0;
+  let bytes = 0;
+  let more = false;
   for (const chunk of reader.scanBinary(span, { reverse: descending, expected: limit + 1 })) {
     const first = entries;
     for (const { key, record } of chunk) {

@@ -77,7 +77,9 @@ export class EventResponses {
       const field = isShared ? encodeEvent(event) : encodeMessage(WatchResponseSchema, { events: [event] });
       if (bytes > 0 && bytes + field.length >= this.#fragmentBytes) {
         responses.push(this.#response(header, { events, encoded: yield* chainOf(fields) }, true));
-        [events, fields, bytes] = [[], [], 0];
+        events = [];
+        fields = [];
+        bytes = 0;
       }
       events.push(event);
       fields.push(field);

@@ -62,7 +62,8 @@ function storeUser(
   const { name, since } = user;
   if (user.roles.includes(ROOT)) return { name, since, limits: undefined };
   const { granted: permissions, readable, writable } = permissionsOf(user, state);
-  const [openToReads, openToWrites] = [merged(readable), merged(writable)];
+  const openToReads = merged(readable);
+  const openToWrites = merged(writable);
   const isOpen = ({ span, leasedKeys, isWrite }: SpanUse) => {
     const spans = isWrite ? openToWrites : openToReads;
     if (leasedKeys !== undefined) return leasedKeys.areWithin(spans);

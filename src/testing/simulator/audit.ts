@@ -187,7 +187,8 @@ export class Audit<Subject> {
     const downgraded = await copy(reference, "downgraded");
     await requireSame(downgraded, "the previous release loses part of the new release's snapshot");
     if (!dropsTables(previous.stateMachine, reference.stateMachine)) return;
-    const [before, after] = [viewOf({ state: previous.state() }), viewOf({ state: downgraded.state() })];
+    const before = viewOf({ state: previous.state() });
+    const after = viewOf({ state: downgraded.state() });
     if (before !== after)
       throw new Finding("upgrade", RELEASES_DIFFER, [
         "previous vs new:",

@@ -34,7 +34,8 @@ export function decodeSnapshot(body: Buffer): unknown {
 
 /** Returns one line for each of the first differences. */
 export function differences(expected: StateView, actual: StateView): string[] {
-  const [left, right] = [valuesOf(expected), valuesOf(actual)];
+  const left = valuesOf(expected);
+  const right = valuesOf(actual);
   const all = [...new Set([...left.keys(), ...right.keys()])].filter(
     (path) => left.get(path) !== right.get(path),
   );

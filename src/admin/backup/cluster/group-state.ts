@@ -48,7 +48,8 @@ export async function withGroupState<T>(
 /** A restore changes the state of the store, and with it its size and checksum. */
 async function restoredState(file: BackupBody, format: StateFormat<unknown>): Promise<BackupBody> {
   const body: BackupBody["body"] = (onProgress) => format.restoredBody(file.body(onProgress));
-  let [checksum, sizeBytes] = [0, 0n];
+  let checksum = 0;
+  let sizeBytes = 0n;
   for await (const chunk of body()) {
     checksum = crc32(chunk, checksum);
     sizeBytes += BigInt(chunk.length);

@@ -33,7 +33,8 @@ export function readUsers(file: BoltFile, report: Report): KvAuth {
       if (readBytes > 2 * MAX_BYTES) break;
       if (bucket === "authUsers") {
         const user = file.decode(StoredUserSchema, entry);
-        const [name, roles] = [nameOf(user.name), user.roles.map(nameOf).sort()];
+        const name = nameOf(user.name);
+        const roles = user.roles.map(nameOf).sort();
         const passwordHash = passwordOf(user, report);
         auth.users.push(create(KvUserSchema, { name, roles, passwordHash, since: auth.revision }));
       } else {

@@ -119,7 +119,8 @@ function* copyFields(state: Fields, source: StateBackend<unknown>, names: Readon
 
 function* copyTables(state: Fields, old: Fields, names: readonly string[]): Generator<void> {
   for (const name of names) {
-    const [from, to] = [old[name], state[name]];
+    const from = old[name];
+    const to = state[name];
     if (!(from instanceof RecordTable && to instanceof RecordTable)) continue;
     for (const [key, value] of from.range()) yield to.put(key, value);
   }

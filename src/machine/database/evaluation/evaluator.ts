@@ -168,7 +168,8 @@ export class Evaluator {
   }
 
   #createRequiredIndexes(): void {
-    const [database, transaction] = [this.database, this.#transaction];
+    const database = this.database;
+    const transaction = this.#transaction;
     if (this.#requiredIndexes.length === 0 || !database.allowsIndexOptions) return;
     if (transaction.catalog === this.#completeCatalog) return;
     createIndexes(this.#requiredIndexes, { database, transaction });
@@ -177,7 +178,8 @@ export class Evaluator {
 
   #run(job: Job, request: CommandEntry, callNames: readonly string[], position: AppendPosition): Uint8Array {
     const { index, term, maxBytes } = position;
-    const [pending, transaction] = [this.#pending, this.#transaction];
+    const pending = this.#pending;
+    const transaction = this.#transaction;
     const { name, idempotencyKey, fingerprint, parsedBy } = request;
     const nowMs = timeAfter(pending.nowMs, request.timeMs);
     this.#runs += 1;

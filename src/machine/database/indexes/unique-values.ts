@@ -38,7 +38,8 @@ export class UniqueValues {
   /** Moves the claim of a row that has been written. */
   update(index: StoredIndex, rowKey: string, oldRow: unknown, newRow: unknown): void {
     const { records } = this;
-    const [old, values] = [encodeFields(index, oldRow), encodeFields(index, newRow)];
+    const old = encodeFields(index, oldRow);
+    const values = encodeFields(index, newRow);
     if (old === values) {
       // The claims of a former index are not updated, so they may no longer lead to this row.
       if (index.state !== "ready" && values !== undefined && this.#formerIndexes(index).length > 0)

@@ -123,7 +123,8 @@ export class TableReader {
       const isFull = rows.length === (request.limit || DEFAULT_PAGE_ROWS) || length >= MAX_PAGE_LENGTH;
       if (last !== undefined && (isFull || isOver()))
         return { rows, nextPageToken: tokenAfter(last, fields) };
-      const [key, value] = [toJsonText(row[0]), toJsonText(row[1])];
+      const key = toJsonText(row[0]);
+      const value = toJsonText(row[1]);
       rows.push({ key, value });
       length += key.length + value.length;
       last = row;

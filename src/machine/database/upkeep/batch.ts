@@ -56,7 +56,8 @@ export function runBatch(
 ): Batch {
   const room = roomForBatches(maxBytes);
   const isOver = Lane.of(clock, "background").slice();
-  let [rows, bytes] = [0, 0];
+  let rows = 0;
+  let bytes = 0;
   const stopAt = (start: string): Batch => ({
     cursor: { ...cursor, start, rows: cursor.rows + rows },
     isLast: false,

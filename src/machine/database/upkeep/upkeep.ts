@@ -78,7 +78,8 @@ export class Upkeep {
   /** Sends enough batches at once to outpace the inserts. Batches queue behind commands, so a single one would fall behind under load. */
   async #sendBatches(command: UpkeepCommand): Promise<void> {
     const { database, send } = this.parts;
-    const [visitedBefore, insertedBefore] = [visitedRows(database.catalog), database.insertedAhead];
+    const visitedBefore = visitedRows(database.catalog);
+    const insertedBefore = database.insertedAhead;
     await Promise.all(Array.from({ length: this.#batchesInFlight }, () => send(command)));
     const rowsPerBatch = (visitedRows(database.catalog) - visitedBefore) / this.#batchesInFlight;
     const dueRows = VISITS_PER_INSERT * (database.insertedAhead - insertedBefore);

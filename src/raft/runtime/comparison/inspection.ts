@@ -42,7 +42,8 @@ export class Inspection {
     this.#isTruncated = this.#records.length >= MAX_RECORDS || this.#chars >= MAX_CHARS;
     if (this.#isTruncated) return;
     const described = contents.describe?.(record) ?? record;
-    const [key, value] = [shortText(described[0]), shortText(described[1])];
+    const key = shortText(described[0]);
+    const value = shortText(described[1]);
     this.#chars += key.length + value.length;
     this.#records.push(create(InspectedRecordSchema, { key, value, digest: hash >>> 0 }));
   }

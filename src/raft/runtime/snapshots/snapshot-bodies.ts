@@ -71,7 +71,8 @@ export async function openBody(snapshot: Snapshot, snapshots: SnapshotStore): Pr
 }
 
 export function isSamePosition(a: Snapshot, b: Snapshot): boolean {
-  const [first, second] = [snapshotPosition(a), snapshotPosition(b)];
+  const first = snapshotPosition(a);
+  const second = snapshotPosition(b);
   return first.index === second.index && first.term === second.term;
 }
 

@@ -72,7 +72,8 @@ export async function removeCopies(dir: string, prefix: string): Promise<void> {
 }
 
 async function takeName(copy: string, file: string): Promise<void> {
-  const [readers, readersBefore] = [`${file}-lock`, `${copy}-lock-before`];
+  const readers = `${file}-lock`;
+  const readersBefore = `${copy}-lock-before`;
   // Keep a hard link for rollback. File systems without hard links do without it.
   await link(readers, readersBefore).catch(() => {});
   // Rename the reader table first: processes that open the file from now on must register with the one that will be written.

@@ -15,7 +15,8 @@ export function estimateCopyBytes(file: LmdbFile, tree: TreeInfo): number {
   if (root === undefined) return 0;
   const page = Buffer.allocUnsafe(file.meta.pageBytes);
   const samples = Math.min(SAMPLES, Number(leafPages));
-  let [leavesNow, leavesInCopy] = [0, 0];
+  let leavesNow = 0;
+  let leavesInCopy = 0;
   for (let sample = 0; sample < samples; sample += 1) {
     let position = (sample + 0.5) / samples;
     // A leaf stands for more leaves the more siblings it and its ancestors have.

@@ -116,7 +116,8 @@ function descend(walk: Walk, number: number, separator: Buffer | undefined): rea
   if (level >= MAX_TREE_DEPTH) return [damage(place, "the tree is deeper than any tree can be")];
   const page = readPages(walk, number, 1);
   if (typeof page === "string") return [damage(place, page)];
-  const [flags, count] = [page.readUInt16LE(18), nodeCount(page)];
+  const flags = page.readUInt16LE(18);
+  const count = nodeCount(page);
   if (!isLeaf(page) && flags !== BRANCH_FLAG)
     return [damage(place, `it is of no known kind (flags ${flags})`)];
   walk.auditor?.checkPage(page, place, level, separator);

@@ -96,7 +96,8 @@ export class TreeAudit implements TreeAuditor {
   }
 
   #checkLayout(page: Buffer, place: string): void {
-    const [lower, upper] = [page.readUInt16LE(20), page.readUInt16LE(22)];
+    const lower = page.readUInt16LE(20);
+    const upper = page.readUInt16LE(22);
     const space = page.length - PAGE_HEADER_BYTES;
     if ((lower & 1) !== 0 || lower > upper || upper > space)
       this.#fail(place, `its free space cannot lie between ${lower} and ${upper}`);

@@ -301,7 +301,8 @@ export class PoisonGuard implements ApplyGuard, SkippingReplica {
   ): Promise<number> {
     const { stateMachine } = this.parts;
     const commands = entries.filter((entry) => this.#isCommand(entry));
-    const [first, last] = [commands[0]?.index, commands.at(-1)?.index];
+    const first = commands[0]?.index;
+    const last = commands.at(-1)?.index;
     const isWatched = first !== undefined && last !== undefined && first <= this.#lastIndexAtStart;
     this.hasReplayed ||= isWatched;
     if (isWatched) this.#marker.begin({ first, last });

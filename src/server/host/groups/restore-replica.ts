@@ -114,7 +114,8 @@ export class ReplicaRestores {
 }
 
 async function* bodyOf(backup: SnapshotInfo, parts: Parts): AsyncGenerator<Uint8Array> {
-  let [checksum, sizeBytes] = [0, 0n];
+  let checksum = 0;
+  let sizeBytes = 0n;
   for await (const { part } of parts) {
     if (part.case !== "data") throw invalid("only `data` may follow `start`");
     checksum = crc32(part.value, checksum);

@@ -210,7 +210,8 @@ export class MemberIdentities {
   /** This is proof however old the report is, because it names this very folder, and the term of a folder never decreases. */
   #rejectOldCopy({ from, folders }: Report): Rejection | undefined {
     const { self, durableTerm } = this.#options;
-    const [seen, term] = [folders.get(self), durableTerm()];
+    const seen = folders.get(self);
+    const term = durableTerm();
     if (seen?.id !== this.#id || term === undefined || seen.term <= term) return undefined;
     return {
       kind: this.#listensTo(from) ? "dataLoss" : "unknownPeer",

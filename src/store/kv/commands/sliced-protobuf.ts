@@ -153,7 +153,8 @@ function* encodeList(
 ): Work<Uint8Array[]> {
   const parts: Uint8Array[][] = [];
   const isFlat = field.message?.fields.every((each) => each.message === undefined) ?? true;
-  let [slice, bytes]: [unknown[], number] = [[], 0];
+  let slice = [];
+  let bytes = 0;
   for (const item of message.get(field)) {
     if (isFlat) {
       const plain = isReflectMessage(item) ? item.message : item;
@@ -162,7 +163,8 @@ function* encodeList(
     } else if (isReflectMessage(item)) parts.push(asField(field, yield* piecesOf(item)));
     if (slice.length < SLICE_ENTRIES && bytes < SLICE_BYTES) continue;
     parts.push([encodeMessage(message.desc, { [field.localName]: slice })]);
-    [slice, bytes] = [[], 0];
+    slice = [];
+    bytes = 0;
     yield;
   }
   parts.push([encodeMessage(message.desc, { [field.localName]: slice })]);

@@ -125,7 +125,8 @@ export class KvFileCompaction {
 
   async #requireSpace(usedBytes: number): Promise<void> {
     const { dir, store } = this.parts;
-    const [free, needed] = [await freeSpaceIn(dir), usedBytes + MARGIN_BYTES];
+    const free = await freeSpaceIn(dir);
+    const needed = usedBytes + MARGIN_BYTES;
     if (free >= needed) return;
     throw new RaftNodeError(
       "noSpace",

@@ -68,7 +68,10 @@ export class KvHistoryCleaner {
     const isTooLarge = this.#versions.log.bytes > maxBytes;
     let upTo = isTooLarge && lastRemovable > floor ? lastRemovable : floor;
     let erasable = compacted;
-    for (const held of this.#holds.keys()) [upTo, erasable] = [minOf(upTo, held), minOf(erasable, held)];
+    for (const held of this.#holds.keys()) {
+      upTo = minOf(upTo, held);
+      erasable = minOf(erasable, held);
+    }
     return this.#removeFirstPage(upTo) || (erasable > this.#erasedUpTo && this.#eraseNextPage(erasable));
   }
 
@@ -90,7 +93,8 @@ export class KvHistoryCleaner {
   #eraseNextPage(revision: bigint): boolean {
     if (this.#erasing.revision !== revision) this.#erasing = { revision, from: this.#start };
     const page = this.#versions.log.pageAfter(this.#erasing.from);
-    const [first, last] = [page?.changes[0], page?.changes.at(-1)];
+    const first = page?.changes[0];
+    const last = page?.changes.at(-1);
     if (page === undefined || first === undefined || last === undefined || first.revision > revision) {
       this.#erasedUpTo = revision;
       return false;

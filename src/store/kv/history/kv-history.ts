@@ -169,7 +169,8 @@ export class KvHistory {
 
   /** Completes the next revision. */
   commit(): void {
-    const [events, bytes] = [this.#pending, this.#pendingBytes];
+    const events = this.#pending;
+    const bytes = this.#pendingBytes;
     const isCached = events.length === this.#pendingCount;
     const revision = this.#head + 1n;
     this.#pending = [];

@@ -101,7 +101,9 @@ function collect(
 ): WatchPart | MemoryShortage {
   const events: WatchEvent[] = [];
   const last = minOf(at.next + BigInt(SCAN_REVISIONS - 1), history.head);
-  let [next, bytes, memoryBytes] = [at.next, 0, 0];
+  let next = at.next;
+  let bytes = 0;
+  let memoryBytes = 0;
   for (; next <= last && events.length < RESPONSE_EVENTS && bytes < maxBytes; next += 1n) {
     const resumed = next === at.next ? at.unfinished : undefined;
     const read = history.read(next, span, resumed?.position, isHeld);

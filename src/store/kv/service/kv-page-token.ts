@@ -15,7 +15,8 @@ export interface PageToken {
 }
 
 /** The first byte of a token. Nodes of earlier versions know only the format without a store id. */
-const [WITHOUT_STORE_ID, WITH_STORE_ID] = [1, 2];
+const WITHOUT_STORE_ID = 1;
+const WITH_STORE_ID = 2;
 
 function headBytes(format: number | undefined): number {
   return format === WITH_STORE_ID ? 17 : 9;

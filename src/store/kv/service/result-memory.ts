@@ -73,7 +73,8 @@ async function reserve(returned: readonly Returned[], options: ResultOptions): P
 }
 
 function* estimate({ reader }: KvReadView, returned: readonly Returned[], maxBytes: number): Work<number> {
-  let [bytes, entries] = [0, 0];
+  let bytes = 0;
+  let entries = 0;
   for (const { span, limit, keysOnly } of returned) {
     const end = entries + limit;
     for (const chunk of reader.scanBinary(span, { expected: limit })) {

@@ -100,7 +100,8 @@ export class ChangeLog {
   rewrite(page: ChangePage, kept: readonly Change[]): void {
     if (page === this.#open?.page) this.#open = undefined;
     this.#cache = [];
-    const [first, firstKept] = [page.changes[0], kept[0]];
+    const first = page.changes[0];
+    const firstKept = kept[0];
     if (first !== undefined) this.table.set(positionKey(first), undefined);
     const rewritten = pageOf(kept);
     if (firstKept !== undefined) this.table.set(positionKey(firstKept), rewritten);
@@ -109,6 +110,7 @@ export class ChangeLog {
 }
 
 function contains({ changes }: ChangePage, position: LogPosition): boolean {
-  const [first, last] = [changes[0], changes.at(-1)];
+  const first = changes[0];
+  const last = changes.at(-1);
   return first !== undefined && last !== undefined && !isBefore(position, first) && !isBefore(last, position);
 }

@@ -66,7 +66,8 @@ export class KvReader {
         if (held.length > 0 && !(isLong(key) && groupOf(key) === group)) {
           yield found;
           yield* this.#inOrder(held, reverse);
-          [found, held] = [[], []];
+          found = [];
+          held = [];
         }
         if (record.longKey === undefined) found.push({ key, record });
         else if (span.includes(keyOf(key, record))) {

@@ -66,7 +66,8 @@ export function encodeRangeEntries(entries: readonly KeyRecord[], keysOnly: bool
       numberBytes(record.leaseId),
   );
   const target = Buffer.allocUnsafe(sizes.reduce((sum, size) => sum + 1 + varintBytes(size) + size, 0));
-  let [at, index] = [0, 0];
+  let at = 0;
+  let index = 0;
   for (const { key, record } of entries) {
     at = putVarint(target, putTag(target, at, RANGE_ENTRY), sizes[index++] ?? 0);
     at = putVarint(target, putTag(target, at, ENTRY_KEY), key.length);

@@ -42,7 +42,8 @@ function Graph({ name, unit, series, values }: GraphProps) {
       <svg viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" aria-hidden="true">
         {runsOf(values).map((run) => {
           const points = run.map(({ at, value }) => `${x(at).toFixed(1)},${y(value).toFixed(1)}`).join(" ");
-          const [start, end] = [x(run[0]?.at ?? 0), x(run.at(-1)?.at ?? 0)];
+          const start = x(run[0]?.at ?? 0);
+          const end = x(run.at(-1)?.at ?? 0);
           return (
             <g key={start}>
               <polygon points={`${start},${HEIGHT} ${points} ${end},${HEIGHT}`} />

@@ -33,7 +33,8 @@ export async function listLevel(prefix: string, start: string, signal: AbortSign
       if (rows.length === ROWS) return { rows, next: key };
       rows.push(row);
     }
-    const [last, lastKey] = [rows.at(-1), page.entries.at(-1)?.key];
+    const last = rows.at(-1);
+    const lastKey = page.entries.at(-1)?.key;
     if (page.nextPageToken.length === 0 || last === undefined || lastKey === undefined)
       return { rows, next: undefined };
     from = last.kind === "folder" ? endOf(last.name) : `${lastKey}\0`;

@@ -40,7 +40,8 @@ export function placeNodes(
  * its own side of the line. Messages that travel together form a queue, in which `place` 0 is the first.
  */
 export function onTheWay(from: Point, to: Point, progress: number, place: number): Point {
-  const [dx, dy] = [to.x - from.x, to.y - from.y];
+  const dx = to.x - from.x;
+  const dy = to.y - from.y;
   const length = Math.hypot(dx, dy) || 1;
   const gap = (NODE_RADIUS + 10) / length;
   const behind = (place * FOLLOWING * Math.min(3 * progress, 1)) / length;

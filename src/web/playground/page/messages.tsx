@@ -52,7 +52,8 @@ export function Messages({ playground, places }: Props) {
         .sort((one, other) => one.number - other.number)
         .map((flight) => {
           const { from, to } = flight.message;
-          const [start, end] = [places.get(from), places.get(to)];
+          const start = places.get(from);
+          const end = places.get(to);
           const place = onLink.get(`${from}-${to}`) ?? 0;
           onLink.set(`${from}-${to}`, place + 1);
           if (start === undefined || end === undefined) return null;

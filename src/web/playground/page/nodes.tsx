@@ -34,7 +34,8 @@ export function Links({ view, places }: { view: WorldView; places: ReadonlyMap<N
     <svg class="links" aria-hidden="true">
       {ids.flatMap((from, at) =>
         ids.slice(at + 1).map((to) => {
-          const [a, b] = [places.get(from), places.get(to)];
+          const a = places.get(from);
+          const b = places.get(to);
           if (a === undefined || b === undefined) return null;
           const name = view.isCut(from, to) ? "link cut" : "link";
           return <line key={`${from}-${to}`} class={name} x1={a.x} y1={a.y} x2={b.x} y2={b.y} />;

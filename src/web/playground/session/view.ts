@@ -96,7 +96,8 @@ function viewOfNode(machine: Machine): NodeView {
 /** Returns the state that a crashed machine will restart with. */
 function viewOfDisk({ id, disk: { storage, applied } }: Machine): NodeView {
   const { hardState } = storage.initialState();
-  const [firstIndex, lastIndex] = [storage.firstIndex(), storage.lastIndex()];
+  const firstIndex = storage.firstIndex();
+  const lastIndex = storage.lastIndex();
   const entries = storage.entries(firstIndex, lastIndex + 1n, Number.POSITIVE_INFINITY, {
     canAsync: false,
     purpose: "other",

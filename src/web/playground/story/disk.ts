@@ -42,7 +42,8 @@ export class Disk {
   copy(): Disk {
     const { storage, applied } = this;
     const { hardState, confState } = storage.initialState();
-    const [first, last] = [storage.firstIndex(), storage.lastIndex()];
+    const first = storage.firstIndex();
+    const last = storage.lastIndex();
     const copy = new MemoryStorage();
     if (first > 1n) copy.applySnapshot(newSnapshot(first - 1n, storage.term(first - 1n), confState));
     copy.append(storage.entries(first, last + 1n, NO_LIMIT, { canAsync: false, purpose: "other" }));

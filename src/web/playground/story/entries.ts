@@ -4,6 +4,7 @@ import { type Entry, NO_LIMIT, type RawNode } from "../../../raft/core/index.js"
 
 /** Returns all entries that are not compacted, whether or not they are persisted. */
 export function entriesOf({ log }: RawNode["raft"]): readonly Entry[] {
-  const [first, last] = [log.firstIndex(), log.lastIndex()];
+  const first = log.firstIndex();
+  const last = log.lastIndex();
   return last < first ? [] : log.slice(first, last + 1n, NO_LIMIT, { canAsync: false, purpose: "other" });
 }
