@@ -1,5 +1,11 @@
 // `raft-node/client`: the exports for programs that only call a cluster. It loads neither the storage nor a node.
 
+export { clusterTransport, connectDatabase } from "./client/cluster/node.js";
+export type { ClusterTransport, ClusterTransportOptions } from "./client/cluster/options.js";
+export { resumeStream } from "./client/cluster/resume-stream.js";
+export type { RemoteChange, RemoteDatabase, RemoteViews } from "./client/database/remote-database.js";
+export { PlacementConfigInvalid } from "./client/endpoints.js";
+export { PlacementError } from "./client/error.js";
 export {
   type ClientDialer,
   type ClientNamespace,
@@ -21,14 +27,8 @@ export {
   type SetOptions,
   type WatchMetricsOptions,
   type WriteConditions,
-} from "./client/client.js";
-export { clusterTransport, connectDatabase } from "./client/cluster/node.js";
-export type { ClusterTransport, ClusterTransportOptions } from "./client/cluster/options.js";
-export { resumeStream } from "./client/cluster/resume-stream.js";
-export type { RemoteChange, RemoteDatabase, RemoteViews } from "./client/database/remote-database.js";
-export { PlacementConfigInvalid } from "./client/endpoints.js";
-export { PlacementError } from "./client/error.js";
-export type { KeySelection } from "./client/key-space.js";
+} from "./client/store/client.js";
+export type { KeySelection } from "./client/store/key-space.js";
 export type {
   DeletedRange,
   KeyedEntry,
@@ -39,12 +39,12 @@ export type {
   TxnOutcome,
   TxnStep,
   TxnStepResult,
-} from "./client/kv.js";
-export { Lease } from "./client/lease.js";
-export { Lock, type LockOptions } from "./client/lock.js";
-export type { SnapshotPart } from "./client/snapshot.js";
-export type { ValueInput } from "./client/values.js";
-export type { WatchClientOptions, WatchedChange, WatchUpdate } from "./client/watch.js";
+} from "./client/store/kv.js";
+export { Lease } from "./client/store/lease.js";
+export { Lock, type LockOptions } from "./client/store/lock.js";
+export type { SnapshotPart } from "./client/store/snapshot.js";
+export type { ValueInput } from "./client/store/values.js";
+export type { WatchClientOptions, WatchedChange, WatchUpdate } from "./client/store/watch.js";
 export {
   ErrorDetail_Outcome,
   type MetricsResponse,

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { findFreePorts } from "../../src/cli/processes/ports.js";
-import { PlacementClient } from "../../src/client/client.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import { cpuSecondsOf, memoryOf } from "../process-usage.js";
 
 const CLUSTER_ID = "bench";

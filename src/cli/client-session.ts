@@ -1,13 +1,13 @@
 // Runs a command with a client, and turns each failure into a message and an exit status.
 
 import { remedyForEndpoints } from "../admin/diagnosis/endpoint-remedy.js";
-import { ClientChannel } from "../client/channel.js";
-import { PlacementClient, type PlacementClientOptions } from "../client/client.js";
 import { SLOW_LINK_MS } from "../client/client-dialer.js";
 import { clusterTransport } from "../client/cluster/node.js";
 import { DatabaseCalls } from "../client/database/database-calls.js";
 import { PlacementConfigInvalid } from "../client/endpoints.js";
 import { PlacementError } from "../client/error.js";
+import { ClientChannel } from "../client/store/channel.js";
+import { PlacementClient, type PlacementClientOptions } from "../client/store/client.js";
 import { authorizationHeader } from "../protocol/bearer.js";
 import { ConnectDialer } from "../protocol/connect-dialer.js";
 import { adviceOf, type Remedy, remedy } from "../raft/remedies/remedy.js";

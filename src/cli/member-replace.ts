@@ -9,8 +9,8 @@ import {
   type ReplaceObserver,
   replaceMember as replace,
 } from "../admin/replace-member.js";
-import type { ClusterMembers, PlacementClient } from "../client/client.js";
 import { PlacementError } from "../client/error.js";
+import type { ClusterMembers, PlacementClient } from "../client/store/client.js";
 import type { MetricsResponse } from "../gen/service_pb.js";
 import { partlyDone } from "./client-session.js";
 import { CommandError, ExitStatus, usage } from "./exit-status.js";

@@ -1,8 +1,8 @@
 // The in-memory placement center for tests.
 
 import { createRouterTransport, type Interceptor, type Transport } from "@connectrpc/connect";
-import { PlacementClient } from "../client/client.js";
 import type { ClientDialer, PlacementClientOptions } from "../client/options.js";
+import { PlacementClient } from "../client/store/client.js";
 import { RaftNodeError } from "../raft/runtime/errors.js";
 import { TransportError } from "../rpc/transport-errors.js";
 import { encodeInput } from "../rpc/wire/encode-input.js";

@@ -6,8 +6,8 @@ import { beforeEach, describe, expect, test, vi } from "vitest";
 import { toCommandError } from "../../src/cli/client-session.js";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { type MembershipClient, replaceMember } from "../../src/cli/member-replace.js";
-import type { ClusterMember, ClusterMembers, RequestOptions } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
+import type { ClusterMember, ClusterMembers, RequestOptions } from "../../src/client/store/client.js";
 import { type MetricsResponse, MetricsResponseSchema, Role } from "../../src/gen/service_pb.js";
 import { simulateTime } from "./surroundings.js";
 

@@ -8,9 +8,9 @@ import {
   type HandlerContext,
 } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
 import { FailoverTransport } from "../../src/client/cluster/failover-transport.js";
 import { PlacementConfigInvalid } from "../../src/client/endpoints.js";
+import { PlacementClient, type PlacementClientOptions } from "../../src/client/store/client.js";
 import { DatabaseService, ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
 import {
   ERROR_TABLE,

@@ -2,7 +2,7 @@
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient, type ReadOptions } from "../../src/client/client.js";
+import { PlacementClient, type ReadOptions } from "../../src/client/store/client.js";
 import {
   KvService,
   RaftAdminService,

@@ -1,8 +1,8 @@
 // Credentials given as values are validated when the client is created. Functions are called on each use.
 
 import { expect, test } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
 import { tlsForConnections } from "../../src/client/client-dialer.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import { authorizationHeader } from "../../src/protocol/bearer.js";
 import { TlsConfigInvalid } from "../../src/rpc/dialing/tls.js";
 

@@ -4,8 +4,8 @@
 import { getEventListeners } from "node:events";
 import { createRouterTransport, type HandlerContext } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
-import type { Lease } from "../../src/client/lease.js";
+import { PlacementClient } from "../../src/client/store/client.js";
+import type { Lease } from "../../src/client/store/lease.js";
 import { KvService, RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";

@@ -2,7 +2,7 @@
 // open.
 
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
-import type { ClientDialer } from "../../src/client/client.js";
+import type { ClientDialer } from "../../src/client/store/client.js";
 
 /**
  * With `refused`, the call never reaches the node. With `lost`, the node handles the call but the response does not arrive, and a

@@ -2,8 +2,8 @@
 
 import { ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import { ErrorDetailSchema, type ExistsRequest, KvService } from "../../src/gen/service_pb.js";
 import { ERROR_TABLE, toConnectError } from "../../src/protocol/connect-errors.js";
 import { ServiceError } from "../../src/raft/routing/errors.js";

@@ -3,8 +3,8 @@
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import type { KeySelection } from "../../src/client/key-space.js";
-import { KeySpace } from "../../src/client/key-space.js";
+import type { KeySelection } from "../../src/client/store/key-space.js";
+import { KeySpace } from "../../src/client/store/key-space.js";
 import { KeyRangeSchema } from "../../src/gen/service_pb.js";
 import { keySpan } from "../../src/store/kv/kv-key-range.js";
 import { propertyRuns } from "../support/property.js";

@@ -2,9 +2,9 @@
 
 import { create, toJson } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
 import { clusterTransport } from "../../src/client/cluster/node.js";
 import { type KnownCluster, type Verdict, verdictOn } from "../../src/client/known-cluster.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import { NodeIdentitySchema } from "../../src/gen/service_pb.js";
 import { EXPECTED_CLUSTER_HEADER } from "../../src/rpc/wire/headers.js";
 import { endOf, failsWith, inOrder, scriptedClient } from "./scripted-nodes.js";

@@ -1,8 +1,8 @@
 // Tests locks and elections when the queue is long, changes while clients wait, or has its history compacted.
 
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
-import type { LockOptions } from "../../src/client/lock.js";
+import { PlacementClient } from "../../src/client/store/client.js";
+import type { LockOptions } from "../../src/client/store/lock.js";
 import { soon, startMemoryNode, turnsUntil } from "../store/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";

@@ -1,10 +1,10 @@
 // Compares the outcome that the client reports for a failed write with what happened in the store.
 
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
-import type { Txn } from "../../src/client/kv.js";
-import type { Lease } from "../../src/client/lease.js";
+import { PlacementClient } from "../../src/client/store/client.js";
+import type { Txn } from "../../src/client/store/kv.js";
+import type { Lease } from "../../src/client/store/lease.js";
 import { startMemoryNode } from "../store/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";

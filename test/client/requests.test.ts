@@ -2,8 +2,8 @@
 
 import type { JsonObject } from "@bufbuild/protobuf";
 import { describe, expect, test, vi } from "vitest";
-import { PlacementClient, type RequestOptions } from "../../src/client/client.js";
-import type { TxnCompare, TxnStep } from "../../src/client/kv.js";
+import { PlacementClient, type RequestOptions } from "../../src/client/store/client.js";
+import type { TxnCompare, TxnStep } from "../../src/client/store/kv.js";
 import { GROUP_HEADER } from "../../src/raft/transport/headers.js";
 import { endOf, inOrder, LOST, type Script, scriptedClient } from "./scripted-nodes.js";
 

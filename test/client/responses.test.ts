@@ -3,8 +3,8 @@
 import { create } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
-import { Lease } from "../../src/client/lease.js";
+import { PlacementClient } from "../../src/client/store/client.js";
+import { Lease } from "../../src/client/store/lease.js";
 import { Auth } from "../../src/gen/etcd/rpc_pb.js";
 import {
   KvService,

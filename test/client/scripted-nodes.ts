@@ -11,7 +11,7 @@ import {
 } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { onTestFinished, vi } from "vitest";
-import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
+import { PlacementClient, type PlacementClientOptions } from "../../src/client/store/client.js";
 import { ErrorDetailSchema } from "../../src/gen/service_pb.js";
 import { ERROR_TABLE } from "../../src/protocol/connect-errors.js";
 import type { ErrorReason } from "../../src/raft/runtime/outcomes.js";

@@ -3,7 +3,7 @@
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import { type DownloadSnapshotResponseSchema, RaftAdminService } from "../../src/gen/service_pb.js";
 import { crc32 } from "../../src/util/checksum.js";
 import { turnsUntil } from "../store/memory-node.js";

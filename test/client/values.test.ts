@@ -2,7 +2,7 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { StoredValue, toBytes, type ValueInput } from "../../src/client/values.js";
+import { StoredValue, toBytes, type ValueInput } from "../../src/client/store/values.js";
 import { propertyRuns } from "../support/property.js";
 
 test("numbers, arrays and objects round-trip", () => {

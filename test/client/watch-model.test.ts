@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import {
   ErrorDetailSchema,
   KvService,

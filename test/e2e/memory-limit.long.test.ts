@@ -17,7 +17,7 @@ import {
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import type { PlacementClient } from "../../src/client/client.js";
+import type { PlacementClient } from "../../src/client/store/client.js";
 import {
   KV,
   Maintenance,

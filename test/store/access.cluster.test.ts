@@ -14,7 +14,7 @@ import {
   createGrpcWebTransport,
 } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import { ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
 import {
   ExistsRequestSchema,

@@ -1,7 +1,7 @@
 // Runs the same PlacementClient usage tests against a three-node cluster and against MemoryPlacementCenter.
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import { MemoryPlacementCenter } from "../../src/testing.js";
 import { TestCluster } from "./cluster.js";
 

@@ -3,8 +3,8 @@
 
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
+import { PlacementClient, type PlacementClientOptions } from "../../src/client/store/client.js";
 import { ErrorDetailSchema, KvService } from "../../src/gen/service_pb.js";
 import { ERROR_TABLE } from "../../src/protocol/connect-errors.js";
 import { SILENT } from "../../src/raft/runtime/options.js";

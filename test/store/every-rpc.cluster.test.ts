@@ -8,7 +8,7 @@ import { isMessage } from "@bufbuild/protobuf";
 import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import { Auth, Watch } from "../../src/gen/etcd/rpc_pb.js";
 import {
   CallService,

@@ -5,7 +5,7 @@ import { randomBytes } from "node:crypto";
 import type { DescMessage, DescMethod, DescMethodUnary, MessageInitShape } from "@bufbuild/protobuf";
 import { create } from "@bufbuild/protobuf";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import { Health } from "../../src/gen/grpc/health/v1/health_pb.js";
 import {
   type KeyRangeSchema,

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
 import { restoreBackup, saveBackup } from "../../src/admin/backup/backups.js";
-import type { PlacementClient } from "../../src/client/client.js";
+import type { PlacementClient } from "../../src/client/store/client.js";
 import { clientOf } from "../support/client.js";
 import { temporaryFolder } from "../support/temporary-folder.js";
 import { TestCluster } from "./cluster.js";

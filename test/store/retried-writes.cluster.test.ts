@@ -3,7 +3,7 @@
 
 import { connect, createServer, type Socket } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../src/client/client.js";
+import { PlacementClient } from "../../src/client/store/client.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
 /** Starts a proxy that forwards everything until it is told to drop responses. */

@@ -1,10 +1,10 @@
 // Tests watches on three real nodes over HTTP/2, across restarts, leader changes and compaction.
 
 import { expect, onTestFinished, test } from "vitest";
-import type { PlacementClient } from "../../src/client/client.js";
 import { PlacementError } from "../../src/client/error.js";
-import type { KeySelection } from "../../src/client/key-space.js";
-import type { WatchClientOptions, WatchedChange } from "../../src/client/watch.js";
+import type { PlacementClient } from "../../src/client/store/client.js";
+import type { KeySelection } from "../../src/client/store/key-space.js";
+import type { WatchClientOptions, WatchedChange } from "../../src/client/store/watch.js";
 import { clientOf } from "../support/client.js";
 import { TestCluster } from "./cluster.js";
 

@@ -1,7 +1,7 @@
 // Clients of the store that are closed when their test ends.
 
 import { onTestFinished } from "vitest";
-import { PlacementClient, type PlacementClientOptions } from "../../src/client/client.js";
+import { PlacementClient, type PlacementClientOptions } from "../../src/client/store/client.js";
 
 /** The default deadline is long enough for a busy machine. */
 export function clientOf(

@@ -3,7 +3,7 @@
 import { StructSchema } from "@bufbuild/protobuf/wkt";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { StoredValue } from "../../src/client/values.js";
+import { StoredValue } from "../../src/client/store/values.js";
 import { StateDecoder } from "../../src/machine/command-machines/memory/state-decoder.js";
 import { CommandRejected } from "../../src/protocol/command-rejected.js";
 import { rejectionError, rejectionOf } from "../../src/protocol/rejections.js";

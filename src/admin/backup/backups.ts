@@ -1,9 +1,9 @@
 // Backups of any state machine, for programs and for the command: save, describe, verify and restore.
 
 import { resolve } from "node:path";
-import type { PlacementClient } from "../../client/client.js";
 import { PlacementError } from "../../client/error.js";
-import type { SnapshotPart } from "../../client/snapshot.js";
+import type { PlacementClient } from "../../client/store/client.js";
+import type { SnapshotPart } from "../../client/store/snapshot.js";
 import { withJson } from "../../raft/core/json-view.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import type { GroupId, LogIndex, NodeId, Term } from "../../raft/core/types.js";

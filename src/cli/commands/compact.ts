@@ -3,7 +3,7 @@
 import { createClient } from "@connectrpc/connect";
 import { Command } from "commander";
 import { problemOf } from "../../admin/hosts/survey.js";
-import type { CompactedNodeLog } from "../../client/client.js";
+import type { CompactedNodeLog } from "../../client/store/client.js";
 import { RaftHostService } from "../../gen/service_pb.js";
 import { addClientOptions, groupOption, LONG_DEADLINE_MS, parseIndex } from "../arguments.js";
 import { withDialer } from "../client-session.js";

@@ -1,7 +1,7 @@
 // `placement-center delete`: removes one key, or every key of a prefix or an interval.
 
 import { Command, Option } from "commander";
-import type { KeySelection } from "../../client/key-space.js";
+import type { KeySelection } from "../../client/store/key-space.js";
 import { addClientOptions, type ClientOptions } from "../arguments.js";
 import { withClient } from "../client-session.js";
 import { ExitStatus, usage } from "../exit-status.js";

@@ -2,9 +2,9 @@
 
 import { isatty } from "node:tty";
 import { Command, Option } from "commander";
-import type { PlacementClient } from "../../client/client.js";
 import { PlacementError } from "../../client/error.js";
-import { isContender, type Lock, type LockOptions } from "../../client/lock.js";
+import type { PlacementClient } from "../../client/store/client.js";
+import { isContender, type Lock, type LockOptions } from "../../client/store/lock.js";
 import { addClientOptions, type ClientOptions, parseCount } from "../arguments.js";
 import { withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

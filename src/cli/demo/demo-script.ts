@@ -3,8 +3,8 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { newestLeader } from "../../admin/find-leader.js";
-import { type KvEntry, PlacementClient } from "../../client/client.js";
 import { PlacementError } from "../../client/error.js";
+import { type KvEntry, PlacementClient } from "../../client/store/client.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { DemoCluster } from "./demo-cluster.js";
 import type { DemoRecord } from "./records.js";

@@ -2,7 +2,7 @@
 
 import { byCluster } from "../../admin/diagnosis/clusters.js";
 import { hasResponded } from "../../admin/diagnosis/node-result.js";
-import type { ClusterMembers } from "../../client/client.js";
+import type { ClusterMembers } from "../../client/store/client.js";
 import type { MetricsResponse } from "../../gen/service_pb.js";
 import { withClient } from "../client-session.js";
 import { queryNodes } from "../doctor/query-nodes.js";

@@ -3,7 +3,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Lock } from "../../client/lock.js";
+import type { Lock } from "../../client/store/lock.js";
 import { hasCode, messageOf } from "../../util/thrown.js";
 import { LOCK_KEY_VARIABLE, LOCK_REVISION_VARIABLE } from "../arguments.js";
 import { ExitStatus, usage } from "../exit-status.js";

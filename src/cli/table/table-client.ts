@@ -2,7 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import type { ClientChannel } from "../../client/channel.js";
+import type { ClientChannel } from "../../client/store/channel.js";
 import {
   type RowWriteSchema,
   type ScanRowsRequest,

@@ -3,7 +3,7 @@
 import { create } from "@bufbuild/protobuf";
 import type { BackupClient } from "../../../src/admin/backup/backups.js";
 import { BackupFile } from "../../../src/admin/backup/file/backup-file.js";
-import type { SnapshotPart } from "../../../src/client/snapshot.js";
+import type { SnapshotPart } from "../../../src/client/store/snapshot.js";
 import { MetricsResponseSchema, type SnapshotInfo } from "../../../src/gen/service_pb.js";
 import { KEYS, TERM } from "./backup-files.js";
 

@@ -7,7 +7,7 @@ import { get as httpsGet } from "node:https";
 import { createServer, type Server } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { PlacementClient } from "../../../src/client/client.js";
+import { PlacementClient } from "../../../src/client/store/client.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import type { Authority, Identity } from "../../raft/transport/support/certificates.js";
 import { freePorts } from "../../support/ports.js";

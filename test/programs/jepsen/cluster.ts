@@ -1,7 +1,7 @@
 // A cluster of real nodes, each with its own name, proxy, ports and folder. Members can join and leave.
 
 import { join } from "node:path";
-import { PlacementClient } from "../../../src/client/client.js";
+import { PlacementClient } from "../../../src/client/store/client.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import { freePorts } from "../../support/ports.js";
 import { words } from "../../support/words.js";

@@ -1,8 +1,8 @@
 // Injects faults of processes, of the network and of the surroundings, and membership changes, chosen from the seed. Each fault
 // lasts a while and is then repaired. One of each kind may be active at a time.
 
-import type { PlacementClient } from "../../../src/client/client.js";
 import { PlacementError } from "../../../src/client/error.js";
+import type { PlacementClient } from "../../../src/client/store/client.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Cluster } from "./cluster.js";
 import type { Party } from "./links.js";

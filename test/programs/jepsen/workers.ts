@@ -1,9 +1,9 @@
 // The workloads that run during faults: register operations including compare-and-set, transfers between accounts, and watchers
 // of every change.
 
-import type { PlacementClient } from "../../../src/client/client.js";
 import { PlacementError } from "../../../src/client/error.js";
-import type { KeyedEntry } from "../../../src/client/kv.js";
+import type { PlacementClient } from "../../../src/client/store/client.js";
+import type { KeyedEntry } from "../../../src/client/store/kv.js";
 import type { Random } from "../../../src/testing/time/random.js";
 import type { Operation } from "../simulation/linearizability.js";
 import type { Record, SeenChange, WatchRecord } from "./record.js";

@@ -2,7 +2,7 @@
 
 import { Code, ConnectError, createClient, type Interceptor } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../../../src/client/client.js";
+import { PlacementClient } from "../../../src/client/store/client.js";
 import { forwardToLeader } from "../../../src/index.js";
 import type { RunningProcess } from "../../../src/server/embedded-node.js";
 import { type PlacementCenter, startPlacementCenter } from "../../../src/store/server.js";

@@ -3,9 +3,9 @@
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
 import { type RecoverOptions, recoverNode } from "../../../src/admin/recovery/recover-node.js";
-import { PlacementClient } from "../../../src/client/client.js";
 import { clusterTransport } from "../../../src/client/cluster/node.js";
 import { resumeStream } from "../../../src/client/cluster/resume-stream.js";
+import { PlacementClient } from "../../../src/client/store/client.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { embedRaftNode } from "../../../src/index.js";
 import { errorDetail } from "../../../src/protocol/connect-errors.js";

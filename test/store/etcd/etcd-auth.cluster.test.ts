@@ -8,7 +8,7 @@ import { createGrpcTransport } from "@connectrpc/connect-node";
 import { Etcd3 } from "etcd3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { restoreBackup } from "../../../src/admin/backup/backups.js";
-import { PlacementClient } from "../../../src/client/client.js";
+import { PlacementClient } from "../../../src/client/store/client.js";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Auth, KV, Maintenance, Watch, WatchRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";

@@ -5,7 +5,7 @@ import { Code, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { Etcd3, type IOptions } from "etcd3";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../../src/client/client.js";
+import { PlacementClient } from "../../../src/client/store/client.js";
 import { KV, Watch, type WatchRequest, WatchRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { freePorts, TestCluster } from "../cluster.js";

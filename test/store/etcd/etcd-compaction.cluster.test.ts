@@ -4,7 +4,7 @@
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../../src/client/client.js";
+import { PlacementClient } from "../../../src/client/store/client.js";
 import { KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import { TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";

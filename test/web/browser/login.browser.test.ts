@@ -4,7 +4,7 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import type { Page } from "playwright-core";
 import { expect, onTestFinished, test } from "vitest";
-import { PlacementClient } from "../../../src/client/client.js";
+import { PlacementClient } from "../../../src/client/store/client.js";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Auth } from "../../../src/gen/etcd/rpc_pb.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";

@@ -1,8 +1,8 @@
 // Lists the groups of a running cluster and downloads their backups, over one connection to each process.
 
 import { createClient } from "@connectrpc/connect";
-import { PlacementClient } from "../../../client/client.js";
 import { parseEndpoints } from "../../../client/endpoints.js";
+import { PlacementClient } from "../../../client/store/client.js";
 import { RaftHostService } from "../../../gen/service_pb.js";
 import type { NodeId } from "../../../raft/core/types.js";
 import type { PeerDialer } from "../../../rpc/dialing/peer-dialer.js";

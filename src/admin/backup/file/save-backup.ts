@@ -2,7 +2,7 @@
 
 import { access, open, rename } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
-import type { SnapshotPart } from "../../../client/snapshot.js";
+import type { SnapshotPart } from "../../../client/store/snapshot.js";
 import type { SnapshotInfo } from "../../../gen/service_pb.js";
 import { syncFolder } from "../../../raft/storage/storage-files.js";
 import { asUnwritable, BackupError } from "../backup-error.js";

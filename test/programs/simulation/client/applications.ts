@@ -2,9 +2,9 @@
 // same keys as other clients, take turns at a lock, and watch the store. The outcome that the client reports for a failed write
 // must be correct.
 
-import { PlacementClient } from "../../../../src/client/client.js";
 import { PlacementError } from "../../../../src/client/error.js";
-import type { Lock } from "../../../../src/client/lock.js";
+import { PlacementClient } from "../../../../src/client/store/client.js";
+import type { Lock } from "../../../../src/client/store/lock.js";
 import type { Random } from "../../../../src/testing/time/random.js";
 import type { History } from "../clients.js";
 import type { LockClaims } from "../holders.js";

@@ -10,7 +10,7 @@ import { serialize } from "node:v8";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { operationMessage, type TxnStep } from "../../../../src/client/kv.js";
+import { operationMessage, type TxnStep } from "../../../../src/client/store/kv.js";
 import { TxnRequestSchema as EtcdTxnSchema, type RequestOpSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import {

@@ -3,7 +3,7 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { operationMessage, type TxnStep } from "../../../../src/client/kv.js";
+import { operationMessage, type TxnStep } from "../../../../src/client/store/kv.js";
 import {
   Compare_CompareResult,
   TxnRequestSchema as EtcdTxnRequestSchema,

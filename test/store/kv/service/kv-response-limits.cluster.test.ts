@@ -4,7 +4,7 @@
 import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { operationMessage, type TxnStep } from "../../../../src/client/kv.js";
+import { operationMessage, type TxnStep } from "../../../../src/client/store/kv.js";
 import { KvRecordSchema } from "../../../../src/gen/records/store_pb.js";
 import {
   Compare_Relation,

@@ -2,11 +2,11 @@
 // lock. Every other candidate waits for the key before its own, so a release wakes only one waiter.
 
 import { randomBytes } from "node:crypto";
-import { abortedWith } from "../util/aborted-with.js";
-import { delay } from "../util/delay.js";
-import { checkedSignal } from "../util/shared-signal.js";
-import { systemClock } from "../util/system-clock.js";
-import { invalidArgument, PlacementError } from "./error.js";
+import { abortedWith } from "../../util/aborted-with.js";
+import { delay } from "../../util/delay.js";
+import { checkedSignal } from "../../util/shared-signal.js";
+import { systemClock } from "../../util/system-clock.js";
+import { invalidArgument, PlacementError } from "../error.js";
 import type { KeySelection } from "./key-space.js";
 import { requireText } from "./key-space.js";
 import type { KeyedEntry, RangePage, TxnCompare } from "./kv.js";

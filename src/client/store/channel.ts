@@ -9,20 +9,20 @@ import type {
 } from "@bufbuild/protobuf";
 import type { GenMessage } from "@bufbuild/protobuf/codegenv2";
 import type { Transport, UnaryResponse } from "@connectrpc/connect";
-import { KvService, ReadConsistency } from "../gen/service_pb.js";
-import { plainOptions } from "../raft/core/plain-options.js";
-import { clientDialer } from "./client-dialer.js";
-import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "./endpoints.js";
-import { clientError, failureOf, PlacementError } from "./error.js";
-import { type CallLimits, type CallPlan, Failover } from "./failover.js";
-import { clusterIdProblem } from "./known-cluster.js";
-import { KnownNodes } from "./known-nodes.js";
-import { CLIENT_OPTIONS, warnOfMisspeltOptions } from "./misspelt-options.js";
-import type { PlacementClientOptions, RequestOptions } from "./options.js";
+import { KvService, ReadConsistency } from "../../gen/service_pb.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import { clientDialer } from "../client-dialer.js";
+import { PlacementConfigInvalid, parseAddress, parseEndpoints } from "../endpoints.js";
+import { clientError, failureOf, PlacementError } from "../error.js";
+import { type CallLimits, type CallPlan, Failover } from "../failover.js";
+import { clusterIdProblem } from "../known-cluster.js";
+import { KnownNodes } from "../known-nodes.js";
+import { CLIENT_OPTIONS, warnOfMisspeltOptions } from "../misspelt-options.js";
+import type { PlacementClientOptions, RequestOptions } from "../options.js";
+import { warnOfSwitch } from "../switch-warning.js";
+import { WriteIds } from "../write-ids.js";
 import { SnapshotStreamInvalid } from "./snapshot.js";
-import { warnOfSwitch } from "./switch-warning.js";
 import { OpeningWatches } from "./watch.js";
-import { WriteIds } from "./write-ids.js";
 
 /** The longest that a first write waits for the store's revision, in milliseconds and as a share of its deadline. */
 const REVISION_TIMEOUT_MS = 500;

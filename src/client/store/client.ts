@@ -1,11 +1,32 @@
 // The client of the placement center.
 
-import { Auth } from "../gen/etcd/rpc_pb.js";
-import { KvService, type MetricsResponse, type SnapshotInfo } from "../gen/service_pb.js";
-import { withJson, withShallowJson } from "../raft/core/json-view.js";
-import { plainOptions } from "../raft/core/plain-options.js";
-import type { NodeId } from "../raft/core/types.js";
-import { cancellable } from "./abort.js";
+import { Auth } from "../../gen/etcd/rpc_pb.js";
+import { KvService, type MetricsResponse, type SnapshotInfo } from "../../gen/service_pb.js";
+import { withJson, withShallowJson } from "../../raft/core/json-view.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { cancellable } from "../abort.js";
+import type {
+  ClusterLeader,
+  ClusterMember,
+  ClusterMembers,
+  CompactedNodeLog,
+  CompactNodeLogOptions,
+  DeleteRangeOptions,
+  DownloadSnapshotOptions,
+  ForceOptions,
+  GrantLeaseOptions,
+  LeaseView,
+  PlacementClientOptions,
+  RangeOptions,
+  ReadOptions,
+  RequestOptions,
+  SetOptions,
+  SkipEntryOptions,
+  SkippedEntry,
+  WatchMetricsOptions,
+  WriteConditions,
+} from "../options.js";
 import { ClientChannel } from "./channel.js";
 import { ClusterAdministration } from "./cluster-administration.js";
 import { type KeySelection, type KeySpace, WHOLE_STORE } from "./key-space.js";
@@ -28,33 +49,12 @@ import {
 import type { Lease } from "./lease.js";
 import { ClientLeases } from "./leases.js";
 import { acquireLock, type Lock, type LockOptions, observeLock } from "./lock.js";
-import type {
-  ClusterLeader,
-  ClusterMember,
-  ClusterMembers,
-  CompactedNodeLog,
-  CompactNodeLogOptions,
-  DeleteRangeOptions,
-  DownloadSnapshotOptions,
-  ForceOptions,
-  GrantLeaseOptions,
-  LeaseView,
-  PlacementClientOptions,
-  RangeOptions,
-  ReadOptions,
-  RequestOptions,
-  SetOptions,
-  SkipEntryOptions,
-  SkippedEntry,
-  WatchMetricsOptions,
-  WriteConditions,
-} from "./options.js";
 import type { SnapshotPart } from "./snapshot.js";
 import { toBytes, type ValueInput } from "./values.js";
 import { type WatchClientOptions, type WatchUpdate, watchKeys } from "./watch.js";
 
+export type * from "../options.js";
 export type { KvEntry } from "./kv.js";
-export type * from "./options.js";
 
 /** A subset of the store's keys, as created by `PlacementClient.namespace`. */
 export interface ClientNamespace {

@@ -1,6 +1,6 @@
 // The holder's side of a lease.
 
-import { PlacementError } from "./error.js";
+import { PlacementError } from "../error.js";
 
 /** The lifetime of a lease after one grant or renewal. */
 export interface LeaseTerm {

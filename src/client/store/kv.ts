@@ -11,12 +11,12 @@ import {
   type TxnOperationSchema,
   type TxnResponse,
   type TxnResult,
-} from "../gen/service_pb.js";
-import { assertNever } from "../raft/core/errors.js";
-import { type JsonValue, toJson } from "../raft/core/json-view.js";
-import { invalidArgument } from "./error.js";
+} from "../../gen/service_pb.js";
+import { assertNever } from "../../raft/core/errors.js";
+import { type JsonValue, toJson } from "../../raft/core/json-view.js";
+import { invalidArgument } from "../error.js";
+import type { DeleteRangeOptions, ReadOptions } from "../options.js";
 import { type KeySelection, type KeySpace, WHOLE_STORE } from "./key-space.js";
-import type { DeleteRangeOptions, ReadOptions } from "./options.js";
 import { StoredValue, toBytes, type ValueInput } from "./values.js";
 
 /** A key's value and metadata. The value is available as bytes (`value`), as `text`, and through `json()`. */

@@ -1,8 +1,8 @@
 // Adds the prefix of a namespace to its keys in requests, and removes it from keys in responses.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
-import type { KeyRangeSchema } from "../gen/service_pb.js";
-import { invalidArgument } from "./error.js";
+import type { KeyRangeSchema } from "../../gen/service_pb.js";
+import { invalidArgument } from "../error.js";
 
 /**
  * Selects one key, a prefix, or an interval of keys in UTF-8 byte order. `end` is exclusive, and an empty or absent bound is

@@ -10,11 +10,10 @@ import {
   RaftAdminService,
   RaftMetricsService,
   type SnapshotInfo,
-} from "../gen/service_pb.js";
-import { withJson } from "../raft/core/json-view.js";
-import type { NodeId } from "../raft/core/types.js";
-import { cancellable } from "./abort.js";
-import type { ClientChannel } from "./channel.js";
+} from "../../gen/service_pb.js";
+import { withJson } from "../../raft/core/json-view.js";
+import type { NodeId } from "../../raft/core/types.js";
+import { cancellable } from "../abort.js";
 import type {
   ClusterLeader,
   ClusterMember,
@@ -27,7 +26,8 @@ import type {
   SkipEntryOptions,
   SkippedEntry,
   WatchMetricsOptions,
-} from "./options.js";
+} from "../options.js";
+import type { ClientChannel } from "./channel.js";
 import { downloadSnapshot, type SnapshotPart } from "./snapshot.js";
 
 const { method } = RaftAdminService;

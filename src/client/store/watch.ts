@@ -8,18 +8,18 @@ import {
   WatchEvent_Kind,
   WatchRequestSchema,
   type WatchResponse,
-} from "../gen/service_pb.js";
-import { withShallowJson } from "../raft/core/json-view.js";
-import { isTlsMismatch } from "../rpc/transport-errors.js";
-import { encodeInput } from "../rpc/wire/encode-input.js";
-import { abortedWith } from "../util/aborted-with.js";
-import { type Backoff, backoffMs } from "../util/backoff.js";
-import { delay } from "../util/delay.js";
-import { systemClock } from "../util/system-clock.js";
-import { type AttemptFailure, failureOf, PlacementError } from "./error.js";
+} from "../../gen/service_pb.js";
+import { withShallowJson } from "../../raft/core/json-view.js";
+import { isTlsMismatch } from "../../rpc/transport-errors.js";
+import { encodeInput } from "../../rpc/wire/encode-input.js";
+import { abortedWith } from "../../util/aborted-with.js";
+import { type Backoff, backoffMs } from "../../util/backoff.js";
+import { delay } from "../../util/delay.js";
+import { systemClock } from "../../util/system-clock.js";
+import { type AttemptFailure, failureOf, PlacementError } from "../error.js";
+import { DISPLACED, OTHER_HISTORY } from "../known-cluster.js";
+import type { KnownNodes } from "../known-nodes.js";
 import type { KeySelection, KeySpace } from "./key-space.js";
-import { DISPLACED, OTHER_HISTORY } from "./known-cluster.js";
-import type { KnownNodes } from "./known-nodes.js";
 import { type KeyedEntry, keyedEntry } from "./kv.js";
 
 /** Options of `PlacementClient.watch`. */

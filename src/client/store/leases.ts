@@ -1,15 +1,15 @@
 // Implements the PlacementClient calls for leases, and tracks the leases that the client renews until it is closed. The calls are
 // documented on PlacementClient.
 
-import { KvService } from "../gen/service_pb.js";
-import { durationMs, longMs, shortMs } from "../protocol/long-duration.js";
-import { withJson } from "../raft/core/json-view.js";
-import { plainOptions } from "../raft/core/plain-options.js";
-import { callUnary } from "../rpc/dialing/unary.js";
+import { KvService } from "../../gen/service_pb.js";
+import { durationMs, longMs, shortMs } from "../../protocol/long-duration.js";
+import { withJson } from "../../raft/core/json-view.js";
+import { plainOptions } from "../../raft/core/plain-options.js";
+import { callUnary } from "../../rpc/dialing/unary.js";
+import { PlacementError } from "../error.js";
+import type { GrantLeaseOptions, LeaseView, RequestOptions } from "../options.js";
 import type { ClientChannel } from "./channel.js";
-import { PlacementError } from "./error.js";
 import { elapsedMs, Lease, type LeaseTerm, MIN_RENEWAL_SHARE, readClocks, reliableMs } from "./lease.js";
-import type { GrantLeaseOptions, LeaseView, RequestOptions } from "./options.js";
 
 const LEASES_PER_PAGE = 10_000;
 

@@ -1,7 +1,7 @@
 // Converts values between bytes, as the store has them, and text or objects.
 
-import { parseJson } from "../util/json.js";
-import { invalidArgument, PlacementError } from "./error.js";
+import { parseJson } from "../../util/json.js";
+import { invalidArgument, PlacementError } from "../error.js";
 
 /** A value to store. A string is stored as UTF-8, a Uint8Array unchanged, and everything else as JSON. */
 export type ValueInput = string | Uint8Array | number | boolean | object;
