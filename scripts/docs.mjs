@@ -38,9 +38,9 @@ const TABLES = {
   "examples/database/tenants.test.ts": listing,
   "examples/database/tenants.ts": listing,
 };
-/** The only page that may link to the repository's code. The package leaves it out, so no page may link to it either. */
-const ARCHITECTURE = "docs/internals/architecture.md";
-const NOT_PACKED = /^((src|test|scripts|api|bench)(\/|$)|docs\/internals\/architecture\.md$)/;
+/** The only pages that may link to the repository's code. The package leaves them out, so no other page may link to them. */
+const CODE_PAGES = ["docs/internals/architecture.md", "docs/internals/automatic-actions.md"];
+const CODE = /^(src|test|scripts|api|bench)(\/|$)/;
 
 function read(path) {
   return readFileSync(join(root, path), "utf8");
@@ -102,7 +102,7 @@ function withTable(text, name, table) {
 function misdirectedLinks(path, text, exported) {
   return [...text.matchAll(/\[([^[\]]*)\]\(([^):#\s]+)[^)]*\)/g)].flatMap(([, label, file]) => {
     const target = posix.join(posix.dirname(path), file);
-    if (NOT_PACKED.test(target) && path !== ARCHITECTURE)
+    if ((CODE.test(target) || CODE_PAGES.includes(target)) && !CODE_PAGES.includes(path))
       return `${path} links to ${target}, which users do not have: link a name to ${API_PAGE}, or write the path as code`;
     if (target === API_PAGE && label.includes("`") && !exported.has(/^`(.+)`$/.exec(label)?.[1]))
       return `${path} links ${label} to ${API_PAGE}, but that is not one exported name`;

@@ -101,7 +101,11 @@ function sidebar() {
       link: posix.join("/docs", path),
     })),
   }));
-  // The index cannot link to this page, because the package leaves it out.
-  sections.at(-1).items.unshift({ text: "Architecture", link: "/docs/internals/architecture" });
+  // The index cannot link to these pages, because the package leaves them out.
+  const internals = sections.at(-1);
+  internals.items.unshift(
+    { text: "Architecture", link: "/docs/internals/architecture" },
+    { text: "Automatic actions", link: "/docs/internals/automatic-actions" },
+  );
   return sections;
 }
