@@ -40,13 +40,14 @@ function compilerErrors(program: string): string[] {
   return stdout.split(/error TS\d+: /).slice(1);
 }
 
-test("the compiler says what is wrong with an async function, an unknown option, an index on an array and a selection", () => {
+test("the compiler says what is wrong with a definition", () => {
   const errors = compilerErrors(`
     const tables = { rows: table<string, { zone: string; tags: string[] }>() };
     defineDatabase({ tables, commands: { put: { async apply() {} } } });
     defineDatabase({ tables, commands: {}, queries: { one: async () => 1 } });
     defineDatabase({ tables, commands: {}, backfills: { fill: { table: "rows", async apply() {} } } });
     defineDatabase({ tables, commands: { put: { apply() {}, handler() {} } } });
+    defineDatabase({ tables, commands: { put() {} } });
     tables.rows.index("byTag", ["tags"]);
     defineDatabase({ tables, commands: {}, views: { all: async () => ({ rows: {} }) } });
     defineDatabase({ tables, commands: {}, views: { all: () => ({ rows: {}, others: {} }) } });
@@ -58,6 +59,7 @@ test("the compiler says what is wrong with an async function, an unknown option,
     expect.stringContaining("a query must not be async"),
     expect.stringContaining("a backfill must not be async"),
     expect.stringContaining("a command has only the options input and apply"),
+    expect.stringContaining("a command must be an object"),
     expect.stringContaining("an index needs a top-level field that holds a string"),
     expect.stringContaining("a view must not be async"),
     expect.stringContaining("a view can select only declared tables"),

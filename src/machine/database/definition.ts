@@ -162,15 +162,17 @@ export interface DatabaseCommand<State, Schema> {
   readonly apply: CommandDefinition<State, Schema>["apply"];
 }
 
-/** Turns an asynchronous handler or an unknown option into a type error. */
+/** Turns an asynchronous handler, an unknown option or a bare function, which inherits a method `apply`, into a type error. */
 export type StrictCommands<Commands> = {
-  readonly [Name in keyof Commands]: {
-    readonly [Option in keyof Commands[Name]]: Option extends "apply"
-      ? Synchronous<Commands[Name][Option]>
-      : Option extends "input"
-        ? unknown
-        : Mistake<"a command has only the options input and apply">;
-  };
+  readonly [Name in keyof Commands]: Commands[Name] extends (...args: never) => unknown
+    ? Mistake<"a command must be an object, as in { input, apply }">
+    : {
+        readonly [Option in keyof Commands[Name]]: Option extends "apply"
+          ? Synchronous<Commands[Name][Option]>
+          : Option extends "input"
+            ? unknown
+            : Mistake<"a command has only the options input and apply">;
+      };
 };
 
 /**
