@@ -5,6 +5,7 @@ import type { DescMessage } from "@bufbuild/protobuf";
 import { useNodeUtil } from "../protocol/values/platform.js";
 import { plainOptions } from "../raft/core/plain-options.js";
 import { DEFAULT_LOGGER } from "../raft/shared/default-logger.js";
+import { requireKnownOptions } from "../util/unknown-option.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
 import { ChangeHistory } from "./feed/change-history.js";
 import { type InputCodec, inputCodec, isInputSchema } from "./input/input.js";
@@ -232,7 +233,7 @@ function compile(
   const options = Object.fromEntries(
     entriesOf(plainOptions(definition, ["input", "since", "apply"]), path, "{ input, apply }"),
   );
-  requireKnownOptions(options, commandOptions.names, `${path}.`, commandOptions.owner);
+  requireKnownOptions(options, { ...commandOptions, path: `${path}.` });
   const { input, since = earliest, apply } = options;
   if (!name.isWellFormed() || Buffer.byteLength(name) > MAX_NAME_BYTES) {
     throw new TypeError(`the name of ${path} must be valid Unicode of at most ${MAX_NAME_BYTES} bytes`);
@@ -253,20 +254,6 @@ function compile(
     message,
     apply,
   };
-}
-
-/** @param owner names the thing that has the options, as in "a command" */
-export function requireKnownOptions(
-  options: object,
-  names: readonly string[],
-  path: string,
-  owner: string,
-): void {
-  const unknown = Object.keys(options).find((name) => !names.includes(name));
-  if (unknown === undefined) return;
-  throw new TypeError(
-    `${path}${unknown} is not an option: ${owner} has ${names.slice(0, -1).join(", ")} and ${names.at(-1)}`,
-  );
 }
 
 export function requireSynchronous(

@@ -3,15 +3,9 @@
 import { CONVERSIONS, isReservedName } from "../../protocol/typed/reserved-names.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { shown } from "../../util/shown.js";
+import { requireKnownOptions } from "../../util/unknown-option.js";
 import type { ChangeHistoryLimits, MigrationOptions, QueryDefinitions } from "../definition.js";
-import {
-  type CompiledBackfill,
-  entriesOf,
-  type Machine,
-  requireKnownOptions,
-  requireSynchronous,
-  tablesOf,
-} from "../machine.js";
+import { type CompiledBackfill, entriesOf, type Machine, requireSynchronous, tablesOf } from "../machine.js";
 import type { Transaction } from "../tables/table.js";
 import { type DeclaredIndexes, indexesOf, type TableDefinition } from "../tables/table-definition.js";
 import { databaseMachine } from "./database-machine.js";
@@ -152,7 +146,7 @@ export function defineDatabase<
   DatabaseReadTransaction<Tables>
 > {
   const tables = new Map(tablesOf(definition).map(([name, table]) => [name, checkTable(name, table)]));
-  requireKnownOptions(definition, OPTIONS, "", "a database");
+  requireKnownOptions(definition, { names: OPTIONS, owner: "a database", path: "" });
   const { strict: isStrict = false } = definition;
   if (typeof isStrict !== "boolean")
     throw new TypeError(`strict must be true or false, but is ${shown(isStrict)}`);
@@ -193,7 +187,7 @@ function checkBackfill(
   const options = Object.fromEntries(
     entriesOf(plainOptions(definition, ["table", "apply"]), path, "{ table, apply }"),
   );
-  requireKnownOptions(options, ["table", "apply"], `${path}.`, "a backfill");
+  requireKnownOptions(options, { names: ["table", "apply"], owner: "a backfill", path: `${path}.` });
   const { table, apply } = options;
   if (typeof table !== "string" || !tables.has(table))
     throw new TypeError(`${path}.table must be the name of a declared table, but is ${shown(table)}`);

@@ -1,5 +1,7 @@
 // Reads the argument of `range`. JavaScript can pass anything, and the layers below must all see the same values.
 
+import { describeUnknownOption } from "../../util/unknown-option.js";
+
 /** The options of one range. The table validates the keys when it encodes them. */
 export interface CheckedRange {
   readonly prefix: unknown;
@@ -53,11 +55,7 @@ function ignoredIn(options: unknown, names: readonly string[], method: string): 
     const example = method === "scan" ? "scan(table, { prefix })" : `${method}({ prefix })`;
     return `${method} takes an object, as in ${example}, but got ${kind}`;
   }
-  for (const name in Object(options)) {
-    if (!names.includes(name))
-      return `${method} has no option ${JSON.stringify(name)}: its options are ${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
-  }
-  return undefined;
+  return describeUnknownOption(Object(options), { names, owner: method, checksInherited: true });
 }
 
 /** Describes an argument that has no options, and would therefore select the whole table. */

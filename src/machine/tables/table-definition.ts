@@ -2,6 +2,7 @@
 
 import type { Mistake } from "../../protocol/typed/mistake.js";
 import { shown } from "../../util/shown.js";
+import { requireKnownOptions } from "../../util/unknown-option.js";
 import type { KeyPart, TableKey } from "./table-keys.js";
 
 /** The types of a table's keys and values. */
@@ -126,12 +127,8 @@ function checkOptions(index: string, options: unknown): IndexOptions {
     throw new TypeError(
       `the options of index ${index} must be an object, as in { unique: true }, but are ${shown(options)}`,
     );
-  const { unique, nulls, ...others }: { unique?: unknown; nulls?: unknown } = options;
-  const [unknown] = Object.keys(others);
-  if (unknown !== undefined)
-    throw new TypeError(
-      `the index ${index} has no option ${shown(unknown)}: its options are unique and nulls`,
-    );
+  requireKnownOptions(options, { names: ["unique", "nulls"], owner: `the index ${index}` });
+  const { unique, nulls }: { unique?: unknown; nulls?: unknown } = options;
   if (unique !== undefined && typeof unique !== "boolean")
     throw new TypeError(`the option unique of index ${index} must be a boolean, but is ${shown(unique)}`);
   if (nulls === undefined || nulls === "first" || nulls === "omit") return { unique, nulls };

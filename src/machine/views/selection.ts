@@ -6,11 +6,12 @@ import { invalid } from "../../raft/runtime/errors.js";
 import type { Interval } from "../../util/interval-tree.js";
 import { shown } from "../../util/shown.js";
 import { messageOf } from "../../util/thrown.js";
+import { requireKnownOptions } from "../../util/unknown-option.js";
 import type { IndexSpec } from "../database/catalog.js";
 import { keysInTable, positionsInIndex } from "../database/database-table.js";
 import { orderedSpec } from "../database/indexes/declared-indexes.js";
 import { Rejection } from "../errors.js";
-import { type DatabaseSchema, requireKnownOptions } from "../machine.js";
+import type { DatabaseSchema } from "../machine.js";
 import { tablePrefix } from "../tables/table.js";
 import type { DeclaredIndexes } from "../tables/table-definition.js";
 import { encodeBound } from "../tables/table-keys.js";
@@ -52,7 +53,7 @@ function rangeOf(
   indexes: DeclaredIndexes,
   options: Readonly<Record<string, unknown>>,
 ): SelectedRange {
-  requireKnownOptions(options, OPTIONS, `${table}.`, "a selection");
+  requireKnownOptions(options, { names: OPTIONS, owner: "a selection", path: `${table}.` });
   for (const [option, value] of Object.entries(options)) {
     if (value === undefined || (Array.isArray(value) && value.includes(undefined)))
       throw new TypeError(`${table}.${option} is or contains undefined: check the input, or omit the option`);

@@ -3,6 +3,7 @@
 import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
 import { invalid } from "../../raft/runtime/errors.js";
 import { shown } from "../../util/shown.js";
+import { type KnownOptions, requireKnownOptions } from "../../util/unknown-option.js";
 import type { CommandRejected } from "../command-rejected.js";
 import type { Rejection } from "./errors.js";
 import type { CommandTypes, Copied } from "./machine-types.js";
@@ -18,18 +19,17 @@ export interface CommandOptions extends StateCallOptions {
   readonly idempotencyKey?: string | undefined;
 }
 
-const COMMAND_OPTIONS: ReadonlySet<string> = new Set(["deadlineMs", "signal", "idempotencyKey"]);
+const COMMAND_OPTIONS: KnownOptions = {
+  names: ["deadlineMs", "signal", "idempotencyKey"],
+  owner: "a command",
+  checksInherited: true,
+};
 
 /** @throws RaftNodeError `invalidArgument` for an unknown option */
 export function requireCommandOptions(options: unknown): void {
   if (typeof options !== "object" || options === null)
     throw invalid(`the options of a command must be an object, but are ${shown(options)}`);
-  for (const name in options) {
-    if (!COMMAND_OPTIONS.has(name))
-      throw invalid(
-        `a command has no option ${shown(name)}: its options are deadlineMs, signal and idempotencyKey`,
-      );
-  }
+  requireKnownOptions(options, COMMAND_OPTIONS, invalid);
 }
 
 export type Arguments<Input, Options> = undefined extends Input

@@ -20,6 +20,7 @@ import type { NodeRequest } from "../../rpc/calls/node-handler.js";
 import { type Connection, isLoopback } from "../../rpc/connection.js";
 import { formatAddress, type HostAndPort } from "../../rpc/dialing/address.js";
 import { messageOf } from "../../util/thrown.js";
+import { describeUnknownOption } from "../../util/unknown-option.js";
 import { WatchedFile } from "../files/watched-file.js";
 import { AccessControl, type ErrorTranslator, type RequestFilter } from "../services/access/access.js";
 import { ACCESS_ROLES, needsNoAuthentication, type ServiceRoles } from "../services/access/access-policy.js";
@@ -411,9 +412,8 @@ export function plainAccessOptions(access: AccessOptions): AccessOptions {
 
 /** A misspelt option would leave the node without the authentication that its owner expects. */
 function checkAccessOptions(access: AccessOptions): void {
-  const unknown = Object.keys(access).find((name) => !OPTION_NAMES.includes(name));
-  if (unknown !== undefined)
-    throw new AccessConfigInvalid(`access.${unknown} is not an option: use ${OPTION_NAMES.join(", ")}`);
+  const problem = describeUnknownOption(access, { names: OPTION_NAMES, owner: "access", path: "access." });
+  if (problem !== undefined) throw new AccessConfigInvalid(problem);
   for (const roles of Object.values(access.serviceRoles ?? {})) {
     if (Array.isArray(roles) && roles.every((role) => ACCESS_ROLES.includes(role))) continue;
     throw new AccessConfigInvalid(

@@ -14,6 +14,7 @@ import type { InputOfView, ViewsOf } from "../../../protocol/views/view-types.js
 import { plainOptions } from "../../../raft/core/plain-options.js";
 import { invalid } from "../../../raft/runtime/errors.js";
 import { shown } from "../../../util/shown.js";
+import { requireKnownOptions } from "../../../util/unknown-option.js";
 import type { AuthorizeHook } from "./authorizer.js";
 import type { InputParser } from "./dropped-fields.js";
 import type { Authorization, RemoteCall, TableName } from "./remote-call.js";
@@ -176,8 +177,7 @@ function optionsOf(
   if (!isObject(value) || Array.isArray(value))
     throw invalid(`${path} must be an object such as ${example}, but is ${shown(value)}`);
   const options = { ...plainOptions(value, names) };
-  const unknown = Object.keys(options).find((name) => !names.includes(name));
-  if (unknown !== undefined) throw invalid(`${path}.${unknown} is not an option: use ${names.join(", ")}`);
+  requireKnownOptions(options, { names, owner: path, path: `${path}.` }, invalid);
   return options;
 }
 

@@ -1,0 +1,40 @@
+// Finds an option that a function does not have, which is usually misspelt.
+
+import { shown } from "./shown.js";
+
+export interface KnownOptions {
+  readonly names: readonly string[];
+  /** What has the options, as in "a command". */
+  readonly owner: string;
+  /** What precedes the name of an option in a definition or a configuration, as in "commands.put.". A call's options have no path. */
+  readonly path?: string;
+  /** Whether enumerable properties of the object's prototypes count too. Default: false. */
+  readonly checksInherited?: boolean;
+}
+
+/** Returns the error message for the first unknown option, or undefined if all are known. */
+export function describeUnknownOption(options: object, known: KnownOptions): string | undefined {
+  const { names, owner, path, checksInherited = false } = known;
+  for (const name in options) {
+    if (names.includes(name)) continue;
+    if (!checksInherited && !Object.hasOwn(options, name)) continue;
+    return path === undefined
+      ? `${owner} has no option ${shown(name)}: its options are ${listed(names)}`
+      : `${path}${name} is not an option: ${owner} has ${listed(names)}`;
+  }
+  return undefined;
+}
+
+/** @throws the result of `toError`, by default a TypeError, for the first unknown option */
+export function requireKnownOptions(
+  options: object,
+  known: KnownOptions,
+  toError: (message: string) => Error = TypeError,
+): void {
+  const problem = describeUnknownOption(options, known);
+  if (problem !== undefined) throw toError(problem);
+}
+
+function listed(names: readonly string[]): string {
+  return names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
+}
