@@ -22,7 +22,7 @@ import { findBackfill } from "./catalog.js";
 import { changeOf } from "./changes.js";
 import type { Database } from "./database.js";
 import { requiringIndexes } from "./indexes/unfinished-index.js";
-import { BATCH_SENDER, BatchSender } from "./operator/batch-sender.js";
+import { BatchSender } from "./operator/batch-sender.js";
 import { DatabaseSubmitter } from "./requests/database-submitter.js";
 import type { UpkeepCommand } from "./upkeep/commands.js";
 import { enableIndexOptions } from "./upkeep/index-format.js";
@@ -36,6 +36,8 @@ export interface BackfillWaitOptions {
 }
 
 export class DatabaseBinding extends EngineBinding {
+  readonly batches: BatchSender;
+
   constructor(
     private readonly database: Database,
     private readonly link: NodeLink,
@@ -43,7 +45,7 @@ export class DatabaseBinding extends EngineBinding {
   ) {
     super(link, submitter);
     this.#startUpkeep();
-    this.internals[BATCH_SENDER] = new BatchSender(link, (attempt) => this.#senderWith(attempt));
+    this.batches = new BatchSender(link, (attempt) => this.#senderWith(attempt));
   }
 
   /** Refuses unknown options, and gives an input that the leader has refused the same `cause` on every node. */

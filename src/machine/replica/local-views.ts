@@ -19,12 +19,10 @@ import { REASONS } from "../../raft/runtime/outcomes.js";
 import { abortedWith } from "../../util/aborted-with.js";
 import { interruptible } from "../../util/interruptible.js";
 import type { Machine } from "../machine.js";
-import type { ReplicaServices } from "../sending/replica-port.js";
-import type { TypedStateMachine } from "../typed-state-machine.js";
 import type { Selection } from "../views/selection.js";
 import type { StoredRow } from "../views/stored-row.js";
 import type { ViewReader } from "../views/view-reader.js";
-import { VIEW_STREAMS, ViewStreams } from "./view-streams.js";
+import type { ViewStreams } from "./view-streams.js";
 
 /** A member of `replica.views`. */
 export interface ReplicaViewFunction<Input, Tables> extends ViewFunction<Input, Tables> {
@@ -44,13 +42,9 @@ export type ReplicaViews<M extends Machine> = {
   >;
 };
 
-/** Returns the members that a replica has only if its machine has views. */
-export function viewMembers(stateMachine: TypedStateMachine, port: ReplicaServices): object {
-  const { views } = stateMachine;
-  if (views?.schema.views === undefined) return {};
-  const streams = new ViewStreams(views, stateMachine, port);
-  const functions = [...views.schema.views.keys()].map((name) => [name, viewFunction(streams, name)]);
-  return { views: Object.fromEntries(functions), [VIEW_STREAMS]: streams };
+export function viewFunctions(streams: ViewStreams): object {
+  const names = [...(streams.stateMachine.views?.schema.views?.keys() ?? [])];
+  return Object.fromEntries(names.map((name) => [name, viewFunction(streams, name)]));
 }
 
 function viewFunction(streams: ViewStreams, name: string): ReplicaViewFunction<unknown, AnyTables> {

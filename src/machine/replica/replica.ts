@@ -4,7 +4,7 @@ import { withIsRejection } from "../../protocol/command-rejected.js";
 import type { CommandFunction, QueryFunction } from "../../protocol/typed/calls.js";
 import type { ViewsMember } from "../../protocol/views/view-types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
-import { type BackfillWaitOptions, waitForBackfill } from "../database/database-binding.js";
+import { type BackfillWaitOptions, DatabaseBinding, waitForBackfill } from "../database/database-binding.js";
 import { warningOnce } from "../database/warning-once.js";
 import type { MachineTypes } from "../definition.js";
 import type { CompiledCommand, Machine } from "../machine.js";
@@ -13,9 +13,11 @@ import type { CommandOptions } from "../sending/command-sender.js";
 import type { ReplicaPort, ReplicaServices } from "../sending/replica-port.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
-import { type ReplicaViews, viewMembers } from "./local-views.js";
-import { queryFunction } from "./run-query.js";
+import { type ReplicaViews, viewFunctions } from "./local-views.js";
+import { withHandle } from "./replica-handle.js";
+import { queryFunctions } from "./run-query.js";
 import { scanTable, type TableScanner } from "./table-scan.js";
+import { ViewStreams } from "./view-streams.js";
 import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
 
 export type { CommandFunction };
@@ -103,20 +105,24 @@ export function routedReplica(
     return withIsRejection(command.name, send);
   };
   const commands = [...machine.commands].map(([name, command]) => [name, commandFunction(command)]);
-  const queries = [...machine.queries.keys()].map((name) => [
-    name,
-    queryFunction(stateMachine, binding, port, name),
-  ]);
-  return {
+  const queries = [...machine.queries.keys()].map((name) =>
+    queryFunctions(stateMachine, binding, port, name),
+  );
+  const views = stateMachine.views && new ViewStreams(stateMachine.views, stateMachine, port);
+  const replica: Replica & DatabaseMethods<Machine> & TableScanner = {
     commands: withoutConversions(Object.fromEntries(commands)),
-    queries: withoutConversions(Object.fromEntries(queries)),
+    queries: withoutConversions(Object.fromEntries(queries.map(({ name, call }) => [name, call]))),
     changes: (options = {}) => new ChangeFeed(stateMachine, binding, port, stopped, options, warn),
     whileLeader: (work) => whileLeader({ port, route }, stateMachine.leaderTasks, binding.sender, work),
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
     scan: (table, options = {}) => scanTable({ stateMachine, port, stopped }, table, options),
-    ...viewMembers(stateMachine, port),
-    ...binding.internals,
+    ...(views && { views: viewFunctions(views) }),
   };
+  return withHandle(replica, {
+    textQueries: new Map(queries.map(({ call, callAsText }) => [call, callAsText])),
+    batches: binding instanceof DatabaseBinding ? binding.batches : undefined,
+    views,
+  });
 }
 
 /** A conversion to text or to a number would otherwise run a command or query that is named `toString` or `valueOf`. */

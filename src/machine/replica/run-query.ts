@@ -17,18 +17,22 @@ const RETRY_MS = 100;
 
 export type QueryCall<Result = unknown> = (input: unknown, options?: StateReadOptions) => Promise<Result>;
 
-/** Maps each query function to a variant that returns the stored form of the result. An application's wrapper has none. */
-export const textVariants = new WeakMap<QueryCall, QueryCall<string>>();
+export interface QueryFunctions {
+  readonly name: string;
+  readonly call: QueryCall;
+  /** Returns the stored form of the result. */
+  readonly callAsText: QueryCall<string>;
+}
 
 /** The errors that come from `reject`. Remote callers may see these, but not a `CommandRejected` that a query has thrown itself. */
 export const queryRejections = new WeakSet<CommandRejected>();
 
-export function queryFunction(
+export function queryFunctions(
   stateMachine: TypedStateMachine,
   binding: EngineBinding,
   port: ReplicaServices,
   name: string,
-): QueryCall {
+): QueryFunctions {
   const variant =
     <Result>(
       run: (query: (state: unknown) => unknown) => Result,
@@ -57,8 +61,7 @@ export function queryFunction(
     (copy) => copy,
   );
   const callAsText = variant((query) => stateMachine.runQueryAsText(query), decodeValue);
-  textVariants.set(call, callAsText);
-  return withIsRejection(name, call);
+  return { name, call: withIsRejection(name, call), callAsText };
 }
 
 function requireNoRejection(_result: unknown, unused: Rejection | undefined): void {

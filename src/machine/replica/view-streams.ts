@@ -19,9 +19,6 @@ import { type Selection, selectionOf } from "../views/selection.js";
 import type { ViewReader } from "../views/view-reader.js";
 import { whenReadable } from "./run-query.js";
 
-/** The property by which the node's own services reach the streams of a replica. */
-export const VIEW_STREAMS = Symbol("view streams");
-
 /**
  * The deadline outlasts an election, and with the interval of progress it stays below 10 seconds. Unlike a linearizable read, this
  * one is also served by a follower with `forwarding: "refuse"`.

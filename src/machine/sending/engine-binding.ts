@@ -13,8 +13,6 @@ import type { Submitter } from "./submitter.js";
 
 export class EngineBinding {
   readonly sender: CommandSender;
-  /** The properties that the engine adds to the replica for the node's own services. */
-  readonly internals: Record<symbol, unknown> = {};
   protected readonly setup: GroupSetup;
   readonly #keyed: KeyedCommands;
 

@@ -3,9 +3,9 @@
 import type { DescService } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { Health } from "../../gen/grpc/health/v1/health_pb.js";
-import { batchSenderOf } from "../../machine/database/operator/batch-sender.js";
 import { TableReader } from "../../machine/database/operator/table-reader.js";
 import { NEWEST_FORMAT } from "../../machine/formats.js";
+import { handleOf } from "../../machine/replica/replica-handle.js";
 import { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { StateMachine } from "../../raft/runtime/ports.js";
 import { routeTable } from "../../rpc/calls/route-table.js";
@@ -89,7 +89,7 @@ export function mountServices<M extends StateMachine>(
     }),
     accessRoutes({ calls, identify: (caller) => access.identify(caller) }),
   ];
-  const sender = batchSenderOf(context);
+  const sender = handleOf(context)?.batches;
   if (machine?.database !== undefined && sender !== undefined)
     mounts.push(tableRoutes({ calls, reader: new TableReader(machine, machine.database), sender }));
   const services = [...servicesOf(mounts)];

@@ -10,7 +10,7 @@ import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { type Output, OutputClosed } from "../../../src/cli/output.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { defineDatabase, embedRaftNode, startRaftHost, table } from "../../../src/index.js";
-import { batchSenderOf } from "../../../src/machine/database/operator/batch-sender.js";
+import { handleOf } from "../../../src/machine/replica/replica-handle.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
 import { newBackup } from "../../admin/backup/backup-files.js";
@@ -236,7 +236,7 @@ test("an import with --if-absent adds the missing rows, and keeps all others", a
 test("an import with --if-absent stops at an existing row if the leader does not know the flag", async () => {
   const { node, importRows } = await startNode();
   await importRows('{"id":1,"name":"newer"}');
-  const sender = batchSenderOf(node) ?? expect.fail();
+  const sender = handleOf(node)?.batches ?? expect.fail();
   const send = sender.send.bind(sender);
   sender.send = ({ table, replace, rows }, ...rest) => send({ table, replace, rows }, ...rest);
   expect(await importRows(lines(3), "--key id --if-absent")).toMatchObject({

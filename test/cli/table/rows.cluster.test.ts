@@ -16,10 +16,10 @@ import {
   startRaftHost,
   table,
 } from "../../../src/index.js";
-import { batchSenderOf } from "../../../src/machine/database/operator/batch-sender.js";
 import { parseBatch } from "../../../src/machine/database/operator/parse-batch.js";
 import { DATABASE_VERSION } from "../../../src/machine/formats.js";
 import { encodeCommand } from "../../../src/machine/ledger/entry-format.js";
+import { handleOf } from "../../../src/machine/replica/replica-handle.js";
 import { encodeKey, type TableKey } from "../../../src/machine/tables/table-keys.js";
 import { SILENT } from "../../../src/raft/runtime/options.js";
 import { createToken, tokenLines } from "../../../src/server/services/access/access-tokens.js";
@@ -392,7 +392,7 @@ test("an index that is being built gets the rows that are written meanwhile", as
   const writeDuringBuild = (replica: MachineGroup<typeof machine>) =>
     new Promise((resolve) => {
       const database = replica.stateMachine.database ?? expect.fail();
-      const sender = batchSenderOf(replica) ?? expect.fail();
+      const sender = handleOf(replica)?.batches ?? expect.fail();
       const cancel = database.watch(() => {
         if ((database.catalog.indexes[0]?.cursor.rows ?? 0) === 0) return;
         cancel();

@@ -13,7 +13,8 @@ import type { ClusterTransportOptions } from "../../../src/client/cluster/option
 import { remoteDatabase } from "../../../src/client/database/remote-database.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import type { ExposeConfig, Machine } from "../../../src/index.js";
-import { viewMembers } from "../../../src/machine/replica/local-views.js";
+import { withHandle } from "../../../src/machine/replica/replica-handle.js";
+import { ViewStreams } from "../../../src/machine/replica/view-streams.js";
 import type { Forwarding } from "../../../src/raft/routing/leader-router.js";
 import { LocalClient } from "../../../src/raft/routing/local-client.js";
 import { DEFAULT_CALL_BUDGET } from "../../../src/raft/routing/request.js";
@@ -146,15 +147,20 @@ function serve(replica: TestReplica<typeof machine>, options: NodeOptions, link:
   const dialer = { dial: unused, neverSent: unused, close: unused };
   const calls = new LeaderCalls({ ...common, dialer, forwarding: options.forwarding });
   const client = new LocalClient({ ...common, router: calls.router, forward: unused });
-  const views = viewMembers(stateMachine, {
-    ...common,
-    ...DEFAULT_CALL_BUDGET,
-    wallClockMs: Date.now,
-    surveyMembers: unused,
-    read: (reader, call) => client.read(reader, call),
-  });
+  const views =
+    stateMachine.views &&
+    new ViewStreams(stateMachine.views, stateMachine, {
+      ...common,
+      ...DEFAULT_CALL_BUDGET,
+      wallClockMs: Date.now,
+      surveyMembers: unused,
+      read: (reader, call) => client.read(reader, call),
+    });
   const routes = databaseRoutes({
-    replica: { ...replica, ...common, ...views, calls, stateMachine, groupId: 0n, tokens: () => undefined },
+    replica: withHandle(
+      { ...replica, ...common, calls, stateMachine, groupId: 0n, tokens: () => undefined },
+      { textQueries: new Map(), views },
+    ),
     exposure: checkExposure({ ...expose, ...options.expose?.(Number(node.id)) }, machine),
     folders: () => ({ asOf: 0n, folders: new Map([[1n, { id: "folder", term: 1n }]]) }),
     maxInputBytes: 1_000,

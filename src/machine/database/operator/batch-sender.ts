@@ -21,14 +21,6 @@ const MAX_KEY_BYTES = 128;
 /** The input of this command is only the batch's key in `#inFlight`. The batch is attached to the entry later. */
 const COMMAND = { name: OPERATOR_COMMAND, input: { ...unvalidatedCodec(OPERATOR_COMMAND), encode: String } };
 
-/** The property under which the replica of a database has its sender. It is no part of the typed API. */
-export const BATCH_SENDER = Symbol("batchSender");
-
-export function batchSenderOf(replica: object): BatchSender | undefined {
-  const sender: unknown = Reflect.get(replica, BATCH_SENDER);
-  return sender instanceof BatchSender ? sender : undefined;
-}
-
 export class BatchSender {
   /** The sender is created for the first batch, because most replicas never get one. */
   #sender: CommandSender | undefined;

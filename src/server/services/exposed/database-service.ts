@@ -16,7 +16,8 @@ import {
 import { MAX_RESULT_LENGTH } from "../../../machine/handlers/budget.js";
 import { SESSION_ID_BYTES } from "../../../machine/ledger/entry-format.js";
 import type { Ledger } from "../../../machine/ledger/ledger.js";
-import { queryRejections, textVariants } from "../../../machine/replica/run-query.js";
+import { handleOf } from "../../../machine/replica/replica-handle.js";
+import { queryRejections } from "../../../machine/replica/run-query.js";
 import { CLIENT_ID, type OptionsWithId, SessionExpired } from "../../../machine/sending/client-id.js";
 import { DECODED_INPUT, type OptionsWithInput } from "../../../machine/sending/decoded-input.js";
 import { CommandRejected } from "../../../protocol/command-rejected.js";
@@ -213,7 +214,7 @@ async function runQuery(
     allowed?.afterValidation?.();
     const options = queryOptions(request, context, allowed?.deadlineMs ?? deadlineOf(context));
     const resultText =
-      (await textVariants.get(Reflect.get(replica.queries, name))?.(parsed, options)) ??
+      (await handleOf(replica)?.textQueries.get(Reflect.get(replica.queries, name))?.(parsed, options)) ??
       encodeValue(await call(replica.queries, name, parsed, options));
     const refuse = (problem: string): Error => new RaftNodeError("tooLarge", problem);
     if (resultText.length > MAX_RESULT_LENGTH)

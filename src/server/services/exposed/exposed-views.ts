@@ -10,7 +10,8 @@ import type {
   DatabaseViewRowSchema,
   SyncDatabaseViewRequest,
 } from "../../../gen/service_pb.js";
-import { VIEW_STREAMS, type ViewStreams } from "../../../machine/replica/view-streams.js";
+import { handleOf } from "../../../machine/replica/replica-handle.js";
+import type { ViewStreams } from "../../../machine/replica/view-streams.js";
 import type { Selection } from "../../../machine/views/selection.js";
 import type { ViewReader } from "../../../machine/views/view-reader.js";
 import type { FolderRecords } from "../../../protocol/folder-records.js";
@@ -28,7 +29,6 @@ import { handlerFailed, notExposed, toValue, withIssues } from "./remote-output.
 export interface ViewingReplica {
   readonly logger: Logger;
   readonly node: { readonly leaderId: NodeId | undefined };
-  readonly [VIEW_STREAMS]?: ViewStreams;
 }
 
 interface ViewParts {
@@ -62,7 +62,7 @@ export class ExposedViews {
     signal: AbortSignal,
   ): AsyncGenerator<MessageInitShape<typeof DatabaseViewResponseSchema>> {
     const { replica, exposure, authorizer, clock, folders } = this.parts;
-    const streams = replica[VIEW_STREAMS];
+    const streams = handleOf(replica)?.views;
     if (streams === undefined || !exposure.views.has(request.name)) throw notExposed("view", request.name);
     const selection = await this.#select(streams, request, context);
     const reader = await streams.open(selection, {

@@ -1,0 +1,26 @@
+// What the node's own services need of a replica, beyond its typed API.
+
+import type { BatchSender } from "../database/operator/batch-sender.js";
+import type { QueryCall } from "./run-query.js";
+import type { ViewStreams } from "./view-streams.js";
+
+export interface ReplicaHandle {
+  /** Maps each query function to a variant that returns the stored form of the result. An application's wrapper has none. */
+  readonly textQueries: ReadonlyMap<QueryCall, QueryCall<string>>;
+  /** Only a database has it. */
+  readonly batches?: BatchSender | undefined;
+  /** Only a database with views has it. */
+  readonly views?: ViewStreams | undefined;
+}
+
+/** The property is a symbol, so that it cannot collide with one that an application adds to its replica. */
+const HANDLE = Symbol("replica handle");
+
+export function withHandle<Members extends object>(replica: Members, handle: ReplicaHandle): Members {
+  return { ...replica, [HANDLE]: handle };
+}
+
+/** Returns undefined for a group that runs no typed machine. */
+export function handleOf(group: object): ReplicaHandle | undefined {
+  return Reflect.get(group, HANDLE);
+}
