@@ -441,8 +441,11 @@ export interface PeerTransport {
 export interface PeerLiveness {
   /** Whether messages got through in both directions within the last election timeout. False if the peer is unknown. */
   isAlive(id: NodeId): boolean;
-  /** Calls `listener` on every change. A restarted process is reported as lost and then as alive, however fast it restarted. */
-  watch(listener: (id: NodeId, isAlive: boolean) => void): Cancel;
+  /**
+   * Calls `listener` on every change. A restarted process is reported as lost and then as alive, however fast it restarted.
+   * @param leads whether the watcher leads a group with this peer. The peer may not know that yet, and then sends nothing.
+   */
+  watch(listener: (id: NodeId, isAlive: boolean) => void, leads?: (id: NodeId) => boolean): Cancel;
   /** The queue in which the groups take turns to react. Default: all groups react at once. */
   readonly queue?: GroupQueue | undefined;
 }

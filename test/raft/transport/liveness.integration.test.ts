@@ -154,6 +154,22 @@ describe("a peer process", () => {
     );
   });
 
+  it.each([
+    ["counts as alive at times if it only responds to its leader, which has no other peer", true, 4],
+    ["stays lost if it only responds, and its leader has stopped watching", false, 0],
+  ])("%s", async (_, isWatching, returns) => {
+    const { clock, notifications, peer, liveness, watch } = setUp();
+    peer.sends = false;
+    watch();
+    const cancel = liveness.watch(
+      () => {},
+      (id) => id === 2n,
+    );
+    if (!isWatching) cancel();
+    await clock.advance(60_000);
+    expect(notifications.filter((each) => each === "2 alive")).toHaveLength(returns);
+  });
+
   it("is reported as lost and then alive after a restart", async () => {
     const { clock, notifications, liveness, watch } = setUp();
     watch();

@@ -89,7 +89,10 @@ export class Sleep {
       isFinished: () => this.#activity.isIdle && this.#agreement.isReplicated,
       checked: () => (this.#watchdog.isOverdue ? this.#setAlarm() : parts.rested()),
     });
-    this.#unwatch = liveness.watch((id, isAlive) => this.#livenessChanged(id, isAlive));
+    this.#unwatch = liveness.watch(
+      (id, isAlive) => this.#livenessChanged(id, isAlive),
+      (id) => this.#leads && node.raft.tracker.get(id) !== undefined,
+    );
   }
 
   get isAsleep(): boolean {

@@ -8,7 +8,7 @@
 // | its connection ended, and a new one exists | no change |
 // | it responds late, or reports that it has no capacity | no change: it is busy |
 // | it has a new incarnation | lost, then alive |
-// | since its return, it has only responded, while another peer is alive | alive for one election timeout, after 4, 8, 16 and so on |
+// | since its return, it has only responded, while another peer is alive or this process leads it | alive for one election timeout, after 4, 8, 16 and so on |
 //
 // Time is counted in ticks of this process, so a local stall does not count.
 
@@ -48,6 +48,7 @@ export class ProcessLiveness implements PeerLiveness {
   readonly #options: ProcessLivenessOptions;
   readonly #notifier: LivenessNotifier;
   readonly #peers = new Map<NodeId, PeerState>();
+  readonly #leadChecks = new Set<(id: NodeId) => boolean>();
   #stopTicks: Cancel | undefined;
 
   constructor(options: ProcessLivenessOptions) {
@@ -65,15 +66,17 @@ export class ProcessLiveness implements PeerLiveness {
   }
 
   /** Heartbeats start with the first listener. */
-  watch(listener: (id: NodeId, isAlive: boolean) => void): Cancel {
+  watch(listener: (id: NodeId, isAlive: boolean) => void, leads?: (id: NodeId) => boolean): Cancel {
     const { clock, electionTimeoutMs } = this.#options;
     const cancel = this.#notifier.add(listener);
+    if (leads !== undefined) this.#leadChecks.add(leads);
     if (this.#stopTicks === undefined) {
       this.#stopTicks = clock.every(electionTimeoutMs / TICKS_PER_TIMEOUT, () => this.#tick());
       clock.soon(() => this.#tick());
     }
     return () => {
       cancel();
+      if (leads !== undefined) this.#leadChecks.delete(leads);
       if (this.#notifier.size === 0) this.close();
     };
   }
@@ -147,7 +150,7 @@ export class ProcessLiveness implements PeerLiveness {
       }
       peer.ticksSinceRequest += 1;
       peer.ticksSinceResponse += 1;
-      this.#introduceWhenDue(peer);
+      this.#introduceWhenDue(id, peer);
       this.#probe(id, peer);
       peer.hasProbedEarly = false;
     }
@@ -161,14 +164,15 @@ export class ProcessLiveness implements PeerLiveness {
    * A process that was down while this one joined its groups sends nothing here, and sleeping leaders would wait for it forever. If
    * it counts as alive for a moment, they wake and send it the membership. The pauses grow, because the link may work only one way.
    */
-  #introduceWhenDue(peer: PeerState): void {
+  #introduceWhenDue(id: NodeId, peer: PeerState): void {
     if (peer.ticksSinceResponse > TICKS_PER_TIMEOUT) peer.ticksUnacquainted = 0;
     if (peer.ticksUnacquainted === undefined) return;
     peer.ticksUnacquainted += 1;
     const doublings = Math.log2(peer.ticksUnacquainted / FIRST_INTRODUCTION_TICKS);
     if (doublings < 0 || !Number.isInteger(doublings)) return;
-    // If no peer sends requests, it is more likely that they cannot reach this process.
-    if ([...this.#peers.keys()].some((id) => this.isAlive(id))) peer.ticksSinceRequest = 0;
+    // If no peer sends requests, it is more likely that they cannot reach this process. But a sole voter may have no other peer.
+    const isReachable = [...this.#peers.keys()].some((other) => this.isAlive(other));
+    if (isReachable || [...this.#leadChecks].some((leads) => leads(id))) peer.ticksSinceRequest = 0;
   }
 
   /** Sends an unscheduled heartbeat, at most once per tick. */

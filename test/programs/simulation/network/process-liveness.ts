@@ -46,8 +46,8 @@ export class MachineLiveness implements PeerLiveness {
     return this.#liveness.isAlive(id);
   }
 
-  watch(listener: (id: NodeId, isAlive: boolean) => void): Cancel {
-    return this.#liveness.watch(listener);
+  watch(listener: (id: NodeId, isAlive: boolean) => void, leads?: (id: NodeId) => boolean): Cancel {
+    return this.#liveness.watch(listener, leads);
   }
 
   #send(other: MachineLiveness): void {
