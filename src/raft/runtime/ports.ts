@@ -161,9 +161,10 @@ export interface SnapshotReceiver {
   write(offset: number, data: Uint8Array): Promise<void>;
   /**
    * Verifies the size and checksum and makes the body durable.
-   * @throws if they do not match or the flush fails. The body is then discarded.
+   * @param verify reads the body after its checksum has matched. It is not called for a body that was finished before.
+   * @throws if they do not match, `verify` throws or the flush fails. The body is then discarded.
    */
-  finish(): Promise<void>;
+  finish(verify?: (body: AsyncIterable<Uint8Array>) => Promise<void>): Promise<void>;
   /** Keeps the received bytes for a later attempt. */
   suspend(): Promise<void>;
 }
@@ -270,6 +271,13 @@ export interface StateMachine {
    * the body throws when the node stops: let that error propagate, and the next start recovers as after a crash.
    */
   restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void>;
+
+  /**
+   * Reads a snapshot's body before the node gives up its state for it, and describes any damage. Each chunk is valid only until
+   * the next is requested. Called concurrently with the other methods. If this method is absent, only the body's checksum is
+   * verified, which does not show damage that was copied from the sender's state.
+   */
+  findSnapshotDamage?(body: AsyncIterable<Uint8Array>): Promise<string | undefined>;
 
   /**
    * Lists the state, so that the members can compare digests of it. Returns undefined if that is not possible right now. If this
@@ -470,6 +478,8 @@ export interface PeerInbox {
    * @throws RaftNodeError `inboxFull` if they do not fit, `nodeStopped` after a stop.
    */
   step(messages: readonly Message[]): void;
+  /** See `StateMachine.findSnapshotDamage`. A transport refuses a damaged snapshot instead of passing its message to `step`. */
+  findSnapshotDamage?(body: AsyncIterable<Uint8Array>): Promise<string | undefined>;
   /** Reports that a message to this peer could not be delivered. */
   reportUnreachable(id: NodeId): void;
   /** Reports that `PeerTransport.isDown` has become true for this peer. */

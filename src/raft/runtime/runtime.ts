@@ -446,6 +446,7 @@ export class Runtime implements NodeContext {
       id: this.options.id,
       inbox: this.inbox,
       peers: this.peers,
+      stateMachine: this.options.stateMachine,
       open: () => !this.#ended,
       received: () => this.#wakeForMessages(),
       isAsleep: () => this.isAsleep,

@@ -37,6 +37,7 @@ import { finish, runInSlices, type Work } from "../../util/work.js";
 import { readEtcdTxn } from "../etcd/etcd-reads.js";
 import { decodeCommand, encodeAllowFormat } from "./commands/kv-command.js";
 import { COMPACTED_PREFIX, KvFileCompaction } from "./disk/kv-file-compaction.js";
+import { findSnapshotDamage } from "./disk/kv-snapshot-format.js";
 import type { KvStore } from "./disk/kv-store.js";
 import { buildBlankStore, buildStore, fillFromSnapshot, INCOMING_PREFIX } from "./disk/kv-store-builder.js";
 import { openRecovered } from "./disk/kv-store-recovery.js";
@@ -317,6 +318,10 @@ export class KvStateMachine implements StateMachine {
 
   contents(): StateContents {
     return this.#writes.snapshot().contents();
+  }
+
+  findSnapshotDamage(body: AsyncIterable<Uint8Array>): Promise<string | undefined> {
+    return findSnapshotDamage(body);
   }
 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {

@@ -195,6 +195,15 @@ async function expectStopped(
   expect(errors.filter((message) => !/has failed.* stops/.test(message))).toEqual([]);
 }
 
+function makeCompactionWorthwhile(): void {
+  vi.spyOn(LmdbRecordStore.prototype, "isWorthRebuilding").mockResolvedValue(true);
+  vi.spyOn(KvStore.prototype, "usage").mockReturnValue({
+    fileBytes: 2 ** 20,
+    freeBytes: 2 ** 20,
+    usedBytes: 0,
+  });
+}
+
 afterEach(() => vi.restoreAllMocks());
 
 describe.each<readonly [string, () => Promise<Subject>]>([
@@ -216,6 +225,19 @@ describe.each<readonly [string, () => Promise<Subject>]>([
     await subject.expectUnavailable();
   });
 
+  test.each<readonly [string, (group: Subject["group"]) => Promise<unknown>]>([
+    ["a snapshot", ({ node }) => node.takeSnapshot()],
+    ["a backup", ({ node }) => node.openSnapshot({ take: true })],
+    ["a comparison", ({ node }) => node.compareStates()],
+    ["a compaction", ({ node }) => node.compact({ file: true })],
+  ])("stops when %s meets a damaged row", async (_, meet) => {
+    makeCompactionWorthwhile();
+    const subject = await start();
+    await damageRow(subject);
+    await expect(meet(subject.group)).rejects.toMatchObject({ name: "RaftNodeError" });
+    await expectStopped(subject, "checksum");
+  });
+
   test("stops when a flush fails", async () => {
     const subject = await start();
     await putDurably(subject, "a");
@@ -234,12 +256,7 @@ describe.each<readonly [string, () => Promise<Subject>]>([
     ["a compaction", async ({ stateMachine }) => stateMachine.compactFile?.(), true],
     ["a snapshot", ({ node }) => node.takeSnapshot({ deadlineMs: 60_000 }), false],
   ])("keeps no error for later if a file operation of %s fails", async (_, run, mayStop) => {
-    vi.spyOn(LmdbRecordStore.prototype, "isWorthRebuilding").mockResolvedValue(true);
-    vi.spyOn(KvStore.prototype, "usage").mockReturnValue({
-      fileBytes: 2 ** 20,
-      freeBytes: 2 ** 20,
-      usedBytes: 0,
-    });
+    makeCompactionWorthwhile();
     let subject = await start();
     let stops = 0;
     const failed = await failEachFileOperation(async (attempt, failing) => {
@@ -284,8 +301,6 @@ test.each<readonly [string, (group: DatabaseGroup) => Promise<unknown>]>([
   ["a command", ({ commands }) => commands.look("a")],
   ["a scan", async ({ scan }) => (await scan("rows"))[Symbol.asyncIterator]().next()],
   ["a view", ({ views }) => views.all.updates().next()],
-  ["a snapshot", ({ node }) => node.takeSnapshot()],
-  ["a comparison", ({ node }) => node.compareStates()],
 ])("a database stops when %s meets a damaged row", async (_, meet) => {
   const subject = await startDatabase();
   await damageRow(subject);

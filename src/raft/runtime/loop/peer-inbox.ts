@@ -3,7 +3,7 @@
 import type { NodeId } from "../../core/types.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
-import type { Message, PeerInbox } from "../ports.js";
+import type { Message, PeerInbox, StateMachine } from "../ports.js";
 import { nodeStopped } from "../requests/request-errors.js";
 import type { Inbox } from "./inbox.js";
 
@@ -11,6 +11,7 @@ export interface NodeInboxOptions {
   readonly id: NodeId;
   readonly inbox: Inbox;
   readonly peers: Pick<Peers, "admits" | "hasRemoved">;
+  readonly stateMachine: Pick<StateMachine, "findSnapshotDamage">;
   /** False once the node has ended. */
   readonly open: () => boolean;
   /** Schedules a cycle for the messages that were just queued. */
@@ -51,6 +52,18 @@ export class NodeInbox implements PeerInbox {
       throw error;
     }
     this.options.received();
+  }
+
+  async findSnapshotDamage(body: AsyncIterable<Uint8Array>): Promise<string | undefined> {
+    return this.options.stateMachine.findSnapshotDamage?.(this.#whileOpen(body));
+  }
+
+  /** A node that stops must not wait until a large body has been read. */
+  async *#whileOpen(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    for await (const chunk of body) {
+      if (this.isClosed) throw nodeStopped("it does not accept snapshots");
+      yield chunk;
+    }
   }
 
   reportUnreachable(id: NodeId): void {

@@ -5,7 +5,7 @@
 // A state that is too old is restored from the local snapshot, or else waits for one from the leader. A log that is too short is
 // advanced to the snapshot from which the state came. If neither is possible, data has been lost, and the node refuses to start.
 
-import { toError } from "../../../util/thrown.js";
+import { messageOf } from "../../../util/thrown.js";
 import { InvariantViolation } from "../../core/errors.js";
 import { newHardState, snapshotPosition } from "../../core/messages.js";
 import { type LogIndex, maxOf, type NodeId } from "../../core/types.js";
@@ -54,7 +54,7 @@ async function finishAdoption({ log, snapshots, stateMachine }: RecoveryParts): 
     await log.append({ snapshot, entries: [], hardState: hardStateFor(log, snapshot), mustSync: true });
   if (stateMachine.appliedIndex !== BOOTSTRAP_INDEX || snapshotPosition(snapshot).index !== BOOTSTRAP_INDEX)
     return;
-  if ((await findDamage(snapshot, snapshots)) === undefined)
+  if ((await findDamage(snapshot, snapshots, stateMachine)) === undefined)
     await restoreFrom(snapshot, await openBody(snapshot, snapshots), stateMachine);
 }
 
@@ -73,9 +73,9 @@ async function catchUpWithLog(parts: RecoveryParts, boundary: LogIndex): Promise
   const snapshot = snapshots.latest();
   const position = positionOf(parts);
   if (snapshot !== undefined && position === "beforeSnapshot") {
-    const damage = await findDamage(snapshot, snapshots);
+    const damage = await findDamage(snapshot, snapshots, stateMachine);
     if (damage === undefined) await restoreAtStart(parts, snapshot, boundary);
-    else awaitSnapshot(parts, `the newest snapshot is damaged (${damage.message})`);
+    else awaitSnapshot(parts, `the newest snapshot is damaged (${damage})`);
   } else if (position === "beforeBootstrap") {
     await stateMachine.apply([], BOOTSTRAP_INDEX);
   } else {
@@ -84,14 +84,17 @@ async function catchUpWithLog(parts: RecoveryParts, boundary: LogIndex): Promise
 }
 
 /** The checksum comes last, so the body is verified first: the state machine must never see damaged bytes. */
-async function findDamage(snapshot: Snapshot, snapshots: SnapshotStore): Promise<Error | undefined> {
+async function findDamage(
+  snapshot: Snapshot,
+  snapshots: SnapshotStore,
+  stateMachine: StateMachine,
+): Promise<string | undefined> {
   try {
-    await verifyBody(snapshot, snapshots);
-    return undefined;
+    return await verifyBody(snapshot, snapshots, stateMachine);
   } catch (error) {
     // The store withdraws a damaged snapshot. Other errors, such as too many open files, may be transient.
     if (snapshots.latest() !== undefined) throw error;
-    return toError(error);
+    return messageOf(error);
   }
 }
 

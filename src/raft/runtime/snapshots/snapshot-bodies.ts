@@ -76,11 +76,19 @@ export function isSamePosition(a: Snapshot, b: Snapshot): boolean {
   return first.index === second.index && first.term === second.term;
 }
 
-/** Reads a whole body, which makes the store verify it. @throws if the body is missing or damaged */
-export async function verifyBody(snapshot: Snapshot, snapshots: SnapshotStore): Promise<void> {
+/**
+ * Reads a whole body, which makes the store verify it. Then returns the damage that the state machine finds in it, if any.
+ * @throws if the body is missing or fails its checksum
+ */
+export async function verifyBody(
+  snapshot: Snapshot,
+  snapshots: SnapshotStore,
+  stateMachine: StateMachine,
+): Promise<string | undefined> {
   const body = await openBody(snapshot, snapshots);
   try {
     for await (const _ of chunksOf(body, true));
+    return isBootstrap(snapshot) ? undefined : await stateMachine.findSnapshotDamage?.(chunksOf(body, true));
   } finally {
     await body.close();
   }

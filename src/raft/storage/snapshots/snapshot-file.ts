@@ -161,13 +161,18 @@ export function noDiskSpace(file: string, problem: string, cause?: unknown): Sto
 
 /** Computes the checksum of the first `length` bytes, or of the whole file if it is shorter. */
 export async function checksumOfFile(handle: FileHandle, length: number): Promise<number> {
-  const buffer = Buffer.allocUnsafe(Math.max(1, Math.min(READ_BYTES, length)));
   let crc = 0;
+  for await (const chunk of chunksOfFile(handle, length)) crc = crc32(chunk, crc);
+  return crc;
+}
+
+/** Yields the first `length` bytes, or the whole file if it is shorter. The chunks share one buffer. */
+export async function* chunksOfFile(handle: FileHandle, length: number): AsyncGenerator<Uint8Array> {
+  const buffer = Buffer.allocUnsafe(Math.max(1, Math.min(READ_BYTES, length)));
   for (let offset = 0; offset < length; ) {
     const { bytesRead } = await handle.read(buffer, 0, Math.min(buffer.length, length - offset), offset);
     if (bytesRead === 0) break;
-    crc = crc32(buffer.subarray(0, bytesRead), crc);
+    yield buffer.subarray(0, bytesRead);
     offset += bytesRead;
   }
-  return crc;
 }

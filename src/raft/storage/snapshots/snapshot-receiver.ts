@@ -12,6 +12,7 @@ import { syncFolder } from "../storage-files.js";
 import {
   BYTES_BETWEEN_CHECKS,
   checksumOfFile,
+  chunksOfFile,
   damaged,
   flushOrRemove,
   writeUnlessFull,
@@ -119,15 +120,18 @@ export class FileReceiver implements SnapshotReceiver {
     });
   }
 
-  finish(): Promise<void> {
+  finish(verify?: (body: AsyncIterable<Uint8Array>) => Promise<void>): Promise<void> {
     return this.#serially(async (handle) => {
-      const complete = this.#received === Number(this.#descriptor.sizeBytes);
-      if (!complete || this.#crc !== this.#descriptor.crc32) {
+      try {
+        if (this.#received !== Number(this.#descriptor.sizeBytes))
+          throw damaged("incomplete", this.#partFile, `only ${this.#received} bytes of the body arrived`);
+        if (this.#crc !== this.#descriptor.crc32)
+          throw damaged("checksum", this.#partFile, "the received body's checksum does not match");
+        await verify?.(chunksOfFile(handle, this.#received));
+      } catch (error) {
         await this.#end("failed");
         await rm(this.#partFile, { force: true });
-        throw complete
-          ? damaged("checksum", this.#partFile, "the received body's checksum does not match")
-          : damaged("incomplete", this.#partFile, `only ${this.#received} bytes of the body arrived`);
+        throw error;
       }
       try {
         await flushOrRemove(this.#partFile, flushHandle(handle));

@@ -1,4 +1,4 @@
-// Receives snapshots: reads the header, writes the chunks to a file, verifies the checksum, and only then passes the MsgSnapshot
+// Receives snapshots: reads the header, writes the chunks to a file, verifies the body, and only then passes the MsgSnapshot
 // to the node. An interrupted stream leaves its data on disk for the next attempt to resume.
 
 import { create } from "@bufbuild/protobuf";
@@ -52,6 +52,8 @@ export class IncomingSnapshots {
   readonly #options: IncomingSnapshotsOptions;
   /** The streams in flight. Each file has only one writer. */
   readonly #active = new Set<IncomingSnapshot>();
+  /** The last damaged snapshot of each group. Its sender keeps offering it, and would transfer the whole body each time. */
+  readonly #refused = new WeakMap<OpenGroup, { readonly snapshotId: string; readonly error: Error }>();
 
   constructor(options: IncomingSnapshotsOptions) {
     this.#options = options;
@@ -59,7 +61,7 @@ export class IncomingSnapshots {
 
   /**
    * Serves one InstallSnapshot call of an admitted sender.
-   * @throws ConnectError. The data received so far stays on disk, unless its checksum is wrong.
+   * @throws ConnectError. The data received so far stays on disk, unless it is damaged.
    */
   async receive(
     stream: AsyncIterable<InstallSnapshotRequest>,
@@ -113,6 +115,8 @@ export class IncomingSnapshots {
     }
     const leave = await this.#enter(group, descriptor, stream);
     try {
+      const refused = this.#refused.get(group);
+      if (refused?.snapshotId === descriptor.snapshotId) throw refused.error;
       return header.probe
         ? await receivedSoFar(group, descriptor)
         : await this.#receiveBody(group, message, descriptor, stream);
@@ -163,11 +167,12 @@ export class IncomingSnapshots {
   }
 
   async #receiveBody(
-    { id, inbox, snapshots }: OpenGroup,
+    group: OpenGroup,
     message: Message,
     descriptor: SnapshotDescriptor,
     stream: IncomingStream,
   ): Promise<number> {
+    const { id, inbox, snapshots } = group;
     const { logger } = this.#options;
     const fields = {
       peer: stream.sender.id.toString(),
@@ -186,7 +191,17 @@ export class IncomingSnapshots {
       );
       throw error;
     }
-    await receiver.finish();
+    // This continues if the sender stops waiting, or a large body would never be accepted.
+    await receiver.finish(async (body) => {
+      const damage = await inbox.findSnapshotDamage?.(body);
+      if (damage === undefined) return;
+      const problem = `node ${fields.peer} sent a damaged snapshot, which was refused`;
+      const error = new EnvelopeError("malformed", `${problem} (${damage})`);
+      this.#refused.set(group, { snapshotId: descriptor.snapshotId, error });
+      const advice = `transfer leadership to another voter, and check the disk of node ${fields.peer}`;
+      logger.error({ ...fields, damage, needsAction: true }, `${problem}: ${advice}`);
+      throw error;
+    });
     logger.info(fields, "received a snapshot");
     inbox.step([message]);
     stream.counted.took(1);

@@ -18,6 +18,7 @@ import {
 } from "../../../gen/records/store_pb.js";
 import type { SnapshotSink } from "../../../raft/runtime/ports.js";
 import { verifiedBody } from "../../../raft/storage/state/row-checksum.js";
+import { describeFault, StorageFault } from "../../../raft/storage/storage-fault.js";
 import { crc32 } from "../../../util/checksum.js";
 import { binaryString } from "../../../util/rows.js";
 import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
@@ -41,7 +42,7 @@ import {
   readPage,
   withoutPrevious,
 } from "../tables/change-pages.js";
-import { encodeRecord, RecordArena } from "../tables/kv-record-codec.js";
+import { bodyOf, encodeRecord, RecordArena } from "../tables/kv-record-codec.js";
 import type { TableName } from "../tables/rows.js";
 import { MAX_STORED_KEY_BYTES } from "../tables/stored-keys.js";
 import type { KvPin, PinnedRow } from "./kv-store.js";
@@ -141,7 +142,7 @@ async function writeHistory(pin: KvPin, floor: bigint, sink: SnapshotSink): Prom
 }
 
 function changesOf({ key, encoded }: PinnedRow): readonly Change[] {
-  return PAGE_CODEC.read(verifiedBody("the store", key, encoded), binaryString(key)).changes;
+  return PAGE_CODEC.read(bodyOf(encoded), binaryString(key)).changes;
 }
 
 function changesFrame(page: ChangePage): Buffer {
@@ -216,6 +217,19 @@ export async function* readSnapshot(body: AsyncIterable<Uint8Array>): AsyncGener
     }
   }
   if (!trailer) throw new KvSnapshotInvalid("the snapshot ends before its trailer");
+}
+
+/** Describes the first damage in a body. A format that is too new is no damage, and is reported when the body is restored. */
+export async function findSnapshotDamage(body: AsyncIterable<Uint8Array>): Promise<string | undefined> {
+  try {
+    for await (const _ of readSnapshot(body));
+    return undefined;
+  } catch (error) {
+    if (error instanceof KvSnapshotTooNew) return undefined;
+    if (error instanceof KvSnapshotInvalid) return error.message;
+    if (error instanceof StorageFault) return describeFault(error);
+    throw error;
+  }
 }
 
 /**

@@ -35,7 +35,7 @@ export interface PinnedRow extends StoredRow {
 /** The store as of one moment. It must be released, because it keeps LMDB from reusing pages. */
 export interface KvPin {
   readonly state: KvStoreState;
-  /** The rows of a table in key order, until `maxBytes` is reached; empty at the end. */
+  /** The rows of a table in key order, until `maxBytes` is reached; empty at the end. @throws StorageFault */
   page(table: TableName, after: Uint8Array | undefined, maxBytes: number): readonly PinnedRow[];
   release(): void;
 }
@@ -98,15 +98,15 @@ export class KvStore implements TableFile {
   }
 
   get(table: TableName, key: string): Uint8Array | undefined {
-    const encoded = this.getEncoded(table, key);
+    const encoded = this.#getUnverified(table, key);
     return encoded && this.#read(() => verifiedBody(this.path, key, encoded));
   }
 
-  /** Returns a row with its checksum, without verifying it. */
+  /** Returns a row with its checksum. @throws StorageFault */
   getEncoded(table: TableName, key: RowKey): Uint8Array | undefined {
-    const rows = key.length === 0 ? undefined : this.#tables.get(table);
-    const stored = rows && this.#read(() => this.#lmdb.get(key, rows));
-    return stored && this.#copyOf(stored);
+    const encoded = this.#getUnverified(table, key);
+    if (encoded !== undefined) this.#read(() => verifiedBody(this.path, key, encoded));
+    return encoded;
   }
 
   scan(table: TableName, bounds: Bounds, limit: number): Chunk<Uint8Array> {
@@ -147,19 +147,22 @@ export class KvStore implements TableFile {
   /** Must not be called while a write is in flight, because the file may then show either state. */
   pin(): KvPin {
     const { rows, release } = this.#lmdb.pin(this.path);
-    const page: KvPin["page"] = (table, after, maxBytes) => {
+    const readPage: KvPin["page"] = (table, after, maxBytes) => {
       const found: PinnedRow[] = [];
       let bytes = 0;
       for (const { key, value: encoded } of rows(
         after === undefined ? "" : `${binaryString(after)}\0`,
         table,
       )) {
+        verifiedBody(this.path, key, encoded);
         found.push({ table, key, encoded });
         bytes += key.length + encoded.length;
         if (bytes >= maxBytes) break;
       }
       return found;
     };
+    const page: KvPin["page"] = (table, after, maxBytes) =>
+      this.#read(() => readPage(table, after, maxBytes));
     return { state: this.readState(), page, release };
   }
 
@@ -193,6 +196,12 @@ export class KvStore implements TableFile {
     };
     await this.#lmdb.commit(this.path, openAll, this.#watchdogMs, inTransaction(root));
     for (const [name, table] of opened) this.#tables.set(name, table);
+  }
+
+  #getUnverified(table: TableName, key: RowKey): Uint8Array | undefined {
+    const rows = key.length === 0 ? undefined : this.#tables.get(table);
+    const stored = rows && this.#read(() => this.#lmdb.get(key, rows));
+    return stored && this.#copyOf(stored);
   }
 
   /** Reports only damage, because a caller's key may cause other errors. */

@@ -104,6 +104,18 @@ test("a state that ends before the log begins is cleared before the restore", as
   expect(stateMachine.commands).toEqual(["new"]);
 });
 
+test("a state is not cleared for a snapshot in which the state machine finds damage", async () => {
+  const disk = await diskWithSnapshot();
+  const { log, snapshot } = disk;
+  const stateMachine = Object.assign(new NotebookMachine({ appliedIndex: 7n, commands: ["old"] }), {
+    clear: () => Promise.reject(new Error("the state was cleared")),
+    findSnapshotDamage: async () => "a record fails its checksum",
+  });
+  void log.append({ snapshot, entries: [], hardState: newHardState(3n, 0n, 50n), mustSync: true });
+  await recovered(disk, stateMachine);
+  expect(stateMachine.commands).toEqual(["old"]);
+});
+
 test.each([
   [
     "does not advance the index",
