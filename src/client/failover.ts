@@ -1,8 +1,10 @@
-// The only loop in which a client retries a call. Without it, every election and every stopped node would reach the application as
+// Retries a client's call on other nodes. Without that, every election and every stopped node would reach the application as
 // an error. A careless retry could apply a write twice, so an unknown outcome is retried only if the `CallPlan` allows it.
 //
 // Retries run in rounds. A round tries each node once, and goes to the leader next if an error names it. The pause between rounds
 // grows. When time runs out, the caller gets the most informative error, because the last one is often just a timeout.
+//
+// Feeds, views and watches have their own loops to reopen a stream, and so do the writes whose session has expired.
 
 import type { Transport } from "@connectrpc/connect";
 import { Attempts } from "../raft/runtime/outcomes.js";

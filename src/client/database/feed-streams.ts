@@ -9,7 +9,8 @@ import { abortedWith } from "../../util/aborted-with.js";
 import type { Clock } from "../../util/clock.js";
 import { StreamOrigin } from "../cluster/stream-origin.js";
 import type { DatabaseCalls } from "./database-calls.js";
-import { FeedFailures } from "./feed-failures.js";
+import { SilenceWatch } from "./silence-watch.js";
+import { StreamFailures } from "./stream-failures.js";
 
 export type ChangesRequest = MessageInitShape<typeof DatabaseChangesRequestSchema>;
 
@@ -17,9 +18,10 @@ const SILENCE_MS = 3 * FEED_PROGRESS_MS;
 const MAX_SILENCE_MS = 8 * SILENCE_MS;
 
 export class FeedStreams {
-  readonly #failures: FeedFailures;
-  /** How long a stream may be silent. It doubles while streams keep timing out, because a large change takes long on a slow link. */
-  #silenceMs = SILENCE_MS;
+  readonly #failures: StreamFailures;
+  readonly #silence: SilenceWatch;
+  /** Whether the current stream has had a response. */
+  #hasResponded = false;
   /** Whether the last stream was silent from its start, as behind a proxy that holds a response back until it ends. */
   #mayBeBuffered = false;
 
@@ -27,19 +29,22 @@ export class FeedStreams {
   constructor(
     private readonly calls: DatabaseCalls,
     wasServed: boolean,
-    private readonly timers: Pick<Clock, "after">,
+    timers: Pick<Clock, "every">,
   ) {
-    this.#failures = new FeedFailures(calls, wasServed);
+    this.#failures = new StreamFailures("feed", calls, wasServed);
+    this.#silence = new SilenceWatch(timers, { firstMs: SILENCE_MS, longestMs: MAX_SILENCE_MS });
   }
 
   async *open(request: ChangesRequest, options: CallOptions = {}): AsyncGenerator<DatabaseChangesResponse> {
+    this.#hasResponded = false;
     try {
       const until = this.#mayBeBuffered ? await this.#earlyEnd(request, options.signal) : undefined;
       yield* this.#untilSilent(until === undefined ? request : { ...request, until }, options);
       if (until !== undefined) throw new ConnectError("the feed has caught up", Code.Unavailable);
-    } catch (error) {
-      if (!(await this.#failures.mayContinue(error, options.signal))) throw error;
-      throw new ConnectError(ConnectError.from(error).rawMessage, Code.Unavailable);
+    } catch (thrown) {
+      const error = ConnectError.from(thrown);
+      if (!(await this.#failures.mayContinue(error, this.#hasResponded, options.signal))) throw thrown;
+      throw new ConnectError(error.rawMessage, Code.Unavailable);
     }
   }
 
@@ -59,7 +64,6 @@ export class FeedStreams {
   ): AsyncGenerator<DatabaseChangesResponse> {
     const ending = abortedWith(options.signal);
     StreamOrigin.share(ending.signal, StreamOrigin.of(options.signal));
-    let hasResponded = false;
     let isSilent = false;
     const abandon = (): void => {
       isSilent = true;
@@ -67,29 +71,29 @@ export class FeedStreams {
     };
     // A node responds at once. But a proxy may buffer all of a stream that has an end, so such a stream gets the limit that doubles.
     const isEndless = request.until === undefined;
-    let cancel = this.timers.after(isEndless ? SILENCE_MS : this.#silenceMs, abandon);
+    this.#silence.start(abandon, isEndless ? SILENCE_MS : undefined);
     this.#mayBeBuffered = false;
     try {
       for await (const response of this.calls.service.changes(request, {
         ...options,
         signal: ending.signal,
       })) {
-        cancel();
-        if (hasResponded) this.#silenceMs = SILENCE_MS;
-        hasResponded = true;
-        this.#failures.noteResponse();
+        this.#silence.stop();
+        this.#silence.noteResponse(this.#hasResponded);
+        this.#failures.noteResponse(!this.#hasResponded);
+        this.#hasResponded = true;
         yield response;
-        cancel = this.timers.after(this.#silenceMs, abandon);
+        this.#silence.start(abandon);
       }
       if (!isSilent) return;
     } catch (error) {
       if (!isSilent) throw error;
     } finally {
-      cancel();
+      this.#silence.stop();
       ending.abort();
     }
-    this.#mayBeBuffered = !hasResponded;
-    if (hasResponded || !isEndless) this.#silenceMs = Math.min(2 * this.#silenceMs, MAX_SILENCE_MS);
+    this.#mayBeBuffered = !this.#hasResponded;
+    if (this.#hasResponded || !isEndless) this.#silence.doubleLimit();
     throw new ConnectError("the stream is silent", Code.Unavailable);
   }
 }

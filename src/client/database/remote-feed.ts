@@ -28,7 +28,7 @@ type Position = Partial<FeedPosition> & Pick<FeedPosition, "index"> & { readonly
 export function remoteFeed(
   calls: DatabaseCalls,
   options: ChangesOptions,
-  timers: Pick<Clock, "after"> = systemClock,
+  timers: Pick<Clock, "every"> = systemClock,
 ): AsyncGenerator<object> {
   const { after, until } = options;
   checkUntil(until);

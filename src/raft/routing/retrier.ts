@@ -1,4 +1,4 @@
-// The only loop in which a node retries reads and writes. Between attempts, a request waits for a leader, up to its deadline.
+// Retries the reads and writes that a node routes to its leader. Between attempts, a request waits for a leader, up to its deadline.
 
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";

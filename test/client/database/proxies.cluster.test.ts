@@ -17,7 +17,7 @@ import { collect, PATIENT, type shop, startShop } from "./shop.js";
 const FAULTS: readonly ProxyFault[] = ["buffer", "stall", "reset", "late502", 404, 502, 503];
 const TEA = { item: "tea", count: 1 };
 /** Reopening a stream too early is harmless, so these tests need not wait for a real silence. */
-const HASTY: Pick<Clock, "after"> = { after: (delayMs, run) => systemClock.after(delayMs / 20, run) };
+const HASTY: Pick<Clock, "every"> = { every: (periodMs, run) => systemClock.every(periodMs / 20, run) };
 const { seed, numRuns } = propertyRuns(1);
 
 // With `redirect: "error"`, which connect-web sets, the fetch of Node.js 20 ignores its signal after a garbage collection.
