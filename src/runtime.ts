@@ -84,6 +84,7 @@ export type {
   NodeState,
   NodeStatus,
   StateAgreement,
+  Stuck,
 } from "./raft/runtime/status/status.js";
 export type { StopOptions } from "./raft/runtime/stopping.js";
 export type { ProposalTrace, TracePropagation, TraceProposal } from "./raft/runtime/tracing.js";

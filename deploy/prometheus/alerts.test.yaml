@@ -115,6 +115,13 @@ tests:
       - { series: 'raftnode_groups_led{job="placement-center",instance="c"}', values: "7x10" }
       - { series: 'raftnode_groups_impaired{job="placement-center",instance="c"}', values: "2x10" }
       - { series: 'raftnode_groups_diverged{job="placement-center",instance="c"}', values: "1x10" }
+      - series: 'raftnode_server_stuck{job="placement-center",instance="a",cause="unconfirmed"}'
+        values: "1x10"
+      - series: 'raftnode_groups_stuck{job="placement-center",instance="b",cause="notApplying"}'
+        values: "3x10"
+      - series: 'raftnode_groups_stuck{job="placement-center",instance="c",cause="impaired"}'
+        values: "2x10"
+      - { series: 'raftnode_network_one_way_peers{job="placement-center",instance="c"}', values: "1x10" }
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 10m
@@ -125,6 +132,9 @@ tests:
           - { labels: '{alertname="PlacementCenterOutOfSpace",instance="c"}', value: 1 }
           - { labels: '{alertname="PlacementCenterImpaired",instance="c"}', value: 1 }
           - { labels: '{alertname="PlacementCenterDiverged",instance="c"}', value: 1 }
+          - { labels: '{alertname="PlacementCenterStuck",instance="a"}', value: 1 }
+          - { labels: '{alertname="PlacementCenterStuck",instance="b"}', value: 1 }
+          - { labels: '{alertname="PlacementCenterOneWayLink",instance="c"}', value: 1 }
 
   - name: a node has every other kind of problem
     interval: 1m

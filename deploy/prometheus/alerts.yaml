@@ -166,6 +166,24 @@ groups:
           summary: "{{ $labels.instance }} runs but cannot serve"
           description: "Its state machine or disk hangs, or its state is lost. See docs/reference/special-cases.md, A node that cannot serve."
 
+      - alert: PlacementCenterStuck
+        expr: raftnode_server_stuck{job="placement-center",cause!="impaired"} == 1 or raftnode_groups_stuck{job="placement-center",cause!="impaired"} > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is stuck: {{ $labels.cause }}"
+          description: "No leader confirms its reads (unconfirmed), or it does not apply committed entries (notApplying). Run placement-center doctor."
+
+      - alert: PlacementCenterOneWayLink
+        expr: raftnode_network_one_way_peers{job="placement-center"} > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} hears from {{ $value }} nodes that it cannot reach"
+          description: "Its outgoing connections fail. Run placement-center doctor, which names these nodes."
+
       - alert: PlacementCenterDiverged
         expr: raftnode_server_diverged{job="placement-center"} == 1 or raftnode_groups_diverged{job="placement-center"} > 0
         labels:

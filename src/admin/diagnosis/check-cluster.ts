@@ -29,6 +29,7 @@ import {
 import { checkCopiedVoter, checkUnlistedVoters } from "./check-list.js";
 import { checkQuorum } from "./check-quorum.js";
 import { fullNodeFinding } from "./check-space.js";
+import { checkStuckNodes } from "./check-stuck.js";
 import { tasksOfGroup } from "./database-tasks.js";
 import { remedyForEndpoints, remedyForRefusal } from "./endpoint-remedy.js";
 import { allRespond, countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
@@ -86,6 +87,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkQuorum(votersOf(membership), presence, refusalOfVoter(failures, members, presence)),
     ...checkLeader(responses, voters),
     ...checkImpairments(responses),
+    ...checkStuckNodes(replicas),
     ...checkAgreement(
       responses.map(({ metrics: { id, agreement } }) => ({ node: id, group: undefined, agreement })),
     ),

@@ -19,6 +19,7 @@ import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions }
 import { checkProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
 import { fullNodeFinding } from "./check-space.js";
+import { checkLinks, checkStuckGroups } from "./check-stuck.js";
 import { tasksOfProcesses } from "./database-tasks.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
@@ -55,6 +56,8 @@ export function checkGroups(
     ...checkProcesses(processes, views),
     ...checkFailures(views),
     ...checkImpairments(groups),
+    ...checkStuckGroups(views),
+    ...checkLinks(responses.map(({ metrics }) => metrics)),
     ...checkAgreement(
       groups.map(({ id, processId, agreement }) => ({ node: processId, group: id, agreement })),
     ),

@@ -77,11 +77,20 @@ function unhealthyTable(groups: readonly GroupReport[], led: number): string[] {
   ];
 }
 
-function describeProblem({ state, problem, mismatchedPeers, impairment, agreement }: GroupReport): string {
+function describeProblem({
+  state,
+  problem,
+  mismatchedPeers,
+  impairment,
+  stuck,
+  leaderId,
+  agreement,
+}: GroupReport): string {
   if (state !== GroupState.RUNNING)
     return problem === "" ? stateName(state) : `${stateName(state)}: ${problem}`;
   if (mismatchedPeers.length > 0) return `bootstrapped differently than node ${mismatchedPeers.join(", ")}`;
   if (impairment !== "") return `cannot serve: ${impairment}`;
+  if (stuck !== undefined && leaderId !== 0n && mismatchedPeers.length === 0) return `stuck: ${stuck}`;
   const { divergedIndex = 0n, disputedIndex = 0n } = agreement ?? {};
   return divergedIndex > 0n || disputedIndex > 0n
     ? "its state differs from another replica's"

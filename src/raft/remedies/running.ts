@@ -79,6 +79,19 @@ export const RUNNING_REMEDIES = {
       option`if it has failed, or something still hangs, check the node's log and disk, then restart it`,
     ],
   },
+  stuck: {
+    when: "a node knows a leader, but makes no progress",
+    see: "reference/special-cases.md#a-node-that-is-stuck",
+    options: () => [
+      option`${CHECK_AGAIN} in a moment`,
+      option`if this persists, check the node's disk, and that it can connect to the other nodes`,
+    ],
+  },
+  oneWayLink: {
+    when: "a node hears from a peer, but cannot reach it",
+    see: "reference/special-cases.md#a-node-that-is-stuck",
+    options: () => [option`check the peer's address, and the firewalls and routes from this node to it`],
+  },
   freeSpace: {
     when: "a disk or a log is full, and writes are refused with `noSpace`",
     see: "operate/disks.md#full-disk",

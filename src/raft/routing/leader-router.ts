@@ -15,6 +15,7 @@ import type { Cancel, Clock } from "../runtime/ports.js";
 import type { ReadIndexOptions } from "../runtime/requests/reads.js";
 import { quarantined, stateLost } from "../runtime/requests/request-errors.js";
 import type { NodeEvents } from "../runtime/status/events.js";
+import type { Stuck } from "../runtime/status/status.js";
 import { ServiceError, ShuttingDown } from "./errors.js";
 import { FormerLeaderTimeout } from "./former-leader-timeout.js";
 import { type CallBudgetLimits, DEFAULT_CALL_BUDGET, type RoutedRequest } from "./request.js";
@@ -40,6 +41,8 @@ export interface RoutedNode {
   wake?(): void;
   /** Tells a sleeping group that a call depends on its leader. */
   markInUse?(): void;
+  /** @internal */
+  watchProgress?(listener: (stuck: Stuck) => void): Cancel;
   readIndex(options?: ReadIndexOptions): Promise<LogIndex>;
   on(event: "leader", listener: (event: NodeEvents["leader"]) => void): Cancel;
 }

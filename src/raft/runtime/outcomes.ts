@@ -18,7 +18,7 @@
  * | `membershipRefused` | never applied | see the message; `force` overrides some checks |
  * | `notMember` | never applied | use another node: this one was removed or has not been added yet |
  * | `noLeader` | (reads) not served | retry until a leader is elected |
- * | `readDropped` | (reads) not served: the state was being replaced, or the node failed | retry, on another node if necessary |
+ * | `readDropped` | (reads) not served: the state was being replaced, or the node failed or is stuck | retry, on another node if necessary |
  */
 export type RaftNodeErrorCode =
   | "notLeader"

@@ -15,7 +15,7 @@ import { type RebuildOptions, type RebuildResult, rebuildState } from "./compari
 import { forkProblem } from "./comparison/standing.js";
 import type { StateComparison } from "./comparison/verdict.js";
 import { invalid, NodeRemoved, RaftNodeError } from "./errors.js";
-import { confStateOf, isLearner, isMember, type Membership, wasRemoved } from "./membership/membership.js";
+import { confStateOf, isLearner, type Membership, wasRemoved } from "./membership/membership.js";
 import {
   MAX_ID,
   type MembershipOptions,
@@ -48,7 +48,7 @@ import type { EventStream, EventStreamOptions } from "./status/event-stream.js";
 import type { NodeEvents } from "./status/events.js";
 import type { Impairment } from "./status/impairment.js";
 import { OwnAddress } from "./status/own-address.js";
-import type { NodeStatus, StateAgreement } from "./status/status.js";
+import type { NodeStatus, StateAgreement, Stuck } from "./status/status.js";
 import { drain, handOver, type StopOptions, stopInOrder } from "./stopping.js";
 
 const RECOVERY_WARNING_MS = 30_000;
@@ -139,6 +139,21 @@ export class RaftNode implements AsyncDisposable {
   /** Why this node cannot serve although it runs. Undefined if it can. */
   get impairment(): Impairment | undefined {
     return this.#runtime.impairment;
+  }
+
+  /** @internal See `NodeStatus.stuck`. */
+  get stuck(): Stuck | undefined {
+    return this.#runtime.progress.stuck;
+  }
+
+  /** @internal Starts a read in the background, so that `stuck` is also found without callers. A sleeping group needs none. */
+  probeProgress(): void {
+    if (!this.isAsleep) this.#runtime.progress.probe();
+  }
+
+  /** @internal See `ProgressMonitor.watch`. */
+  watchProgress(listener: (stuck: Stuck) => void): Cancel {
+    return this.#runtime.progress.watch(listener);
   }
 
   /** See `NodeStatus.slowWriteMs`. */
@@ -233,7 +248,7 @@ export class RaftNode implements AsyncDisposable {
 
   /** Whether this node is a voter or learner in the applied membership, and no peer has reported its removal since. */
   get isMember(): boolean {
-    return isMember(this.membership, this.id) && !this.#runtime.isRemoved;
+    return this.#runtime.isMember;
   }
 
   /** The membership applied on this node. */
@@ -279,6 +294,11 @@ export class RaftNode implements AsyncDisposable {
   /** @internal Whether this is the member, or has heard from it recently. Only a leader hears from all members. */
   isActive(id: NodeId): boolean {
     return this.#runtime.peers.isActive(id);
+  }
+
+  /** @internal See `Peers.isFollowing`. */
+  isFollowing(id: NodeId): boolean {
+    return this.#runtime.peers.isFollowing(id);
   }
 
   /** @internal Resolves once a majority has responded to this leader after the call. @throws `notLeader`, or as `readIndex` does */
@@ -551,12 +571,14 @@ export class RaftNode implements AsyncDisposable {
     const runtime = this.#runtime;
     const { options, peers } = runtime;
     const core = runtime.coreStatus();
+    const { stuck } = this;
     const { id, clusterId, stateMachine, snapshots } = options;
     return withJson({
       id,
       clusterId,
       state: runtime.state,
       impairment: runtime.impairment,
+      ...(stuck && { stuck }),
       agreement: this.agreement,
       role: runtime.role,
       term: core.hardState.term,

@@ -19,6 +19,7 @@ import type { Standing } from "./comparison/standing.js";
 import { RaftNodeError } from "./errors.js";
 import { ApplyLag } from "./health/apply-lag.js";
 import { Health } from "./health/health.js";
+import { ProgressMonitor } from "./health/progress.js";
 import { SpaceMonitor } from "./health/space-monitor.js";
 import { ElectionGrace } from "./leadership/election-grace.js";
 import { createLeaderLossDetector, type LeaderLossDetector } from "./leadership/leader-loss.js";
@@ -30,16 +31,16 @@ import { Inbox } from "./loop/inbox.js";
 import { createMessageGate } from "./loop/message-gate.js";
 import { NodeInbox } from "./loop/peer-inbox.js";
 import { ReadyLoop } from "./loop/ready-loop.js";
-import { type Membership, wasRemoved } from "./membership/membership.js";
+import { isMember, type Membership, wasRemoved } from "./membership/membership.js";
 import { Peers } from "./membership/peers.js";
 import { NodeMetrics } from "./metrics.js";
 import type { NodeContext } from "./node-context.js";
 import { completeCompaction, maxTicksAtOnce, type RaftNodeOptions } from "./options.js";
 import type { Clock, Logger, PeerInbox, PeerTransport, Snapshot, SpaceState } from "./ports.js";
 import { AutomaticTransfer } from "./requests/automatic-transfer.js";
-import { evaluateHookOf, warnOfUndeclaredHook } from "./requests/evaluation.js";
+import { createRequests } from "./requests/create-requests.js";
 import { alreadyStopped, nodeStopped, notLeader, notMember } from "./requests/request-errors.js";
-import { Requests } from "./requests/requests.js";
+import type { Requests } from "./requests/requests.js";
 import { type NodeSettings, nodeSettings } from "./settings.js";
 import { Sleep } from "./sleep/sleep.js";
 import { isStateLost } from "./snapshots/recovery.js";
@@ -63,6 +64,7 @@ export class Runtime implements NodeContext {
   readonly requests: Requests;
   readonly snapshotting: Snapshotting;
   readonly applyLag: ApplyLag;
+  readonly progress: ProgressMonitor;
   readonly standing: Standing;
   /** Undefined if this replica does not compare its state with the other members. */
   readonly comparison: Comparison | undefined;
@@ -125,7 +127,7 @@ export class Runtime implements NodeContext {
       liveness: options.liveness,
     });
     this.#grace = new ElectionGrace(clock, electionTimeoutMs);
-    this.requests = this.#makeRequests();
+    this.requests = createRequests(this, this.#grace, () => this.#transport);
     const automaticTransfer = new AutomaticTransfer(this, this.requests.transfers);
     this.standing = createStanding(this);
     this.#forkGuard = new ForkGuard({ node: this.#node, peers: this.peers, standing: this.standing, logger });
@@ -139,6 +141,14 @@ export class Runtime implements NodeContext {
       snapshotting: () => this.snapshotting.operation,
     });
     this.applyLag = new ApplyLag(this, this.#node.raft.log);
+    this.progress = new ProgressMonitor(this, {
+      reads: this.requests.reads,
+      applying: () => this.#applier.operation,
+      isWriting: () => this.readysInFlight > 0,
+      log: this.#node.raft.log,
+      liveness: options.liveness,
+      graceMs: () => this.#grace.ms,
+    });
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
     const queue = options.liveness && (options.liveness.queue ?? new GroupQueue(clock, electionTimeoutMs));
@@ -271,6 +281,10 @@ export class Runtime implements NodeContext {
     return wasRemoved(membership, this.options.id) || (reportedRemoved && this.leaderId === undefined);
   }
 
+  get isMember(): boolean {
+    return isMember(this.peers.membership, this.options.id) && !this.isRemoved;
+  }
+
   /** Whether the group is asleep, waiting for activity. */
   get isAsleep(): boolean {
     return this.sleep?.isAsleep === true;
@@ -397,6 +411,7 @@ export class Runtime implements NodeContext {
     this.#ended = true;
     this.comparison?.halt();
     this.#ticker.stop();
+    this.progress.reset();
     this.#spaceMonitor.stop();
     this.#loop.halt();
     this.peers.close();
@@ -405,29 +420,6 @@ export class Runtime implements NodeContext {
     this.calls.failAll(errorOf);
     await halted;
     await snapshotsHalted;
-  }
-
-  #makeRequests(): Requests {
-    const { id, stateMachine } = this.options;
-    warnOfUndeclaredHook(stateMachine, this.logger);
-    const evaluate = evaluateHookOf(stateMachine);
-    return new Requests(this, {
-      id,
-      settings: this.settings,
-      appliedIndex: () => stateMachine.appliedIndex,
-      committedIndex: () => this.#node.raft.log.committed,
-      maxCommandBytes: () => this.#maxCommandBytes,
-      checkProposal: (command) => stateMachine.checkProposal?.(command),
-      evaluate: evaluate && this.#grace.timed(evaluate),
-      evaluatesWhenFull: stateMachine.evaluatesWhenFull,
-    });
-  }
-
-  get #maxCommandBytes(): number {
-    const { maxProposalBytes } = this.settings.limits;
-    const { maxCommandBytes = maxProposalBytes } = this.#transport;
-    const isAlone = this.peers.membership.addresses.size < 2;
-    return isAlone ? maxProposalBytes : Math.min(maxProposalBytes, maxCommandBytes);
   }
 
   #makeTicker(): Ticker {
@@ -536,7 +528,10 @@ export class Runtime implements NodeContext {
       electionTimeoutMs: this.settings.electionTimeoutMs,
       randomInt: this.settings.randomInt,
       isFitToLead: () => this.#health.isFitToLead,
-      rested: () => this.comparison?.rested(),
+      rested: () => {
+        this.progress.reset();
+        this.comparison?.rested();
+      },
       leaderLoss: this.#leaderLoss,
       node: this.#node,
       ticker: this.#ticker,
@@ -593,5 +588,7 @@ export class Runtime implements NodeContext {
   #checkHealth(): void {
     const isBehind = this.#health.check();
     if (isBehind && !this.isLeader) this.requests.proposals.giveUpAfter(this.#node.raft.log.persisted);
+    if (this.isMember && !this.isAsleep) this.progress.check();
+    else this.progress.reset();
   }
 }

@@ -18,6 +18,7 @@ import type { GroupQueue } from "../shared/group-queue.js";
 import { type TransportLimits, transportLimits } from "./limits.js";
 import { CrashDetector, type InboundConnection } from "./liveness/crash-detector.js";
 import { ProcessLiveness } from "./liveness/process-liveness.js";
+import { OneWayLinks } from "./one-way-links.js";
 import { AddressBook, type Addresses } from "./peers/address-book.js";
 import { type GroupServices, GroupTransport, type OpenGroups } from "./peers/open-groups.js";
 import { type Peer, PeerConnector, type PeerConnectorOptions } from "./peers/peer-connector.js";
@@ -55,6 +56,8 @@ export interface HostTransportOptions {
 }
 
 export interface HostTransport {
+  /** @internal The members that reach this process, but that it cannot reach. Known only if groups may sleep. */
+  readonly oneWayPeers: readonly NodeId[];
   /**
    * Opens the transport of one group. Closing it does not affect other groups.
    * @throws Error if the group is already open
@@ -126,17 +129,20 @@ class SharedTransport implements HostTransport, GroupServices {
   #end: Promise<void> | undefined;
 
   readonly liveness: ProcessLiveness;
+  readonly #oneWayLinks: OneWayLinks;
 
   constructor(options: HostTransportOptions, limits: TransportLimits) {
     this.#options = options;
     this.#limits = limits;
     const peers = (): NodeId[] => [...this.#addresses.members].filter((id) => id !== options.id);
+    const { electionTimeoutMs = DEFAULT_ELECTION_TIMEOUT_MS } = options;
     this.liveness = new ProcessLiveness({
       clock: options.clock,
-      electionTimeoutMs: options.electionTimeoutMs ?? DEFAULT_ELECTION_TIMEOUT_MS,
+      electionTimeoutMs,
       peers,
       sendHeartbeat: (to) => this.#peerOf(to)?.sender.sendHeartbeat(),
     });
+    this.#oneWayLinks = new OneWayLinks(options.clock, this.liveness, electionTimeoutMs);
     this.#crashes = new CrashDetector({
       clock: options.clock,
       peers,
@@ -234,11 +240,16 @@ class SharedTransport implements HostTransport, GroupServices {
     if (!this.#closed && this.#addresses.addressOf(id) !== undefined) this.#crashes.received(id, connection);
   }
 
+  get oneWayPeers(): readonly NodeId[] {
+    return [...this.#addresses.members].filter((id) => this.#oneWayLinks.has(id));
+  }
+
   observeIncarnation(id: NodeId, incarnation: string): void {
     if (this.#closed || this.#addresses.addressOf(id) === undefined) return;
     const known = this.#incarnations.get(id);
     if (known !== undefined && known !== incarnation) this.liveness.restarted(id);
     this.liveness.received(id);
+    if (this.liveness.isWatched) this.#oneWayLinks.received(id);
     if (known === incarnation) return;
     this.#incarnations.set(id, incarnation);
     const peer = this.#peers.get(id);

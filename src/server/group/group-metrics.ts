@@ -46,5 +46,8 @@ export function metricsPage<M extends StateMachine>(
     writeDiscovery?.(text);
     own?.(text);
   };
-  return () => prometheusText({ status: node.status(), metrics: metrics(), quotaBytes, version, more });
+  return () => {
+    node.probeProgress();
+    return prometheusText({ status: node.status(), metrics: metrics(), quotaBytes, version, more });
+  };
 }

@@ -235,7 +235,10 @@ function serveGroups<M extends StateMachine>(
       version: host.version,
       logger: host.logger,
       status: () => hostStatus(host, views()),
-      metrics: () => hostMetricsPage(host, hostMetrics(host, views(), managed.directory), readiness.alive),
+      metrics: () => {
+        for (const { open } of groups.list()) open?.started.node.probeProgress();
+        return hostMetricsPage(host, views(), managed.directory, readiness.alive);
+      },
       authorize: (path, request) => host.access.authorizePage(path, request),
     }),
     files: consoleFiles("groups", host.options.console),
@@ -270,6 +273,7 @@ function viewOf<M extends StateMachine>({ id, state, error, open }: HostedGroup<
     state: isRemoved ? "removed" : state,
     error,
     impairment: node?.impairment,
+    stuck: node?.stuck,
     slowWriteMs: node?.slowWriteMs,
     snapshotFailure: node?.snapshotFailure,
     agreement: node?.agreement,

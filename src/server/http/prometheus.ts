@@ -4,7 +4,7 @@
 import { differs } from "../../raft/runtime/comparison/standing.js";
 import type { NodeMetricsView } from "../../raft/runtime/metrics.js";
 import type { SpaceState } from "../../raft/runtime/ports.js";
-import type { NodeStatus } from "../../raft/runtime/status/status.js";
+import type { NodeStatus, Stuck } from "../../raft/runtime/status/status.js";
 import type { LogFileStats } from "../../raft/storage/log/log-file.js";
 import type { PeerMetricsView, ReceivedMetricsView } from "../../raft/transport/transport-metrics.js";
 import type { DialledRpcView } from "../../rpc/dialing/http2-dialer.js";
@@ -30,6 +30,8 @@ export interface PrometheusInput {
   /** Writes the application's own metrics. */
   readonly more?: ((text: PrometheusText) => void) | undefined;
 }
+
+export const STUCK_CAUSES: readonly Stuck["cause"][] = ["impaired", "unconfirmed", "notApplying"];
 
 /** Returns the response body for a scrape. */
 export function prometheusText({ status, metrics, quotaBytes, version, more }: PrometheusInput): string {
@@ -140,6 +142,10 @@ function writeStatus(text: PrometheusText, status: NodeStatus): void {
     "1 while this node cannot serve: its state machine or disk hangs, or its state is lost or has diverged.",
     Number(status.impairment !== undefined),
   );
+  for (const cause of STUCK_CAUSES) {
+    const value = Number(status.stuck?.cause === cause);
+    text.gauge("server_stuck", "1 while this node makes no progress, by cause.", value, { cause });
+  }
   text.gauge(
     "server_diverged",
     "1 while the state of this node differs from that of another replica.",

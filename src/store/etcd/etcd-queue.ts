@@ -194,7 +194,7 @@ export class EtcdQueue {
         await this.#changed(etcdSpan(key, rangeEnd), seen + 1n, signal, () => true);
       }
     };
-    return this.parts.calls.stream(context, follow.bind(this));
+    return this.parts.calls.follow(context, follow.bind(this));
   }
 
   async #newest(name: Uint8Array, upTo: bigint, context: HandlerContext): Promise<Found> {

@@ -75,7 +75,7 @@ export function etcdWatch(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeo
   return {
     watch: (requests, context) =>
       streamWithEtcdErrors(
-        parts.calls.stream(context, (signal) => {
+        parts.calls.follow(context, (signal) => {
           const needsLeader = context.requestHeader.get("hasleader") === "true";
           const stream = new WatchStream(parts, responseMemoryOf(context, "read"), signal);
           return stream.respond(withFirstRevision(requests, context), needsLeader);

@@ -25,7 +25,10 @@ const WARN_EVERY_MS = 10_000;
 
 export interface MessageGateOptions {
   readonly id: NodeId;
-  readonly peers: Pick<Peers, "applied" | "recordContact" | "membership" | "refuse" | "spaceReported">;
+  readonly peers: Pick<
+    Peers,
+    "applied" | "recordContact" | "recordResponse" | "membership" | "refuse" | "spaceReported"
+  >;
   /** Run first, to check that the sender and the receiver are the replicas that each expects. */
   readonly guards: readonly { accepts(message: Message): boolean }[];
   readonly reads: Pick<Reads, "forfeitLease">;
@@ -101,6 +104,8 @@ export class MessageGate {
     const { msgType, from } = message;
     // A forwarded request names the node that made it, not the node that sent it.
     if (message.term !== 0n && msgType !== MessageType.MsgTransferLeader) peers.recordContact(from);
+    if (msgType === MessageType.MsgHeartbeatResponse || msgType === MessageType.MsgAppendResponse)
+      peers.recordResponse(from);
     const hasSpace = acceptsLeadership(message);
     if (hasSpace !== undefined) peers.spaceReported(from, hasSpace, readBacklog(message));
     const applied = readApplied(message);

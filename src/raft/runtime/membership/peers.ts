@@ -27,7 +27,8 @@ export class Peers {
   #membership: Membership;
   #transport: PeerTransport | undefined;
   readonly #lastContactMs = new Map<NodeId, number>();
-  // Most groups never need the next four collections, so they are created on first use.
+  // Most groups never need the next five collections, so they are created on first use.
+  #lastResponseMs: Map<NodeId, number> | undefined;
   /** The peers that decline leadership, each with its backlog if that is its only reason. */
   #declining: Map<NodeId, bigint | undefined> | undefined;
   #removed: Set<NodeId> | undefined;
@@ -107,6 +108,14 @@ export class Peers {
     if (isMember(this.#membership, id)) this.#lastContactMs.set(id, this.#awakeMs());
   }
 
+  /** Records a response to this leader's heartbeat or entries. */
+  recordResponse(id: NodeId): void {
+    const contactMs = this.#lastContactMs.get(id);
+    if (contactMs === undefined) return;
+    this.#lastResponseMs ??= new Map();
+    this.#lastResponseMs.set(id, contactMs);
+  }
+
   spaceReported(id: NodeId, hasSpace: boolean, backlog?: bigint): void {
     if (hasSpace) this.#declining?.delete(id);
     else if (isMember(this.#membership, id))
@@ -126,9 +135,16 @@ export class Peers {
   }
 
   isActive(id: NodeId): boolean {
-    const { id: self, activeMs, liveness } = this.options;
-    if (id === self) return true;
-    const lastContactMs = this.#lastContactMs.get(id);
+    return id === this.options.id || this.#isRecent(id, this.#lastContactMs.get(id));
+  }
+
+  /** Whether the peer has recently responded to this leader. One that cannot hear it is still active, because it asks for votes. */
+  isFollowing(id: NodeId): boolean {
+    return this.#isRecent(id, this.#lastResponseMs?.get(id));
+  }
+
+  #isRecent(id: NodeId, lastContactMs: number | undefined): boolean {
+    const { activeMs, liveness } = this.options;
     if (lastContactMs === undefined || liveness?.isAlive(id) === false) return false;
     return this.#awakeMs() - lastContactMs <= activeMs;
   }
@@ -150,6 +166,7 @@ export class Peers {
 
   #remove(id: NodeId, address: string | undefined): void {
     this.#lastContactMs.delete(id);
+    this.#lastResponseMs?.delete(id);
     this.#returnedAt?.delete(id);
     this.#declining?.delete(id);
     this.refuse(id);

@@ -67,6 +67,10 @@ interface Round {
 }
 
 export class Reads {
+  /** While this is set, rounds run even if no caller waits. The next confirmation clears it. */
+  hasBackgroundRead = false;
+  #confirmations = 0;
+  #confirmedIndex: LogIndex = 0n;
   #queued: Read[] = [];
   /** The rounds in flight, oldest first. */
   readonly #rounds: Round[] = [];
@@ -96,6 +100,24 @@ export class Reads {
 
   get isHalfFull(): boolean {
     return 2 * this.#count >= this.options.maxPending;
+  }
+
+  /** The number of confirmations so far. Those that came too late for their round count, because they show a slow link. */
+  get confirmations(): number {
+    return this.#confirmations;
+  }
+
+  /** The index of the latest confirmation. */
+  get confirmedIndex(): LogIndex {
+    return this.#confirmedIndex;
+  }
+
+  get awaitsConfirmation(): boolean {
+    return this.#rounds.length > 0 || this.#needsRound;
+  }
+
+  get #needsRound(): boolean {
+    return this.#queued.length > 0 || (this.hasBackgroundRead && this.#rounds.length === 0);
   }
 
   submit(callOptions: ReadIndexOptions | undefined): Promise<LogIndex> {
@@ -149,15 +171,15 @@ export class Reads {
 
   /** Starts or retries a round if needed. Called in every cycle, and therefore at every tick. */
   flush(node: RawNode): void {
+    if (!this.awaitsConfirmation) return;
     const oldest = this.#rounds[0];
-    if (oldest === undefined && this.#queued.length === 0) return;
     const nowMs = this.context.clock.nowMs();
     if (oldest !== undefined && nowMs - oldest.askedMs >= this.options.retryMs) {
       this.context.metrics.count("slowReadRounds");
       this.#abandonRounds();
     }
     const isFull = this.#rounds.length >= MAX_ROUNDS_IN_FLIGHT;
-    if (isFull || this.#queued.length === 0 || nowMs < this.#notBeforeMs) return;
+    if (isFull || !this.#needsRound || nowMs < this.#notBeforeMs) return;
     const newest = this.#rounds.at(-1);
     const waitMs = newest === undefined ? 0 : newest.askedMs + ROUND_GAP_MS - nowMs;
     if (waitMs > 0) this.#wakeAfterGap(waitMs);
@@ -180,7 +202,7 @@ export class Reads {
     this.#stopGapTimer();
     const reads = this.#queued.filter(({ call }) => !call.settled);
     this.#queued = [];
-    if (reads.length === 0) return;
+    if (reads.length === 0 && !this.#needsRound) return;
     const context = this.#newContext();
     const outcome = node.readIndex(context);
     if (!outcome.accepted) {
@@ -217,6 +239,9 @@ export class Reads {
 
   confirmed(states: readonly ReadState[]): void {
     for (const { index, requestCtx } of states) {
+      this.hasBackgroundRead = false;
+      this.#confirmations += 1;
+      this.#confirmedIndex = index;
       const position = this.#rounds.findIndex(({ context }) => sameBytes(context, requestCtx));
       const round = this.#rounds[position];
       if (round === undefined) continue;

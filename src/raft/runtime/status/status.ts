@@ -30,6 +30,21 @@ export interface StateAgreement {
   readonly forked?: true;
 }
 
+/** Describes why a replica makes no progress, so that its callers should use another node. */
+export interface Stuck {
+  /**
+   * The condition that was found.
+   * - `impaired`: see `NodeStatus.impairment`.
+   * - `unconfirmed`: reads have waited for two election timeouts, and none was confirmed.
+   * - `notApplying`: a confirmed read has waited for two election timeouts, and applying has not advanced.
+   */
+  readonly cause: "impaired" | "unconfirmed" | "notApplying";
+  /** Describes the cause for operators. */
+  readonly message: string;
+  /** With `unconfirmed`: how long reads have waited. */
+  readonly waitedMs?: number;
+}
+
 /** The current role of a node. A `learner` is a follower without a vote. */
 export type NodeRole = StateRole | "learner";
 
@@ -50,6 +65,8 @@ export interface NodeStatus {
   readonly state: NodeState;
   /** Why this node cannot serve although it runs. Undefined if it can. */
   readonly impairment?: Impairment | undefined;
+  /** Why this node makes no progress, as far as its reads have shown. Absent if it does. */
+  readonly stuck?: Stuck | undefined;
   /** Undefined if this replica does not compare its state with the other members. */
   readonly agreement?: StateAgreement | undefined;
   readonly role: NodeRole;

@@ -71,11 +71,13 @@ export function isUnhealthy({
   state,
   leaderId,
   impairment,
+  stuck,
   agreement,
   mismatchedPeers,
 }: GroupView): boolean {
   // The data of group 0 cannot be deleted, so it stays on a process that has left the group.
   if (id === 0n && state === "removed") return false;
+  if (state === "running" && stuck !== undefined) return true;
   if (impairment !== undefined || differs(agreement) || mismatchedPeers.length > 0) return true;
   return state === "failed" || state === "removed" || (state === "running" && leaderId === undefined);
 }
@@ -102,6 +104,7 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
         problemDetail: { problem: describeFault(group.error), remedy: remedyOf(group.error)?.name ?? "" },
       }),
     impairment: group.impairment?.message ?? "",
+    stuck: group.stuck?.message,
     impairmentDetail: group.impairment?.detail,
     heldIndex: group.impairment?.index ?? 0n,
     ...(group.agreement && { agreement: agreementMessage(group.agreement) }),

@@ -2,7 +2,7 @@
 
 import type { GroupId, LogIndex, NodeId, Term } from "../../../raft/core/types.js";
 import type { Impairment } from "../../../raft/runtime/status/impairment.js";
-import type { StateAgreement } from "../../../raft/runtime/status/status.js";
+import type { StateAgreement, Stuck } from "../../../raft/runtime/status/status.js";
 import type { GroupState } from "./hosted-groups.js";
 
 /** The status of one group, as this process sees it. */
@@ -20,6 +20,8 @@ export interface GroupView {
   readonly isLeader: boolean;
   /** Why the replica in this process cannot serve although it runs. Undefined if it can. */
   readonly impairment?: Impairment | undefined;
+  /** See `NodeStatus.stuck`. */
+  readonly stuck?: Stuck | undefined;
   /** See `NodeStatus.slowWriteMs`. */
   readonly slowWriteMs?: number | undefined;
   /** See `NodeStatus.snapshotFailure`. */

@@ -6,7 +6,7 @@ import { differs } from "../../../raft/runtime/comparison/standing.js";
 import type { NodeMetricsView } from "../../../raft/runtime/metrics.js";
 import type { GroupLogsStats } from "../../../raft/storage/group-logs.js";
 import type { ProcessMetricsView } from "../../embedded-node.js";
-import { prometheusText, writeEvictions, writeHealth } from "../../http/prometheus.js";
+import { prometheusText, STUCK_CAUSES, writeEvictions, writeHealth } from "../../http/prometheus.js";
 import type { HostProcess } from "../../process/host-process.js";
 import { networkMetrics } from "../../process/network-metrics.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
@@ -75,10 +75,13 @@ export function countGroups(groups: readonly GroupView[]): GroupCounts {
 
 /** Renders the `/metrics` page. @param isRunning false after a fatal error of the process */
 export function hostMetricsPage(
-  { access, callMemory, machines, routeMetrics, logs, version }: HostProcess,
-  metrics: HostMetricsView,
+  host: HostProcess,
+  views: readonly GroupView[],
+  directory: Pick<Directory, "peers">,
   isRunning: boolean,
 ): string {
+  const { access, callMemory, machines, routeMetrics, logs, network, version } = host;
+  const metrics = hostMetrics(host, views, directory);
   const { nodes, log, groups } = metrics;
   const { running, opening, failed, removed, led, withoutLeader, asleep, impaired } = groups;
   const more = (text: PrometheusText): void => {
@@ -94,6 +97,17 @@ export function hostMetricsPage(
       "groups_diverged",
       "Groups whose state on this node differs from that of another replica.",
       groups.diverged,
+    );
+    for (const cause of STUCK_CAUSES) {
+      const { length } = views.filter(({ stuck }) => stuck?.cause === cause);
+      text.gauge("groups_stuck", "Groups whose replica on this node makes no progress, by cause.", length, {
+        cause,
+      });
+    }
+    text.gauge(
+      "network_one_way_peers",
+      "Peers that reach this node, but that it cannot reach.",
+      network.transport.oneWayPeers.length,
     );
     access.writeMetrics(text);
     machines.writeMetrics(text);

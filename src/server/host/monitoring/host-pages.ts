@@ -84,11 +84,11 @@ export function hostStatus(
   const unhealthy = groups
     .filter(isUnhealthy)
     .slice(0, MAX_NAMED)
-    .map(({ id, state, leaderId, error, impairment }) => ({
+    .map(({ id, state, leaderId, error, impairment, stuck }) => ({
       id,
       state,
       leaderId,
-      problem: (error ?? impairment)?.message,
+      problem: (error ?? impairment ?? stuck)?.message,
     }));
   return {
     id: options.id,

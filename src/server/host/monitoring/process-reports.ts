@@ -41,6 +41,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
     outOfSpace: log.space !== "ok",
     usage: usageOf({ log, certificates: certificates?.expiry }),
     ...securityReport(host.access, certificates),
+    oneWayPeers: [...network.transport.oneWayPeers],
     duplicateNodes: [...network.duplicates.members],
   });
 }

@@ -58,7 +58,7 @@ export interface ExposedReplica extends FeedSource, AuthorizingReplica, ViewingR
   readonly commands: object;
   readonly queries: object;
   readonly node: FeedSource["node"] & { readonly commit: LogIndex };
-  readonly calls: Pick<LeaderCalls, "read" | "stream" | "requireMember" | "own">;
+  readonly calls: Pick<LeaderCalls, "read" | "follow" | "requireMember" | "own">;
   readonly stateMachine: FeedSource["stateMachine"] & { readonly ledger: Pick<Ledger, "knows"> };
 }
 
@@ -102,7 +102,7 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
       command: (request, context) => runCommand(parts, request, context),
       query: (request, context) => runQuery(parts, request, context),
       changes: (request, context) =>
-        calls.stream(context, async function* (signal) {
+        calls.follow(context, async function* (signal) {
           if (!isReadyFor(replica, request, folders())) await calls.read(context, {}, () => {});
           calls.requireMember();
           const selected = selectedTables(exposure, request.tables);
@@ -111,7 +111,7 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
             exposedChanges(replica, { ...exposure, tables }, request, { clock, signal, shared, folders }),
           );
         }),
-      view: (request, context) => calls.stream(context, (signal) => views.stream(request, context, signal)),
+      view: (request, context) => calls.follow(context, (signal) => views.stream(request, context, signal)),
       syncView: (request, context) =>
         calls.read(context, request, () =>
           views.sync(request) ? { index: replica.stateMachine.appliedIndex } : {},

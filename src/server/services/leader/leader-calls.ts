@@ -187,6 +187,14 @@ export class LeaderCalls {
     return this.#stream(context, (ending) => run(ending.createSignal()));
   }
 
+  /** @internal Like `stream`, for one that follows the state. It also ends if this node is stuck, so that it resumes elsewhere. */
+  follow<T>(context: HandlerContext, run: (signal: AbortSignal) => AsyncIterable<T>): AsyncGenerator<T> {
+    return this.#stream(context, (ending) => {
+      ending.endWhenStuck(this.#options.node);
+      return run(ending.createSignal());
+    });
+  }
+
   /** Runs a stream that has one response for each request, in order. Up to `limit` requests are handled concurrently. */
   respondToEach<I, O>(
     context: HandlerContext,

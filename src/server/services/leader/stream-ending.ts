@@ -3,6 +3,7 @@
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { ShuttingDown } from "../../../raft/routing/errors.js";
+import type { RoutedNode } from "../../../raft/routing/leader-router.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
 import type { CallEnding } from "../../../util/call-ending.js";
@@ -18,6 +19,8 @@ export class StreamEnding extends EndListeners implements CallEnding {
   readonly #unlink: Cancel;
   readonly #cancelDeadline: Cancel | undefined;
   #hasTimedOut = false;
+  #unwatch: Cancel | undefined;
+  #whyStuck: string | undefined;
 
   constructor(
     private readonly context: HandlerContext,
@@ -37,6 +40,15 @@ export class StreamEnding extends EndListeners implements CallEnding {
     });
   }
 
+  endWhenStuck(node: Pick<RoutedNode, "watchProgress">): void {
+    this.#unwatch = node.watchProgress?.(({ message }) => {
+      this.#whyStuck = message;
+      this.end();
+    });
+    // A cancelled stream may be suspended at a `yield`, and never be closed.
+    this.onEnd(() => this.#unwatch?.());
+  }
+
   /** Returns a new signal that aborts when the stream ends. */
   createSignal(): AbortSignal {
     const controller = new AbortController();
@@ -52,6 +64,9 @@ export class StreamEnding extends EndListeners implements CallEnding {
 
   /** Returns the reason why the stream has ended. */
   error(): Error {
+    // With `noLeader`, etcd's clients would give up instead of resuming.
+    if (this.#whyStuck !== undefined)
+      return new RaftNodeError("readDropped", `this node is stuck, so use another one: ${this.#whyStuck}`);
     const { signal } = this.context;
     const cause = signal.aborted ? ConnectError.from(signal.reason).code : Code.Unavailable;
     if (this.#hasTimedOut || cause === Code.DeadlineExceeded)
@@ -62,6 +77,7 @@ export class StreamEnding extends EndListeners implements CallEnding {
 
   close(): void {
     this.#unlink();
+    this.#unwatch?.();
     this.#cancelDeadline?.();
   }
 }

@@ -34,6 +34,10 @@ export interface ObservedNode extends ComparedNode {
   readonly unconfirmedAddress?: string | undefined;
   /** @internal */
   readonly copyWarning?: string | undefined;
+  /** @internal */
+  probeProgress?(): void;
+  /** @internal */
+  isFollowing?(id: NodeId): boolean;
 }
 
 /** The version of a typed machine in this program, and the one that its group has enabled. */
@@ -128,7 +132,10 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
   return (router) =>
     router.service(RaftMetricsService, {
       metrics: ({ withLoad }, context) =>
-        calls.local("read", context, () => metricsNow(node.status(), withLoad)),
+        calls.local("read", context, () => {
+          node.probeProgress?.();
+          return metricsNow(node.status(), withLoad);
+        }),
       cluster: (_, context) =>
         calls.own(context, async (call) => {
           if (dialer === undefined)
@@ -138,12 +145,14 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
         }),
       leader: (_, context) =>
         calls.local("read", context, () => {
-          const { id, leaderId, leaderAddress, term } = node.status();
+          node.probeProgress?.();
+          const { id, leaderId, leaderAddress, term, stuck } = node.status();
           return {
             leaderId: leaderId ?? 0n,
             leaderAddress: leaderAddress ?? "",
             term,
             isLeader: leaderId === id,
+            stuck: stuck !== undefined,
           };
         }),
       members: (_, context) =>
@@ -193,7 +202,8 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
         matched: peer.matched,
         nextIndex: peer.nextIdx,
         state: peer.state,
-        recentActive: peer.recentActive,
+        // The core clears its flag at each check of the quorum, so that alone would be false for a round trip.
+        recentActive: peer.recentActive || options.node.isFollowing?.(peer.id) === true,
         pendingSnapshot: peer.pendingSnapshot,
       })),
     pendingProposals: BigInt(status.pendingProposals),
@@ -213,6 +223,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     ...options.security?.(),
     outOfSpace: status.space !== "ok",
     impairment: status.state === "failed" ? HAS_FAILED : (status.impairment?.message ?? ""),
+    stuck: status.stuck?.message,
     impairmentDetail: status.impairment?.detail,
     heldIndex: status.impairment?.index ?? 0n,
     ...(status.agreement && { agreement: agreementMessage(status.agreement) }),

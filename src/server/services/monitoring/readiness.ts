@@ -1,5 +1,5 @@
 // Determines whether this node should receive client traffic, for probes, load balancers and the health service. The checks run
-// on demand, and contact the leader only until this node has caught up after startup.
+// on demand, and wait for the leader only until this node has caught up after startup.
 
 import { adviceOf, remedy } from "../../../raft/remedies/remedy.js";
 import type { RaftNode } from "../../../raft/runtime/raft-node.js";
@@ -14,7 +14,7 @@ export interface ReadinessCheck {
    * - `running`: the node has not failed, is not stopping, and is not impaired.
    * - `member`: it belongs to the group, and has a vote if it has joined with `addresses`. A removed node may still know a leader for a long time.
    *   A sole voter fails it if its folder records another address, and its `addresses` list other nodes.
-   * - `leader`: it knows a leader.
+   * - `leader`: it knows a leader, and its reads have not waited for five seconds without a confirmation.
    * - `applied`: it has caught up with all acknowledged writes since startup, and committed entries neither pile up nor wait long.
    * - `space`: its log has enough free space for at least deletions.
    * - `disk`: a small file in its folder can be written and flushed.
@@ -44,6 +44,8 @@ export interface ReadinessOptions {
     status(): NodeStatus;
     /** @internal Set if the node may run on a copy of another cluster's folder. */
     readonly copyWarning?: string | undefined;
+    /** @internal */
+    probeProgress?(): void;
   } & Partial<Pick<RaftNode, "readIndex">>;
   /** Rejects within a bounded time if the disk is not writable. */
   readonly probeDisk: () => Promise<void>;
@@ -56,6 +58,8 @@ export interface ReadinessOptions {
 const DEFAULT_MAX_APPLY_LAG = 5_000;
 /** Calls that need this node's state would exceed their default deadline. */
 const MAX_APPLY_LAG_MS = 5_000;
+/** Longer than it takes to be stuck, because a balancer needs longer than a client to return to a node. */
+const MAX_UNCONFIRMED_MS = 5_000;
 /** Kept short, because probes wait for it. */
 const CATCH_UP_DEADLINE_MS = 1_000;
 
@@ -111,10 +115,18 @@ export class Readiness implements ReadinessReports {
 
   async check(): Promise<ReadinessReport> {
     const { node, probeDisk } = this.options;
+    node.probeProgress?.();
     const hasLeader = node.status().leaderId !== undefined;
     const [disk, hasCaughtUp] = await Promise.all([checkDisk(probeDisk), this.#catchUp.check(hasLeader)]);
     const checks = [...this.#checkStatus(node.status(), hasCaughtUp), disk];
     return { ready: checks.every(({ ok }) => ok), checks };
+  }
+
+  #checkLeader({ leaderId, stuck }: NodeStatus): ReadinessCheck {
+    if (leaderId === undefined) return { name: "leader", ok: false, detail: this.#noLeader() };
+    if (stuck?.waitedMs !== undefined && stuck.waitedMs >= MAX_UNCONFIRMED_MS)
+      return { name: "leader", ok: false, detail: `this node is stuck: ${stuck.message}` };
+    return { name: "leader", ok: true, detail: `node ${leaderId} leads` };
   }
 
   #noLeader(): string {
@@ -130,17 +142,7 @@ export class Readiness implements ReadinessReports {
   }
 
   #checkStatus(status: NodeStatus, hasCaughtUp: boolean): ReadinessCheck[] {
-    const {
-      state,
-      impairment,
-      member,
-      waitingFor,
-      leaderId,
-      commit,
-      applied,
-      applyLagMs = 0,
-      space,
-    } = status;
+    const { state, impairment, member, waitingFor, commit, applied, applyLagMs = 0, space } = status;
     const { maxApplyLag = DEFAULT_MAX_APPLY_LAG } = this.options;
     const obstacle = waitingFor ?? this.#suspectedCopy(status);
     const lag = commit - applied;
@@ -159,11 +161,7 @@ export class Readiness implements ReadinessReports {
         ok: member && obstacle === undefined,
         detail: obstacle ?? describeMembership(status),
       },
-      {
-        name: "leader",
-        ok: leaderId !== undefined,
-        detail: leaderId === undefined ? this.#noLeader() : `node ${leaderId} leads`,
-      },
+      this.#checkLeader(status),
       {
         name: "applied",
         ok: hasCaughtUp && lag <= BigInt(maxApplyLag) && !isLate,

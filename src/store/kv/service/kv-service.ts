@@ -249,7 +249,7 @@ class Watches {
   }
 
   watch(request: WatchRequest, context: HandlerContext): AsyncIterable<WatchResponse> {
-    return this.options.calls.stream(context, (signal) => this.#run(request, context, signal));
+    return this.options.calls.follow(context, (signal) => this.#run(request, context, signal));
   }
 
   async *#run(

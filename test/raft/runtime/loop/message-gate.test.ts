@@ -30,6 +30,7 @@ function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}
   return new MessageGate(context, {
     id: 1n,
     peers: {
+      recordResponse: () => {},
       recordContact: (id) => contacts.push(id),
       membership,
       refuse: (id) => refusedSenders.push(id),

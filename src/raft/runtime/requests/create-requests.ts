@@ -1,0 +1,43 @@
+// Connects a node's pending requests with its state machine and the limits of its transport.
+
+import type { LogIndex } from "../../core/types.js";
+import type { Peers } from "../membership/peers.js";
+import type { NodeContext } from "../node-context.js";
+import type { RaftNodeOptions } from "../options.js";
+import type { PeerTransport } from "../ports.js";
+import type { NodeSettings } from "../settings.js";
+import { type Evaluate, evaluateHookOf, warnOfUndeclaredHook } from "./evaluation.js";
+import { Requests } from "./requests.js";
+
+interface RequestsContext extends NodeContext {
+  readonly options: Pick<RaftNodeOptions, "id" | "stateMachine">;
+  readonly settings: NodeSettings;
+  readonly peers: Pick<Peers, "membership">;
+  readonly commit: LogIndex;
+}
+
+export function createRequests(
+  context: RequestsContext,
+  grace: { timed(evaluate: Evaluate): Evaluate },
+  transport: () => Pick<PeerTransport, "maxCommandBytes">,
+): Requests {
+  const { options, settings, peers, logger } = context;
+  const { id, stateMachine } = options;
+  warnOfUndeclaredHook(stateMachine, logger);
+  const evaluate = evaluateHookOf(stateMachine);
+  return new Requests(context, {
+    id,
+    settings,
+    appliedIndex: () => stateMachine.appliedIndex,
+    committedIndex: () => context.commit,
+    maxCommandBytes: () => {
+      const { maxProposalBytes } = settings.limits;
+      const { maxCommandBytes = maxProposalBytes } = transport();
+      const isAlone = peers.membership.addresses.size < 2;
+      return isAlone ? maxProposalBytes : Math.min(maxProposalBytes, maxCommandBytes);
+    },
+    checkProposal: (command) => stateMachine.checkProposal?.(command),
+    evaluate: evaluate && grace.timed(evaluate),
+    evaluatesWhenFull: stateMachine.evaluatesWhenFull,
+  });
+}
