@@ -4,7 +4,8 @@
 import fc from "fast-check";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PlacementError } from "../../src/client/error.js";
-import { Lease, readClocks } from "../../src/client/store/lease.js";
+import { Lease } from "../../src/client/store/lease.js";
+import { readClocks } from "../../src/protocol/leases/lease-holder.js";
 import { propertyRuns } from "../support/property.js";
 
 const TTL_MS = 10_000;

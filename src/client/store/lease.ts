@@ -1,28 +1,11 @@
-// The holder's side of a lease.
+// A lease of the store, as its holder sees it.
 
+import { LeaseHolder, type Renewal, SYSTEM_HOLDER_CLOCK } from "../../protocol/leases/lease-holder.js";
 import { PlacementError } from "../error.js";
 
 /** The lifetime of a lease after one grant or renewal. */
-export interface LeaseTerm {
+export interface LeaseTerm extends Renewal {
   readonly id: bigint;
-  readonly ttlMs: number;
-  /** When the successful request was sent. The lease's TTL counts from then. */
-  readonly sent: ClockReading;
-}
-
-/** A reading of two clocks, because `performance.now()` may stop while the machine is suspended and `Date.now()` may be adjusted. */
-export interface ClockReading {
-  readonly steadyMs: number;
-  readonly dateMs: number;
-}
-
-export function readClocks(): ClockReading {
-  return { steadyMs: performance.now(), dateMs: Date.now() };
-}
-
-/** Returns the elapsed time by whichever clock has advanced more. */
-export function elapsedMs({ steadyMs, dateMs }: ClockReading): number {
-  return Math.max(performance.now() - steadyMs, Date.now() - dateMs);
 }
 
 export interface LeaseContext {
@@ -31,25 +14,6 @@ export interface LeaseContext {
   readonly random: () => number;
 }
 
-/**
- * The holder stops relying on its lease when this share of the TTL is left. This allows for one clock running up to a tenth
- * faster than another.
- */
-const MARGIN_SHARE = 0.1;
-
-/** Returns how much longer the lease can be relied on. A negative value means that it no longer can. */
-export function reliableMs({ sent, ttlMs }: LeaseTerm): number {
-  return ttlMs * (1 - MARGIN_SHARE) - elapsedMs(sent);
-}
-
-/** A lease is renewed after a quarter to a third of its TTL, so that leases granted together drift apart. */
-export const MIN_RENEWAL_SHARE = 0.25;
-const MAX_RENEWAL_SHARE = 1 / 3;
-/** The share of the TTL between retries, and between clock checks. Timers stop while the machine is suspended. */
-const STEP_SHARE = 0.05;
-/** Timers of more than 24 days fire immediately, so longer waits are split. */
-const MAX_TIMER_MS = 24 * 60 * 60 * 1_000;
-
 /** A lease held by this client. It renews itself, and reports that it is lost before any node can have expired it. */
 export class Lease implements AsyncDisposable {
   /** The lease's id, which `set` takes as `leaseId`. */
@@ -57,17 +21,20 @@ export class Lease implements AsyncDisposable {
   /** The time to live after each renewal. */
   readonly ttlMs: number;
   readonly #context: LeaseContext;
-  readonly #lost = new AbortController();
-  #term: LeaseTerm;
-  #expiry: NodeJS.Timeout | undefined;
-  #renewal: NodeJS.Timeout | undefined;
+  readonly #holder: LeaseHolder;
 
   constructor(term: LeaseTerm, context: LeaseContext) {
     this.id = term.id;
     this.ttlMs = term.ttlMs;
     this.#context = context;
-    this.#term = term;
-    this.#extend(term);
+    this.#holder = new LeaseHolder(term, {
+      clock: SYSTEM_HOLDER_CLOCK,
+      random: () => context.random(),
+      renew: (deadlineMs) => context.keep(this.id, { deadlineMs }),
+      isGone: (error) => error instanceof PlacementError && error.reason === "leaseNotFound",
+      lossError: (why, cause) =>
+        new PlacementError(`lease ${this.id} is lost: ${why}`, "leaseLost", "notApplied", undefined, cause),
+    });
   }
 
   /**
@@ -76,7 +43,7 @@ export class Lease implements AsyncDisposable {
    * `Lock.held`).
    */
   get signal(): AbortSignal {
-    return this.#lost.signal;
+    return this.#holder.signal;
   }
 
   /**
@@ -84,12 +51,12 @@ export class Lease implements AsyncDisposable {
    * machine was suspended.
    */
   get remainingMs(): number {
-    return this.signal.aborted ? 0 : Math.max(0, reliableMs(this.#term));
+    return this.#holder.remainingMs;
   }
 
   /** The minimum time that the keys still exist after `signal` aborts because no node responded. */
   get marginMs(): number {
-    return Math.min(this.ttlMs * MARGIN_SHARE, MAX_TIMER_MS);
+    return this.#holder.marginMs;
   }
 
   /**
@@ -97,13 +64,13 @@ export class Lease implements AsyncDisposable {
    * @throws PlacementError, in which case the lease is left to expire
    */
   async revoke(): Promise<void> {
-    this.#lose("it was revoked by its holder");
+    this.#holder.lose("it was revoked by its holder");
     await this.#context.revoke(this.id);
   }
 
   /** Stops renewing the lease. Its keys remain until it expires. */
   abandon(): void {
-    this.#lose("its holder stopped renewing it");
+    this.#holder.lose("its holder stopped renewing it");
   }
 
   /** The same as `revoke`. */
@@ -114,58 +81,5 @@ export class Lease implements AsyncDisposable {
   /** Revokes the lease. If that fails, the lease is left to expire. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.revoke().catch(() => undefined);
-  }
-
-  get #stepMs(): number {
-    return Math.min(this.ttlMs * STEP_SHARE, MAX_TIMER_MS);
-  }
-
-  #extend(term: LeaseTerm): void {
-    this.#term = term;
-    this.#expireAfter(this.remainingMs);
-    const share = MIN_RENEWAL_SHARE + this.#context.random() * (MAX_RENEWAL_SHARE - MIN_RENEWAL_SHARE);
-    this.#renewAfter(term.ttlMs * share);
-  }
-
-  #expireAfter(delayMs: number): void {
-    clearTimeout(this.#expiry);
-    // This timer keeps the process alive. During an election, a client that only waits for the signal has no connection to do so.
-    this.#expiry =
-      delayMs > MAX_TIMER_MS
-        ? setTimeout(() => this.#expireAfter(this.remainingMs), MAX_TIMER_MS)
-        : setTimeout(() => this.#lose("it could not be renewed in time"), delayMs);
-  }
-
-  /** @param dueMs the renewal time, measured from the last successful request */
-  #renewAfter(dueMs: number): void {
-    clearTimeout(this.#renewal);
-    const waitMs = dueMs - elapsedMs(this.#term.sent);
-    if (waitMs <= 0) void this.#renew();
-    else this.#renewal = setTimeout(() => this.#renewAfter(dueMs), Math.min(waitMs, this.#stepMs));
-  }
-
-  async #renew(): Promise<void> {
-    const stepMs = this.#stepMs;
-    try {
-      // If no time is left, the machine was suspended or its clock was adjusted. One attempt shows whether the lease survived.
-      const term = await this.#context.keep(this.id, {
-        deadlineMs: Math.min(this.remainingMs, MAX_TIMER_MS) || stepMs,
-      });
-      if (!this.signal.aborted) this.#extend(term);
-    } catch (error) {
-      if (this.signal.aborted) return;
-      const isGone = error instanceof PlacementError && error.reason === "leaseNotFound";
-      if (isGone) this.#lose(error.message, error);
-      else if (this.remainingMs === 0) this.#lose("it could not be renewed in time", error);
-      else this.#renewAfter(elapsedMs(this.#term.sent) + stepMs);
-    }
-  }
-
-  #lose(why: string, cause?: unknown): void {
-    clearTimeout(this.#expiry);
-    clearTimeout(this.#renewal);
-    this.#lost.abort(
-      new PlacementError(`lease ${this.id} is lost: ${why}`, "leaseLost", "notApplied", undefined, cause),
-    );
   }
 }

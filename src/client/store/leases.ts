@@ -2,6 +2,7 @@
 // documented on PlacementClient.
 
 import { KvService } from "../../gen/service_pb.js";
+import { elapsedMs, MIN_RENEWAL_SHARE, readClocks, reliableMs } from "../../protocol/leases/lease-holder.js";
 import { durationMs, longMs, shortMs } from "../../protocol/long-duration.js";
 import { withJson } from "../../raft/core/json-view.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
@@ -9,7 +10,7 @@ import { callUnary } from "../../rpc/dialing/unary.js";
 import { PlacementError } from "../error.js";
 import type { GrantLeaseOptions, LeaseView, RequestOptions } from "../options.js";
 import type { ClientChannel } from "./channel.js";
-import { elapsedMs, Lease, type LeaseTerm, MIN_RENEWAL_SHARE, readClocks, reliableMs } from "./lease.js";
+import { Lease, type LeaseTerm } from "./lease.js";
 
 const LEASES_PER_PAGE = 10_000;
 

@@ -4,6 +4,7 @@
 // checkpoint removes that doubt: it is a replicated upper bound on the remaining time, which every node counts down from the
 // moment when it applies it. The next renewal must first remove the checkpoint, through the log.
 
+import { LeaseClock } from "../../../machine/leases/lease-clock.js";
 import type { LogIndex, Term } from "../../../raft/core/types.js";
 import { ServiceError } from "../../../raft/routing/errors.js";
 import { requireLeader } from "../../../raft/routing/leader-router.js";
@@ -15,7 +16,6 @@ import type { LedNode } from "../../../server/services/leader/leader-only.js";
 import { mapInSlices, runInTurns } from "../../../util/work.js";
 import { hasFeature } from "../kv-formats.js";
 import type { KvLease, LeaseChange, LeaseReader } from "../metadata/kv-leases.js";
-import { LeaseClock } from "./lease-clock.js";
 import { LeaseTerm } from "./lease-term.js";
 
 /** The part of a RaftNode that the lessor uses. */

@@ -1,13 +1,13 @@
 // The deadlines of all leases during one term of this node as leader, and the commands that follow from them.
 
+import { GRACE_MS, TICK_MS } from "../../../machine/leases/lease-clock.js";
 import type { Term } from "../../../raft/core/types.js";
 import { RaftNodeError } from "../../../raft/runtime/errors.js";
 import type { WriteOutcome } from "../../../raft/runtime/outcomes.js";
 import type { ProposeOptions } from "../../../raft/runtime/requests/proposals.js";
+import { TimerWheel } from "../../../util/timer-wheel.js";
 import { encodeCheckpointLeases, encodeExpireLease } from "../commands/kv-command.js";
 import type { KvLease } from "../metadata/kv-leases.js";
-import { TICK_MS } from "./lease-clock.js";
-import { TimerWheel } from "./timer-wheel.js";
 
 export interface LeaseTermOptions {
   readonly term: Term;
@@ -32,8 +32,6 @@ interface Countdown {
   isExpiring: boolean;
 }
 
-/** A lease expires this long after its deadline. It covers renewals that wait in a socket, and shared confirmations. */
-const GRACE_MS = 500;
 /** Each revocation may delete thousands of keys, and the writes of clients wait behind it. */
 const MAX_EXPIRING = 200;
 /** The maximum number of leases in one command. One tick examines a few such batches. */

@@ -1,8 +1,10 @@
 // The time by which leases expire. It never runs faster than the node's clock, and it skips stalls of the process.
 
-import type { Cancel, Clock } from "../../../raft/runtime/ports.js";
+import type { Cancel, Clock } from "../../raft/runtime/ports.js";
 
 export const TICK_MS = 100;
+/** A lease expires this long after its deadline. It covers renewals that wait in a socket, and shared confirmations. */
+export const GRACE_MS = 500;
 /** A stall counts as at most this long, so that the renewals which arrived during it are read before any lease expires. */
 const MAX_STEP_MS = 2 * TICK_MS;
 
