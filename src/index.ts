@@ -12,6 +12,7 @@ export { restoreIntoCluster } from "./admin/backup/cluster/restore-into-cluster.
 export { runHostOperation } from "./admin/hosts/executor.js";
 export { Lease, Lock, PlacementClient, PlacementError } from "./client.js";
 export * from "./deprecated.js";
+export type { EndedLease, LeaseDefinition, LeaseTypes } from "./machine/database/lease-definition.js";
 export type { ViewSelection, ViewTypes } from "./machine/database/view-definition.js";
 export {
   type Change,
@@ -45,6 +46,7 @@ export {
   type WritableTables,
 } from "./machine/index.js";
 export type { ReplicaViewFunction, ReplicaViews } from "./machine/replica/local-views.js";
+export type { HeldLease, LeaseTable, LeaseTables } from "./protocol/leases/lease-types.js";
 export type {
   View,
   ViewDifference,

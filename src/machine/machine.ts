@@ -38,12 +38,21 @@ export interface CompiledBackfill {
   readonly apply: (tables: unknown, row: unknown, context: Pick<CommandContext, "now" | "index">) => unknown;
 }
 
+export interface CompiledLeases {
+  readonly table: string;
+  /** The TTL of rows that have none. */
+  readonly ttlMs: number | undefined;
+  readonly onEnd: (tables: unknown, lease: unknown, context: CommandContext) => unknown;
+}
+
 /** What a release declares about its database, apart from commands and queries. */
 export interface DatabaseSchema {
   /** The indexes of each table. */
   readonly tables: ReadonlyMap<string, DeclaredIndexes>;
   /** Each function returns the selection for an input. */
   readonly views?: ReadonlyMap<string, (input: unknown) => unknown>;
+  /** The tables whose rows are leases. It is absent if there are none. */
+  readonly leases?: ReadonlyMap<string, CompiledLeases>;
   /** They run in this order. */
   readonly backfills: ReadonlyMap<string, CompiledBackfill>;
   /** Whether a likely mistake fails its call, instead of causing a warning. */

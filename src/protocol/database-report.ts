@@ -27,6 +27,15 @@ export interface DatabaseTaskStatus {
     | undefined;
 }
 
+/** Counts the leases whose end has failed, and describes one of them. */
+export interface LeaseFailuresStatus {
+  readonly count: number;
+  readonly groupId: bigint;
+  readonly table: string;
+  readonly row: string;
+  readonly error: string;
+}
+
 /** A handler or a backfill that has recently blocked a node. */
 export interface SlowHandlerStatus {
   readonly name: string;
@@ -41,6 +50,7 @@ export interface DatabaseStatus {
   readonly tasks: DatabaseTaskStatus[];
   readonly hasMoreTasks: boolean;
   readonly slowHandlers?: SlowHandlerStatus[];
+  readonly leaseFailures?: LeaseFailuresStatus;
 }
 
 /** Adds up the tasks that have the same name and state, and sorts them by urgency. It keeps the failure of the lowest group. */

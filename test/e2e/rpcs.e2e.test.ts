@@ -267,6 +267,8 @@ const SERVED_BY_DATABASES = [
   "DatabaseService.Changes",
   "DatabaseService.View",
   "DatabaseService.SyncView",
+  "DatabaseService.RenewLease",
+  "DatabaseService.ReleaseLease",
   "DatabaseService.Describe",
   "TableService.ListTables",
   "TableService.GetRow",

@@ -8,7 +8,7 @@ import { isSameAddress } from "../../util/same-address.js";
 import { checkOpenAccess } from "./check-access.js";
 import { checkAgreement } from "./check-agreement.js";
 import { checkCredentials } from "./check-credentials.js";
-import { checkPreviousOfGroup, checkSlowHandlers, checkTasks } from "./check-database.js";
+import { checkLeaseEnds, checkPreviousOfGroup, checkSlowHandlers, checkTasks } from "./check-database.js";
 import {
   checkAddresses,
   checkBootstrap,
@@ -100,6 +100,7 @@ export function checkCluster(results: readonly NodeResult[], earlierCommit = 0n)
     ...checkTasks(tasksOfGroup(replicas)),
     ...checkPreviousOfGroup(members, replicas),
     ...checkSlowHandlers(responses),
+    ...checkLeaseEnds(responses),
     ...checkLeaderTasks(responses),
     ...checkClocks(responses),
     ...checkOpenAccess(responses),

@@ -1,5 +1,5 @@
-// Diagnoses a database: the progress of its indexes and backfills, its slow handlers, and whether the next release may delete
-// `previous`.
+// Diagnoses a database: the progress of its indexes and backfills, its slow or failing handlers, and whether the next release
+// may delete `previous`.
 
 import type { Member, MetricsResponse, ProcessReport } from "../../gen/service_pb.js";
 import type { DatabaseTaskStatus } from "../../protocol/database-report.js";
@@ -36,6 +36,16 @@ export function checkSlowHandlers(responses: readonly { readonly metrics: Metric
       return warning("slowHandler", `node ${id}`, says, remedy("splitHandler"));
     }),
   );
+}
+
+export function checkLeaseEnds(responses: readonly { readonly metrics: MetricsResponse }[]): Finding[] {
+  return responses.flatMap(({ metrics: { id, database } }) => {
+    if (database?.leaseFailures === undefined) return [];
+    const { count, groupId, table, row, error } = database.leaseFailures;
+    const place = groupId === 0n ? "" : ` in group ${groupId}`;
+    const says = `it cannot end ${countOf(count, "lease")}: onEnd fails for row ${row} of ${table}${place}: ${error}`;
+    return warning("leaseEnd", `node ${id}`, says, remedy("correctOnEnd"));
+  });
 }
 
 export function checkPreviousOfGroup(

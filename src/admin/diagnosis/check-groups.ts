@@ -14,7 +14,7 @@ import {
   checkVersions,
 } from "./check-cluster.js";
 import { checkCredentials } from "./check-credentials.js";
-import { checkPreviousOfProcesses, checkSlowHandlers, checkTasks } from "./check-database.js";
+import { checkLeaseEnds, checkPreviousOfProcesses, checkSlowHandlers, checkTasks } from "./check-database.js";
 import { bootstrapMismatch, checkClusterIds, checkDuplicates, checkSuspensions } from "./check-identity.js";
 import { checkProcesses } from "./check-processes.js";
 import { checkFailures, checkQuorums } from "./check-recovery.js";
@@ -77,6 +77,7 @@ export function checkGroups(
     ...checkTasks(tasksOfProcesses(processes)),
     ...checkPreviousOfProcesses(processes),
     ...checkSlowHandlers(responses),
+    ...checkLeaseEnds(responses),
     ...checkLeaderTasks(responses),
     ...checkClocks(responses),
     ...checkOpenAccess(responses),

@@ -13,6 +13,7 @@ import { decodeEntry, type MachineEntry, Outcome } from "../../machine/ledger/en
 import { decodeWrites, type WritesEntry } from "../../machine/ledger/writes-entry.js";
 import { RecordKind } from "../../machine/records.js";
 import { keyText } from "../../machine/tables/key-text.js";
+import { LEASE_COMMAND } from "../../protocol/leases/lease-id.js";
 import { decodeValue, encodeValue } from "../../protocol/values/plain-data.js";
 
 const SUMMARY_LENGTH = 200;
@@ -45,7 +46,7 @@ export function summarizeWrites({ command, outcome, changes }: WritesEntry): str
   if (indexed > 0) parts.push(countOf(indexed, "index record"));
   const { outcome: name, result } = outcomeOf(outcome, SUMMARY_LENGTH);
   const call =
-    isUpkeep(command.name) || command.name === OPERATOR_COMMAND
+    isUpkeep(command.name) || command.name === OPERATOR_COMMAND || command.name === LEASE_COMMAND
       ? `${command.name} ${inputText(command.payload, SUMMARY_LENGTH)}`
       : summarizeTypedEntry(command);
   return [`${call} ${name}${result && `: ${result}`}`, ...parts].join("; ");

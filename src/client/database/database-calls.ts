@@ -14,7 +14,7 @@ import { errorDetail } from "../../protocol/connect-errors.js";
 import { type CommandOptions, requireCommandOptions } from "../../protocol/typed/calls.js";
 import { decodeValue } from "../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../raft/core/types.js";
-import type { StateReadOptions } from "../../raft/routing/local-client.js";
+import type { StateCallOptions, StateReadOptions } from "../../raft/routing/local-client.js";
 import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
 import { systemClock } from "../../util/system-clock.js";
 import { DEFAULT_DEADLINE_MS } from "../cluster/failover-transport.js";
@@ -99,6 +99,22 @@ export class DatabaseCalls {
     const limits = new CallLimits(options, this.deadlineMs);
     if (this.#positions.size > 0) await limits.waitFor(Promise.allSettled(this.#positions), POSITION);
     return resultOf(name, await this.#read(DatabaseService.method.query, request, limits));
+  }
+
+  /** Makes a call that needs no number, and waits for no other. @param command names the call in errors, if it writes */
+  async repeatable<I extends DescMessage, O extends DescMessage>(
+    method: DescMethodUnary<I, O>,
+    request: MessageInitShape<I>,
+    options: StateCallOptions,
+    command?: string,
+  ): Promise<MessageShape<O>> {
+    const limits = new CallLimits(options, this.deadlineMs);
+    const response = await this.transport
+      .call(method, request, this.#next(limits))
+      .catch((error: unknown) => {
+        throw callerError(error, this.#stateOf(limits, command));
+      });
+    return response.message;
   }
 
   /** Returns the index that the stream of a view must reach, or undefined if the responding node cannot tell. */

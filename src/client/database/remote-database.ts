@@ -1,6 +1,8 @@
 // The typed API of a database for a program that is no member. The client has only the definition's type, so a `Proxy` accepts any name.
 
 import { withIsRejection } from "../../protocol/command-rejected.js";
+import { leaseTable } from "../../protocol/leases/lease-table.js";
+import type { LeasesMember } from "../../protocol/leases/lease-types.js";
 import type { CommandFunction, CommandOptions, QueryFunction } from "../../protocol/typed/calls.js";
 import type { Change, ChangesOptions } from "../../protocol/typed/changes.js";
 import type { TypedMachine } from "../../protocol/typed/machine-types.js";
@@ -25,6 +27,7 @@ import { messageOf } from "../../util/thrown.js";
 import type { ClusterTransport, ClusterTransportOptions } from "../cluster/options.js";
 import { type Argument, DatabaseCalls } from "./database-calls.js";
 import { remoteFeed } from "./remote-feed.js";
+import { remoteLeases } from "./remote-leases.js";
 import { RemoteViewSource } from "./remote-view.js";
 
 /**
@@ -32,7 +35,8 @@ import { RemoteViewSource } from "./remote-view.js";
  * queries and views take what their schemas accept, and its changes respect `rowsOnly`.
  */
 export interface RemoteDatabase<M extends TypedMachine = TypedMachine, Expose = unknown>
-  extends ViewsMember<M, RemoteViews<M, Expose>> {
+  extends ViewsMember<M, RemoteViews<M, Expose>>,
+    LeasesMember<M> {
   /** One function for each command, as on a replica. The nodes must list it in `expose.commands`. */
   readonly commands: {
     readonly [Name in keyof M["types"]["commands"]]: CommandFunction<M["types"]["commands"][Name]>;
@@ -50,7 +54,7 @@ export interface RemoteDatabase<M extends TypedMachine = TypedMachine, Expose = 
    * @throws RaftNodeError `nodeStopped` during iteration, when the client is closed
    */
   changes(options?: ChangesOptions): AsyncIterableIterator<RemoteChange<M> & HiddenFields<Expose>>;
-  /** Cancels the calls in flight and closes the connections. An idle client does not keep the process alive. */
+  /** Cancels the calls in flight, abandons the leases, and closes the connections. An idle client does not keep the process alive. */
   close(): void;
 }
 
@@ -112,26 +116,40 @@ export function remoteDatabase(transport: ClusterTransport, options: ClusterTran
       const request = { name, argument: argumentOf(`view ${name}`, input) };
       return LiveView.open(name, new RemoteViewSource(calls, request, systemClock), limits);
     }),
+    leases: leaseTables(calls),
     changes: (limits: ChangesOptions = {}) => remoteFeed(calls, limits),
     close: () => calls.close(),
   };
 }
 
+/** The target of the proxies. MobX would replace a plain object by a copy of its properties, which are none. */
+class AnyName {}
+
+/** Returns an object with the leases of each name. A table is created once, because its holders share their requests. */
+function leaseTables(calls: DatabaseCalls): object {
+  const tables = new Map<string, object>();
+  return new Proxy(new AnyName(), {
+    get(target, name) {
+      if (typeof name === "symbol" || isReservedName(name) || CONVERSIONS.has(name))
+        return Reflect.get(target, name);
+      if (!tables.has(name)) tables.set(name, leaseTable(remoteLeases(calls, name)));
+      return tables.get(name);
+    },
+  });
+}
+
 /** Returns an object with a function for each name. Awaiting, logging or serializing it starts no call. */
 function byName(create: (name: string) => (...args: never[]) => unknown): object {
-  return new Proxy(
-    {},
-    {
-      get(target, name, receiver) {
-        if (typeof name === "symbol" || isReservedName(name)) return Reflect.get(target, name);
-        const call = create(name);
-        if (!CONVERSIONS.has(name)) return call;
-        const callOrConvert = (...args: never[]): unknown =>
-          args.length > 0 ? call(...args) : Reflect.get(target, name).call(receiver);
-        return Object.assign(callOrConvert, call);
-      },
+  return new Proxy(new AnyName(), {
+    get(target, name, receiver) {
+      if (typeof name === "symbol" || isReservedName(name)) return Reflect.get(target, name);
+      const call = create(name);
+      if (!CONVERSIONS.has(name)) return call;
+      const callOrConvert = (...args: never[]): unknown =>
+        args.length > 0 ? call(...args) : Reflect.get(target, name).call(receiver);
+      return Object.assign(callOrConvert, call);
     },
-  );
+  });
 }
 
 function argumentOf(subject: string, input: unknown): Argument {

@@ -45,7 +45,7 @@ export class DatabaseBinding extends EngineBinding {
   ) {
     super(link, submitter);
     this.#startUpkeep();
-    this.batches = new BatchSender(link, (attempt) => this.#senderWith(attempt));
+    this.batches = new BatchSender(link, (attempt) => this.senderWith(attempt));
   }
 
   /** Refuses unknown options, and gives an input that the leader has refused the same `cause` on every node. */
@@ -81,7 +81,7 @@ export class DatabaseBinding extends EngineBinding {
     const { port, route, stopped } = this.link;
     const { clock, logger, maxDeadlineMs: deadlineMs } = port;
     const node = wholeNodeOf(port);
-    const sender = this.#senderWith((entry, request) =>
+    const sender = this.senderWith((entry, request) =>
       route.attempt(entry, request, { alwaysForward: true }),
     );
     const catchUp = (): Promise<void> => port.read(() => {}, { deadlineMs });
@@ -96,7 +96,7 @@ export class DatabaseBinding extends EngineBinding {
   }
 
   /** Returns a sender for the database's own commands, which skip `inTurn`, this node's queue for the application's commands. */
-  #senderWith(attempt: CommandRoute["attempt"]): CommandSender {
+  senderWith(attempt: CommandRoute["attempt"]): CommandSender {
     const { port, route } = this.link;
     const direct: CommandRoute = { retrier: route.retrier, inTurn: (_, send) => send(), attempt };
     return new CommandSender(port, direct, this.setup, new DatabaseSubmitter(this.database, port.node));
@@ -113,7 +113,8 @@ function refusalOf({ schema }: CompiledCommand, input: unknown): Error | undefin
   }
 }
 
-type WholeNode = UpkeepParts["node"] & Pick<RaftNode, "compact" | "status" | "takeSnapshot">;
+type WholeNode = UpkeepParts["node"] &
+  Pick<RaftNode, "compact" | "status" | "takeSnapshot" | "confirmMajority" | "readIndex" | "serveFromMemory">;
 
 /** Returns the port's node, after checking that it has the members that a database uses and `ReplicaPort` does not require. */
 export function wholeNodeOf({ node }: ReplicaServices): WholeNode {

@@ -105,6 +105,7 @@ export class DatabaseEngine implements Engine {
       if (entry.base !== ledger.lastWrites || entry.index !== index) return Outcome.stale;
       ledger.lastWrites = entry.id;
       backend.write(changes);
+      this.database.countdowns?.written(changes);
       if (isChange(entry)) backend.history.append({ index, now: command.timeMs, data, outcome: NO_BYTES });
       if (isUpkeep(command.name) || changes.some(([key]) => key === RecordKind.catalog)) this.loaded();
       return entry.outcome;
@@ -145,6 +146,7 @@ export class DatabaseEngine implements Engine {
 
   applied(): void {
     this.#evaluator?.applied();
+    this.database.countdowns?.applied(this.backend.appliedIndex);
   }
 
   restore(appliedIndex: LogIndex, { batches }: Snapshot): Promise<void> {

@@ -4,6 +4,7 @@ import type { Cancel } from "../../raft/runtime/ports.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import type { DatabaseSchema } from "../machine.js";
 import { type Catalog, EMPTY_CATALOG } from "./catalog.js";
+import type { LeaseCountdowns } from "./lease-rows.js";
 import type { SlowHandlers } from "./slow-handlers.js";
 
 export class Database {
@@ -21,6 +22,10 @@ export class Database {
   allowsIndexOptions = false;
   /** Defined during this node's first attempt to enable that format. Commands wait for it, so that none escapes a unique index. */
   hold: Promise<void> | undefined;
+  /** @internal Defined while this node leads a database with leases. */
+  countdowns: LeaseCountdowns | undefined;
+  /** @internal Counts the leases that have expired while this node was the leader. */
+  expiredLeases = 0;
   readonly #listeners = new Set<() => void>();
 
   constructor(

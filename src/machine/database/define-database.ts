@@ -1,5 +1,6 @@
 // The function with which users define a database.
 
+import { LEASE_COMMAND } from "../../protocol/leases/lease-id.js";
 import { CONVERSIONS, isReservedName } from "../../protocol/typed/reserved-names.js";
 import { plainOptions } from "../../raft/core/plain-options.js";
 import { shown } from "../../util/shown.js";
@@ -22,6 +23,7 @@ import type {
   StrictCommands,
   UniqueViolation,
 } from "./definition.js";
+import { type CheckedLeases, checkLeases, type EndResult, type LeaseTypes } from "./lease-definition.js";
 import { isUpkeep } from "./upkeep/commands.js";
 import type { CheckedViews, ViewSelection, ViewTypes } from "./view-definition.js";
 
@@ -36,6 +38,8 @@ export interface DatabaseOptions<
   AsyncQuery = never,
   AsyncBackfill = never,
   Views = unknown,
+  Leases extends string = never,
+  AsyncEnd = never,
 > {
   /**
    * Makes a call fail if a likely mistake would delete too many rows, admit a duplicate, or drop a field that `expose.authorize` has
@@ -63,6 +67,13 @@ export interface DatabaseOptions<
   readonly views?: Views &
     NoInfer<CheckedViews<Tables, Views>> &
     Readonly<Record<string, (input: never) => ViewSelection<NoInfer<Tables>>>>;
+  /**
+   * The tables whose rows are leases, as in `{ workers: { ttlMs: 10_000 } }`. Such a row has an `epoch`, and is deleted when nobody
+   * has renewed it for its TTL. Default: none.
+   */
+  readonly leases?: {
+    readonly [Name in Leases]: CheckedLeases<NoInfer<Tables>, Name> & EndResult<AsyncEnd>;
+  } & NoInfer<NoPromise<AsyncEnd, "onEnd">>;
   /** The backfills by name. Each runs once, in the order of declaration, when every member's release declares it. */
   readonly backfills?: {
     readonly [_ in Backfills]: Backfill<NoInfer<Tables>, DatabaseTransaction<NoInfer<Tables>, true>> & {
@@ -83,6 +94,7 @@ const OPTIONS = [
   "commands",
   "queries",
   "views",
+  "leases",
   "backfills",
   "changeHistory",
   "previous",
@@ -120,6 +132,8 @@ export function defineDatabase<
   AsyncQuery = never,
   AsyncBackfill = never,
   Views = unknown,
+  Leases extends string = never,
+  AsyncEnd = never,
 >(
   definition: DatabaseOptions<
     Tables,
@@ -130,7 +144,9 @@ export function defineDatabase<
     Previous,
     AsyncQuery,
     AsyncBackfill,
-    Views
+    Views,
+    Leases,
+    AsyncEnd
   >,
 ): Machine<
   DatabaseTypes<
@@ -142,7 +158,8 @@ export function defineDatabase<
     UniqueViolation<Tables>,
     [Previous] extends [never] ? ReadableTables<Tables> : unknown
   > &
-    ViewTypes<Tables, Views>,
+    ViewTypes<Tables, Views> &
+    LeaseTypes<Tables, Leases>,
   DatabaseReadTransaction<Tables>
 > {
   const tables = new Map(tablesOf(definition).map(([name, table]) => [name, checkTable(name, table)]));
@@ -150,7 +167,16 @@ export function defineDatabase<
   const { strict: isStrict = false } = definition;
   if (typeof isStrict !== "boolean")
     throw new TypeError(`strict must be true or false, but is ${shown(isStrict)}`);
-  const reserved = entriesOf(definition.commands, "commands").find(([name]) => isUpkeep(name));
+  const leases = new Map(
+    entriesOf(definition.leases ?? {}, "leases").map(([name, options]) => [
+      name,
+      checkLeases(name, options, tables),
+    ]),
+  );
+  const hasLeases = leases.size > 0;
+  const reserved = entriesOf(definition.commands, "commands").find(
+    ([name]) => isUpkeep(name) || (hasLeases && name === LEASE_COMMAND),
+  );
   if (reserved !== undefined) throw new TypeError(`the name of commands.${reserved[0]} is reserved`);
   const backfills = new Map(
     entriesOf(definition.backfills ?? {}, "backfills").map(([name, backfill]) => [
@@ -161,7 +187,7 @@ export function defineDatabase<
   const views = new Map(
     entriesOf(definition.views ?? {}, "views").map(([name, view]) => [name, checkView(name, view)]),
   );
-  return databaseMachine(definition, { tables, views, backfills, isStrict });
+  return databaseMachine(definition, { tables, views, backfills, isStrict, ...(hasLeases && { leases }) });
 }
 
 function checkTable(name: string, definition: unknown): DeclaredIndexes {

@@ -12,20 +12,24 @@ export class LeaseClock {
   readonly stop: Cancel;
   #countedMs = 0;
   #tickedMs: number;
+  #maxStepMs = MAX_STEP_MS;
 
+  /** @param isPaused is asked at each tick whether the time until the next one is skipped */
   constructor(
     private readonly clock: Clock,
     onTick: () => void,
+    isPaused?: () => boolean,
   ) {
     this.#tickedMs = clock.nowMs();
     this.stop = clock.every(TICK_MS, () => {
       this.#countedMs = this.nowMs();
       this.#tickedMs = clock.nowMs();
+      this.#maxStepMs = isPaused?.() === true ? 0 : MAX_STEP_MS;
       onTick();
     });
   }
 
   nowMs(): number {
-    return this.#countedMs + Math.min(this.clock.nowMs() - this.#tickedMs, MAX_STEP_MS);
+    return this.#countedMs + Math.min(this.clock.nowMs() - this.#tickedMs, this.#maxStepMs);
   }
 }

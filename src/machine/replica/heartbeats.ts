@@ -40,7 +40,10 @@ const WINDOW = 64;
 /** An expiry that waits for something else leaves the window after this time. */
 const SLOW_EXPIRY_MS = 50;
 
-/** Expires the sessions that stop sending heartbeats, while this node is the leader. */
+/**
+ * Expires the sessions that stop sending heartbeats, while this node is the leader. It is no lease: a session can expire just after
+ * an acknowledged heartbeat. In a database, use the option `leases` instead.
+ */
 export function trackHeartbeats<Session>(
   replica: Pick<Replica, "whileLeader">,
   options: HeartbeatOptions<Session>,

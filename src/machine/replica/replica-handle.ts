@@ -1,5 +1,6 @@
 // What the node's own services need of a replica, beyond its typed API.
 
+import type { LeaseSource } from "../../protocol/leases/lease-source.js";
 import type { BatchSender } from "../database/operator/batch-sender.js";
 import type { QueryCall } from "./run-query.js";
 import type { ViewStreams } from "./view-streams.js";
@@ -11,6 +12,8 @@ export interface ReplicaHandle {
   readonly batches?: BatchSender | undefined;
   /** Only a database with views has it. */
   readonly views?: ViewStreams | undefined;
+  /** Only a database with leases has it. */
+  readonly leases?: ReadonlyMap<string, LeaseSource> | undefined;
 }
 
 /** The property is a symbol, so that it cannot collide with one that an application adds to its replica. */

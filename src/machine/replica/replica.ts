@@ -1,12 +1,15 @@
-// The typed API of a machine on one node: commands, queries, views, the change feed and leader-only work.
+// The typed API of a machine on one node: commands, queries, views, leases, the change feed and leader-only work.
 
 import { withIsRejection } from "../../protocol/command-rejected.js";
+import { leaseTable } from "../../protocol/leases/lease-table.js";
+import type { LeasesMember } from "../../protocol/leases/lease-types.js";
 import type { CommandFunction, QueryFunction } from "../../protocol/typed/calls.js";
 import type { ViewsMember } from "../../protocol/views/view-types.js";
 import { RaftNodeError } from "../../raft/runtime/errors.js";
 import { type BackfillWaitOptions, DatabaseBinding, waitForBackfill } from "../database/database-binding.js";
 import { warningOnce } from "../database/warning-once.js";
 import type { MachineTypes } from "../definition.js";
+import { startLeases } from "../leases/local-leases.js";
 import type { CompiledCommand, Machine } from "../machine.js";
 import { type CommandRoute, routeOf } from "../sending/command-request.js";
 import type { CommandOptions } from "../sending/command-sender.js";
@@ -43,10 +46,11 @@ type RequiredOfDatabase<M extends Machine> = Pick<
   "waitForBackfill"
 >;
 
-/** The typed API of a machine on one node. Write its type as `Replica<typeof machine>`. A database also has `waitForBackfill` and its `views`. */
+/** The typed API of a machine on one node. Write its type as `Replica<typeof machine>`. A database also has `waitForBackfill`, and its `views` and `leases`. */
 export interface Replica<M extends Machine = Machine>
   extends RequiredOfDatabase<M>,
-    ViewsMember<M, ReplicaViews<M>> {
+    ViewsMember<M, ReplicaViews<M>>,
+    LeasesMember<M> {
   /** One function for each command of the machine, as in `await replica.commands.add(5, { idempotencyKey })`. */
   readonly commands: {
     readonly [Name in keyof M["types"]["commands"]]: CommandFunction<M["types"]["commands"][Name]>;
@@ -97,7 +101,9 @@ export function routedReplica(
   const { machine, database, engine } = stateMachine;
   stateMachine.feeds.isUrgent = () => port.node.hasUrgentCalls === true;
   const stopped = stopSignal(port.node);
-  const binding = engine.connect({ stateMachine, port, route, stopped });
+  const link = { stateMachine, port, route, stopped };
+  const binding = engine.connect(link);
+  const isDatabase = database !== undefined && binding instanceof DatabaseBinding;
   const warn = warningOnce(port.logger);
   const commandFunction = (command: CompiledCommand): unknown => {
     const send = (input: unknown, options?: CommandOptions): Promise<unknown> =>
@@ -109,6 +115,8 @@ export function routedReplica(
     queryFunctions(stateMachine, binding, port, name),
   );
   const views = stateMachine.views && new ViewStreams(stateMachine.views, stateMachine, port);
+  const leases = isDatabase ? startLeases({ ...link, database, engine, binding }) : undefined;
+  const leaseTables = leases && [...leases].map(([name, source]) => [name, leaseTable(source)]);
   const replica: Replica & DatabaseMethods<Machine> & TableScanner = {
     commands: withoutConversions(Object.fromEntries(commands)),
     queries: withoutConversions(Object.fromEntries(queries.map(({ name, call }) => [name, call]))),
@@ -117,11 +125,13 @@ export function routedReplica(
     waitForBackfill: (name, options = {}) => waitForBackfill(database, stopped, name, options),
     scan: (table, options = {}) => scanTable({ stateMachine, port, stopped }, table, options),
     ...(views && { views: viewFunctions(views) }),
+    ...(leaseTables && { leases: Object.fromEntries(leaseTables) }),
   };
   return withHandle(replica, {
     textQueries: new Map(queries.map(({ call, callAsText }) => [call, callAsText])),
-    batches: binding instanceof DatabaseBinding ? binding.batches : undefined,
+    batches: isDatabase ? binding.batches : undefined,
     views,
+    leases,
   });
 }
 

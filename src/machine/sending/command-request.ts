@@ -22,7 +22,7 @@ export interface CommandRoute {
   attempt(
     command: Uint8Array,
     request: RoutedRequest,
-    options?: Pick<GroupWriteOptions, "alwaysForward">,
+    options?: Pick<GroupWriteOptions, "alwaysForward" | "essential">,
   ): Promise<ProposeResult>;
 }
 

@@ -8,7 +8,7 @@ import type { TypedMachine } from "./machine-types.js";
 /**
  * A command that was applied, as `Change<typeof machine>`. Rejected and repeated commands change nothing, and do not appear. In a
  * database, a change also has the `rows` that it wrote or deleted, and each batch of a backfill is a change without a command.
- * The type names only this release's commands, although a change may also have one of another release, or `(operator)`.
+ * The type names only this release's commands, although a change may also have one of another release, `(operator)` or `(lease)`.
  */
 export type Change<M extends TypedMachine = TypedMachine> = CommandChange<M> | BackfillChange<M["types"]>;
 

@@ -162,6 +162,13 @@ export const RUNNING_REMEDIES = {
       option`deploy a release in which it does less at a time, for example by giving its range a limit: the node serves nothing while it runs, and may lose its leadership`,
     ],
   },
+  correctOnEnd: {
+    when: "a lease cannot end, because its onEnd throws or rejects",
+    see: "reference/leases.md#the-end-of-a-lease",
+    options: () => [
+      option`deploy a release with a corrected onEnd, or correct the rows that it fails on: the leader retries within 30 seconds`,
+    ],
+  },
   correctBackfill: {
     when: "a backfill is paused",
     see: "operate/troubleshooting.md#a-database-does-not-finish-a-change",

@@ -37,7 +37,7 @@ import {
   takeSnapshot,
 } from "./requests/maintenance.js";
 import { changeMembership, changeWhatIsMissing, confirmMajority } from "./requests/membership-requests.js";
-import type { ProposeOptions, ProposeResult } from "./requests/proposals.js";
+import type { MemoryService, ProposeOptions, ProposeResult } from "./requests/proposals.js";
 import type { ReadIndexOptions } from "./requests/reads.js";
 import { proposalDropped, quarantined, stateLost } from "./requests/request-errors.js";
 import { transferLeadership } from "./requests/transfer.js";
@@ -69,6 +69,7 @@ export class RaftNode implements AsyncDisposable {
   readonly #ownAddress: OwnAddress;
   #resolveStopped: () => void = () => {};
   #stopping: Promise<void> | undefined;
+  #serveFromMemory: MemoryService | undefined;
   #waitingFor: string | undefined;
 
   private constructor(runtime: Runtime) {
@@ -306,6 +307,11 @@ export class RaftNode implements AsyncDisposable {
     return confirmMajority(this.#runtime, options);
   }
 
+  /** @internal Sets the function that sees each proposal first. */
+  serveFromMemory(serve: MemoryService): void {
+    this.#serveFromMemory = serve;
+  }
+
   /** @internal Whether this node has seen the removal of a member since it started. */
   hasRemoved(id: NodeId): boolean {
     return this.#runtime.peers.hasRemoved(id);
@@ -331,7 +337,7 @@ export class RaftNode implements AsyncDisposable {
       this.#runtime.requireServing();
       if (this.#runtime.isStateLost && this.isLeader) throw stateLost("noLeader");
       if (this.isQuarantined && this.isLeader) throw quarantined("noLeader");
-      return this.#runtime.requests.proposals.submit(data, options);
+      return this.#serveFromMemory?.(data, options) ?? this.#runtime.requests.proposals.submit(data, options);
     } catch (error) {
       return Promise.reject(error);
     }

@@ -17,6 +17,7 @@ import type { Cancel } from "../../raft/runtime/ports.js";
 import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { summaryOf } from "../../util/visible-text.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
+import { leaseFailuresOf, writeLeaseMetrics } from "./lease-report.js";
 import { ViewMetrics } from "./view-metrics.js";
 
 const MAX_TASKS = 32;
@@ -32,6 +33,7 @@ interface MonitoredDatabase {
 export class DatabaseMonitor {
   readonly #open = new Map<GroupId, MonitoredDatabase>();
   readonly #views = new ViewMetrics();
+  #expiriesOfClosed = 0;
 
   /** Ignores other kinds of machine. Returns the function to call when the replica is closed. */
   add(groupId: GroupId, node: MonitoredDatabase["node"], stateMachine: TypedStateMachine): Cancel {
@@ -40,7 +42,7 @@ export class DatabaseMonitor {
       this.#open.set(groupId, { groupId, node, database, declaresPrevious: machine.previous !== undefined });
     const removeViews = views && this.#views.add(views);
     return () => {
-      this.#open.delete(groupId);
+      if (this.#open.delete(groupId)) this.#expiriesOfClosed += database?.expiredLeases ?? 0;
       removeViews?.();
     };
   }
@@ -72,6 +74,7 @@ export class DatabaseMonitor {
     const replicas = [...this.#open.values()];
     if (replicas.length === 0) return;
     this.#views.write(text);
+    writeLeaseMetrics(text, replicas, this.#expiriesOfClosed);
     const tasks = mergeTasks(replicas.flatMap(tasksOf));
     for (const { kind, state } of TASK_STATES) {
       const count = tasks
@@ -97,12 +100,14 @@ function databaseStatus(
   listed: readonly MonitoredDatabase[] = replicas,
 ): DatabaseStatus {
   const tasks = mergeTasks(listed.flatMap(tasksOf));
+  const leaseFailures = leaseFailuresOf(replicas);
   return {
     declaresPrevious: replicas.some(({ declaresPrevious }) => declaresPrevious),
     needsPrevious: replicas.some(({ database }) => database.needsPrevious),
     tasks: shown(tasks),
     hasMoreTasks: tasks.length > MAX_TASKS,
     slowHandlers: slowestHandlers(replicas),
+    ...(leaseFailures && { leaseFailures }),
   };
 }
 

@@ -7,12 +7,14 @@ import { NEWEST_FORMAT } from "../../machine/formats.js";
 import type { Machine } from "../../machine/machine.js";
 import type { ReplicaViews } from "../../machine/replica/local-views.js";
 import { type DatabaseMethods, type Replica, routedReplica } from "../../machine/replica/replica.js";
+import { handleOf } from "../../machine/replica/replica-handle.js";
 import { whenReadable } from "../../machine/replica/run-query.js";
 import type { TableScanner } from "../../machine/replica/table-scan.js";
 import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { CommandOptions } from "../../machine/sending/command-sender.js";
 import type { MemberReport, ReplicaServices } from "../../machine/sending/replica-port.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import type { LeasesMember } from "../../protocol/leases/lease-types.js";
 import { encodeValue } from "../../protocol/values/plain-data.js";
 import { DEFAULT_CALL_BUDGET } from "../../raft/routing/request.js";
 import type { CallOptions } from "../../raft/runtime/calls/calls.js";
@@ -22,15 +24,21 @@ import type { RaftNode } from "../../raft/runtime/raft-node.js";
 import { messageOf } from "../../util/thrown.js";
 import type { NodeProcess } from "./node-process.js";
 import { stateCopy } from "./state-copy.js";
+import { testLeases } from "./test-leases.js";
 import { TestNode } from "./test-node.js";
 import { testViews } from "./test-views.js";
 import type { World } from "./world.js";
 
-/** A running node with the typed API of its machine. Commands and queries advance the simulated time as far as they need. */
-export class TestReplica<M extends Machine = Machine>
-  extends TestNode<TypedStateMachine<M["types"]>>
-  implements Replica<M>
-{
+/** A class cannot declare a member for some machines only, but it can inherit one. */
+interface TypedTestNode<M extends Machine> extends TestNode<TypedStateMachine<M["types"]>>, LeasesMember<M> {}
+const TypedTestNode = TestNode as new <M extends Machine>(
+  process: NodeProcess,
+  raft: RaftNode,
+  machine: TypedStateMachine<M["types"]>,
+) => TypedTestNode<M>;
+
+/** A `TestNode` with the typed API of its machine. Commands, queries and the calls of `leases` advance the simulated time as needed. */
+export class TestReplica<M extends Machine = Machine> extends TypedTestNode<M> implements Replica<M> {
   readonly commands: Replica<M>["commands"];
   readonly queries: Replica<M>["queries"];
   readonly changes: Replica<M>["changes"];
@@ -59,6 +67,9 @@ export class TestReplica<M extends Machine = Machine>
     this.scan = (table, options) => process.call(() => replica.scan(table, options));
     const views = testViews(Object(replica.views), next.storage.database?.views?.keys() ?? [], process);
     if (Object.keys(views).length > 0) Object.assign(this, { views });
+    const sources = handleOf(replica)?.leases?.values() ?? [];
+    const leases = testLeases(sources, next.storage.database?.leases?.keys() ?? [], process);
+    if (Object.keys(leases).length > 0) Object.assign(this, { leases });
     this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));
   }
 

@@ -1,5 +1,6 @@
 // Runs the commands of a database on the leader, and turns each into the entry that carries its writes.
 
+import { LEASE_COMMAND } from "../../../protocol/leases/lease-id.js";
 import { LIMIT_MESSAGES } from "../../../protocol/values/library-limits.js";
 import { decodeValue, encodeValue } from "../../../protocol/values/plain-data.js";
 import type { LogIndex } from "../../../raft/core/types.js";
@@ -32,16 +33,10 @@ import { Transaction } from "../transaction.js";
 import { roomForBatches } from "../upkeep/batch.js";
 import { isUpkeep, type UpkeepCommand } from "../upkeep/commands.js";
 import { outcomeOf } from "./handler-rules.js";
+import type { Job } from "./job.js";
+import { leaseEnd } from "./lease-end.js";
 import { namesOf, PendingWrites } from "./pending-writes.js";
 import { createIndexes, runUpkeep } from "./upkeep-steps.js";
-
-/** The work of one entry. */
-interface Job {
-  /** The input as the entry records it. */
-  readonly input: Payload;
-  /** Returns the outcome. */
-  run(now: number): string;
-}
 
 interface Finished {
   readonly outcome: string;
@@ -55,7 +50,7 @@ type Validation = { readonly input: unknown; readonly text: string } | { readonl
 export class Evaluator {
   readonly #pending: PendingWrites;
   readonly #transaction: Transaction;
-  readonly #tables: unknown;
+  readonly #tables: DurableBackend["state"];
   /** The results of asynchronous schemas, for the requests that wait in the leader's queue. */
   readonly #validated = new WeakMap<Uint8Array, Validation>();
   /** The indexes that must exist before a row is written. The first commands can overtake this node's declaration. */
@@ -90,7 +85,8 @@ export class Evaluator {
       return this.#run(this.#batch(batch, position), request, callNames, { ...position, maxBytes });
     }
     return this.database.slowHandlers.time({ kind: "command", name: request.name }, () => {
-      const job = this.#command(request, data, position);
+      const endsLease = request.name === LEASE_COMMAND && this.database.schema.leases !== undefined;
+      const job = endsLease ? this.#leaseEnd(request, position) : this.#command(request, data, position);
       return job instanceof Promise ? job : this.#run(job, request, callNames, position);
     });
   }
@@ -122,6 +118,16 @@ export class Evaluator {
   #batch(batch: Batch, { index }: AppendPosition): Job {
     const handler = (context: CommandContext): unknown => writeBatch(batch, this.#transaction, context);
     return { input: encodeValue({ table: batch.table }), run: (now) => this.#outcomeOf(handler, now, index) };
+  }
+
+  #leaseEnd({ payload }: CommandEntry, position: AppendPosition): Job {
+    return leaseEnd(payload.toString(), position, {
+      database: this.database,
+      records: this.#pending.records,
+      tables: this.#tables,
+      runHandler: (handler, now) =>
+        this.#outcomeOf((context) => this.#transaction.run(() => handler(context)), now, position.index),
+    });
   }
 
   /** @throws RaftNodeError if this release lacks the command, or its schema refuses the input */
@@ -219,6 +225,7 @@ export class Evaluator {
     // A storage error must not go unnoticed, even if the handler has caught it.
     this.backend.requireIntact();
     pending.add({ index, id, nowMs, changes: finished.changes, callNames });
+    job.evaluated?.(finished.outcome);
     if (!isUpkeep(name))
       this.context.metrics?.record(name, finished.outcome, this.context.clock.nowMs() - startedMs);
     return finished.bytes;

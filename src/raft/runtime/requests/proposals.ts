@@ -44,6 +44,15 @@ export interface ProposeOptions extends CallOptions {
   readonly essential?: boolean | undefined;
 }
 
+/**
+ * Responds to a request that must reach the leader as a command does, but needs neither its queue nor its log, such as the renewal of
+ * a lease. It returns undefined for a command.
+ */
+export type MemoryService = (
+  data: Uint8Array,
+  options: CallOptions | undefined,
+) => Promise<ProposeResult> | undefined;
+
 export interface ProposalsOptions {
   readonly maxPending: number;
   readonly maxPendingBytes: number;

@@ -22,7 +22,7 @@ import { refusal } from "./remote-output.js";
 
 /** What a caller wants to do. */
 interface Action {
-  readonly kind: RemoteCall["kind"] | "view";
+  readonly kind: RemoteCall["kind"] | "view" | "lease";
   readonly name: string;
   readonly input: unknown;
 }
@@ -70,7 +70,7 @@ export class Authorizer {
       const verdict = given === true ? { input: action.input } : given;
       // A further field, as in `{ allow: false, input }`, suggests that the hook means something else.
       if (!isObject(verdict) || !("input" in verdict) || Object.keys(verdict).length !== 1)
-        throw denied(`this caller may not run the ${subject}`);
+        throw denied(`this caller may not ${action.kind === "lease" ? "use" : "run"} the ${subject}`);
       const { input } = verdict;
       const check = checkOf?.(input);
       if (this.#droppedFields?.isStrict !== true) return { input, check };
@@ -147,6 +147,6 @@ export class Authorizer {
   }
 }
 
-function denied(problem: string): ConnectError {
+export function denied(problem: string): ConnectError {
   return refusal(new ConnectError(problem, Code.PermissionDenied));
 }

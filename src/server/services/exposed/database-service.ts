@@ -1,4 +1,4 @@
-// DatabaseService serves the commands, queries, views and changes that the option `expose` lists. It calls the replica as the application
+// DatabaseService serves the commands, queries, views, leases and changes that the option `expose` lists. It calls the replica as the application
 // does, so a remote call has the same guarantees.
 
 import { hash } from "node:crypto";
@@ -37,9 +37,11 @@ import { explainAbort } from "../leader/rpc-request.js";
 import { StreamLimit } from "../stream-limit.js";
 import { Authorizer, type AuthorizingReplica } from "./authorizer.js";
 import { exposedChanges, type FeedSource, isReadyFor, selectedTables } from "./exposed-feed.js";
+import { ExposedLeases } from "./exposed-leases.js";
 import { ExposedViews, type ViewingReplica } from "./exposed-views.js";
 import type { Exposure } from "./exposure.js";
 import { historyIdOf } from "./history-id.js";
+import { deadlineOf } from "./remote-deadline.js";
 import { readArgument, remoteInput } from "./remote-input.js";
 import {
   afterEarlierAttempt,
@@ -78,8 +80,6 @@ interface ServiceParts extends DatabaseRoutesOptions {
 
 /** Feeds share the encoding of a change, but each has to decode and send it. */
 const MAX_FEEDS = 1_000;
-/** The replica gives up this much earlier than the caller, who then learns the reason and the outcome. */
-const MAX_MARGIN_MS = 100;
 /** Any other level is linearizable. */
 const CONSISTENCIES = new Map<ReadConsistency, StateReadOptions["consistency"]>([
   [ReadConsistency.LEADER_LEASE, "leaderLease"],
@@ -97,6 +97,7 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
   const authorizer = exposure.authorize && new Authorizer(exposure.authorize, replica, exposure.isStrict);
   const parts: ServiceParts = { ...options, authorizer };
   const views = new ExposedViews(parts);
+  const leases = new ExposedLeases(parts);
   return (router) =>
     router.service(DatabaseService, {
       command: (request, context) => runCommand(parts, request, context),
@@ -116,11 +117,14 @@ export function databaseRoutes(options: DatabaseRoutesOptions): (router: Connect
         calls.read(context, request, () =>
           views.sync(request) ? { index: replica.stateMachine.appliedIndex } : {},
         ),
+      renewLease: (request, context) => leases.renew(request, context),
+      releaseLease: (request, context) => leases.release(request, context),
       describe: (request, context) =>
         calls.read(context, request, () => ({
           commands: [...exposure.commands.keys()],
           queries: [...exposure.queries.keys()],
           views: [...exposure.views.keys()],
+          leases: [...exposure.leases],
           tables: [...exposure.tables],
           index: replica.stateMachine.appliedIndex,
           historyId: historyIdOf(folders()),
@@ -262,12 +266,6 @@ function clientIdOf({
   // The hash keeps a caller out of the sessions of nodes, which hold the results of unlisted commands.
   const session = hash("sha256", clientId, "buffer").toString("latin1", 0, SESSION_ID_BYTES);
   return { session, sequence, finishedBelow, knownRevision };
-}
-
-function deadlineOf(context: HandlerContext): number | undefined {
-  const timeoutMs = context.timeoutMs();
-  if (timeoutMs === undefined) return undefined;
-  return Math.max(1, timeoutMs - Math.min(MAX_MARGIN_MS, timeoutMs / 10));
 }
 
 function queryOptions(

@@ -1,4 +1,4 @@
-// The option `expose`: the commands, queries, views and tables that a node serves to other programs.
+// The option `expose`: the commands, queries, views, leases and tables that a node serves to other programs.
 
 import type { DescMessage } from "@bufbuild/protobuf";
 import {
@@ -38,6 +38,8 @@ export interface ExposeConfig<M extends Machine = Machine> {
         >;
       }
     | undefined;
+  /** The tables whose leases remote callers may renew and release. An epoch is no secret, so check the key in `authorize`. Default: none. */
+  readonly leases?: readonly LeaseName<M["types"]>[] | undefined;
   /**
    * The tables of a database whose rows the change feed shows, as in `{ tables: ["seats"], rowsOnly: true }`. Without `rowsOnly`, as
    * with a plain list of tables, every reader also sees the inputs and results of the listed commands. Default: none.
@@ -66,6 +68,8 @@ interface Hooks<M extends Machine> {
   authorize(call: RemoteCall<M>): Authorization | PromiseLike<Authorization>;
 }
 
+type LeaseName<Types> = Types extends { readonly leases: infer Keys } ? keyof Keys & string : string;
+
 type ExposedQuery<Query> = Query extends (state: never, ...input: infer Input) => unknown
   ? undefined extends Input[0]
     ? { readonly input?: SchemaOf<Input[0]> | undefined }
@@ -87,6 +91,7 @@ export interface Exposure {
   /** A query without a schema takes no argument. */
   readonly queries: ReadonlyMap<string, QuerySchema | undefined>;
   readonly views: Exposure["queries"];
+  readonly leases: ReadonlySet<string>;
   readonly tables: ReadonlySet<string>;
   readonly rowsOnly: boolean;
   readonly authorize: AuthorizeHook | undefined;
@@ -109,10 +114,10 @@ export function checkExposure(expose: unknown, machine: Machine): Exposure {
   const options = optionsOf(
     expose,
     "expose",
-    ["commands", "queries", "views", "changes", "authorize"],
+    ["commands", "queries", "views", "leases", "changes", "authorize"],
     EXAMPLE,
   );
-  const { commands = [], queries = {}, views = {}, changes = [], authorize } = options;
+  const { commands = [], queries = {}, views = {}, leases = [], changes = [], authorize } = options;
   if (authorize !== undefined && typeof authorize !== "function")
     throw invalid(`expose.authorize must be a function, but is ${shown(authorize)}`);
   const tables = machine.isDatabase ? (machine.storage.tables ?? []) : [];
@@ -126,6 +131,12 @@ export function checkExposure(expose: unknown, machine: Machine): Exposure {
     commands: new Map([...machine.commands].filter(([name]) => commandNames.has(name))),
     queries: schemasOf(queries, "expose.queries", "query", machine.queries.keys()),
     views: schemasOf(views, "expose.views", "view", machine.storage.database?.views?.keys() ?? []),
+    leases: namesOf(
+      leases,
+      "expose.leases",
+      "table of leases",
+      machine.storage.database?.leases?.keys() ?? [],
+    ),
     ...checkChanges(changes, tables),
     authorize: authorize?.bind(expose),
     isStrict: machine.storage.database?.isStrict,

@@ -1,6 +1,7 @@
 // The types of the hook `expose.authorize`: what it learns about a remote call, and what it can decide.
 
 import type { Machine } from "../../../machine/machine.js";
+import type { LeaseId } from "../../../protocol/leases/lease-id.js";
 import type { Atom } from "../../../protocol/typed/machine-types.js";
 import type { InputOfView } from "../../../protocol/views/view-types.js";
 import type { GroupId } from "../../../raft/core/types.js";
@@ -19,9 +20,10 @@ export type RemoteCall<M extends Machine = Machine> = {
   | QueryCall<M["types"]["queries"]>
   | FeedCall<M["types"]>
   | ViewCallOr<M["types"], FeedCall<M["types"]>>
+  | LeaseCallOr<M["types"], FeedCall<M["types"]>>
 );
 
-/** The result of `expose.authorize`. `true` allows a call, and `{ input }` allows a command, query or view with that input. */
+/** The result of `expose.authorize`. `true` allows a call, and `{ input }` allows a command, query, view or lease with that input. */
 export type Authorization = boolean | { readonly input: unknown } | null | undefined;
 
 export type TableName<Types> = Types extends {
@@ -68,6 +70,10 @@ type ViewCall<Views> = {
     readonly input: Unvalidated<InputOfView<Views[Name]>>;
   };
 }[keyof Views];
+
+type LeaseCallOr<Types, Otherwise> = Types extends { readonly leases: infer Keys }
+  ? { readonly kind: "lease"; readonly name: keyof Keys; readonly input: LeaseId }
+  : Otherwise;
 
 /**
  * An input that no schema has checked, so it can be any value. The type allows only what is safe with every value: to compare it, to

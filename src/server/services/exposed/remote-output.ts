@@ -41,7 +41,10 @@ export function toValue(stored: string, refuse: (problem: string) => Error): Val
 }
 
 /** It is the same whether or not the machine has the name. Without an ErrorDetail, a client tries the other nodes. */
-export function notExposed(kind: "command" | "query" | "table" | "view", name: string): ConnectError {
+export function notExposed(
+  kind: "command" | "query" | "table" | "view" | "leases",
+  name: string,
+): ConnectError {
   const problem = `this node does not expose the ${kind} ${shown(abridged(name, MAX_NAME_LENGTH))}`;
   return errorOfKind(FailureDetail_Kind.NOT_EXPOSED, problem);
 }

@@ -1,0 +1,40 @@
+// Reaches the leases of one table through DatabaseService.
+
+import type { MessageInitShape } from "@bufbuild/protobuf";
+import { type DatabaseLeaseSchema, DatabaseService } from "../../gen/service_pb.js";
+import { CommandRejected, type RejectionParts } from "../../protocol/command-rejected.js";
+import { SYSTEM_HOLDER_CLOCK } from "../../protocol/leases/lease-holder.js";
+import { LEASE_COMMAND, type LeaseId } from "../../protocol/leases/lease-id.js";
+import type { LeaseSource } from "../../protocol/leases/lease-source.js";
+import { toJsonText } from "../../protocol/values/json-text.js";
+import { decodeValue } from "../../protocol/values/plain-data.js";
+import type { DatabaseCalls } from "./database-calls.js";
+
+const { renewLease, releaseLease } = DatabaseService.method;
+
+export function remoteLeases(calls: DatabaseCalls, name: string): LeaseSource {
+  return {
+    table: name,
+    clock: SYSTEM_HOLDER_CLOCK,
+    deadlineMs: calls.deadlineMs,
+    stopped: calls.closed,
+    random: () => Math.random(),
+    async renew(lease, options) {
+      const request = { name, lease: toMessage(lease), rejectionAsText: true };
+      const { ttlMs, rejectionText } = await calls.repeatable(renewLease, request, options);
+      if (rejectionText === "") return ttlMs;
+      throw new CommandRejected(LEASE_COMMAND, ...(decodeValue(rejectionText) as RejectionParts));
+    },
+    async renewBatch(leases, options) {
+      const response = await calls.repeatable(renewLease, { name, batch: leases.map(toMessage) }, options);
+      return response.batchTtlMs;
+    },
+    async release(lease, options) {
+      await calls.repeatable(releaseLease, { name, lease: toMessage(lease) }, options, LEASE_COMMAND);
+    },
+  };
+}
+
+function toMessage({ key, epoch }: LeaseId): MessageInitShape<typeof DatabaseLeaseSchema> {
+  return { row: { case: "keyText", value: toJsonText(key) }, epoch };
+}

@@ -1,0 +1,21 @@
+// What a holder needs of a replica or a remote client.
+
+import type { StateCallOptions } from "../../raft/routing/local-client.js";
+import type { HolderClock } from "./lease-holder.js";
+import type { LeaseId } from "./lease-id.js";
+
+/** Reaches the leases of one table. Each call retries until its deadline. */
+export interface LeaseSource {
+  readonly table: string;
+  readonly clock: HolderClock;
+  /** The default deadline of a call. */
+  readonly deadlineMs: number;
+  /** Aborts when the node stops, or the client is closed. */
+  readonly stopped: AbortSignal;
+  random(): number;
+  /** Returns the TTL. @throws CommandRejected `notFound`, or RaftNodeError */
+  renew(lease: LeaseId, options: StateCallOptions): Promise<number>;
+  /** Returns the TTL of each lease, or 0 if it needs a call of `renew`, which then has the reason. */
+  renewBatch(leases: readonly LeaseId[], options: StateCallOptions): Promise<readonly number[]>;
+  release(lease: LeaseId, options: StateCallOptions): Promise<void>;
+}

@@ -1,0 +1,114 @@
+// `leases.NAME` of a replica or a remote client, and the leases that it holds.
+
+import type { StateCallOptions } from "../../raft/routing/local-client.js";
+import { invalid, RaftNodeError } from "../../raft/runtime/errors.js";
+import { onAbortOf } from "../../util/shared-signal.js";
+import { shown } from "../../util/shown.js";
+import { requireKnownOptions } from "../../util/unknown-option.js";
+import { CommandRejected } from "../command-rejected.js";
+import { isObject } from "../values/object-kinds.js";
+import { elapsedMs, LeaseHolder, type Renewal, readClocks, reliableMs, STEP_SHARE } from "./lease-holder.js";
+import { describeLease, type LeaseId, leaseId } from "./lease-id.js";
+import type { LeaseSource } from "./lease-source.js";
+import type { HeldLease, LeaseTable } from "./lease-types.js";
+import { RenewalBatches } from "./renewal-batches.js";
+
+/** Behind a proxy, a client cannot see that its renewal has reached a frozen node. This leaves time for four attempts. */
+const RESEND_SHARE = 0.15;
+
+export function leaseTable(source: LeaseSource): LeaseTable<unknown> {
+  const batches = new RenewalBatches(source);
+  return {
+    renew: async (key, epoch, options) => source.renew(leaseId(key, epoch), checked(options)),
+    async hold(key, epoch, options) {
+      const lease = leaseId(key, epoch);
+      const first = await firstRenewal(source, lease, checked(options));
+      source.stopped.throwIfAborted();
+      const holder = new LeaseHolder(first, {
+        clock: source.clock,
+        random: () => source.random(),
+        renew: (deadlineMs) => timed(source, () => batches.renew(lease, deadlineMs)),
+        isGone: (error) => error instanceof CommandRejected,
+        lossError: (why, cause) => lossError(describeLease(source.table, lease), why, cause),
+        resendShare: RESEND_SHARE,
+      });
+      const unlink = onAbortOf(source.stopped, () => holder.lose("its client or node has stopped"));
+      onAbortOf(holder.signal, unlink);
+      return new Lease(holder, (limits) => source.release(lease, limits));
+    },
+  };
+}
+
+/** A call may have waited for an election, or for a frozen node. It is then repeated, so that this time does not shorten the lease. */
+async function firstRenewal(
+  source: LeaseSource,
+  lease: LeaseId,
+  options: StateCallOptions,
+): Promise<Renewal> {
+  const { clock } = source;
+  const { signal, deadlineMs = source.deadlineMs } = options;
+  let renewal = await timed(source, () => source.renew(lease, options));
+  if (elapsedMs(renewal.sent, clock) <= renewal.ttlMs * STEP_SHARE) return renewal;
+  const endMs = renewal.sent.steadyMs + deadlineMs;
+  while (clock.nowMs() < endMs) {
+    const rest = { signal, deadlineMs: Math.max(1, endMs - clock.nowMs()) };
+    renewal = await timed(source, () => source.renew(lease, rest));
+    if (reliableMs(renewal, clock) > 0) return renewal;
+  }
+  const problem = `${describeLease(source.table, lease)} was not renewed in time: raise its TTL or deadlineMs`;
+  throw new RaftNodeError("deadlineExceeded", problem, { outcome: "notApplied" });
+}
+
+async function timed({ clock }: LeaseSource, renew: () => Promise<number>): Promise<Renewal> {
+  const sent = readClocks(clock);
+  return { sent, ttlMs: await renew() };
+}
+
+function lossError(subject: string, why: string, cause: unknown): RaftNodeError {
+  const problem = cause instanceof CommandRejected ? why : `${subject} is no longer held: ${why}`;
+  return new RaftNodeError("aborted", problem, { cause, outcome: "notApplied" });
+}
+
+/** @throws RaftNodeError `invalidArgument` */
+function checked(options: StateCallOptions = {}): StateCallOptions {
+  if (!isObject(options))
+    throw invalid(`the options of a lease's call must be an object, but are ${shown(options)}`);
+  requireKnownOptions(options, { names: ["deadlineMs", "signal"], owner: "a lease's call" }, invalid);
+  return options;
+}
+
+type Release = (options: StateCallOptions) => Promise<void>;
+
+class Lease implements HeldLease {
+  readonly #holder: LeaseHolder;
+  readonly #release: Release;
+
+  constructor(holder: LeaseHolder, release: Release) {
+    this.#holder = holder;
+    this.#release = release;
+    // Private fields throw behind a proxy, and Vue makes none for a frozen object.
+    Object.freeze(this);
+  }
+
+  get signal(): AbortSignal {
+    return this.#holder.signal;
+  }
+
+  get remainingMs(): number {
+    return this.#holder.remainingMs;
+  }
+
+  async release(options?: StateCallOptions): Promise<void> {
+    this.#holder.lose("its holder has released it");
+    await this.#release(checked(options));
+  }
+
+  abandon(): void {
+    this.#holder.lose("its holder has stopped renewing it");
+  }
+
+  /** A holder whose signal has aborted may want to hold the same lease again. If the release fails, the lease is left to expire. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    if (!this.signal.aborted) await this.release().catch(() => {});
+  }
+}
